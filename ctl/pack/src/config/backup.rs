@@ -279,7 +279,7 @@ fn read_policy(
     folder: &Path,
     problems: &mut Vec<Problem>,
 ) -> Option<BackupPolicy> {
-    let mut keys = Keys::new(table.value, table.span.clone(), what, problems);
+    let mut keys = Keys::of(table, what, problems);
     let repository = read_repository(&mut keys, inherited.map(|it| &it.repository), folder);
     let schedule = keys.parsed("schedule", "schedule = \"03:00\"", Schedule::parse);
     let schedule = schedule.map(|it| it.value);

@@ -11,7 +11,7 @@ use crate::config::lock::Lock;
 use crate::config::network::{EXAMPLE_ADDRESS, Macs, read_ipv4_settings, read_mac};
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::{Checked, report};
-use crate::config::syntax::values::{limit, note_twice, read_memory, read_name};
+use crate::config::syntax::values::{limit, read_memory, read_name};
 
 /// The name of the only board of a cluster that lists none.
 const LONE_BOARD: &str = "board-1";
@@ -24,14 +24,29 @@ const MAX_LINKS: usize = 1;
 pub struct ReadBoard {
     /// Its number in the cluster.
     pub number: u8,
-    /// The board, if all of it is sound.
+    /// The board, if its name is valid.
     pub board: Checked<Board>,
-    /// Its name.
-    pub name: Option<Name>,
     /// Its memory.
     pub memory: Option<Located<MemoryMib>>,
     /// Where it says that it has a card on the cluster's own link, if it does.
     pub link: Option<std::ops::Range<usize>>,
+}
+
+impl ReadBoard {
+    /// A board with that number, and no key that is checked against other tables.
+    pub fn new(number: u8, board: Checked<Board>) -> Self {
+        Self {
+            number,
+            board,
+            memory: None,
+            link: None,
+        }
+    }
+
+    /// Its name, if that is valid.
+    pub fn name(&self) -> Option<&Name> {
+        Some(&self.board.as_ref().ok()?.name)
+    }
 }
 
 /// What boards and witnesses must have different.
@@ -79,7 +94,7 @@ pub fn number_boards(
     problems: &mut Vec<Problem>,
 ) {
     let all = boards.iter().chain(&*witnesses);
-    let names: Vec<_> = all.map(|board| board.name.as_ref()).collect();
+    let names: Vec<_> = all.map(ReadBoard::name).collect();
     let numbers = lock.numbers(&names);
     if numbers.contains(&None) && names.len() <= MAX_BOARDS {
         let help = "remove boards with `hearth apply` first, and add others then";
@@ -134,20 +149,14 @@ pub fn read_boards(
 
 /// The board of a cluster that lists none.
 fn lone_board() -> ReadBoard {
-    let name = Name::new(LONE_BOARD).expect("the constant is a valid name");
-    ReadBoard {
-        number: 0,
-        board: Ok(Board {
-            name: name.clone(),
-            memory: None,
-            address: None,
-            mac: None,
-            witness: false,
-        }),
-        name: Some(name),
+    let board = Board {
+        name: Name::new(LONE_BOARD).expect("the constant is a valid name"),
         memory: None,
-        link: None,
-    }
+        address: None,
+        mac: None,
+        witness: false,
+    };
+    ReadBoard::new(0, Ok(board))
 }
 
 /// Reads a `[[board]]`; where there are several, boards find each other by their addresses.
@@ -158,11 +167,8 @@ fn read_board(
     macs: &mut Macs,
     problems: &mut Vec<Problem>,
 ) -> ReadBoard {
-    let mut keys = Keys::new(table.value, table.span.clone(), "[[board]]", problems);
-    let name = read_name(&mut keys, "name = \"alpha\"");
-    if let Ok(name) = &name {
-        note_twice(&mut keys, name, &mut taken.names, "board");
-    }
+    let mut keys = Keys::of(table, "[[board]]", problems);
+    let name = read_name(&mut keys, "name = \"alpha\"", &mut taken.names, "board");
     let memory = read_memory(&mut keys, "memory", "memory = \"2G\"");
     let address = read_ipv4_settings(&mut keys, &mut taken.addresses);
     if several && !keys.has("address") && !keys.has("gateway") {
@@ -179,11 +185,10 @@ fn read_board(
     limit(&mut keys, &links, MAX_LINKS, ("a board", "links"));
     keys.finish();
     for link in &links {
-        Keys::new(link.value, link.span.clone(), "[[board.link]]", problems).finish();
+        Keys::of(link, "[[board.link]]", problems).finish();
     }
-    let name = name.map(|name| name.value);
-    let board = name.clone().map(|name| Board {
-        name,
+    let board = name.map(|name| Board {
+        name: name.value,
         memory: memory.as_ref().map(|memory| memory.value),
         address,
         mac: mac.map(|mac| mac.value),
@@ -192,7 +197,6 @@ fn read_board(
     ReadBoard {
         number: 0,
         board,
-        name: name.ok(),
         memory,
         link: links.first().map(|link| link.span.clone()),
     }
@@ -217,28 +221,23 @@ fn read_witness(
     taken: &mut Taken,
     problems: &mut Vec<Problem>,
 ) -> ReadBoard {
-    let mut keys = Keys::new(table.value, table.span.clone(), "[[witness]]", problems);
-    let name = read_name(&mut keys, "name = \"witness\"");
-    if let Ok(name) = &name {
-        note_twice(&mut keys, name, &mut taken.names, "board or witness");
-    }
+    let mut keys = Keys::of(table, "[[witness]]", problems);
+    let name = read_name(
+        &mut keys,
+        "name = \"witness\"",
+        &mut taken.names,
+        "board or witness",
+    );
     let address = read_ipv4_settings(&mut keys, &mut taken.addresses);
     keys.finish();
-    let name = name.map(|name| name.value);
-    let board = name.clone().map(|name| Board {
-        name,
+    let board = name.map(|name| Board {
+        name: name.value,
         memory: None,
         address,
         mac: None,
         witness: true,
     });
-    ReadBoard {
-        number: 0,
-        board,
-        name: name.ok(),
-        memory: None,
-        link: None,
-    }
+    ReadBoard::new(0, board)
 }
 
 /// The number of the board or witness that the package is for, which need not be said of a board that is `lone`.
@@ -248,30 +247,31 @@ pub fn choose_board(
     wanted: Option<&str>,
     problems: &mut Vec<Problem>,
 ) -> Checked<BoardNumber> {
-    let names: Vec<_> = boards
-        .iter()
-        .filter_map(|board| board.name.as_ref())
-        .map(Name::as_str)
-        .collect();
     let chosen = match wanted {
-        Some(wanted) => boards
-            .iter()
-            .find(|it| it.name.as_ref().is_some_and(|name| name.as_str() == wanted)),
-        None => boards.first().filter(|_| lone),
+        Some(wanted) => find_board(boards, wanted),
+        None => boards
+            .first()
+            .filter(|_| lone)
+            .map(|it| BoardNumber(it.number)),
     };
-    chosen
-        .map(|board| BoardNumber(board.number))
-        .ok_or_else(|| {
-            let message = match wanted {
-                Some(wanted) => format!("there is no board called \"{wanted}\""),
-                None => {
-                    "the cluster has several boards, and a package is for one of them".to_string()
-                }
-            };
-            let help = format!(
-                "choose one with --board; the boards are: {}",
-                names.join(", ")
-            );
-            report(problems, Problem::in_arguments(message, help))
-        })
+    chosen.ok_or_else(|| {
+        let message = match wanted {
+            Some(wanted) => format!("there is no board called \"{wanted}\""),
+            None => "the cluster has several boards, and a package is for one of them".to_string(),
+        };
+        let help = format!("choose one with --board; the boards are: {}", names(boards));
+        report(problems, Problem::in_arguments(message, help))
+    })
+}
+
+/// The number of the board called `name`.
+pub fn find_board(boards: &[ReadBoard], name: &str) -> Option<BoardNumber> {
+    let is_meant = |board: &&ReadBoard| board.name().is_some_and(|it| it.as_str() == name);
+    Some(BoardNumber(boards.iter().find(is_meant)?.number))
+}
+
+/// The boards' names, with commas between them.
+pub fn names(boards: &[ReadBoard]) -> String {
+    let names = boards.iter().filter_map(ReadBoard::name).map(Name::as_str);
+    Vec::from_iter(names).join(", ")
 }

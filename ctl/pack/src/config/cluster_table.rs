@@ -14,7 +14,7 @@ use toml::de::DeTable;
 use crate::config::guest::nic_address::DhcpOptions;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
-use crate::config::syntax::values::read_name;
+use crate::config::syntax::values::parse_name;
 
 /// The table of the cluster, as far as it could be read.
 pub struct ReadCluster {
@@ -35,8 +35,9 @@ pub struct ReadCluster {
 }
 
 pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) -> ReadCluster {
-    let mut keys = Keys::new(table.value, table.span.clone(), "[cluster]", problems);
-    let name = read_name(&mut keys, "name = \"home\"").map(|name| name.value);
+    let mut keys = Keys::of(table, "[cluster]", problems);
+    let name = keys.required_text("name", "name = \"home\"");
+    let name = name.and_then(|text| Ok(parse_name(&mut keys, &text, "a name")?.value));
     let console = match keys.text("console", "console = \"focus\"") {
         None => ConsoleMode::default(),
         Some(Located { value: "focus", .. }) => ConsoleMode::Focus,
@@ -50,7 +51,7 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
     let key = keys.text("key", "key = \"cluster.key\"");
     let ntp = read_server(&mut keys);
     let escape = read_escape(&mut keys);
-    let encrypt = keys.truth("encrypt", false).is_some_and(|it| it.value);
+    let encrypt = keys.is_true("encrypt", false);
     let range = LEASE_MS_MIN.into()..=LEASE_MS_MAX.into();
     let timeout = keys.timeout(
         "failover_timeout",
@@ -89,27 +90,17 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
 /// The escape key of boards' consoles, if it says so.
 fn read_escape(keys: &mut Keys<'_, '_, '_>) -> Option<u8> {
     let text = keys.text("escape", "escape = \"^o\"")?;
-    match text.value.parse::<EscapeKey>() {
-        Ok(key) => Some(key.byte()),
-        Err(help) => {
-            let message = format!("\"{}\" is no escape key", text.value);
-            keys.problem(text.span, message, help);
-            None
-        }
-    }
+    let message = format!("\"{}\" is no escape key", text.value);
+    let key = keys.accept(text.span, text.value.parse::<EscapeKey>(), message);
+    Some(key.ok()?.value.byte())
 }
 
 /// The server that boards ask for the time, if there is one.
 fn read_server(keys: &mut Keys<'_, '_, '_>) -> Option<[u8; 4]> {
     let server = keys.text("ntp", "ntp = \"10.7.0.254\"")?;
-    match server.value.parse::<Ipv4Addr>() {
-        Ok(address) => Some(address.octets()),
-        Err(_) => {
-            let message = format!("\"{}\" is no IPv4 address", server.value);
-            let help =
-                "boards ask no name server: give the time server's address, like \"10.7.0.254\"";
-            keys.problem(server.span, message, help);
-            None
-        }
-    }
+    let message = format!("\"{}\" is no IPv4 address", server.value);
+    let help = "boards ask no name server: give the time server's address, like \"10.7.0.254\"";
+    let address = server.value.parse::<Ipv4Addr>().map_err(|_| help);
+    let address = keys.accept(server.span, address, message).ok()?;
+    Some(address.value.octets())
 }

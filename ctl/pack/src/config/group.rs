@@ -15,7 +15,7 @@ use crate::config::guest::{PlannedGuest, ReadGuest, Shared, read_machine};
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::parse::{self, GroupSize, Ipv4Range};
 use crate::config::syntax::reported::Checked;
-use crate::config::syntax::values::{note_twice, read_name};
+use crate::config::syntax::values::read_name;
 
 /// The load at which a group grows unless it says otherwise, in percent of its members' vCPUs.
 pub const DEFAULT_BUSY_PERCENT: u8 = 70;
@@ -94,10 +94,9 @@ fn read_group(
     shared: &mut Shared<'_>,
     problems: &mut Vec<Problem>,
 ) -> ReadGroup {
-    let mut keys = Keys::new(table.value, table.span.clone(), HEADING, problems);
-    let name = read_name(&mut keys, "name = \"web\"");
+    let mut keys = Keys::of(table, HEADING, problems);
+    let name = read_name(&mut keys, "name = \"web\"", names, "group");
     if let Ok(name) = &name {
-        note_twice(&mut keys, name, names, "group");
         check_name(&mut keys, name, shared);
     }
     let size = keys
@@ -105,7 +104,6 @@ fn read_group(
         .map(|it| it.value);
     let size = keys.required("size", EXAMPLE_SIZE, size);
     let busy = keys.number("busy", 1..=100, "busy = 70");
-    let busy = busy.and_then(|it| u8::try_from(it.value).ok());
     let range = keys.parsed("addresses", EXAMPLE_ADDRESSES, parse::range);
     keys.refuse("was", "remove it; a group with another name is a new group");
     keys.refuse(
@@ -122,17 +120,12 @@ fn read_group(
     let mut template = read_machine(keys, name.map(|it| it.value), role, shared);
     template.copies = size.map_or(1, |it| it.min.into());
 
-    let mut keys = Keys::new(table.value, table.span.clone(), HEADING, problems);
+    let mut keys = Keys::of(table, HEADING, problems);
     let mut spec = || {
         let (name, size) = (template.name.clone()?, size?);
         let name = name.as_str();
-        let nic = template
-            .planned
-            .as_mut()
-            .map_err(|it| *it)?
-            .guest
-            .nics
-            .first_mut();
+        let planned = template.planned.as_mut().map_err(|it| *it)?;
+        let nic = planned.guest.nics.first_mut();
         let addresses = match &range {
             Some(Located { value, span }) => {
                 let claimed = claim_range(name, *value, size, nic, shared);
@@ -144,7 +137,7 @@ fn read_group(
             name: name.try_into().unwrap_or_default(),
             min: size.min,
             max: size.max,
-            busy_percent: busy.unwrap_or(DEFAULT_BUSY_PERCENT),
+            busy_percent: busy.as_ref().map_or(DEFAULT_BUSY_PERCENT, |it| it.value),
             addresses,
             manager: Manager::File,
         })

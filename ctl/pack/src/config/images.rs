@@ -88,14 +88,8 @@ impl FoundImage {
     /// # Errors
     /// It cannot be read.
     pub fn plain(path: &Path) -> Result<Self, Unusable> {
-        let used = Use::Initrd;
-        let measured = measure(&mut Content::open(path, used)?, |_| {})?;
-        Ok(Self {
-            image: measured.image,
-            path: path.to_path_buf(),
-            format: Format::File(used),
-            head: measured.head,
-        })
+        let format = Format::File(Use::Initrd);
+        Ok(measure(&mut format.open(path)?, path, format, |_| {})?)
     }
 
     /// A small image that has no file. Messages call it `name`.
@@ -264,19 +258,14 @@ impl Images {
         })
     }
 
-    /// Adds an image that has no file. Returns `None` if the package is full.
-    pub(crate) fn add_made(&mut self, found: FoundImage) -> Option<ImageNumber> {
+    /// Adds an image, unless an equal one is there. Returns `None` if the package is full.
+    pub(crate) fn insert(&mut self, found: FoundImage) -> Option<ImageNumber> {
         let image = found.image;
         if self.list.len() < MAX_IMAGES && self.list.iter().all(|it| it.image != image) {
             self.list.push(found);
         }
-        Some(ImageNumber(
-            self.list
-                .iter()
-                .position(|it| it.image == image)?
-                .try_into()
-                .ok()?,
-        ))
+        let index = self.list.iter().position(|it| it.image == image)?;
+        Some(ImageNumber(index.try_into().ok()?))
     }
 
     /// Reads a file once.
@@ -291,31 +280,18 @@ impl Images {
                         `volume = \"root\"`";
             return Err(Unusable::new(what, help));
         }
+        let help = "use the same file for several guests; a package does not hold as many images";
+        let too_many = || Unusable::new("is one image too many", help);
         if self.list.len() == MAX_IMAGES {
-            let help =
-                "use the same file for several guests; a package does not hold as many images";
-            return Err(Unusable::new("is one image too many", help));
+            return Err(too_many());
         }
-        let measured = measure(&mut content, |bytes| {
-            self.progress.more("reading", path, bytes)
-        })?;
+        let report = |bytes| self.progress.more("reading", path, bytes);
+        let found = measure(&mut content, path, format, report)?;
         if let Some(note) = content.note() {
             self.note(note);
         }
-        let image = measured.image;
-        let mut known = self.list.iter();
-        let known = known.position(|found| found.image.digest == image.digest);
-        let index = known.unwrap_or(self.list.len());
-        if known.is_none() {
-            self.list.push(FoundImage {
-                image,
-                path: path.to_path_buf(),
-                format,
-                head: measured.head,
-            });
-        }
         Ok(Read {
-            number: ImageNumber(u16::try_from(index).unwrap_or(u16::MAX)), // There are fewer, see `MAX_IMAGES`.
+            number: self.insert(found).ok_or_else(too_many)?,
             wrapping: content.wrapping(),
         })
     }
@@ -444,14 +420,13 @@ fn note_unusable(
     keys.problem(path.span.clone(), message, help)
 }
 
-/// What one pass over a file finds.
-struct Measured {
-    image: Image,
-    head: Vec<u8>,
-}
-
 /// Reads all of `content`, which is below 4 GiB, and tells `read` how many bytes each time.
-fn measure(content: &mut Content, read: impl Fn(usize)) -> io::Result<Measured> {
+fn measure(
+    content: &mut Content,
+    path: &Path,
+    format: Format,
+    read: impl Fn(usize),
+) -> io::Result<FoundImage> {
     let length = u32::try_from(content.length()).map_err(io::Error::other)?;
     let (mut sha, mut head) = (Sha256::new(), Vec::new());
     let crc32c = pass(content, |piece| {
@@ -465,7 +440,12 @@ fn measure(content: &mut Content, read: impl Fn(usize)) -> io::Result<Measured> 
         length,
         crc32c,
     };
-    Ok(Measured { image, head })
+    Ok(FoundImage {
+        image,
+        path: path.into(),
+        format,
+        head,
+    })
 }
 
 /// Reads all of `content` and gives its pieces to `each`, one after another; their CRC-32C.

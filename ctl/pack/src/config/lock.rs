@@ -242,30 +242,18 @@ impl Lock {
     /// The numbers of these boards and witnesses: those that they have, and for a new one the first that nobody had, or
     /// else that nobody has. None where there are too many.
     pub fn numbers(&self, names: &[Option<&Name>]) -> Vec<Option<u8>> {
-        let mut taken = self.boards.clone();
-        let known = |name: &&Name| self.boards.iter().position(|it| it == name.as_str());
-        let mut numbers: Vec<_> = names
-            .iter()
-            .map(|name| name.as_ref().and_then(known))
-            .collect();
-        for (number, _) in numbers.iter_mut().zip(names).filter(|it| it.0.is_none()) {
-            let free = |at: &usize| taken[*at].is_empty();
-            let at = if taken.len() < MAX_BOARDS {
-                taken.push(String::new());
-                Some(taken.len() - 1)
-            } else {
-                (0..taken.len()).find(free)
-            };
-            if let Some(at) = at {
-                taken[at] = "taken".into();
-            }
-            *number = at;
-        }
+        let never_used = self.boards.len()..MAX_BOARDS;
+        let removed = (0..self.boards.len()).filter(|at| self.boards[*at].is_empty());
+        let mut free = never_used.chain(removed);
+        let known = |name: &Name| self.boards.iter().position(|it| it == name.as_str());
         // There are at most 16.
-        let numbers = numbers.into_iter();
-        numbers
-            .map(|at| at.and_then(|at| u8::try_from(at).ok()))
-            .collect()
+        let number = |name: &Option<&Name>| {
+            name.and_then(known)
+                .or_else(|| free.next())?
+                .try_into()
+                .ok()
+        };
+        names.iter().map(number).collect()
     }
 
     /// Gives the board called `name` another number, so that its former one is nobody's.

@@ -9,11 +9,11 @@ use hearth_common::source::Problem;
 use sha2::{Digest as _, Sha256};
 use toml::de::DeTable;
 
-use crate::config::address_map::{AddressMap, Claim};
+use crate::config::address_map::Claim;
+use crate::config::guest::Shared;
 use crate::config::guest::nic::{Listed, read_rules};
-use crate::config::guest::nic_address::{DhcpOptions, read_settings};
+use crate::config::guest::nic_address::read_settings;
 use crate::config::guest::role::Role;
-use crate::config::images::Images;
 use crate::config::lock::Lock;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
@@ -39,22 +39,14 @@ pub fn read_ipv4_settings(
         }
         return None;
     };
-    let wrong = |keys: &mut Keys<'_, '_, '_>, text: Located<&str>, rule: OutOfRange| {
-        let message = format!("\"{}\" cannot be used here", text.value);
-        keys.problem(text.span, message, rule.to_string());
-    };
+    let unusable = |text: &str| format!("\"{text}\" cannot be used here");
     let parts = address.value.split_once('/');
     let parsed = parts.and_then(|(ip, prefix)| ip.parse().ok().zip(prefix.parse::<u8>().ok()));
     let place = parsed
         .ok_or(OutOfRange::Address)
         .and_then(|(ip, prefix)| Ipv4Cidr::new(ip, prefix, None));
-    let place = match place {
-        Ok(place) => place,
-        Err(rule) => {
-            wrong(keys, address, rule);
-            return None;
-        }
-    };
+    let place = keys.accept(address.span.clone(), place, unusable(address.value));
+    let place = place.ok()?.value;
     if seen.insert(place.address(), address.span.clone()).is_some() {
         let message = format!("another board has the address {}", place.address());
         keys.problem(
@@ -71,24 +63,15 @@ pub fn read_ipv4_settings(
         .parse()
         .map_err(|_| OutOfRange::Gateway)
         .and_then(|ip| Ipv4Cidr::new(place.address(), place.prefix(), Some(ip)));
-    through.map_err(|rule| wrong(keys, gateway, rule)).ok()
+    let through = keys.accept(gateway.span, through, unusable(gateway.value));
+    Some(through.ok()?.value)
 }
 
 /// The `mac` of a table, if it has a sound one.
 pub fn read_mac(keys: &mut Keys<'_, '_, '_>) -> Option<Located<Mac>> {
     let text = keys.text("mac", EXAMPLE_MAC)?;
-    match text.value.parse() {
-        Ok(value) => Some(Located {
-            value,
-            span: text.span,
-        }),
-        Err(rule) => {
-            let message = format!("\"{}\" cannot be a NIC's address", text.value);
-            let rule: OutOfRange = rule;
-            keys.problem(text.span, message, rule.to_string());
-            None
-        }
-    }
+    let message = format!("\"{}\" cannot be a NIC's address", text.value);
+    keys.accept(text.span, text.value.parse(), message).ok()
 }
 
 /// The Ethernet addresses that have been given.
@@ -194,33 +177,18 @@ impl Seed {
     }
 }
 
-/// What the NICs of all guests are checked against.
-pub struct NicContext<'a> {
-    pub macs: &'a mut Macs,
-    pub addresses: &'a mut AddressMap,
-    /// The cluster's defaults.
-    pub dhcp: &'a DhcpOptions,
-    /// Collects notes for the operator.
-    pub images: &'a mut Images,
-}
-
 /// The NICs of a guest, if all are sound. Those without a seed are only read.
 pub fn read_nics(
     tables: &[Located<&DeTable<'_>>],
     guest: &str,
     role: Role,
     seed: &Seed,
-    shared: NicContext<'_>,
+    shared: &mut Shared<'_>,
     problems: &mut Vec<Problem>,
 ) -> Checked<Vec<Nic>> {
     let mut nics = Vec::new();
     for (index, table) in tables.iter().enumerate().take(MAX_NICS) {
-        let mut keys = Keys::new(
-            table.value,
-            table.span.clone(),
-            role.nic_heading(),
-            problems,
-        );
+        let mut keys = Keys::of(table, role.nic_heading(), problems);
         if role != Role::Guest {
             keys.refuse("mac", "remove it; the cluster gives each member its own");
         }
@@ -233,7 +201,7 @@ pub fn read_nics(
             Ok(mac.value)
         });
         let rules = read_rules(&mut keys, &mut shared.macs.listed);
-        let address = read_settings(&mut keys, role, index, shared.dhcp);
+        let address = read_settings(&mut keys, role, index, &shared.dhcp);
         if let (Role::Guest, Some(address)) = (role, &address) {
             let claim = Claim::guest(guest, &address.value, rules.vlan);
             keys.checked(address.span.clone(), shared.addresses.add(claim));

@@ -107,7 +107,7 @@ pub(crate) fn read(
 ) -> NotifyConfig {
     let mut targets: Vec<NotifyTarget> = Vec::new();
     for table in tables.iter().take(MAX_TARGETS) {
-        let mut keys = Keys::new(table.value, table.span.clone(), "[[notify]]", problems);
+        let mut keys = Keys::of(table, "[[notify]]", problems);
         let name = keys.parsed("name", "name = \"phone\"", parse_name);
         let Some(channel) = read_channel(&mut keys, folder) else {
             continue;
@@ -185,7 +185,7 @@ fn read_mail(keys: &mut Keys<'_, '_, '_>, folder: &Path) -> Option<Mail> {
     let to: Vec<_> = to?.into_iter().map(|it| it.value).collect();
     if !(1..=MAX_RECIPIENTS).contains(&to.len()) {
         let help = format!("give 1 to {MAX_RECIPIENTS} addresses");
-        keys.problem(keys.span.clone(), "`to` is empty or too long", help);
+        keys.table_problem("`to` is empty or too long", help);
     }
     // A path without a slash would be looked up in PATH.
     let program = |path: Located<PathBuf>| Path::new(".").join(folder).join(path.value);

@@ -124,17 +124,12 @@ impl Outline {
 
 /// What is kept beside the configuration; nothing if it has no such file.
 fn lock_of(source: &Source, problems: &mut Vec<Problem>) -> Lock {
-    match Lock::read(&source.path) {
-        Ok(lock) => lock.unwrap_or_default(),
-        Err(failure) => {
-            let Failure::Trouble(trouble) = failure else {
-                return Lock::default();
-            };
-            let help = "boards that run were given their numbers by it";
-            problems.push(Problem::in_arguments(trouble, help));
-            Lock::default()
-        }
+    let lock = Lock::read(&source.path);
+    if let Err(Failure::Trouble(trouble)) = &lock {
+        let help = "boards that run were given their numbers by it";
+        problems.push(Problem::in_arguments(trouble, help));
     }
+    lock.ok().flatten().unwrap_or_default()
 }
 
 /// Reads what `source` says of the cluster itself, and leaves its guests alone.
@@ -157,8 +152,7 @@ fn read_outline(source: &Source, is_whole: bool) -> Result<Outline, Vec<Problem>
     let document = parse(source)?;
     let mut problems = Vec::new();
     let mut keys = Keys::new(&document, 0..0, "the file", &mut problems);
-    let cluster = keys.table("cluster", EXAMPLE_CLUSTER);
-    let cluster = keys.required("cluster", "[cluster] and below it name = \"home\"", cluster);
+    let cluster = cluster_table(&mut keys);
     let boards = keys.tables("board", EXAMPLE_BOARD);
     let witnesses = keys.tables("witness", EXAMPLE_WITNESS);
     limit_witnesses(&mut keys, &boards, &witnesses);
@@ -239,31 +233,19 @@ pub fn load_guest_with_policy(
     let table = tables
         .first()
         .ok_or_else(|| keys.missing("guest", "[[guest]] and below it name, memory and kernel"));
-    if let Some((key, _)) = tables
-        .first()
-        .and_then(|it| it.value.get_key_value("backup"))
-    {
-        let help =
-            "[backup] in cluster.toml covers this guest; for other settings, move the guest there";
-        keys.problem(key.span(), "`backup` has no effect in this file", help);
-    }
-    if let Some((key, _)) = tables
-        .first()
-        .and_then(|it| it.value.get_key_value("after"))
-    {
-        let help = "only guests in cluster.toml have an order: move the guest there";
-        keys.problem(key.span(), "`after` has no effect in this file", help);
+    let for_backup =
+        "[backup] in cluster.toml covers this guest; for other settings, move the guest there";
+    let for_after = "only guests in cluster.toml have an order: move the guest there";
+    for (key, help) in [("backup", for_backup), ("after", for_after)] {
+        if let Some((found, _)) = tables.first().and_then(|it| it.value.get_key_value(key)) {
+            let message = format!("`{key}` has no effect in this file");
+            keys.problem(found.span(), message, help);
+        }
     }
     keys.finish();
     let hosts = (0..).zip(&outline.boards).filter(|it| !it.1.witness);
     let hosts: Vec<_> = hosts
-        .map(|(number, board)| ReadBoard {
-            number,
-            board: Ok(board.clone()),
-            name: Some(board.name.clone()),
-            memory: None,
-            link: None,
-        })
+        .map(|(number, board)| ReadBoard::new(number, Ok(board.clone())))
         .collect();
     let images = Images::new(Progress::new(observer));
     let cluster = (Ok(&outline.cluster), &outline.lock);
@@ -325,12 +307,7 @@ fn read(
     problems: &mut Vec<Problem>,
 ) -> Checked<Plan> {
     let mut keys = Keys::new(document, 0..0, "the file", problems);
-    let cluster_table = keys.table("cluster", EXAMPLE_CLUSTER);
-    let cluster_table = keys.required(
-        "cluster",
-        "[cluster] and below it name = \"home\"",
-        cluster_table,
-    );
+    let cluster_table = cluster_table(&mut keys);
     let board_tables = keys.tables("board", EXAMPLE_BOARD);
     let witness_tables = keys.tables("witness", EXAMPLE_WITNESS);
     let guest_tables = keys.tables("guest", EXAMPLE_GUEST);
@@ -361,8 +338,7 @@ fn read(
     keys.finish();
     // A line that is appended to the file lands in this table, whose other keys only a lab checks.
     if let Some(lab) = lab_table {
-        Keys::new(lab.value, lab.span, "[lab]", problems)
-            .refuse("encrypt", "move it under [cluster]");
+        Keys::of(&lab, "[lab]", problems).refuse("encrypt", "move it under [cluster]");
     }
     let folder = path.parent().unwrap_or(Path::new(""));
     // These are no part of a package either, but this is where people look for their mistakes.
@@ -456,6 +432,12 @@ fn read(
         problems.extend(check_cluster_state(&plan, &spans));
     }
     Ok(plan)
+}
+
+/// The table `[cluster]`, which every file must have.
+fn cluster_table<'a, 'i>(keys: &mut Keys<'_, 'a, 'i>) -> Checked<Located<&'a DeTable<'i>>> {
+    let table = keys.table("cluster", EXAMPLE_CLUSTER);
+    keys.required("cluster", "[cluster] and below it name = \"home\"", table)
 }
 
 /// The tables of groups or services, which live in the cluster state. A lone board has none.

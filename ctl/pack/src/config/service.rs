@@ -22,7 +22,7 @@ use crate::config::guest::{ReadGuest, Shared};
 use crate::config::lock::Lock;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::parse::{self, Endpoint, port_text};
-use crate::config::syntax::values::{note_twice, read_name};
+use crate::config::syntax::values::read_name;
 
 const EXAMPLE_ADDRESS: &str = "address = \"10.7.0.50:80\"";
 const EXAMPLE_PORTS: &str = "ports = [80, \"443:8443\", \"53/udp\"]";
@@ -63,7 +63,7 @@ pub fn read_services(
         services: Vec::new(),
     };
     for table in tables {
-        let mut keys = Keys::new(table.value, table.span.clone(), "[[service]]", problems);
+        let mut keys = Keys::of(table, "[[service]]", problems);
         let service = reader.read(&mut keys, shared);
         reader.services.extend(service);
         keys.finish();
@@ -92,10 +92,7 @@ impl ServiceReader<'_> {
         keys: &mut Keys<'_, '_, '_>,
         shared: &mut Shared<'_>,
     ) -> Option<ServiceSpec> {
-        let name = read_name(keys, "name = \"www\"").ok();
-        if let Some(name) = &name {
-            note_twice(keys, name, &mut self.names, "service");
-        }
+        let name = read_name(keys, "name = \"www\"", &mut self.names, "service").ok();
         keys.require("address", EXAMPLE_ADDRESS);
         let endpoint = keys.parsed("address", EXAMPLE_ADDRESS, parse::endpoint);
         let placed_ports = read_ports(keys, endpoint.as_ref());
@@ -153,11 +150,11 @@ impl ServiceReader<'_> {
     ) -> Option<Backends> {
         if to.is_empty() {
             let help = format!("name them like this: {EXAMPLE_TO}");
-            keys.problem(keys.span.clone(), "this service has no back ends", help);
+            keys.table_problem("this service has no back ends", help);
         }
         if to.len() > SERVICE_BACKENDS {
             let message = format!("a service has at most {SERVICE_BACKENDS} back ends");
-            keys.problem(keys.span.clone(), message, "split it into several services");
+            keys.table_problem(message, "split it into several services");
         }
         if let [only] = to
             && let Some(name) = only.value.strip_prefix(GROUP_PREFIX)
@@ -231,17 +228,14 @@ fn read_ports(
 ) -> Vec<Located<ServicePort>> {
     let listed = keys.parsed_list("ports", EXAMPLE_PORTS, parse::port);
     let is_reported = endpoint.is_none() || (listed.is_none() && keys.has("ports"));
-    let first = endpoint.and_then(|it| {
-        let (value, span) = (it.value.port?, it.span.clone());
-        Some(Located { value, span })
-    });
+    let first = endpoint.and_then(|it| Some(Located::new(it.value.port?, it.span.clone())));
     let ports: Vec<_> = first
         .into_iter()
         .chain(listed.into_iter().flatten())
         .collect();
     if ports.is_empty() && !is_reported {
         let help = format!("write {EXAMPLE_ADDRESS}, or add {EXAMPLE_PORTS}");
-        keys.problem(keys.span.clone(), "this service has no port", help);
+        keys.table_problem("this service has no port", help);
     }
     if let Some(extra) = ports.get(SERVICE_PORTS) {
         let help = format!(
@@ -262,11 +256,11 @@ fn read_ports(
 
 fn read_check(keys: &mut Keys<'_, '_, '_>, ports: &[ServicePort]) -> Option<HealthCheck> {
     let http = keys.parsed("http", "http = \"/health\"", parse::http_path);
-    let port = keys.number("check_port", 1..=u16::MAX.into(), "check_port = 8080");
+    let port = keys.number("check_port", 1..=u16::MAX, "check_port = 8080");
     if ports.is_empty() || (port.is_none() && keys.has("check_port")) {
         return None;
     }
-    let port = port.and_then(|it| u16::try_from(it.value).ok());
+    let port = port.map(|it| it.value);
     let (path, span) = http.map(|it| (it.value, it.span)).unzip();
     keys.checked(span.unwrap_or_default(), parse::check(ports, path, port))
 }

@@ -22,7 +22,7 @@ pub fn read(
     let name_of = |at: usize| names[at].as_ref().map_or("this guest", |it| it.as_str());
     let mut order = vec![GuestSet::EMPTY; tables.len()];
     for (at, table) in tables.iter().enumerate() {
-        let mut keys = Keys::new(table.value, table.span.clone(), "[[guest]]", problems);
+        let mut keys = Keys::of(table, "[[guest]]", problems);
         for text in keys.texts("after", EXAMPLE).unwrap_or_default() {
             let (message, help) = match (0..names.len()).find(|it| name_of(*it) == text.value) {
                 _ if is_lone => (

@@ -88,14 +88,14 @@ fn write_beside(path: &Path, plan: &Plan, key: &[u8; KEY_BYTES]) -> io::Result<(
             .mode(ENTRY_MODE)
             .nlink(1)
     };
-    let length = u32::try_from(manifest.len()).map_err(io::Error::other)?;
-    let mut writer = entry(MANIFEST_ENTRY, 0).write(&mut out, length);
-    writer.write_all(&manifest)?;
-    writer.finish()?;
-    // 32 bytes.
-    let mut writer = entry(KEY_ENTRY, 1).write(&mut out, KEY_BYTES as u32);
-    writer.write_all(key)?;
-    writer.finish()?;
+    let add = |out: &mut BufWriter<_>, name, number, bytes: &[u8]| {
+        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+        let mut writer = entry(name, number).write(out, length);
+        writer.write_all(bytes)?;
+        writer.finish().map(drop)
+    };
+    add(&mut out, MANIFEST_ENTRY, 0, &manifest)?;
+    add(&mut out, KEY_ENTRY, 1, key)?;
     let images = plan.images.iter().filter(|_| !plan.is_for_witness());
     for (found, number) in images.zip(2..) {
         let name = EntryName::Image(found.image.digest).to_string();
@@ -107,9 +107,7 @@ fn write_beside(path: &Path, plan: &Plan, key: &[u8; KEY_BYTES]) -> io::Result<(
     let length = plan.settings.encode(&mut room);
     if length > 0 {
         // A few bytes; whoever reads it finds it by its name.
-        let mut writer = entry(SETTINGS_ENTRY, u32::MAX).write(&mut out, length as u32);
-        writer.write_all(&room[..length])?;
-        writer.finish()?;
+        add(&mut out, SETTINGS_ENTRY, u32::MAX, &room[..length])?;
     }
     cpio::newc::trailer(&mut out)?;
     out.into_inner()?.finish()

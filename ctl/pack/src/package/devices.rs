@@ -266,9 +266,8 @@ impl fmt::Display for Devices {
             (self.virtio_console, "virtio console"),
             (self.entropy, "random numbers"),
         ];
-        let others: Vec<_> = others.iter().filter(|(has, _)| *has).collect();
-        if !others.is_empty() {
-            let names: Vec<_> = others.iter().map(|(_, name)| *name).collect();
+        let names: Vec<_> = others.iter().filter(|it| it.0).map(|it| it.1).collect();
+        if !names.is_empty() {
             writeln!(f, "  also: {}", names.join(", "))?;
         }
         Ok(())

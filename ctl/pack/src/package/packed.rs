@@ -123,17 +123,9 @@ impl Packed {
 
 impl fmt::Display for Packed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            package,
-            bytes,
-            cluster,
-            board,
-            witness,
-            guests,
-            ..
-        } = self;
-        let (package, size) = (package.display(), Size(*bytes));
-        let role = if *witness { "witness" } else { "board" };
+        let (cluster, board, guests) = (&self.cluster, &self.board, &self.guests);
+        let (package, size) = (self.package.display(), Size(self.bytes));
+        let role = if self.witness { "witness" } else { "board" };
         for remark in self.remarks() {
             writeln!(f, "{remark}")?;
         }
@@ -219,6 +211,9 @@ pub fn summary(
             board: name(guest.first_board().0.into()).unwrap_or_default(),
         }
     };
+    let missing = plan.images.missing.iter().map(|image| {
+        format!("{image} is not there: where no board has the volume yet, it cannot be made")
+    });
     Ok(Packed {
         package: package.to_path_buf(),
         bytes,
@@ -232,19 +227,9 @@ pub fn summary(
             let used = || plan.boards.iter().filter(|board| !board.is_unused());
             used().count() == 2 && used().all(|board| !board.witness)
         },
-        notes: plan
-            .images
-            .notes()
-            .iter()
-            .cloned()
-            .chain(plan.images.missing.iter().map(|it| missing_note(it)))
-            .collect(),
+        notes: plan.images.notes().iter().cloned().chain(missing).collect(),
         package_notes: plan.images.notes().to_vec(),
         guests: plan.machines().map(guest).collect(),
         balancing: Balancing::of(&manifest),
     })
-}
-
-fn missing_note(image: &str) -> String {
-    format!("{image} is not there: where no board has the volume yet, it cannot be made")
 }

@@ -1,9 +1,9 @@
 //! The boards on which a guest starts, may run, and keeps its volumes.
 
 use cluster_proto::limits::{BOARDS, REPLICAS};
-use cluster_proto::manifest::{BoardNumber, Name};
+use cluster_proto::manifest::BoardNumber;
 
-use crate::config::boards::ReadBoard;
+use crate::config::boards::{ReadBoard, find_board, names};
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 
@@ -13,29 +13,21 @@ pub fn read_board(
     boards: &[ReadBoard],
 ) -> Checked<Option<BoardNumber>> {
     let text = keys.optional_text("board", "board = \"alpha\"")?;
-    text.map(|text| find_board(keys, &text, boards)).transpose()
+    text.map(|text| known_board(keys, &text, boards))
+        .transpose()
 }
 
 /// The board called `text`; noted if there is none.
-fn find_board(
+fn known_board(
     keys: &mut Keys<'_, '_, '_>,
     text: &Located<&str>,
     boards: &[ReadBoard],
 ) -> Checked<BoardNumber> {
-    let names = || {
-        boards
-            .iter()
-            .map(|board| board.name.as_ref().map(Name::as_str))
-    };
-    let place = names().position(|name| name == Some(text.value));
-    place
-        .map(|at| BoardNumber(boards[at].number))
-        .ok_or_else(|| {
-            let known: Vec<_> = names().flatten().collect();
-            let message = format!("there is no board called \"{}\"", text.value);
-            let help = format!("name one of the boards: {}", known.join(", "));
-            keys.problem(text.span.clone(), message, help)
-        })
+    find_board(boards, text.value).ok_or_else(|| {
+        let message = format!("there is no board called \"{}\"", text.value);
+        let help = format!("name one of the boards: {}", names(boards));
+        keys.problem(text.span.clone(), message, help)
+    })
 }
 
 /// The boards that can have the replicated volumes of a guest: where it starts, and the next by number that may run it.
@@ -67,7 +59,7 @@ pub fn read_allowed(
     let texts = keys.optional("allowed", texts)?.unwrap_or_default();
     let found: Vec<_> = texts
         .iter()
-        .map(|text| find_board(keys, text, boards))
+        .map(|text| known_board(keys, text, boards))
         .collect();
     let found: Checked<Vec<BoardNumber>> = found.into_iter().collect();
     let allowed = found?.into_iter().fold(0, |all, board| all | bit(board));

@@ -98,9 +98,7 @@ pub fn read_options(keys: &mut Keys<'_, '_, '_>, defaults: MachineOptions) -> Ma
             .unwrap_or(defaults.bus),
         on_poweroff: read_choice(keys, "on_poweroff", actions, action_name)
             .unwrap_or(defaults.on_poweroff),
-        has_agent_port: keys
-            .truth("agent", defaults.has_agent_port)
-            .is_some_and(|it| it.value),
+        has_agent_port: keys.is_true("agent", defaults.has_agent_port),
         ..defaults
     }
 }

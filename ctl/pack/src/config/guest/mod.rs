@@ -42,11 +42,11 @@ use crate::config::guest::role::{Role, template_name};
 use crate::config::guest::start::{read_command_line, read_firmware, read_kernel};
 use crate::config::images::Images;
 use crate::config::lock::Lock;
-use crate::config::network::{Macs, NicContext, Seed, nic_tables, read_nics};
+use crate::config::network::{Macs, Seed, nic_tables, read_nics};
 use crate::config::pins::{FirmwareStore, Pin, PinnedSeeds};
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
-use crate::config::syntax::values::{note_twice, read_memory, read_name};
+use crate::config::syntax::values::{read_memory, read_name};
 use crate::config::uuid::Uuid;
 
 const EXAMPLE_MEMORY: &str = "memory = \"256M\"";
@@ -192,10 +192,7 @@ impl<'s> Shared<'s> {
 
     /// Reserves a guest's `uuid`, or else its `default`.
     fn claim_uuid(&mut self, keys: &mut Keys<'_, '_, '_>, default: Option<Uuid>) -> Option<Uuid> {
-        let default = default.map(|value| Located {
-            value,
-            span: keys.span.clone(),
-        });
+        let default = default.map(|value| Located::new(value, keys.span.clone()));
         let Located { value, span } = read_uuid(keys).or(default)?;
         if !self.uuids.insert(value) {
             keys.problem(
@@ -214,11 +211,8 @@ pub fn read_guest(
     shared: &mut Shared<'_>,
     problems: &mut Vec<Problem>,
 ) -> ReadGuest {
-    let mut keys = Keys::new(table.value, table.span.clone(), "[[guest]]", problems);
-    let name = read_name(&mut keys, "name = \"web\"");
-    if let Ok(name) = &name {
-        note_twice(&mut keys, name, &mut shared.names, "guest");
-    }
+    let mut keys = Keys::of(table, "[[guest]]", problems);
+    let name = read_name(&mut keys, "name = \"web\"", &mut shared.names, "guest");
     keys.skip("backup");
     keys.skip("after");
     read_machine(keys, name.map(|name| name.value), Role::Guest, shared)
@@ -243,14 +237,13 @@ pub fn read_machine(
     let allowed = read_allowed(&mut keys, shared.boards, board.ok().flatten());
     let [apart, prefer_apart] = ["apart", "prefer_apart"].map(|key| {
         let set = keys.number(key, 0..=255, &format!("{key} = 1"));
-        set.map_or(0, |set| u8::try_from(set.value).unwrap_or(0))
+        set.map_or(0, |set| set.value)
     });
     let starts = read_wanted(&mut keys);
     let vcpus = read_vcpus(&mut keys);
     let has_firmware = starts_by_firmware(&mut keys);
     let memory = read_guest_memory(&mut keys, has_firmware);
     let priority = keys.number("priority", 0..=255, "priority = 100");
-    let priority = priority.and_then(|it| u8::try_from(it.value).ok());
     let command_line = read_command_line(&mut keys);
     let seed = Seed::of(
         shared.lock,
@@ -269,31 +262,18 @@ pub fn read_machine(
         let pinned = pin
             .filter(|_| !keys.has("firmware"))
             .and_then(|it| shared.pinned_firmware(it));
-        let start = read_firmware(
-            &mut keys,
-            &mut shared.images,
-            shared.folder,
-            memory.as_ref().ok(),
-            pinned.as_deref(),
-        );
+        let start = read_firmware(&mut keys, shared, memory.as_ref().ok(), pinned.as_deref());
         let uuid = shared.claim_uuid(&mut keys, pin.map(|it| it.uuid).or(seed.uuid()));
         (start, MachineOptions::uefi(uuid.map_or([0; 16], |it| it.0)))
     } else {
-        (
-            read_kernel(
-                &mut keys,
-                &mut shared.images,
-                shared.folder,
-                memory.as_ref().ok(),
-            ),
-            MachineOptions::KERNEL,
-        )
+        let start = read_kernel(&mut keys, shared, memory.as_ref().ok());
+        (start, MachineOptions::KERNEL)
     };
     let machine = read_options(&mut keys, defaults);
     let cloud = keys.table("cloud", role.cloud_heading());
-    let virtio_console = keys.truth("virtio_console", false);
-    let entropy = keys.truth("entropy", true);
-    let stay = keys.truth("stay", false);
+    let virtio_console = keys.is_true("virtio_console", false);
+    let entropy = keys.is_true("entropy", true);
+    let stay = keys.is_true("stay", false);
     let protection = protect::read(&mut keys);
     let (disk_tables, nic_tables) = (disk_tables(&mut keys, role), nic_tables(&mut keys, role));
     let context = CheckContext {
@@ -306,19 +286,8 @@ pub fn read_machine(
     let span = keys.span.clone();
     let problems = keys.finish();
 
-    let nics = read_nics(
-        &nic_tables,
-        name.as_ref().map_or("", Name::as_str),
-        role,
-        &seed,
-        NicContext {
-            macs: &mut shared.macs,
-            addresses: &mut shared.addresses,
-            dhcp: &shared.dhcp,
-            images: &mut shared.images,
-        },
-        problems,
-    );
+    let shown = name.as_ref().map_or("", Name::as_str);
+    let nics = read_nics(&nic_tables, shown, role, &seed, shared, problems);
     let nobody = Name::new("guest").expect("it is a valid name");
     // A group has no `board`, so its volumes are checked as if they began on the first one that it may use.
     let may_be_first = |number: &u8| {
@@ -378,7 +347,7 @@ pub fn read_machine(
             name: own_name?,
             vcpus: vcpus?,
             memory: amount?,
-            priority: priority.map_or(DEFAULT_PRIORITY, Priority),
+            priority: priority.map_or(DEFAULT_PRIORITY, |it| Priority(it.value)),
             kernel: start.kernel,
             initrd: start.initrd,
             command_line: command_line?,
@@ -391,9 +360,9 @@ pub fn read_machine(
             starts: starts? && role == Role::Guest,
             disks: disks.into_iter().collect(),
             nics: nics?.into_iter().collect(),
-            virtio_console: virtio_console.is_some_and(|it| it.value),
-            entropy: entropy.is_some_and(|it| it.value),
-            stay: stay.is_some_and(|it| it.value),
+            virtio_console,
+            entropy,
+            stay,
             protect: protection.as_ref().map_or(Protection::None, |it| it.value),
         };
         Ok(PlannedGuest {
@@ -412,21 +381,16 @@ pub fn read_machine(
     if let (Some(key), Ok(planned)) = (protection, &planned) {
         problems.extend(protect::check(key, &planned.guest, shared.boards.len()));
     }
-    let bound = role == Role::Guest
-        && planned.as_ref().is_ok_and(|planned| {
-            let local = |backing: &Backing| matches!(backing, Backing::Local { .. });
-            let guest = &planned.guest;
-            guest.board.is_some() || guest.disks.iter().any(|disk| local(&disk.backing))
-        });
-    let first = planned
-        .as_ref()
-        .ok()
-        .map(|planned| planned.guest.first_board());
+    let is_local = |backing: &Backing| matches!(backing, Backing::Local { .. });
+    let bound = planned.as_ref().ok().map(|it| &it.guest).filter(|guest| {
+        let has_local = guest.disks.iter().any(|disk| is_local(&disk.backing));
+        role == Role::Guest && (guest.board.is_some() || has_local)
+    });
     ReadGuest {
         name,
         copies: 1,
         memory: memory.ok(),
-        board: first.filter(|_| bound).map(|board| usize::from(board.0)),
+        board: bound.map(|guest| guest.first_board().0.into()),
         planned,
     }
 }
@@ -455,22 +419,17 @@ fn read_guest_memory(
 }
 
 fn read_vcpus(keys: &mut Keys<'_, '_, '_>) -> Checked<VcpuCount> {
-    let count = keys.number("vcpus", 1..=VcpuCount::MAX.into(), EXAMPLE_VCPUS);
-    let count = count
-        .and_then(|it| u8::try_from(it.value).ok())
-        .unwrap_or(1);
+    let count = keys.number("vcpus", 1..=VcpuCount::MAX, EXAMPLE_VCPUS);
+    let count = count.map_or(1, |it| it.value);
     keys.required("vcpus", EXAMPLE_VCPUS, VcpuCount::new(count).ok())
 }
 
 /// What a guest was called before, if it says so.
 fn read_former(keys: &mut Keys<'_, '_, '_>) -> Option<Name> {
     let text = keys.text("was", "was = \"web\"")?;
-    let name = Name::new(text.value);
-    name.map_err(|rule| {
-        let message = format!("\"{}\" was no name", text.value);
-        keys.problem(text.span, message, rule.to_string());
-    })
-    .ok()
+    let message = format!("\"{}\" was no name", text.value);
+    let name = keys.accept(text.span, Name::new(text.value), message);
+    Some(name.ok()?.value)
 }
 
 /// Whether a guest is started in the beginning.

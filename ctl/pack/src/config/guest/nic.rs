@@ -54,7 +54,7 @@ pub fn read_rules(keys: &mut Keys<'_, '_, '_>, listed: &mut Listed) -> NicRules 
     let range = MULTICAST_MIN..=MULTICAST_MAX;
     let multicast = keys.number("multicast", range, EXAMPLE_MULTICAST);
     rules.multicast = multicast.map(|it| it.value);
-    rules.xdp = keys.truth("xdp", false).is_some_and(|it| it.value);
+    rules.xdp = keys.is_true("xdp", false);
     rules.vlan = read_vlan(keys);
     let trunk = keys.truth("trunk", false).filter(|it| it.value);
     rules.trunk = trunk.is_some();
@@ -68,6 +68,5 @@ pub fn read_rules(keys: &mut Keys<'_, '_, '_>, listed: &mut Listed) -> NicRules 
 
 /// The `vlan` of a NIC or a service.
 pub fn read_vlan(keys: &mut Keys<'_, '_, '_>) -> Option<u16> {
-    let vlan = keys.number("vlan", 1..=VLAN_MAX.into(), EXAMPLE_VLAN)?;
-    u16::try_from(vlan.value).ok()
+    Some(keys.number("vlan", 1..=VLAN_MAX, EXAMPLE_VLAN)?.value)
 }

@@ -102,10 +102,9 @@ fn read_check(keys: &mut Keys<'_, '_, '_>, context: &CheckContext) -> Option<Gue
     let interval_s = seconds("check_interval", 1, CHECK_INTERVAL_MAX_S);
     let failures = keys.number(
         "check_failures",
-        1..=CHECK_FAILURES_MAX.into(),
+        1..=CHECK_FAILURES_MAX,
         "check_failures = 3",
     );
-    let failures = failures.and_then(|it| u8::try_from(it.value).ok());
     let probe = probe?;
     if let Some((message, help)) = obstacle(&probe.value, context) {
         keys.problem(probe.span, message, help);
@@ -114,7 +113,7 @@ fn read_check(keys: &mut Keys<'_, '_, '_>, context: &CheckContext) -> Option<Gue
         probe: probe.value,
         startup_s: startup_s.unwrap_or(GuestCheck::DEFAULT_STARTUP_S),
         interval_s: interval_s.unwrap_or(GuestCheck::DEFAULT_INTERVAL_S),
-        failures: failures.unwrap_or(GuestCheck::DEFAULT_FAILURES),
+        failures: failures.map_or(GuestCheck::DEFAULT_FAILURES, |it| it.value),
     })
 }
 

@@ -39,13 +39,10 @@ pub fn against(
 /// Reads the key, if it is there and sound.
 pub(crate) fn read(keys: &mut Keys<'_, '_, '_>) -> Option<Located<Protection>> {
     let Located { value, span } = keys.text("protect", "protect = \"memory\"")?;
-    let Some(value) = KINDS.into_iter().find(|kind| name(*kind) == value) else {
-        let message = format!("there is no protection called \"{value}\"");
-        let help = "write \"memory\" (the guest loses nothing with its board), \"snapshot\" (it loses some seconds) or \"none\" (it boots again)";
-        keys.problem(span, message, help);
-        return None;
-    };
-    Some(Located { value, span })
+    let kind = KINDS.into_iter().find(|kind| name(*kind) == value);
+    let message = format!("there is no protection called \"{value}\"");
+    let help = "write \"memory\" (the guest loses nothing with its board), \"snapshot\" (it loses some seconds) or \"none\" (it boots again)";
+    keys.accept(span, kind.ok_or(help), message).ok()
 }
 
 /// What keeps a guest of a cluster with so many boards from being protected as its key says.

@@ -6,7 +6,7 @@ use cluster_proto::manifest::{CommandLine, ImageNumber, MemoryMib};
 use el2_hyp::image::{ImageError, Kernel, KernelKind, Pages};
 use hearth_common::source::resolve;
 
-use crate::config::images::Images;
+use crate::config::guest::Shared;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::{Checked, Reported};
 use crate::formats::content::Use;
@@ -28,8 +28,7 @@ pub struct Start {
 /// The kernel and initrd of a guest, which must fit its memory.
 pub fn read_kernel(
     keys: &mut Keys<'_, '_, '_>,
-    images: &mut Images,
-    folder: &Path,
+    Shared { images, folder, .. }: &mut Shared<'_>,
     memory: Option<&Located<MemoryMib>>,
 ) -> Checked<Start> {
     let kernel_text = keys.required_text("kernel", EXAMPLE_KERNEL);
@@ -72,8 +71,7 @@ pub fn read_kernel(
 /// The firmware of a guest: the one that it names, or else the `pinned` file, or else Debian's.
 pub fn read_firmware(
     keys: &mut Keys<'_, '_, '_>,
-    images: &mut Images,
-    folder: &Path,
+    Shared { images, folder, .. }: &mut Shared<'_>,
     memory: Option<&Located<MemoryMib>>,
     pinned: Option<&Path>,
 ) -> Checked<Start> {
@@ -92,10 +90,9 @@ pub fn read_firmware(
             "give the guest more memory, or a `kernel`",
         ));
     } else {
-        let pinned = pinned.and_then(Path::to_str).map(|value| Located {
-            value,
-            span: keys.span.clone(),
-        });
+        let pinned = pinned
+            .and_then(Path::to_str)
+            .map(|value| Located::new(value, keys.span.clone()));
         images.add_firmware(keys, Path::new(""), pinned.as_ref())?
     };
     Ok(Start {

@@ -30,6 +30,12 @@ pub struct Located<T> {
     pub span: Range<usize>,
 }
 
+impl<T> Located<T> {
+    pub fn new(value: T, span: Range<usize>) -> Self {
+        Self { value, span }
+    }
+}
+
 /// A table that is being read.
 pub struct Keys<'p, 'a, 'i> {
     table: &'a DeTable<'i>,
@@ -61,6 +67,15 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         }
     }
 
+    /// Starts to read a table that [`Self::table`] or [`Self::tables`] has found.
+    pub fn of(
+        table: &Located<&'a DeTable<'i>>,
+        what: &'static str,
+        problems: &'p mut Vec<Problem>,
+    ) -> Self {
+        Self::new(table.value, table.span.clone(), what, problems)
+    }
+
     /// Notes a mistake.
     pub fn problem(
         &mut self,
@@ -69,6 +84,29 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         help: impl Into<String>,
     ) -> Reported {
         report(self.problems, Problem::at(span, message, help))
+    }
+
+    /// Notes a mistake of the table as a whole.
+    pub fn table_problem(
+        &mut self,
+        message: impl Into<String>,
+        help: impl Into<String>,
+    ) -> Reported {
+        self.problem(self.span.clone(), message, help)
+    }
+
+    /// The value that was `converted` from the one at `span`. If that has failed, `message` is noted with the error as
+    /// its advice.
+    pub fn accept<T>(
+        &mut self,
+        span: Range<usize>,
+        converted: Result<T, impl ToString>,
+        message: impl Into<String>,
+    ) -> Checked<Located<T>> {
+        match converted {
+            Ok(value) => Ok(Located { value, span }),
+            Err(help) => Err(self.problem(span, message, help.to_string())),
+        }
     }
 
     /// The value of `key`, if it is there.
@@ -98,19 +136,24 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         );
     }
 
+    /// What `read` makes of a value, unless that is not of the type `wanted`.
+    fn typed<T>(
+        &mut self,
+        value: &'a Spanned<DeValue<'i>>,
+        read: fn(&'a DeValue<'i>) -> Option<T>,
+        (key, wanted, example): (&str, &str, &str),
+    ) -> Option<Located<T>> {
+        let found = read(value.get_ref());
+        if found.is_none() {
+            self.wrong_type(value, key, wanted, example);
+        }
+        Some(Located::new(found?, value.span()))
+    }
+
     /// The text of `key`.
     pub fn text(&mut self, key: &'static str, example: &str) -> Option<Located<&'a str>> {
         let value = self.get(key)?;
-        match value.get_ref().as_str() {
-            Some(text) => Some(Located {
-                value: text,
-                span: value.span(),
-            }),
-            None => {
-                self.wrong_type(value, key, "a text in quotes", example);
-                None
-            }
-        }
+        self.typed(value, DeValue::as_str, (key, "a text in quotes", example))
     }
 
     /// The texts of `key`, which is a list of them; none if it is not there.
@@ -118,18 +161,14 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         let Some(value) = self.get(key) else {
             return Some(Vec::new());
         };
-        let items = value.get_ref().as_array().map(|array| array.iter());
-        let text = |item: &'a Spanned<DeValue<'i>>| {
-            Some(Located {
-                value: item.get_ref().as_str()?,
-                span: item.span(),
-            })
+        let texts = |list: &'a DeValue<'i>| {
+            let items = list.as_array()?.iter();
+            items
+                .map(|it| Some(Located::new(it.get_ref().as_str()?, it.span())))
+                .collect()
         };
-        let texts = items.and_then(|items| items.map(text).collect());
-        if texts.is_none() {
-            self.wrong_type(value, key, "a list of texts", example);
-        }
-        texts
+        let texts = self.typed(value, texts, (key, "a list of texts", example))?;
+        Some(texts.value)
     }
 
     /// The text or whole number of `key`, as `parse` takes it. Its errors have the form "what is wrong: what to do".
@@ -280,19 +319,20 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     }
 
     /// The whole number of `key`, which must be in `range`.
-    pub fn number(
+    pub fn number<T: Copy + Into<u32> + TryFrom<u32>>(
         &mut self,
         key: &'static str,
-        range: RangeInclusive<u32>,
+        range: RangeInclusive<T>,
         example: &str,
-    ) -> Option<Located<u32>> {
-        let value = self.get(key)?;
-        let Some(integer) = value.get_ref().as_integer() else {
-            self.wrong_type(value, key, "a whole number without quotes", example);
-            return None;
-        };
+    ) -> Option<Located<T>> {
+        let (value, wanted) = (self.get(key)?, "a whole number without quotes");
+        let integer = self
+            .typed(value, DeValue::as_integer, (key, wanted, example))?
+            .value;
         let number = u64::from_str_radix(integer.as_str(), integer.radix()).ok();
-        self.within(key, value.span(), number, range, "")
+        let range = (*range.start()).into()..=(*range.end()).into();
+        let Located { value, span } = self.within(key, value.span(), number, range, "")?;
+        Some(Located::new(value.try_into().ok()?, span))
     }
 
     /// The size or time of `key`, counted in `unit`, which must be in `range`. A bare number is in that unit already.
@@ -396,20 +436,15 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     /// The truth value of `key`; `otherwise` if it is not there.
     pub fn truth(&mut self, key: &'static str, otherwise: bool) -> Option<Located<bool>> {
         let Some(value) = self.get(key) else {
-            return Some(Located {
-                value: otherwise,
-                span: self.span.clone(),
-            });
+            return Some(Located::new(otherwise, self.span.clone()));
         };
-        let found = value.get_ref().as_bool();
-        if found.is_none() {
-            let example = format!("{key} = {}", !otherwise);
-            self.wrong_type(value, key, "true or false", &example);
-        }
-        found.map(|truth| Located {
-            value: truth,
-            span: value.span(),
-        })
+        let example = format!("{key} = {}", !otherwise);
+        self.typed(value, DeValue::as_bool, (key, "true or false", &example))
+    }
+
+    /// As [`Self::truth`], but false for a wrong value.
+    pub fn is_true(&mut self, key: &'static str, otherwise: bool) -> bool {
+        self.truth(key, otherwise).is_some_and(|it| it.value)
     }
 
     /// Whether `key` is there, if only with a wrong value.
@@ -420,38 +455,17 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     /// The table of `key`.
     pub fn table(&mut self, key: &'static str, example: &str) -> Option<Located<&'a DeTable<'i>>> {
         let value = self.get(key)?;
-        match value.get_ref().as_table() {
-            Some(table) => Some(Located {
-                value: table,
-                span: value.span(),
-            }),
-            None => {
-                self.wrong_type(value, key, "a table", example);
-                None
-            }
-        }
+        self.typed(value, DeValue::as_table, (key, "a table", example))
     }
 
     /// The tables of `key`; none if it is not there.
     pub fn tables(&mut self, key: &'static str, example: &str) -> Vec<Located<&'a DeTable<'i>>> {
-        let Some(value) = self.get(key) else {
-            return Vec::new();
-        };
-        let Some(array) = value.get_ref().as_array() else {
-            self.wrong_type(value, key, "a list of tables", example);
-            return Vec::new();
-        };
-        let mut tables = Vec::new();
-        for item in array.iter() {
-            match item.get_ref().as_table() {
-                Some(table) => tables.push(Located {
-                    value: table,
-                    span: item.span(),
-                }),
-                None => self.wrong_type(item, key, "a list of tables", example),
-            }
-        }
-        tables
+        let (value, wanted) = (self.get(key), (key, "a list of tables", example));
+        let array = value.and_then(|it| self.typed(it, DeValue::as_array, wanted));
+        let items = array.into_iter().flat_map(|it| it.value.iter());
+        items
+            .filter_map(|it| self.typed(it, DeValue::as_table, wanted))
+            .collect()
     }
 
     /// Notes that `key` is missing unless it is there, if only with a wrong value.
@@ -464,11 +478,7 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
     /// Notes that `key` is missing.
     pub fn missing(&mut self, key: &str, example: &str) -> Reported {
         let message = format!("{} has no `{key}`", self.what);
-        self.problem(
-            self.span.clone(),
-            message,
-            format!("add a line like this: {example}"),
-        )
+        self.table_problem(message, format!("add a line like this: {example}"))
     }
 
     /// Notes every key that was not asked for. Returns all mistakes so far, for the tables within this one.

@@ -10,10 +10,21 @@ use toml::de::DeTable;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 
-/// The `name` of a table, which it must have.
-pub fn read_name(keys: &mut Keys<'_, '_, '_>, example: &str) -> Checked<Located<Name>> {
+/// The `name` of a table, which it must have, and which no other `what` that was `seen` may have.
+pub fn read_name(
+    keys: &mut Keys<'_, '_, '_>,
+    example: &str,
+    seen: &mut HashMap<Name, Range<usize>>,
+    what: &str,
+) -> Checked<Located<Name>> {
     let text = keys.required_text("name", example)?;
-    parse_name(keys, &text, "a name")
+    let name = parse_name(keys, &text, "a name")?;
+    if seen.insert(name.value.clone(), name.span.clone()).is_some() {
+        let message = format!("there is another {what} called \"{}\"", name.value);
+        let help = format!("give each {what} a name of its own");
+        keys.problem(name.span.clone(), message, help);
+    }
+    Ok(name)
 }
 
 /// Checks that `text` can be `what`, such as "a volume's name".
@@ -22,32 +33,8 @@ pub fn parse_name(
     text: &Located<&str>,
     what: &str,
 ) -> Checked<Located<Name>> {
-    let span = text.span.clone();
-    match Name::new(text.value) {
-        Ok(value) => Ok(Located { value, span }),
-        Err(rule) => Err(keys.problem(
-            span,
-            format!("\"{}\" cannot be {what}", text.value),
-            rule.to_string(),
-        )),
-    }
-}
-
-/// Notes a name that another table of the same kind has already.
-pub fn note_twice(
-    keys: &mut Keys<'_, '_, '_>,
-    name: &Located<Name>,
-    seen: &mut HashMap<Name, Range<usize>>,
-    what: &str,
-) {
-    if seen.insert(name.value.clone(), name.span.clone()).is_some() {
-        let message = format!("there is another {what} called \"{}\"", name.value);
-        keys.problem(
-            name.span.clone(),
-            message,
-            format!("give each {what} a name of its own"),
-        );
-    }
+    let message = format!("\"{}\" cannot be {what}", text.value);
+    keys.accept(text.span.clone(), Name::new(text.value), message)
 }
 
 /// An amount of memory in MiB.
@@ -57,20 +44,9 @@ pub fn read_memory(
     example: &str,
 ) -> Option<Located<MemoryMib>> {
     let number = keys.amount(key, Unit::MIB, MemoryMib::MIN..=MemoryMib::MAX, example)?;
-    match MemoryMib::new(number.value) {
-        Ok(value) => Some(Located {
-            value,
-            span: number.span,
-        }),
-        Err(rule) => {
-            keys.problem(
-                number.span,
-                format!("`{key}` is an odd number of MiB"),
-                rule.to_string(),
-            );
-            None
-        }
-    }
+    let message = format!("`{key}` is an odd number of MiB");
+    keys.accept(number.span, MemoryMib::new(number.value), message)
+        .ok()
 }
 
 /// Notes the first of more tables than there may be.

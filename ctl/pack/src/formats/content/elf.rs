@@ -17,8 +17,7 @@ use object::elf::{EM_AARCH64, ET_DYN, ET_EXEC, FileHeader64, PT_INTERP, PT_LOAD,
 use object::read::elf::{FileHeader as _, ProgramHeader as _};
 use object::{LittleEndian, elf};
 
-use super::{Bytes, Content, Unusable};
-use super::{MAX_KERNEL_BYTES, too_long};
+use super::{Content, MAX_KERNEL_BYTES, Unusable, too_long};
 
 /// How much of a file is looked at for its program headers, which linkers put behind the first 64 bytes.
 const HEADERS_BYTES: u64 = 64 << 10;
@@ -103,11 +102,7 @@ pub fn flatten(mut content: Content) -> Result<Content, Unusable> {
         false => program.lead_in(&mut bytes)?,
     }
     content.wrapping.push("ELF");
-    Ok(Content {
-        length: bytes.len() as u64,
-        bytes: Bytes::Made(bytes),
-        ..content
-    })
+    Ok(Content::made(bytes).taken_out_of(&content.wrapping))
 }
 
 impl Program {

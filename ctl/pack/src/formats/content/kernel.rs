@@ -8,7 +8,7 @@ use flate2::read::GzDecoder;
 use ruzstd::decoding::StreamingDecoder;
 
 use super::elf;
-use super::{Bytes, Content, MAX_KERNEL_BYTES, Unusable, too_long};
+use super::{Content, MAX_KERNEL_BYTES, Unusable, too_long};
 
 /// How many wrappings are taken off: a compressed file of an EFI application with a compressed ELF file in it, and no
 /// more.
@@ -99,18 +99,11 @@ fn inflate(
             "copy it again, whole",
         )
     })?;
-    let length = bytes.len() as u64;
-    if length > MAX_KERNEL_BYTES {
+    if bytes.len() as u64 > MAX_KERNEL_BYTES {
         return Err(too_long());
     }
-    let mut wrapping = content.wrapping;
-    wrapping.push(by);
-    Ok(Content {
-        bytes: Bytes::Made(bytes),
-        length,
-        wrapping,
-        note: content.note,
-    })
+    content.wrapping.push(by);
+    Ok(Content::made(bytes).taken_out_of(&content.wrapping))
 }
 
 /// All bytes of `from`, or one more than a kernel may have.

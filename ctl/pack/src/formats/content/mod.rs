@@ -119,12 +119,7 @@ impl Content {
     pub(crate) fn of_file(mut file: File, path: &Path, used: Use) -> Result<Self, Unusable> {
         // Also the size of a block device, of which the metadata knows none.
         let length = file.seek(SeekFrom::End(0))?;
-        let mut content = Self {
-            bytes: Bytes::File(file),
-            length,
-            wrapping: Vec::new(),
-            note: None,
-        };
+        let mut content = Self::new(Bytes::File(file), length);
         let start = content.start()?;
         let disguise = Disguise::of(&start, used);
         match (used, disguise) {
@@ -145,34 +140,29 @@ impl Content {
         }
     }
 
-    /// Bytes that have no file.
-    pub fn made(bytes: Vec<u8>) -> Self {
+    fn new(bytes: Bytes, length: u64) -> Self {
         Self {
-            length: bytes.len() as u64,
-            bytes: Bytes::Made(bytes),
+            bytes,
+            length,
             wrapping: Vec::new(),
             note: None,
         }
+    }
+
+    /// Bytes that have no file.
+    pub fn made(bytes: Vec<u8>) -> Self {
+        let length = bytes.len() as u64;
+        Self::new(Bytes::Made(bytes), length)
     }
 
     /// `length` bytes of a file as they are, from one on.
     pub fn part(file: File, from: u64, length: u64) -> Self {
-        Self {
-            bytes: Bytes::Part(file, from),
-            length,
-            wrapping: Vec::new(),
-            note: None,
-        }
+        Self::new(Bytes::Part(file, from), length)
     }
 
     /// `length` bytes that are in no file.
     pub(crate) fn elsewhere(reader: Box<dyn ReadAt>, length: u64) -> Self {
-        Self {
-            bytes: Bytes::Elsewhere(reader),
-            length,
-            wrapping: Vec::new(),
-            note: None,
-        }
+        Self::new(Bytes::Elsewhere(reader), length)
     }
 
     /// A file's own bytes, whatever they look like.
@@ -197,24 +187,20 @@ impl Content {
         let Bytes::File(file) = self.bytes else {
             return Ok(self);
         };
-        let image = Qcow2::open(file, self.length).map_err(|error| match error {
-            qcow2::Error::Io(error) => Unusable::Io(error),
-            qcow2::Error::Encrypted => Unusable::new(error.to_string(), decrypt(path)),
-            qcow2::Error::Damaged(_) => Unusable::new(
-                error.to_string(),
-                format!(
+        let image = Qcow2::open(file, self.length).map_err(|error| {
+            let help = match error {
+                qcow2::Error::Io(error) => return Unusable::Io(error),
+                qcow2::Error::Encrypted => decrypt(path),
+                qcow2::Error::Damaged(_) => format!(
                     "copy it again, whole; `qemu-img check {}` tells more",
                     path.display()
                 ),
-            ),
-            _ => Unusable::new(error.to_string(), conversion_help(path)),
+                _ => conversion_help(path),
+            };
+            Unusable::new(error.to_string(), help)
         })?;
-        Ok(Self {
-            length: image.length(),
-            bytes: Bytes::Qcow2(Box::new(image)),
-            wrapping: vec!["qcow2"],
-            note: None,
-        })
+        let length = image.length();
+        Ok(Self::new(Bytes::Qcow2(Box::new(image)), length).taken_out_of(&["qcow2"]))
     }
 
     /// Bytes.

@@ -5,6 +5,7 @@ use std::io::{self, Read as _, Seek as _};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use cluster_proto::manifest::Digest;
 use rustix::fs::{AtFlags, CWD, linkat};
 use sha2::{Digest as _, Sha256};
 
@@ -112,11 +113,7 @@ fn sha256(mut file: &File, task: &Task<'_>) -> Result<String, ImageError> {
         hash.update(&buffer[..count]);
         task.report("verifying", file.stream_position()?, Some(total))?;
     }
-    Ok(hash
-        .finalize()
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect())
+    Ok(Digest(hash.finalize().into()).to_string())
 }
 
 /// Gives an unnamed file in `cache` the name `path`.

@@ -39,12 +39,7 @@ pub(crate) fn read_seed(
     pinned: &PinnedSeeds,
     problems: &mut Vec<Problem>,
 ) -> Option<Vec<u8>> {
-    let mut keys = Keys::new(
-        table.value,
-        table.span.clone(),
-        role.cloud_heading(),
-        problems,
-    );
+    let mut keys = Keys::of(table, role.cloud_heading(), problems);
     let mut user = keys
         .parsed("user", "user = \"anna\"", parse_user)
         .map(|it| it.value);

@@ -66,7 +66,7 @@ pub fn append(
 
 fn seed_disk(seed: Vec<u8>, images: &mut Images) -> Option<PlannedDisk> {
     let backing = Backing::Ephemeral {
-        image: images.add_made(FoundImage::made(SEED_NAME, seed))?,
+        image: images.insert(FoundImage::made(SEED_NAME, seed))?,
         size: DiskSize::holding(DISK_BYTES).ok()?,
         overlay: None,
     };
@@ -100,14 +100,8 @@ fn variables_disk(disks: &[PlannedDisk], pinned: Option<&str>, role: Role) -> Op
         },
         path: None,
         new_volume: Some(NewVolume {
-            name,
-            origin: VolumeOrigin::Zeros,
-            image: None,
-            is_raw: false,
-            download: None,
-            bytes: u64::from(VARIABLES_MIB) << 20,
-            size: None,
             thin: role != Role::Guest,
+            ..NewVolume::new(name, VolumeOrigin::Zeros, u64::from(VARIABLES_MIB) << 20)
         }),
     })
 }

@@ -50,18 +50,15 @@ pub fn read_iso(
         },
     );
     let derived = derived.as_ref().map_or(path.value, Name::as_str);
-    let volume = volume.unwrap_or(Located {
-        value: derived,
-        span: path.span.clone(),
-    });
+    let volume = volume.unwrap_or(Located::new(derived, path.span.clone()));
     let name = volume_name(keys, &volume)?;
-    let inherited = model.and_then(PlannedDisk::copies).map(|it| Located {
-        value: it.into(),
-        span: path.span,
-    });
+    let inherited = model
+        .and_then(PlannedDisk::copies)
+        .map(|it| Located::new(it.into(), path.span));
     let copies = copies.or(inherited).filter(|it| it.value > 1);
     // A board lets one guest at a time use a volume, so it is claimed as if the guest wrote to it.
     let backing = read_volume(keys, owner, volumes, name.clone(), (false, copies))?;
+    let new_volume = NewVolume::new(name.value, VolumeOrigin::Image, image.length.unwrap_or(0));
     Ok(PlannedDisk {
         disk: Disk {
             backing,
@@ -69,18 +66,6 @@ pub fn read_iso(
             serial,
         },
         path: None,
-        new_volume: Some(
-            NewVolume {
-                name: name.value,
-                origin: VolumeOrigin::Image,
-                image: None,
-                is_raw: false,
-                download: None,
-                bytes: image.length.unwrap_or(0),
-                size: None,
-                thin: false,
-            }
-            .with_source(image.source),
-        ),
+        new_volume: Some(new_volume.with_source(image.source)),
     })
 }

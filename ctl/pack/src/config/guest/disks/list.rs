@@ -53,12 +53,7 @@ pub fn read_disks(
     // An ISO takes its defaults from the other disks.
     ordered.sort_by_key(|it| it.1.value.contains_key("iso"));
     for (position, table) in ordered {
-        let mut keys = Keys::new(
-            table.value,
-            table.span.clone(),
-            owner.role.disk_heading(),
-            problems,
-        );
+        let mut keys = Keys::of(table, owner.role.disk_heading(), problems);
         if owner.role != Role::Guest && !keys.has("template") {
             for key in VOLUME_KEYS {
                 keys.refuse(

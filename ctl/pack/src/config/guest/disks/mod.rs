@@ -59,13 +59,8 @@ impl PlannedDisk {
 
     /// Its volume, if the guest can write to it.
     pub fn written_volume(&self) -> Option<&Name> {
-        Some(
-            &self
-                .new_volume
-                .as_ref()
-                .filter(|_| !self.disk.read_only)?
-                .name,
-        )
+        let volume = self.new_volume.as_ref()?;
+        (!self.disk.read_only).then_some(&volume.name)
     }
 }
 
@@ -120,7 +115,7 @@ pub fn read_disk(
     let given = keys.optional_text("name", "name = \"root\"");
     let image = keys.optional_text("image", EXAMPLE_IMAGE);
     let volume = keys.optional_text("volume", EXAMPLE_VOLUME);
-    let read_only = keys.truth("read_only", false).is_some_and(|it| it.value);
+    let read_only = keys.is_true("read_only", false);
     let size = keys.amount("size", Unit::MIB, 1..=MAX_SIZE_MIB, EXAMPLE_SIZE);
     let overlay = read_memory(keys, "overlay", EXAMPLE_OVERLAY);
     let copies = keys.number("copies", 1..=REPLICAS as u32, EXAMPLE_COPIES);
@@ -136,7 +131,7 @@ pub fn read_disk(
                 let message = "`copies` is for a disk that is a volume";
                 let help =
                     "remove it; a disk over an image is made again wherever the guest starts";
-                keys.problem(keys.span.clone(), message, help);
+                keys.table_problem(message, help);
             }
             (
                 read_image(keys, owner, images, source, (size, overlay, read_only))?,
@@ -146,11 +141,7 @@ pub fn read_disk(
         Some(volume) => {
             if keys.has("overlay") {
                 let help = "remove it; what is written to a volume takes no memory";
-                keys.problem(
-                    keys.span.clone(),
-                    "`overlay` is for a disk over an image",
-                    help,
-                );
+                keys.table_problem("`overlay` is for a disk over an image", help);
             }
             let name = volume_name(keys, volume);
             let image = image
@@ -165,20 +156,13 @@ pub fn read_disk(
                 None => VolumeOrigin::Manual,
             };
             let mut new_volume = NewVolume {
-                name: name.value.clone(),
-                origin,
-                image: None,
-                is_raw: false,
-                download: None,
-                bytes: bytes.unwrap_or(0),
                 size: bytes,
                 thin,
+                ..NewVolume::new(name.value.clone(), origin, bytes.unwrap_or(0))
             };
             if let Some(image) = image.filter(|it| it.source.is_some()) {
-                new_volume = NewVolume {
-                    bytes: holding(keys, image.length.unwrap_or(0), size)?,
-                    ..new_volume.with_source(image.source)
-                };
+                new_volume = new_volume.with_source(image.source);
+                new_volume.bytes = holding(keys, image.length.unwrap_or(0), size)?;
             }
             let copies = keys.optional("copies", copies)?.filter(|it| it.value > 1);
             (
@@ -208,7 +192,7 @@ fn no_source(keys: &mut Keys<'_, '_, '_>, role: Role) -> Reported {
             let help = format!(
                 "add {EXAMPLE_IMAGE}, fresh at every start; or {EXAMPLE_VOLUME}, which keeps what is written; or both, for a volume that is made of the image"
             );
-            keys.problem(keys.span.clone(), message, help)
+            keys.table_problem(message, help)
         }
     }
 }
@@ -261,16 +245,13 @@ fn read_image(
         None => Some(whole().ok_or_else(|| {
             let message = "the disk is too large to be held in memory as a whole";
             let help = format!("say how much may be written: {EXAMPLE_OVERLAY}");
-            keys.problem(keys.span.clone(), message, help)
+            keys.table_problem(message, help)
         })?),
     };
-    let size = DiskSize::holding(size).map_err(|rule| {
-        keys.problem(
-            path.span.clone(),
-            format!("a disk cannot have {size} bytes"),
-            rule.to_string(),
-        )
-    })?;
+    let message = format!("a disk cannot have {size} bytes");
+    let size = keys
+        .accept(path.span.clone(), DiskSize::holding(size), message)?
+        .value;
     Ok(Backing::Ephemeral {
         image,
         size,

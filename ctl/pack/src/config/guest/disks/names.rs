@@ -4,8 +4,8 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use cluster_proto::manifest::{Name, Serial};
-use sha2::{Digest as _, Sha256};
 
+use crate::config::images::digest;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 use crate::config::syntax::values::parse_name;
@@ -45,14 +45,8 @@ fn label(path: &str) -> String {
     let file = Path::new(path).file_name().unwrap_or_default();
     let file = file.to_string_lossy().to_lowercase();
     let stem = file.split('.').find(|part| !part.is_empty());
-    let plain = |letter: char| {
-        if letter.is_ascii_alphanumeric() {
-            letter
-        } else {
-            '-'
-        }
-    };
-    stem.unwrap_or("disk").chars().map(plain).collect()
+    let is_special = |letter: char| !letter.is_ascii_alphanumeric();
+    stem.unwrap_or("disk").replace(is_special, "-")
 }
 
 /// `GUEST-DISK`, or as much of it as leaves room for a hyphen and eight digits of its SHA-256.
@@ -86,11 +80,7 @@ fn shortened(whole: &str, max_bytes: usize) -> Option<String> {
     if whole.len() <= max_bytes {
         return Some(whole.into());
     }
-    let hash = Sha256::digest(whole);
-    let digits: String = hash[..DIGEST_BYTES]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let digits = &digest(whole.as_bytes()).to_string()[..2 * DIGEST_BYTES];
     // All of it is ASCII: the guest's name is, and the disk's was made so.
     let kept = whole.get(..max_bytes - 1 - 2 * DIGEST_BYTES)?;
     Some(format!("{kept}-{digits}"))

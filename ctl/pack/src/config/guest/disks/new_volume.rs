@@ -42,6 +42,20 @@ pub enum VolumeOrigin {
 }
 
 impl NewVolume {
+    /// A volume of `bytes` that is not thin, and has no `size` and no image yet.
+    pub(crate) fn new(name: Name, origin: VolumeOrigin, bytes: u64) -> Self {
+        Self {
+            name,
+            origin,
+            image: None,
+            is_raw: false,
+            download: None,
+            bytes,
+            size: None,
+            thin: false,
+        }
+    }
+
     /// The same, with this file or URL as its image.
     pub(crate) fn with_source(mut self, source: Option<ImageSource>) -> Self {
         match source {

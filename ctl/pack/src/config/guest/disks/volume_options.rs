@@ -3,6 +3,7 @@
 use cluster_proto::manifest::Name;
 
 use crate::config::syntax::keys::Keys;
+use crate::config::syntax::values::parse_name;
 
 const EXAMPLE_TEMPLATE: &str = "template = \"debian\"";
 
@@ -14,16 +15,12 @@ pub struct PoolKeys {
 
 /// Reads `thin` and `template`, and notes their mistakes.
 pub fn read_pool_keys(keys: &mut Keys<'_, '_, '_>) -> PoolKeys {
-    let thin = keys.truth("thin", keys.has("template"));
+    let thin = keys.is_true("thin", keys.has("template"));
     let text = keys.text("template", EXAMPLE_TEMPLATE);
     for key in ["thin", "template"] {
         if keys.has(key) && !keys.has("volume") {
             let message = format!("`{key}` is for a disk that is a volume");
-            keys.problem(
-                keys.span.clone(),
-                message,
-                "name one with `volume`, or remove it",
-            );
+            keys.table_problem(message, "name one with `volume`, or remove it");
         }
     }
     let template = text.and_then(|text| {
@@ -35,15 +32,9 @@ pub fn read_pool_keys(keys: &mut Keys<'_, '_, '_>) -> PoolKeys {
                 help,
             );
         }
-        let message = format!("\"{}\" cannot be a template's name", text.value);
-        let name = Name::new(text.value);
-        name.map_err(|rule| keys.problem(text.span, message, rule.to_string()))
-            .ok()
+        Some(parse_name(keys, &text, "a template's name").ok()?.value)
     });
-    PoolKeys {
-        thin: thin.is_some_and(|it| it.value),
-        template,
-    }
+    PoolKeys { thin, template }
 }
 
 /// Reads `disposable` of a group's disk. A group that `scales` deletes volumes when nobody is there to ask, and a boot
@@ -51,8 +42,7 @@ pub fn read_pool_keys(keys: &mut Keys<'_, '_, '_>) -> PoolKeys {
 pub fn check_disposable(keys: &mut Keys<'_, '_, '_>, scales: bool) {
     let is_kept = keys.truth("disposable", false).is_some_and(|it| !it.value);
     if scales && is_kept && keys.has("template") {
-        keys.problem(
-            keys.span.clone(),
+        keys.table_problem(
             "this group shrinks by itself, and would delete the volumes of the members that it removes",
             "allow that with `disposable = true` on this disk, or give the group a fixed `size`",
         );
