@@ -2,6 +2,8 @@
 
 use std::net::Ipv4Addr;
 
+use cluster_proto::manifest::octets_of;
+
 /// An address with the length of its network's prefix.
 ///
 /// # Errors
@@ -22,20 +24,8 @@ pub fn network(text: &str) -> Result<(Ipv4Addr, u8), String> {
 /// # Errors
 /// How to write it.
 pub fn parse_mac(text: &str) -> Result<[u8; 6], String> {
-    let wrong = || format!("`{text}` is no address of a NIC: write 02:68:6c:00:00:01");
-    let mut mac = [0; 6];
-    let mut parts = text.split(':');
-    for byte in &mut mac {
-        let part = parts
-            .next()
-            .filter(|part| part.len() == 2 && !part.starts_with('+'))
-            .ok_or_else(wrong)?;
-        *byte = u8::from_str_radix(part, 16).map_err(|_| wrong())?;
-    }
-    match parts.next().is_none() && mac[0] & 1 == 0 {
-        true => Ok(mac),
-        false => Err(wrong()),
-    }
+    let unicast = octets_of(text).filter(|mac| mac[0] & 1 == 0);
+    unicast.ok_or_else(|| format!("`{text}` is no address of a NIC: write 02:68:6c:00:00:01"))
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd as _, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::PathBuf;
@@ -155,13 +155,10 @@ impl Board {
 
     /// Takes QEMU's greeting, if it is there: the board is made, and runs.
     pub fn greet(&mut self) {
-        let Some(process) = &mut self.process else {
+        let Some(control) = self.process.as_mut().and_then(|it| it.control.as_mut()) else {
             return;
         };
         let mut chunk = [0; 4096];
-        let Some(control) = &mut process.control else {
-            return;
-        };
         while let Ok(1..) = control.read(&mut chunk) {
             if self.condition == Condition::Starting {
                 self.condition = Condition::Running;
@@ -312,11 +309,16 @@ impl Board {
         true
     }
 
-    /// The end of what QEMU complained of.
-    pub fn complaint(&self) -> String {
+    /// If it has ended: how, and the end of what QEMU complained of.
+    pub fn failed_start(&self) -> Option<String> {
+        let Condition::Ended(how) = &self.condition else {
+            return None;
+        };
         let text = std::fs::read(&self.complaints).unwrap_or_default();
         let from = text.len().saturating_sub(MAX_COMPLAINT as usize);
-        String::from_utf8_lossy(&text[from..]).trim().to_string()
+        let (name, complaint) = (&self.plan.name, String::from_utf8_lossy(&text[from..]));
+        let what = format!("board {name} exited right after its start: {how}");
+        Some(format!("{what}\n{}", complaint.trim()))
     }
 
     /// For the operator.
@@ -344,12 +346,6 @@ fn describe(status: ExitStatus) -> String {
         },
         (None, None) => "ended".into(),
     }
-}
-
-/// The console of a running board and the control, if it has one, to be watched.
-pub fn watched(process: &Process) -> (BorrowedFd<'_>, Option<BorrowedFd<'_>>) {
-    let control = process.control.as_ref();
-    (process.console.as_fd(), control.map(UnixStream::as_fd))
 }
 
 fn cannot_start(what: &str, error: io::Error) -> String {
@@ -380,13 +376,7 @@ fn start_qemu(
     clock: BorrowedFd<'_>,
 ) -> io::Result<(Process, Networks)> {
     let (ours, network) = pair()?;
-    let (our_second, second) = match plan.link {
-        Some(mac) => {
-            let (ours, its) = pair()?;
-            (Some(ours), Some((mac, its)))
-        }
-        None => (None, None),
-    };
+    let (our_second, second) = plan.link.map(|_| pair()).transpose()?.unzip();
     let (console, board_console) = UnixStream::pair()?;
     let (control, board_control) = UnixStream::pair()?;
     for end in [&console, &control] {
@@ -395,7 +385,7 @@ fn start_qemu(
     let ends: [OwnedFd; 2] = [board_console.into(), board_control.into()];
     let numbers = ends.each_ref().map(|end| end.as_raw_fd());
     let card = (plan.mac, network.as_raw_fd());
-    let second_card = second.as_ref().map(|(mac, its)| (*mac, its.as_raw_fd()));
+    let second_card = plan.link.zip(second.as_ref().map(|it| it.as_raw_fd()));
     let mut command = Command::new(qemu);
     command
         .args(board.arguments(&plan.name, numbers, card, second_card))
@@ -404,7 +394,7 @@ fn start_qemu(
         .stderr(complaints);
     let mut inherited = Vec::from(ends);
     inherited.push(network);
-    inherited.extend(second.map(|(_, its)| its));
+    inherited.extend(second);
     inherited.extend(start::follow(&mut command, clock)?);
     let process = Process {
         child: spawn(command, inherited)?,

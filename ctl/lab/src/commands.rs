@@ -1,21 +1,22 @@
 //! The commands of `hearth lab`, as requests to a lab and what is printed of the answers.
 
 use std::net::{SocketAddr, SocketAddrV4};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use hearth_common::report::{Answer, Failure};
 use hearth_common::terminal::Escape;
 use hearth_common::wire::Wire as _;
+use serde::de::DeserializeOwned;
 
 use super::datagrams::LabWire;
 use super::drill::view::Viewer;
 use super::misbehave::{Faults, Link};
-use super::protocol::{Ask, Done, LabState, Request};
-use super::show::{Answered, Captures, Echoed, Forwarded, Labs, Links, Log, Seen};
+use super::protocol::{Ask, ConsoleLog, Done, Echo, Found, LabState, LinksState, Request};
+use super::show::{Answered, Captures, Forwarded, Labs};
 use super::switch::faults::duration;
-use super::{attach, client, up};
+use super::{absolute, attach, client, up};
 
 /// Run emulated boards on this machine, and inject faults.
 #[derive(Args)]
@@ -209,28 +210,27 @@ struct Wait {
 /// Whatever the lab refuses, and why.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
     let name = arguments.name.as_deref();
-    if let LabCommand::Up(command) = &arguments.verb {
-        return up::run(name, command);
-    }
-    verb(name, &arguments.verb).map_err(Failure::Trouble)
+    let answer = match &arguments.verb {
+        LabCommand::Up(command) => return up::run(name, command),
+        LabCommand::Supervise => up::supervise().map(|()| Done::new("the lab has ended").into()),
+        LabCommand::List => list(name).map(Answer::from),
+        command => client::choose(name).and_then(|lab| ask(&lab, command)),
+    };
+    answer.map_err(Failure::Trouble)
 }
 
-fn verb(name: Option<&str>, command: &LabCommand) -> Result<Answer, String> {
-    match command {
-        LabCommand::Up(_) => Err("`up` cannot be sent to a running lab".into()),
-        LabCommand::Supervise => up::supervise().map(|()| Answer::from(done("the lab has ended"))),
-        LabCommand::List => list(name).map(Answer::from),
-        _ => {
-            let lab = client::choose(name)?;
-            ask(&lab, command)
-        }
-    }
+/// Makes a request whose answer is a `T`, and is printed as it is.
+fn relay<T: DeserializeOwned + Into<Answer>>(
+    lab: &str,
+    request: Request,
+) -> Result<Answer, String> {
+    client::get(lab, request).map(T::into)
 }
 
 /// The commands that are one request.
 fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
-    let done = |request| client::get::<Done>(lab, request).map(Answer::from);
-    let links = |request| client::get::<Links>(lab, request).map(Answer::from);
+    let done = |request| relay::<Done>(lab, request);
+    let links = |request| relay::<LinksState>(lab, request);
     match command {
         LabCommand::Down => done(Request::Down),
         LabCommand::Kill(Board { board }) => done(Request::Kill {
@@ -258,7 +258,7 @@ fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
                 who: resolve(lab, &command.who),
                 timeout_ms: millis(command.timeout),
             };
-            client::get::<Echoed>(lab, request).map(Answer::from)
+            relay::<Echo>(lab, request)
         }
         LabCommand::Sleep(command) => done(Request::Sleep {
             time_ms: millis(command.time),
@@ -271,14 +271,14 @@ fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
                 lines: command.lines,
             };
             attach::attach(client::ask(lab, request)?, command.escape.key)?;
-            Ok(Answer::from(self::done("")))
+            Ok(Done::new("").into())
         }
         LabCommand::Log(command) => {
             let request = Request::Log {
                 board: command.board.clone(),
                 lines: command.lines.unwrap_or(usize::MAX),
             };
-            client::get::<Log>(lab, request).map(Answer::from)
+            relay::<ConsoleLog>(lab, request)
         }
         LabCommand::Type(command) => done(Request::Type {
             board: command.board.clone(),
@@ -291,16 +291,12 @@ fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
                 after: command.after,
                 timeout_ms: millis(command.timeout),
             };
-            client::get::<Seen>(lab, request).map(Answer::from)
+            relay::<Found>(lab, request)
         }
         LabCommand::Up(_) | LabCommand::List | LabCommand::Supervise => {
             Err("this command cannot be sent to a running lab".into())
         }
     }
-}
-
-fn done(what: &str) -> Done {
-    Done { done: what.into() }
 }
 
 fn millis(duration: Duration) -> u64 {
@@ -309,22 +305,13 @@ fn millis(duration: Duration) -> u64 {
 
 /// The lab of that name, or all.
 fn list(name: Option<&str>) -> Result<Labs, String> {
-    let names = match name {
-        Some(name) => vec![name.to_string()],
-        None => client::labs()?,
-    };
-    let state = |lab: &String| client::get::<LabState>(lab, Request::List);
-    match name {
-        Some(_) => names
-            .iter()
-            .map(state)
-            .collect::<Result<_, _>>()
-            .map(|labs| Labs { labs }),
+    let state = |lab: &str| client::get::<LabState>(lab, Request::List);
+    let labs = match name {
+        Some(name) => vec![state(name)?],
         // One that ends just now is not there any more.
-        None => Ok(Labs {
-            labs: names.iter().filter_map(|lab| state(lab).ok()).collect(),
-        }),
-    }
+        None => client::labs()?.iter().flat_map(|lab| state(lab)).collect(),
+    };
+    Ok(Labs { labs })
 }
 
 fn send(lab: &str, command: &Send) -> Result<Answered, String> {
@@ -344,52 +331,35 @@ fn send(lab: &str, command: &Send) -> Result<Answered, String> {
 }
 
 fn capture(lab: &str, command: &Capture) -> Result<Answer, String> {
-    let absolute = |file: &Path| {
-        std::path::absolute(file)
-            .map_err(|error| format!("cannot tell where {} is: {error}", file.display()))
-    };
     let file = command.file.as_deref().map(absolute).transpose()?;
     if command.end {
-        return client::get::<Captures>(lab, Request::EndCapture { file }).map(Answer::from);
+        return relay::<Captures>(lab, Request::EndCapture { file });
     }
     let request = Request::Capture {
         file: file.ok_or("give the file")?,
         link: command.link.clone(),
     };
-    client::get::<Done>(lab, request).map(Answer::from)
+    relay::<Done>(lab, request)
 }
 
 /// Replaces a name that only the cluster knows, such as a service's, by its address. The lab explains other failures.
 fn resolve(lab: &str, who: &str) -> String {
-    let address = match client::ask(lab, Request::Resolve { who: who.into() }) {
-        Ok(_) => None,
-        Err(_) => Viewer::of_lab(lab)
-            .ok()
-            .flatten()
-            .and_then(|mut viewer| viewer.address_of(who)),
-    };
+    let from_cluster = || Viewer::of_lab(lab).ok()??.address_of(who);
+    let is_unknown = client::ask(lab, Request::Resolve { who: who.into() }).is_err();
+    let address = is_unknown.then(from_cluster).flatten();
     address.map_or_else(|| who.into(), |address| address.to_string())
 }
 
 fn forward(lab: &str, command: &Forward) -> Result<Answer, String> {
-    match &command.to {
-        Some(to) => {
-            let request = Request::Forward {
-                listen: command.listen,
-                to: match to.rsplit_once(':') {
-                    Some((who, port)) => format!("{}:{port}", resolve(lab, who)),
-                    None => to.clone(),
-                },
-            };
-            client::get::<Forwarded>(lab, request).map(Answer::from)
-        }
-        None => {
-            let request = Request::EndForward {
-                listen: command.listen,
-            };
-            client::get::<Done>(lab, request).map(Answer::from)
-        }
-    }
+    let listen = command.listen;
+    let Some(to) = &command.to else {
+        return relay::<Done>(lab, Request::EndForward { listen });
+    };
+    let to = match to.rsplit_once(':') {
+        Some((who, port)) => format!("{}:{port}", resolve(lab, who)),
+        None => to.clone(),
+    };
+    relay::<Forwarded>(lab, Request::Forward { listen, to })
 }
 
 /// The bytes that pairs of digits stand for.

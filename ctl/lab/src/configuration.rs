@@ -203,33 +203,27 @@ pub struct ClusterBoard {
 pub fn read_cluster(path: &Path) -> Result<Cluster, Failure> {
     let source = Source::read(path)?;
     let table: toml::Table = toml::from_str(&source.text).unwrap_or_default();
-    let name = |table: &toml::Value| Some(table.get("name")?.as_str()?.to_string());
     let board = |table: &toml::Value, witness: bool| {
         let address = table.get("address").and_then(toml::Value::as_str);
         let address = address.and_then(|text| text.split('/').next()?.parse().ok());
         Some(ClusterBoard {
-            name: name(table)?,
+            name: table.get("name")?.as_str()?.into(),
             witness,
             address,
             link: table.get("link").is_some(),
         })
     };
     let listed = |kind: &str| table.get(kind).and_then(toml::Value::as_array);
-    let boards = listed("board").into_iter().flatten();
-    let witnesses = listed("witness").into_iter().flatten();
-    let boards = boards.filter_map(|table| board(table, false));
-    let witnesses = witnesses.filter_map(|table| board(table, true));
-    let escape = table
-        .get("cluster")
-        .and_then(|it| it.get("escape")?.as_str());
+    let all = |kind| listed(kind).into_iter().flatten();
+    let boards = all("board").filter_map(|table| board(table, false));
+    let witnesses = all("witness").filter_map(|table| board(table, true));
+    let setting = |key| table.get("cluster")?.get(key)?.as_str();
     Ok(Cluster {
-        name: table.get("cluster").and_then(name),
-        escape: escape.and_then(|key| key.parse().ok()),
+        name: setting("name").map(String::from),
+        escape: setting("escape").and_then(|key| key.parse().ok()),
         boards: boards.chain(witnesses).collect(),
         network: listed("board").and_then(|it| network(it.first()?.get("address")?.as_str()?).ok()),
-        router: table
-            .get("cluster")
-            .and_then(|it| it.get("gateway")?.as_str()?.parse().ok()),
+        router: setting("gateway").and_then(|it| it.parse().ok()),
         time: super::station::time::expected(&table),
     })
 }

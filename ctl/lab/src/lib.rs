@@ -55,6 +55,8 @@ mod switch;
 mod tunnel;
 mod up;
 
+use std::path::{Path, PathBuf};
+
 use hearth_common::report::{Answer, Failure};
 
 pub use client::{choose, labs};
@@ -83,7 +85,7 @@ pub fn events(lab: &str, after: u64) -> Result<Journal, String> {
 pub fn up(
     name: Option<&str>,
     arguments: &UpArguments,
-    configuration: &std::path::Path,
+    configuration: &Path,
 ) -> Result<Answer, Failure> {
     let mut arguments = arguments.clone();
     arguments.description = Some(configuration.to_path_buf());
@@ -94,7 +96,7 @@ pub fn up(
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn cluster_of(configuration: &std::path::Path) -> Result<Option<std::path::PathBuf>, Failure> {
+pub fn cluster_of(configuration: &Path) -> Result<Option<PathBuf>, Failure> {
     configuration::describe(Some(configuration)).map(|(_, cluster, _)| cluster)
 }
 
@@ -111,8 +113,7 @@ pub fn check_emulator(arguments: &UpArguments) -> Result<Option<String>, String>
 /// # Errors
 /// If the lab does not tell.
 pub fn boards(lab: &str) -> Result<Vec<String>, String> {
-    let state: protocol::LabState = client::get(lab, protocol::Request::List)?;
-    Ok(state.boards.into_iter().map(|board| board.name).collect())
+    packages(lab).map(|(_, names)| names)
 }
 
 /// Ends a lab.
@@ -120,7 +121,7 @@ pub fn boards(lab: &str) -> Result<Vec<String>, String> {
 /// # Errors
 /// If it is not up.
 pub fn down(lab: &str) -> Result<(), String> {
-    client::get::<protocol::Done>(lab, protocol::Request::Down).map(|_| ())
+    client::get::<protocol::Done>(lab, protocol::Request::Down).map(drop)
 }
 
 /// An answer as JSON; only maps with keys that are no texts cannot be, and no answer has any.
@@ -128,11 +129,17 @@ fn value(answer: impl serde::Serialize) -> serde_json::Value {
     serde_json::to_value(answer).unwrap_or_default()
 }
 
+/// A path that means the same to a process with another working directory.
+fn absolute(path: &Path) -> Result<PathBuf, String> {
+    std::path::absolute(path)
+        .map_err(|error| format!("cannot tell where {} is: {error}", path.display()))
+}
+
 /// A lab's folder, and the names of its boards and witnesses: the packages in it are called so.
 ///
 /// # Errors
 /// If the lab does not tell.
-pub fn packages(lab: &str) -> Result<(std::path::PathBuf, Vec<String>), String> {
+pub fn packages(lab: &str) -> Result<(PathBuf, Vec<String>), String> {
     let state: protocol::LabState = client::get(lab, protocol::Request::List)?;
     let names = state.boards.into_iter().map(|board| board.name).collect();
     Ok((state.folder, names))
@@ -142,7 +149,7 @@ pub fn packages(lab: &str) -> Result<(std::path::PathBuf, Vec<String>), String> 
 ///
 /// # Errors
 /// Why the lab cannot.
-pub fn capture(lab: &str, file: std::path::PathBuf) -> Result<(), String> {
+pub fn capture(lab: &str, file: PathBuf) -> Result<(), String> {
     let request = protocol::Request::Capture { file, link: None };
     client::get::<protocol::Done>(lab, request).map(drop)
 }
@@ -216,16 +223,12 @@ pub fn set_cut(lab: &str, board: &str, is_cut: bool) -> Result<(), String> {
 /// # Errors
 /// Why the lab cannot.
 pub fn restart(lab: &str, board: &str) -> Result<(), String> {
-    let board = board.to_string();
-    client::get::<protocol::Done>(
-        lab,
-        protocol::Request::Restart {
-            board,
-            image: None,
-            package: None,
-        },
-    )
-    .map(drop)
+    let request = protocol::Request::Restart {
+        board: board.to_string(),
+        image: None,
+        package: None,
+    };
+    client::get::<protocol::Done>(lab, request).map(drop)
 }
 
 /// Starts a board again from other files, on trial: unless it is [kept](keep) within so much of the lab's time, or is
@@ -236,8 +239,8 @@ pub fn restart(lab: &str, board: &str) -> Result<(), String> {
 pub fn try_out(
     lab: &str,
     board: &str,
-    image: Option<std::path::PathBuf>,
-    package: std::path::PathBuf,
+    image: Option<PathBuf>,
+    package: PathBuf,
     limit: std::time::Duration,
 ) -> Result<(), String> {
     let request = protocol::Request::Try {

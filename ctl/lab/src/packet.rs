@@ -1,9 +1,10 @@
-//! Builds and parses the frames of the lab's DHCP server and gateway.
+//! Builds and parses the frames of the lab's own stations.
 
 use std::net::Ipv4Addr;
 
 use smoltcp::wire::{
-    ArpOperation, ArpPacket, ArpRepr, EthernetAddress, EthernetFrame, EthernetProtocol,
+    ArpOperation, ArpPacket, ArpRepr, EthernetAddress, EthernetFrame, EthernetProtocol, IpProtocol,
+    Ipv4Packet, UdpPacket,
 };
 
 pub const BROADCAST: [u8; 6] = [0xff; 6];
@@ -18,6 +19,19 @@ pub fn payload(frame: &[u8], protocol: EthernetProtocol) -> Option<&[u8]> {
         .ok()
         .filter(|it| it.ethertype() == protocol)
         .map(|it| it.payload())
+}
+
+/// The IPv4 packet in an untagged frame.
+pub fn ipv4(frame: &[u8]) -> Option<Ipv4Packet<&[u8]>> {
+    Ipv4Packet::new_checked(payload(frame, EthernetProtocol::Ipv4)?).ok()
+}
+
+/// The UDP datagram in a packet that is not a fragment. Its checksum is not verified.
+pub fn udp<'a>(packet: &Ipv4Packet<&'a [u8]>) -> Option<UdpPacket<&'a [u8]>> {
+    if packet.next_header() != IpProtocol::Udp || packet.more_frags() || packet.frag_offset() != 0 {
+        return None;
+    }
+    UdpPacket::new_checked(packet.payload()).ok()
 }
 
 /// An ARP packet (RFC 826).

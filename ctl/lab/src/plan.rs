@@ -201,16 +201,6 @@ pub struct Plan {
     pub forwards: Vec<ForwardPlan>,
 }
 
-impl BoardPlan {
-    /// The witness, if it is one.
-    pub fn witness(&self) -> Option<&Witness> {
-        match &self.what {
-            BoardKind::Emulated(_) => None,
-            BoardKind::Witness(witness) => Some(witness),
-        }
-    }
-}
-
 impl Emulated {
     /// QEMU's arguments for the board of this name, with these descriptors for console and control, and the addresses
     /// and descriptors of its NIC and of its second one.
@@ -223,62 +213,41 @@ impl Emulated {
     ) -> Vec<String> {
         let machine = &self.machine;
         let text = |path: &Path| path.display().to_string();
-        let mut words: Vec<String> = vec![
-            "-name".into(),
-            name.into(),
-            "-M".into(),
-            format!("virt,virtualization=on,gic-version={}", machine.gic),
-            "-accel".into(),
-            "tcg".into(),
-            "-cpu".into(),
-            machine.cpu.clone(),
-            "-smp".into(),
-            machine.smp.to_string(),
-            "-m".into(),
-            machine.memory.to_string(),
-            "-display".into(),
-            "none".into(),
-            "-global".into(),
-            "virtio-mmio.force-legacy=false".into(),
-            "-chardev".into(),
-            format!("socket,id=console,fd={console}"),
-            "-serial".into(),
-            "chardev:console".into(),
-            "-chardev".into(),
-            format!("socket,id=control,fd={control}"),
-            "-mon".into(),
-            "chardev=control,mode=control".into(),
+        let board = format!("virt,virtualization=on,gic-version={}", machine.gic);
+        let mut options = vec![
+            ("-name", name.into()),
+            ("-M", board),
+            ("-accel", "tcg".into()),
+            ("-cpu", machine.cpu.clone()),
+            ("-smp", machine.smp.to_string()),
+            ("-m", machine.memory.to_string()),
+            ("-display", "none".into()),
+            ("-global", "virtio-mmio.force-legacy=false".into()),
+            ("-chardev", format!("socket,id=console,fd={console}")),
+            ("-serial", "chardev:console".into()),
+            ("-chardev", format!("socket,id=control,fd={control}")),
+            ("-mon", "chardev=control,mode=control".into()),
         ];
         // `virt` gives the first device the highest address, and a board's first card is the one with the lowest.
         let cards = second.map(|card| ("link", card));
         for (id, (mac, network)) in cards.into_iter().chain([("net", card)]) {
-            words.extend([
-                "-netdev".into(),
-                format!("dgram,id={id},local.type=fd,local.str={network}"),
-                "-device".into(),
-                format!("virtio-net-device,netdev={id},mac={}", Mac(mac)),
-            ]);
+            let netdev = format!("dgram,id={id},local.type=fd,local.str={network}");
+            let device = format!("virtio-net-device,netdev={id},mac={}", Mac(mac));
+            options.extend([("-netdev", netdev), ("-device", device)]);
         }
-        words.extend(["-kernel".into(), text(&self.kernel)]);
-        if let Some(initrd) = &self.initrd {
-            words.extend(["-initrd".into(), text(initrd)]);
-        }
-        if let Some(append) = &self.append {
-            words.extend(["-append".into(), append.clone()]);
-        }
+        options.push(("-kernel", text(&self.kernel)));
+        options.extend(self.initrd.as_deref().map(|it| ("-initrd", text(it))));
+        options.extend(self.append.clone().map(|it| ("-append", it)));
         if let Some(disk) = &self.disk {
             // A comma ends a value of QEMU's; two are one in it.
             let file = text(disk).replace(',', ",,");
             let cache = &machine.cache;
-            words.extend([
-                "-drive".into(),
-                format!("file={file},if=none,id=disk,format=raw,cache={cache}"),
-                "-device".into(),
-                format!("virtio-blk-device,drive=disk,serial={}", serial(name)),
-            ]);
+            let drive = format!("file={file},if=none,id=disk,format=raw,cache={cache}");
+            let device = format!("virtio-blk-device,drive=disk,serial={}", serial(name));
+            options.extend([("-drive", drive), ("-device", device)]);
         }
-        words.extend(self.extra.iter().cloned());
-        words
+        let pairs = options.into_iter().map(|(key, value)| [key.into(), value]);
+        pairs.flatten().chain(self.extra.clone()).collect()
     }
 }
 

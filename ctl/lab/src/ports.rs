@@ -11,6 +11,7 @@ use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollEvent, EpollFlags};
 use nix::sys::socket::{MsgFlags, MultiHeaders, recvmmsg, send};
 
+use super::packet::Arp;
 use super::pcap::{Capture, CaptureState};
 use super::switch::pipe::Time;
 use super::switch::stations::MAX_STATIONS;
@@ -218,13 +219,8 @@ impl Ports {
 
     /// Remembers who an ARP packet says that it is from (RFC 826).
     fn overhear(&mut self, frame: &[u8]) {
-        const ETHERNET_IPV4: [u8; 6] = [0, 1, 8, 0, 6, 4];
-        if frame.len() < 42 || frame[14..20] != ETHERNET_IPV4 {
-            return;
-        }
-        let mac = Mac(std::array::from_fn(|at| frame[22 + at]));
-        let address: [u8; 4] = std::array::from_fn(|at| frame[28 + at]);
-        let address = Ipv4Addr::from(address);
+        let Some(arp) = Arp::parse(frame) else { return };
+        let (mac, address) = (Mac(arp.sender_mac), arp.sender);
         let room = self.neighbours.len() < MAX_STATIONS || self.neighbours.contains_key(&mac);
         if !address.is_unspecified() && room {
             self.neighbours.insert(mac, address);

@@ -201,34 +201,56 @@ pub enum Request {
     },
 }
 
-/// A change of faults: what is not given stays.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// A change of faults, as the options of `hearth lab faults` give it: what is not given stays.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct Change {
-    /// As [`Faults::cut`].
+    /// Nothing passes, and what is in flight is lost; `--cut off` joins it again.
+    #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = on_or_off)]
     pub cut: Option<bool>,
-    /// As [`Faults::no_multicast`].
+    /// Drop multicast and broadcast frames except ARP, as many wireless and virtual networks do.
+    #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = on_or_off)]
     pub no_multicast: Option<bool>,
-    /// As [`Faults::mtu`].
+    /// The longest IP packet that passes, 576 to 65535 bytes; longer ones are lost, and nobody is told, as in a tunnel
+    /// whose ICMP is filtered.
+    #[arg(long, value_name = "BYTES")]
     pub mtu: Option<Mtu>,
-    /// As [`Faults::loss`].
+    /// The share of frames that are lost, such as 20%.
+    #[arg(long, value_name = "P")]
     pub loss: Option<Probability>,
-    /// As [`Faults::corrupt`].
+    /// The share of frames that have one bit flipped.
+    #[arg(long, value_name = "P")]
     pub corrupt: Option<Probability>,
-    /// As [`Faults::tamper`].
+    /// The share of cluster frames that have one bit flipped and their checksum corrected, so that only authentication
+    /// catches them.
+    #[arg(long, value_name = "P")]
     pub tamper: Option<Probability>,
-    /// As [`Faults::duplicate`].
+    /// The share of frames that arrive twice.
+    #[arg(long, value_name = "P")]
     pub duplicate: Option<Probability>,
-    /// As [`Faults::reorder`].
+    /// The share of frames that are held back, so that later ones overtake them.
+    #[arg(long, value_name = "P")]
     pub reorder: Option<Probability>,
-    /// As [`Faults::hold`].
+    /// How long those are held back; by default 1ms.
+    #[arg(long, value_name = "TIME")]
     pub hold: Option<Span>,
-    /// As [`Faults::delay`].
+    /// How long every frame takes: 5ms, up to 60s.
+    #[arg(long, value_name = "TIME")]
     pub delay: Option<Span>,
-    /// As [`Faults::jitter`].
+    /// A random extra delay of up to this long; frames stay in order.
+    #[arg(long, value_name = "TIME")]
     pub jitter: Option<Span>,
-    /// As [`Faults::rate`].
+    /// How fast the line is: 100mbit. What would wait longer than 50ms for its turn is dropped.
+    #[arg(long, value_name = "RATE")]
     pub rate: Option<Rate>,
+}
+
+fn on_or_off(text: &str) -> Result<bool, String> {
+    match text {
+        "on" => Ok(true),
+        "off" => Ok(false),
+        _ => Err("write on or off".into()),
+    }
 }
 
 impl Change {
@@ -389,6 +411,12 @@ pub struct Done {
     pub done: String,
 }
 
+impl Done {
+    pub fn new(what: impl Into<String>) -> Self {
+        Self { done: what.into() }
+    }
+}
+
 /// The answer to [`Request::Wait`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Found {
@@ -484,6 +512,13 @@ pub fn check_name(name: &str) -> Result<(), String> {
         ));
     }
     Ok(())
+}
+
+/// The error for a new lab whose name another one has.
+pub fn name_taken(name: &str) -> String {
+    format!(
+        "lab {name} is up already: `hearth lab down --name {name}` ends it, `--name` gives another name"
+    )
 }
 
 /// What all labs' control sockets of this user begin with.

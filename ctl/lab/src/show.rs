@@ -32,19 +32,12 @@ impl fmt::Display for Condition {
 
 impl fmt::Display for BoardState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            name,
-            condition,
-            mac,
-            starts,
-            ..
-        } = self;
-        write!(f, "{name:<12} {condition}, {mac}")?;
+        write!(f, "{:<12} {}, {}", self.name, self.condition, self.mac)?;
         if let Some(pid) = self.pid {
             write!(f, ", process {pid}")?;
         }
-        if *starts > 1 {
-            write!(f, ", start {starts}")?;
+        if self.starts > 1 {
+            write!(f, ", start {}", self.starts)?;
         }
         Ok(())
     }
@@ -120,11 +113,6 @@ impl fmt::Display for Labs {
     }
 }
 
-/// Links.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Links(LinksState);
-
 impl fmt::Display for DirectionState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let it = &self.counters;
@@ -155,9 +143,9 @@ impl fmt::Display for DirectionState {
     }
 }
 
-impl fmt::Display for Links {
+impl fmt::Display for LinksState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for link in &self.0.links {
+        for link in &self.links {
             writeln!(f, "{}", link.name)?;
             writeln!(f, "  from  {}", link.from)?;
             writeln!(f, "  to    {}", link.to)?;
@@ -207,14 +195,9 @@ impl fmt::Display for Forwarded {
     }
 }
 
-/// An echo.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Echoed(Echo);
-
-impl fmt::Display for Echoed {
+impl fmt::Display for Echo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Echo { address, micros } = &self.0;
+        let Self { address, micros } = self;
         write!(f, "{address} answers in {micros} us")
     }
 }
@@ -223,16 +206,12 @@ impl fmt::Display for Journal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for LabEvent { at_us, what } in &self.happened {
             let (seconds, micros) = (at_us / 1_000_000, at_us % 1_000_000);
+            write!(f, "{seconds}.{micros:06} ")?;
             match what {
-                LabEventKind::Lab(what) => writeln!(f, "{seconds}.{micros:06} {what}")?,
-                LabEventKind::Said { board, line } => {
-                    writeln!(f, "{seconds}.{micros:06} {board} says: {line}")?;
-                }
+                LabEventKind::Lab(what) => writeln!(f, "{what}")?,
+                LabEventKind::Said { board, line } => writeln!(f, "{board} says: {line}")?,
                 LabEventKind::Heard { guest, link, .. } => {
-                    writeln!(
-                        f,
-                        "{seconds}.{micros:06} guest {guest} is heard on link {link}"
-                    )?;
+                    writeln!(f, "guest {guest} is heard on link {link}")?;
                 }
             }
         }
@@ -255,24 +234,14 @@ impl fmt::Display for Answered {
     }
 }
 
-/// What a board said.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Log(ConsoleLog);
-
-impl fmt::Display for Log {
+impl fmt::Display for ConsoleLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.text)
+        f.write_str(&self.text)
     }
 }
 
-/// What was waited for.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Seen(Found);
-
-impl fmt::Display for Seen {
+impl fmt::Display for Found {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.line)
+        f.write_str(&self.line)
     }
 }

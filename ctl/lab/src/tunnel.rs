@@ -32,14 +32,7 @@ impl Tunnel {
 
 /// The address that a NIC was last seen using in the lab's network.
 pub fn address_of(lab: &str, mac: [u8; 6]) -> Option<Ipv4Addr> {
-    client::get::<Done>(
-        lab,
-        Request::Resolve {
-            who: Mac(mac).to_string(),
-        },
-    )
-    .ok()?
-    .done
-    .parse()
-    .ok()
+    let who = Mac(mac).to_string();
+    let answer: Done = client::get(lab, Request::Resolve { who }).ok()?;
+    answer.done.parse().ok()
 }

@@ -24,7 +24,7 @@ use super::disks::NewDisk;
 use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
-use super::protocol::{Done, LabState, Request, check_name};
+use super::protocol::{Done, LabState, Request, check_name, name_taken};
 use super::resume::{Repacked, choose_packages};
 use super::subnet::Subnet;
 use super::supervisor;
@@ -158,9 +158,7 @@ fn foreground(plan: Plan) -> Result<Done, String> {
         }
         true
     })?;
-    Ok(Done {
-        done: format!("lab {name} is down"),
-    })
+    Ok(Done::new(format!("lab {name} is down")))
 }
 
 /// Starts this program again as the lab's process, and waits until its boards run.
@@ -203,11 +201,10 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         Some(cluster) => read_cluster(cluster)?,
         None => Cluster::default(),
     };
-    let name = name
-        .map(str::to_string)
-        .or(lab.name.clone())
-        .or(named.name.clone());
-    let name = name.unwrap_or_else(|| LAB.into());
+    let name = first_given(
+        [&name.map(String::from), &lab.name, &named.name],
+        LAB.into(),
+    );
     check_name(&name).map_err(trouble)?;
     check_free(&name).map_err(trouble)?;
     let folder = match &arguments.folder {
@@ -285,14 +282,9 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
 /// # Errors
 /// One has, and what to do.
 pub fn check_free(name: &str) -> Result<(), String> {
-    match super::client::labs()
-        .unwrap_or_default()
-        .iter()
-        .any(|lab| lab == name)
-    {
-        true => Err(format!(
-            "lab {name} is up already: `hearth lab down --name {name}` ends it, `--name` gives another name"
-        )),
+    let labs = super::client::labs().unwrap_or_default();
+    match labs.iter().any(|lab| lab == name) {
+        true => Err(name_taken(name)),
         false => Ok(()),
     }
 }
@@ -375,27 +367,17 @@ impl Making<'_> {
                 .as_ref()
                 .map(|text| PathBuf::from(text.replace("{board}", name)))
         };
-        let (kernel, initrd) = match &table.kernel {
-            Some(kernel) => (
-                resolve(self.base, kernel),
-                table
-                    .initrd
-                    .as_ref()
-                    .map(|initrd| resolve(self.base, initrd)),
-            ),
+        let (kernel, initrd) = match self.path(&table.kernel) {
+            Some(kernel) => (kernel, self.path(&table.initrd)),
             None => {
-                let own = table
-                    .package
-                    .as_ref()
-                    .map(|package| resolve(self.base, package));
-                let package = match given(&self.arguments.package).or(own) {
+                let package = match given(&self.arguments.package).or(self.path(&table.package)) {
                     Some(package) => Some(package),
                     None => self.pack(name)?,
                 };
                 (self.image()?, package)
             }
         };
-        let own = table.disk.as_ref().map(|disk| resolve(self.base, disk));
+        let own = self.path(&table.disk);
         let disk = self.disk(name, given(&self.arguments.disk).or(own), initrd.as_deref())?;
         let files = [Some(&kernel), initrd.as_ref(), disk.as_ref()];
         for file in files.into_iter().flatten() {
@@ -448,13 +430,12 @@ impl Making<'_> {
 
     /// The image that the arguments or the configuration name in place of this program's.
     fn named_image(&self) -> Option<PathBuf> {
-        let configured = || {
-            self.lab
-                .image
-                .as_ref()
-                .map(|image| resolve(self.base, image))
-        };
-        self.arguments.image.clone().or_else(configured)
+        self.arguments.image.clone().or(self.path(&self.lab.image))
+    }
+
+    /// The file that a path in the configuration means.
+    fn path(&self, configured: &Option<PathBuf>) -> Option<PathBuf> {
+        configured.as_ref().map(|path| resolve(self.base, path))
     }
 
     fn image(&self) -> Result<PathBuf, Failure> {
@@ -509,27 +490,22 @@ impl Making<'_> {
 
     fn machine(&self, table: &BoardTable) -> Machine {
         let (own, lab, default) = (self.arguments, self.lab, Machine::default());
-        let text = |own: &Option<String>,
-                    board: &Option<String>,
-                    lab: &Option<String>,
-                    default: String| {
-            own.clone()
-                .or(board.clone())
-                .or(lab.clone())
-                .unwrap_or(default)
-        };
         Machine {
-            gic: own.gic.or(table.gic).or(lab.gic).unwrap_or(default.gic),
-            cpu: text(&own.cpu, &table.cpu, &lab.cpu, default.cpu),
-            smp: own.smp.or(table.smp).or(lab.smp).unwrap_or(default.smp),
-            memory: own
-                .memory
-                .or(table.memory)
-                .or(lab.memory)
-                .unwrap_or(default.memory),
-            cache: text(&own.cache, &table.cache, &lab.cache, default.cache),
+            gic: first_given([&own.gic, &table.gic, &lab.gic], default.gic),
+            cpu: first_given([&own.cpu, &table.cpu, &lab.cpu], default.cpu),
+            smp: first_given([&own.smp, &table.smp, &lab.smp], default.smp),
+            memory: first_given([&own.memory, &table.memory, &lab.memory], default.memory),
+            cache: first_given([&own.cache, &table.cache, &lab.cache], default.cache),
         }
     }
+}
+
+/// The first of these settings that has a value.
+fn first_given<T: Clone>(settings: [&Option<T>; 3], default: T) -> T {
+    settings
+        .into_iter()
+        .find_map(Option::clone)
+        .unwrap_or(default)
 }
 
 /// What the lab needs to know of the guests that were packed.
@@ -546,12 +522,8 @@ fn guests(packed: &Value, board: &str) -> Vec<GuestPlan> {
                 .and_then(|it| it.parse().ok()),
         })
     };
-    packed["guests"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(guest)
-        .collect()
+    let guests = packed["guests"].as_array().into_iter().flatten();
+    guests.filter_map(guest).collect()
 }
 
 fn default_folder(name: &str) -> Result<PathBuf, String> {

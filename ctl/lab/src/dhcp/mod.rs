@@ -12,11 +12,11 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use smoltcp::wire::{
     DHCP_CLIENT_PORT, DHCP_SERVER_PORT, DhcpMessageType, DhcpOpCode, DhcpPacket, DhcpRepr,
-    EthernetAddress, EthernetProtocol,
+    EthernetAddress,
 };
 
 use crate::forward::MAC;
-use crate::packet::{self, Arp};
+use crate::packet::Arp;
 use crate::station::{Datagram, Station, read_datagram};
 use crate::subnet::Subnet;
 use crate::switch::pipe::Time;
@@ -54,7 +54,7 @@ struct Message {
 
 impl Message {
     fn parse(frame: &[u8]) -> Option<Self> {
-        let datagram = read_datagram(packet::payload(frame, EthernetProtocol::Ipv4)?)?;
+        let datagram = read_datagram(frame)?;
         if ![DHCP_SERVER_PORT, DHCP_CLIENT_PORT].contains(&datagram.to.port()) {
             return None;
         }
@@ -156,15 +156,7 @@ impl DhcpServer {
             {
                 self.leases.save();
                 self.reply(DhcpMessageType::Ack, message, address);
-                self.probe(
-                    mac,
-                    Probe {
-                        address,
-                        due: now,
-                        count: 0,
-                        discover: None,
-                    },
-                );
+                self.probe(now, mac, address, 0, None);
             }
             (Some(DhcpMessageType::Request), None) => {
                 self.reply(DhcpMessageType::Nak, message, Ipv4Addr::UNSPECIFIED)
@@ -191,7 +183,7 @@ impl DhcpServer {
                     self.reply(DhcpMessageType::Offer, message, probe.address)
                 }
                 Some(message) => self.prepare_offer(now, message, probe.count),
-                None => self.probe(mac, Probe { due: now, ..probe }),
+                None => self.probe(now, mac, probe.address, probe.count, None),
             }
         }
         std::mem::take(&mut self.outgoing)
@@ -200,25 +192,28 @@ impl DhcpServer {
     fn prepare_offer(&mut self, now: Time, message: Message, count: u32) {
         if let Some(address) = self.leases.choose(message.mac) {
             self.leases.assign(address, message.mac);
-            self.probe(
-                message.mac,
-                Probe {
-                    address,
-                    due: now,
-                    count,
-                    discover: Some(message),
-                },
-            );
+            self.probe(now, message.mac, address, count, Some(message));
         }
     }
 
-    /// Sends a probe that is due, and schedules the next step.
-    fn probe(&mut self, client: [u8; 6], mut probe: Probe) {
-        if probe.count < MAX_PROBES && self.probes.len() < MAX_PENDING {
+    /// Sends a probe, after `count` earlier ones, and schedules the next step.
+    fn probe(
+        &mut self,
+        now: Time,
+        client: [u8; 6],
+        address: Ipv4Addr,
+        count: u32,
+        discover: Option<Message>,
+    ) {
+        if count < MAX_PROBES && self.probes.len() < MAX_PENDING {
             self.outgoing
-                .push(Arp::request(MAC, self.subnet.own, probe.address));
-            probe.count += 1;
-            probe.due.0 += PROBE_INTERVAL;
+                .push(Arp::request(MAC, self.subnet.own, address));
+            let probe = Probe {
+                address,
+                due: Time(now.0 + PROBE_INTERVAL),
+                count: count + 1,
+                discover,
+            };
             self.probes.insert(client, probe);
         }
     }

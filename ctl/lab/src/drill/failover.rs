@@ -10,7 +10,6 @@
 //! - `leader_ms`: from the kill of the leading board until another says that it leads. Boards are asked every few tens
 //!   of milliseconds, so it is seen by that much too late.
 
-use std::cmp::Ordering;
 use std::fmt;
 use std::time::Duration;
 
@@ -152,11 +151,10 @@ pub fn figures(records: &[Record], guest: &str) -> Figures {
                         if *board != kill.board && line.contains(words))
                 })
             };
-            let started = line_of(&starts);
-            let first = first_of_new_boot(records, kill);
-            let before = last_answer(records, kill.at);
             decide.extend(line_of(&ordered).map(|ordered| ordered.at - kill.at));
-            if let (Some(started), Some(first), Some(before)) = (started, first, before) {
+            if let Some((started, (before, first))) =
+                line_of(&starts).zip(answers_around(records, kill))
+            {
                 boot.push(first.saturating_sub(started.at));
                 answer.push(first - before);
                 beyond_boot.push(started.at - before);
@@ -177,9 +175,7 @@ pub fn figures(records: &[Record], guest: &str) -> Figures {
         answer_ms: Spread::of(answer),
         beyond_boot_ms: Spread::of(beyond_boot),
         leader_ms: Spread::of(leader),
-        cost: None,
-        late: None,
-        over: Vec::new(),
+        ..Figures::default()
     };
     figures.over = over(&figures, &kills);
     figures
@@ -190,10 +186,7 @@ impl Figures {
     pub fn add(&mut self, cost: Option<Cost>, late: Option<Late>) {
         let spent = cost.map_or(0.0, |cost| cost.heartbeat_cpu);
         // What is no number is over, too.
-        if !matches!(
-            spent.partial_cmp(&HEARTBEAT_CPU),
-            Some(Ordering::Less | Ordering::Equal)
-        ) {
+        if spent.is_nan() || spent > HEARTBEAT_CPU {
             self.over.push(format!(
                 "heartbeat_cpu is {spent:.5}, and was to be at most {HEARTBEAT_CPU}"
             ));
@@ -232,41 +225,23 @@ fn kills(records: &[Record]) -> Vec<Kill> {
     kills
 }
 
-fn last_answer(records: &[Record], at: Timestamp) -> Option<Timestamp> {
-    let before = records.iter().rev().skip_while(|record| record.at > at);
-    let mut answers = before.filter(|record| matches!(record.what, Observation::Answered { .. }));
-    answers.next().map(|record| record.at)
+/// When the record's answer came and from which boot, if it is an answer.
+fn answer_in(record: &Record) -> Option<(Timestamp, &str)> {
+    match &record.what {
+        Observation::Answered { boot, .. } => Some((record.at, boot)),
+        _ => None,
+    }
 }
 
-/// When the first answer came of an identity that had not answered before the kill.
-fn first_of_new_boot(records: &[Record], kill: &Kill) -> Option<Timestamp> {
-    let identity = |record: &Record| match &record.what {
-        Observation::Answered { boot, .. } => Some(boot.clone()),
-        _ => None,
-    };
-    let before = records
-        .iter()
-        .rev()
-        .skip_while(|record| record.at > kill.at);
-    let old = before.filter_map(identity).next();
-    let mut behind = records
-        .iter()
-        .filter(|record| (kill.at..kill.end).contains(&record.at));
-    let first = behind.find(|record| {
-        let boot = identity(record);
-        boot.is_some() && boot != old
-    });
-    first.map(|record| record.at)
+/// When the last answer before the kill came, and when the first one of another boot came after it.
+fn answers_around(records: &[Record], kill: &Kill) -> Option<(Timestamp, Timestamp)> {
+    let mut answers = records.iter().filter_map(answer_in);
+    let (last, old) = answers.clone().rfind(|(at, _)| *at <= kill.at)?;
+    let (first, _) = answers.find(|(at, boot)| (kill.at..kill.end).contains(at) && *boot != old)?;
+    Some((last, first))
 }
 
 fn over(figures: &Figures, kills: &[Kill]) -> Vec<String> {
-    let Figures {
-        decide_ms,
-        answer_ms,
-        beyond_boot_ms,
-        leader_ms,
-        ..
-    } = figures;
     let mut over = Vec::new();
     let mut check = |what: &str, is: u64, budget: u64| {
         if is > budget {
@@ -275,19 +250,19 @@ fn over(figures: &Figures, kills: &[Kill]) -> Vec<String> {
             ));
         }
     };
-    check("decide_ms, median,", decide_ms.median, DECIDE);
-    check("decide_ms, worst,", decide_ms.worst, DECIDE_WORST);
-    check("leader_ms, median,", leader_ms.median, LEADER);
-    let beyond = beyond_boot_ms.worst;
+    check("decide_ms, median,", figures.decide_ms.median, DECIDE);
+    check("decide_ms, worst,", figures.decide_ms.worst, DECIDE_WORST);
+    check("leader_ms, median,", figures.leader_ms.median, LEADER);
+    let beyond = figures.beyond_boot_ms.worst;
     check("beyond_boot_ms, worst,", beyond, BEYOND_BOOT_WORST);
     let missing = |what: &str, seen: usize, wanted: usize| {
         (seen < wanted).then(|| format!("{what}: {wanted} were to be seen, and {seen} were"))
     };
     let owned = kills.iter().filter(|kill| kill.owned).count();
     let led = kills.iter().filter(|kill| kill.led).count();
-    over.extend(missing("decisions", decide_ms.count, owned));
-    over.extend(missing("answers", answer_ms.count, owned));
-    over.extend(missing("new leaders", leader_ms.count, led));
+    over.extend(missing("decisions", figures.decide_ms.count, owned));
+    over.extend(missing("answers", figures.answer_ms.count, owned));
+    over.extend(missing("new leaders", figures.leader_ms.count, led));
     over
 }
 

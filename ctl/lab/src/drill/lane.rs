@@ -72,19 +72,11 @@ impl Lanes {
 /// A lane that grows: what is so goes on until something else is.
 #[derive(Debug, Default)]
 struct Growing {
-    lane: Lane,
+    segments: Vec<Segment>,
     now: Option<(u64, String)>,
 }
 
 impl Growing {
-    fn new(name: &'static str) -> Self {
-        let lane = Lane {
-            name,
-            segments: Vec::new(),
-        };
-        Self { lane, now: None }
-    }
-
     fn is(&mut self, at: u64, text: Option<&str>) {
         if self.now.as_ref().map(|(_, text)| text.as_str()) == text {
             return;
@@ -95,7 +87,7 @@ impl Growing {
 
     fn end(&mut self, at: u64) {
         if let Some((from_us, text)) = self.now.take() {
-            self.lane.segments.push(Segment {
+            self.segments.push(Segment {
                 from_us,
                 to_us: at,
                 text,
@@ -110,10 +102,8 @@ pub fn lanes(records: &[Record]) -> Lanes {
         return Lanes::default();
     };
     let since = |at: Timestamp| at - first.at;
-    let mut boots = Growing::new("boot");
-    let mut links = Growing::new("heard on");
-    let mut owners = Growing::new("owner");
-    let mut leaders = Growing::new("leader");
+    let mut growing: [Growing; 4] = Default::default();
+    let [boots, links, owners, leaders] = &mut growing;
     let mut all = Lanes {
         length_us: since(last.at),
         ..Lanes::default()
@@ -148,9 +138,13 @@ pub fn lanes(records: &[Record]) -> Lanes {
     }
     all.stalls
         .extend(quiet.and_then(|quiet| stall(quiet, all.length_us)));
-    for mut growing in [boots, links, owners, leaders] {
-        growing.end(all.length_us);
-        all.lanes.push(growing.lane);
+    for (name, mut lane) in ["boot", "heard on", "owner", "leader"]
+        .into_iter()
+        .zip(growing)
+    {
+        lane.end(all.length_us);
+        let segments = lane.segments;
+        all.lanes.push(Lane { name, segments });
     }
     all
 }

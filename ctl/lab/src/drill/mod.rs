@@ -26,7 +26,6 @@ mod trace;
 pub(crate) mod view;
 mod watch;
 
-use std::fmt;
 use std::fs;
 use std::io::{Write as _, stdout};
 use std::net::SocketAddrV4;
@@ -38,7 +37,7 @@ use hearth_common::report::{Answer, Failure};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::duration;
+use crate::{absolute, duration};
 use connections::verdict::ConnectionLimits;
 use judge::Limits;
 use trace::{Boots, View};
@@ -77,7 +76,8 @@ enum DrillCommand {
     Owner(Guest),
     /// Print the name of the board that leads.
     Leader(Of),
-    Follow(Follow),
+    /// Print the state of a guest and its cluster at each change, until the lab ends. JSON has one object per line.
+    Follow(Guest),
     Judge(Judge),
     Failover(Failover),
     Cost(CostOf),
@@ -189,13 +189,6 @@ impl Until {
     }
 }
 
-/// Print the state of a guest and its cluster at each change, until the lab ends. JSON has one object per line.
-#[derive(Args)]
-struct Follow {
-    #[command(flatten)]
-    guest: Guest,
-}
-
 /// Kill the boards of a guest that is watched, again and again, and print how long everything took. The exit code is 1
 /// if a figure is over its budget, or `judge` would find a violation.
 #[derive(Args)]
@@ -283,43 +276,37 @@ struct Page {
 /// # Errors
 /// What keeps it from being done, or a violation that was found.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Answer, Failure> {
-    match &arguments.verb {
-        DrillCommand::Watch(command) => watch(command).map(Answer::from).map_err(Failure::Trouble),
-        DrillCommand::Until(command) => until(command).map(Answer::from).map_err(Failure::Trouble),
+    let answer = match &arguments.verb {
+        DrillCommand::Watch(command) => watch(command).map(Answer::from),
+        DrillCommand::Until(command) => until(command).map(Answer::from),
         DrillCommand::Owner(Guest { guest, of }) => name(of, guest, |view| view.owner),
         DrillCommand::Leader(of) => name(of, "", |view| view.leader),
-        DrillCommand::Follow(command) => follow(&command.guest, json)
-            .map(Answer::from)
-            .map_err(Failure::Trouble),
-        DrillCommand::Judge(command) => judge(command),
-        DrillCommand::Failover(command) => measure(command),
-        DrillCommand::Cost(command) => cost(command).map(Answer::from).map_err(Failure::Trouble),
-        DrillCommand::Late(command) => match late(command).map_err(Failure::Trouble)? {
-            late if command.judge && late.over().is_some() => {
-                Err(Failure::Found(Answer::from(late)))
-            }
-            late => Ok(Answer::from(late)),
-        },
-        DrillCommand::Page(command) => report::write(&command.folders, &command.output)
-            .map(Answer::from)
-            .map_err(Failure::Trouble),
-        DrillCommand::Record => watch::record()
-            .map(|()| Answer::from(Done("the watch has ended".into())))
-            .map_err(Failure::Trouble),
+        DrillCommand::Follow(guest) => follow(guest, json).map(Answer::from),
+        DrillCommand::Judge(command) => return judge(command),
+        DrillCommand::Failover(command) => {
+            let figures = measure(command).map_err(Failure::Trouble)?;
+            return judged(figures.over.is_empty(), figures);
+        }
+        DrillCommand::Cost(command) => cost(command).map(Answer::from),
+        DrillCommand::Late(command) => {
+            let late = late(command).map_err(Failure::Trouble)?;
+            return judged(!command.judge || late.over().is_none(), late);
+        }
+        DrillCommand::Page(it) => report::write(&it.folders, &it.output).map(Answer::from),
+        DrillCommand::Record => watch::record().map(|()| Answer::from("the watch has ended")),
+    };
+    answer.map_err(Failure::Trouble)
+}
+
+/// An answer that makes the command fail unless its check has `passed`.
+fn judged(passed: bool, answer: impl Into<Answer>) -> Result<Answer, Failure> {
+    match passed {
+        true => Ok(answer.into()),
+        false => Err(Failure::Found(answer.into())),
     }
 }
 
-/// That something was done.
-#[derive(Debug, Serialize)]
-struct Done(String);
-
-impl fmt::Display for Done {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-fn watch(command: &Watch) -> Result<Done, String> {
+fn watch(command: &Watch) -> Result<String, String> {
     let lab = crate::choose(command.lab.as_deref())?;
     watch::begin(&watch::WatchSpec {
         lab,
@@ -330,7 +317,7 @@ fn watch(command: &Watch) -> Result<Done, String> {
         folder: absolute(&command.folder)?,
         patience: command.timeout,
     })?;
-    Ok(Done(format!("{} answers, and is watched", command.guest)))
+    Ok(format!("{} answers, and is watched", command.guest))
 }
 
 fn viewer(of: &Of) -> Result<Viewer, String> {
@@ -339,7 +326,7 @@ fn viewer(of: &Of) -> Result<Viewer, String> {
     viewer.ok_or_else(|| format!("the boards of lab {lab} are not in a cluster"))
 }
 
-fn until(command: &Until) -> Result<Now, String> {
+fn until(command: &Until) -> Result<View, String> {
     let mut boots = match (command.boots, &command.folder) {
         (Some(wanted), Some(folder)) => Some((wanted, Boots::open(&folder.join(watch::TRACE))?)),
         _ => None,
@@ -349,7 +336,7 @@ fn until(command: &Until) -> Result<Now, String> {
             Some((wanted, boots)) => boots.count()? >= *wanted,
             None => true,
         };
-        Ok((booted && command.holds(&view)).then_some(Now(view)))
+        Ok((booted && command.holds(&view)).then_some(view))
     });
     now.map_err(|trouble| match &boots {
         Some((wanted, boots)) => format!(
@@ -361,28 +348,25 @@ fn until(command: &Until) -> Result<Now, String> {
 }
 
 /// The name of a board that has a part.
-fn name(of: &Of, guest: &str, part: fn(View) -> Option<String>) -> Result<Answer, Failure> {
-    viewer(of)
-        .and_then(|mut viewer| viewer.wait_for(guest, NAME, |view| Ok(part(view))))
-        .map(|name| Answer::from(Done(name)))
-        .map_err(Failure::Trouble)
+fn name(of: &Of, guest: &str, part: fn(View) -> Option<String>) -> Result<Answer, String> {
+    let name = viewer(of)?.wait_for(guest, NAME, |view| Ok(part(view)));
+    name.map(Answer::from)
 }
 
 /// Prints each change.
-fn follow(guest: &Guest, json: bool) -> Result<Done, String> {
+fn follow(guest: &Guest, json: bool) -> Result<&'static str, String> {
     let mut viewer = viewer(&guest.of)?;
     let mut before = None;
     loop {
         let Ok(view) = viewer.observe(&guest.guest) else {
-            return Ok(Done("the lab has ended".into()));
+            return Ok("the lab has ended");
         };
         if before != view {
-            let answer = match view.clone() {
-                Some(view) => Answer::from(Now(view)),
-                None => Answer::from(Done("no board answers".into())),
-            };
+            let answer = view
+                .as_ref()
+                .map_or("no board answers".into(), Answer::from);
             if writeln!(stdout(), "{}", answer.line(json)).is_err() {
-                return Ok(Done("the output was closed".into()));
+                return Ok("the output was closed");
             }
             before = view;
         }
@@ -390,29 +374,20 @@ fn follow(guest: &Guest, json: bool) -> Result<Done, String> {
     }
 }
 
-fn measure(command: &Failover) -> Result<Answer, Failure> {
-    let Guest { guest, of } = &command.guest;
-    let kill = || {
-        let lab = crate::choose(of.lab.as_deref())?;
-        let (_, boards) = crate::packages(&lab)?;
-        let mut viewer = viewer(of)?;
-        let mut booted = Boots::open(&command.folder.join(watch::TRACE))?;
-        let so = (boards.len(), command.kills, command.seed);
-        failover::kill_often(&lab, &mut viewer, guest, &mut booted, so)?;
-        trace::read(&watch::end(&command.folder)?)
-    };
-    let records = kill().map_err(Failure::Trouble)?;
+fn measure(command: &Failover) -> Result<failover::Figures, String> {
+    let (Guest { guest, of }, folder) = (&command.guest, &command.folder);
+    let lab = crate::choose(of.lab.as_deref())?;
+    let boards = crate::boards(&lab)?;
+    let mut viewer = viewer(of)?;
+    let mut booted = Boots::open(&folder.join(watch::TRACE))?;
+    let so = (boards.len(), command.kills, command.seed);
+    failover::kill_often(&lab, &mut viewer, guest, &mut booted, so)?;
+    let records = trace::read(&watch::end(folder)?)?;
     let mut figures = failover::figures(&records, guest);
-    figures.add(
-        left(&command.folder, COST).map_err(Failure::Trouble)?,
-        left(&command.folder, LATE).map_err(Failure::Trouble)?,
-    );
+    figures.add(left(folder, COST)?, left(folder, LATE)?);
     let verdict = judge::judge(&records, &Limits::default());
     figures.over.extend(verdict.violations);
-    match figures.over.is_empty() {
-        true => Ok(Answer::from(figures)),
-        false => Err(Failure::Found(Answer::from(figures))),
-    }
+    Ok(figures)
 }
 
 fn cost(command: &CostOf) -> Result<cost::Cost, String> {
@@ -447,22 +422,6 @@ fn left<T: DeserializeOwned>(folder: &Path, name: &str) -> Result<Option<T>, Str
     Ok(Some(what))
 }
 
-/// How the cluster is.
-#[derive(Debug, Serialize)]
-#[serde(transparent)]
-struct Now(View);
-
-impl fmt::Display for Now {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-fn absolute(path: &Path) -> Result<PathBuf, String> {
-    std::path::absolute(path)
-        .map_err(|error| format!("cannot tell where {} is: {error}", path.display()))
-}
-
 fn judge(command: &Judge) -> Result<Answer, Failure> {
     let trace = watch::end(&command.folder).map_err(Failure::Trouble)?;
     let records = trace::read(&trace).map_err(Failure::Trouble)?;
@@ -480,8 +439,5 @@ fn judge(command: &Judge) -> Result<Answer, Failure> {
     let text = serde_json::to_string_pretty(&verdict)
         .map_err(|error| Failure::file("write", &path, error))?;
     fs::write(&path, text).map_err(|error| Failure::file("write", &path, error))?;
-    match verdict.violations.is_empty() {
-        true => Ok(Answer::from(verdict)),
-        false => Err(Failure::Found(Answer::from(verdict))),
-    }
+    judged(verdict.violations.is_empty(), verdict)
 }

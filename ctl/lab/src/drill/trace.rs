@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, BufWriter, Write as _};
+use std::io::{self, BufRead as _, BufReader, Write};
 use std::path::Path;
 
 use lab_clock::instant;
@@ -162,37 +162,11 @@ impl fmt::Display for View {
     }
 }
 
-/// A file of records that grows.
-#[derive(Debug)]
-pub struct Writer {
-    out: BufWriter<File>,
-}
-
-impl Writer {
-    /// Makes the file, or empties it.
-    ///
-    /// # Errors
-    /// What the system says.
-    pub fn create(path: &Path) -> io::Result<Self> {
-        let out = BufWriter::new(File::create(path)?);
-        Ok(Self { out })
-    }
-
-    /// Adds what was seen.
-    ///
-    /// # Errors
-    /// What the system says.
-    pub fn add(&mut self, at: Timestamp, what: Observation) -> io::Result<()> {
-        serde_json::to_writer(&mut self.out, &Record { at, what })?;
-        self.out.write_all(b"\n")
-    }
-
-    /// Lets readers see all of it.
-    ///
-    /// # Errors
-    /// What the system says.
-    pub fn flush(&mut self) -> io::Result<()> {
-        self.out.flush()
+impl Record {
+    /// Appends it to a trace as one line.
+    pub fn write_to(&self, trace: &mut impl Write) -> io::Result<()> {
+        serde_json::to_writer(&mut *trace, self)?;
+        trace.write_all(b"\n")
     }
 }
 
@@ -256,10 +230,8 @@ impl Boots {
 pub fn read(path: &Path) -> Result<Vec<Record>, String> {
     let trouble = |error: io::Error| format!("cannot read {}: {error}", path.display());
     let mut records = Vec::new();
-    for (number, line) in BufReader::new(File::open(path).map_err(trouble)?)
-        .lines()
-        .enumerate()
-    {
+    let file = BufReader::new(File::open(path).map_err(trouble)?);
+    for (number, line) in file.lines().enumerate() {
         let line = line.map_err(trouble)?;
         let record: Record = serde_json::from_str(&line)
             .map_err(|error| format!("{}, line {}: {error}", path.display(), number + 1))?;

@@ -235,11 +235,11 @@ impl Viewer {
             let mut leaders = heard.iter().filter(newest).filter_map(|it| it.1.leader);
             leaders.find(|leader| !is_asked(*leader))
         };
-        let places = self.cluster_state.guests.iter();
-        let place = places.into_iter().find(|place| {
-            let found = place.guest.as_ref();
-            found.is_some_and(|found| found.spec.name.as_str() == guest)
-        });
+        let state = &self.cluster_state;
+        let mut guests = state
+            .guests
+            .iter()
+            .filter_map(|slot| Some((slot, slot.guest.as_ref()?)));
         let mut view = View {
             leader: heard
                 .iter()
@@ -250,7 +250,7 @@ impl Viewer {
             term: newest.map_or(0, |(_, Term(term))| term),
             ..View::default()
         };
-        if let Some((place, guest)) = place.and_then(|place| Some((place, place.guest.as_ref()?))) {
+        if let Some((place, guest)) = guests.find(|it| it.1.spec.name.as_str() == guest) {
             view.era = self.era.nonce;
             view.epoch = place.epoch.0;
             (view.phase, view.owner) = match guest.phase {
@@ -259,18 +259,12 @@ impl Viewer {
                 Phase::Running => ("running".into(), self.name(guest.owner)),
                 Phase::Leaving => ("leaving".into(), self.name(guest.owner)),
             };
-        } else if let Some(service) = self.cluster_state.service_named(guest) {
-            view.owner = self
-                .cluster_state
-                .announcer(service)
-                .and_then(|board| self.name(board));
+        } else if let Some(service) = state.service_named(guest) {
+            view.owner = state.announcer(service).and_then(|board| self.name(board));
             view.phase = view.owner.as_ref().map_or("unowned", |_| "running").into();
-            view.healthy = self
-                .cluster_state
-                .service(service)
-                .map(|it| it.healthy.len());
+            view.healthy = state.service(service).map(|it| it.healthy.len());
         }
-        for (at, board) in self.cluster_state.boards.iter().enumerate() {
+        for (at, board) in state.boards.iter().enumerate() {
             if board.as_ref().is_some_and(|board| board.tenure.0 != 0) {
                 // There are BOARDS of them.
                 view.members.extend(self.name(BoardId(at as u8)));

@@ -5,6 +5,7 @@
 //! `hearth drill judge` ends it.
 
 use std::fs::{self, File, TryLockError};
+use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{Client, question};
 use super::connections::{self, Clients};
-use super::trace::{Observation, Timestamp, Writer, now};
+use super::trace::{Observation, Record, Timestamp, now};
 use super::view::Viewer;
 use crate::frames::FrameWire;
 use crate::{LabEventKind, LabWire, events};
@@ -86,9 +87,7 @@ pub fn begin(order: &WatchSpec) -> Result<(), String> {
 /// Why it could not watch.
 pub fn record() -> Result<(), String> {
     let order = process::read_request()?;
-    let told = follow(&order, |line| {
-        process::report_start(line);
-    });
+    let told = follow(&order);
     if let Err(trouble) = &told {
         process::report_start(trouble);
     }
@@ -96,13 +95,13 @@ pub fn record() -> Result<(), String> {
 }
 
 /// Watches, and tells when the service has answered first.
-fn follow(order: &WatchSpec, mut tell: impl FnMut(&str)) -> Result<(), String> {
+fn follow(order: &WatchSpec) -> Result<(), String> {
     let trouble = |error: std::io::Error| format!("cannot write the trace: {error}");
     let path = order.folder.join(TRACE);
     let process = order.folder.join(PROCESS);
     // One of an earlier watch names a stranger by now.
     let _ = fs::remove_file(&process);
-    let mut writer = Writer::create(&path).map_err(trouble)?;
+    let mut writer = BufWriter::new(File::create(&path).map_err(trouble)?);
     let lock = File::open(&path).map_err(trouble)?;
     lock.lock().map_err(trouble)?;
     fs::write(process, std::process::id().to_string()).map_err(trouble)?;
@@ -110,8 +109,7 @@ fn follow(order: &WatchSpec, mut tell: impl FnMut(&str)) -> Result<(), String> {
     let (notes, seen) = mpsc::channel();
     let ended = Arc::new(AtomicBool::new(false));
     // Before any thread is there, so that all of them have it blocked.
-    let mut signals = SigSet::empty();
-    signals.add(Signal::SIGTERM);
+    let signals = SigSet::from(Signal::SIGTERM);
     signals
         .thread_block()
         .map_err(|error| trouble(error.into()))?;
@@ -135,10 +133,10 @@ fn follow(order: &WatchSpec, mut tell: impl FnMut(&str)) -> Result<(), String> {
         match seen.recv_timeout(FLUSH) {
             Ok((at, what)) => {
                 let first = !answered && matches!(what, Observation::Answered { .. });
-                writer.add(at, what).map_err(trouble)?;
+                Record { at, what }.write_to(&mut writer).map_err(trouble)?;
                 if first {
                     answered = true;
-                    tell("watching");
+                    process::report_start("watching");
                 }
             }
             Err(RecvTimeoutError::Timeout) => {}

@@ -191,19 +191,12 @@ impl Forwarder {
 
     /// Ends a forward and its connections; whether there was one.
     pub fn remove(&mut self, listen: SocketAddr) -> bool {
-        let found = self.forwards.iter().find(|(_, it)| it.listen == listen);
-        let Some(number) = found.map(|(number, _)| *number) else {
+        let Some((number, _)) = self.forwards.extract_if(|_, it| it.listen == listen).next() else {
             return false;
         };
-        self.forwards.remove(&number);
-        let gone: Vec<_> = self
-            .connections
-            .iter()
-            .filter(|(_, connection)| connection.forward == number)
-            .map(|(number, _)| *number)
-            .collect();
-        for number in gone {
-            self.end(number, Left::Broken);
+        for (_, connection) in self.connections.extract_if(|_, it| it.forward == number) {
+            self.sockets.remove(connection.handle);
+            connection.break_off();
         }
         true
     }
@@ -266,9 +259,7 @@ impl Forwarder {
     pub fn answer(&mut self, number: u64, now: Time) -> Option<u64> {
         let question = self.questions.get(&number)?;
         let socket = self.sockets.get_mut::<icmp::Socket<'_>>(question.handle);
-        if socket.recv().is_err() {
-            return None;
-        }
+        socket.recv().ok()?;
         let took = now.0.saturating_sub(question.sent.0);
         self.forget(number);
         Some(took)
@@ -284,18 +275,10 @@ impl Forwarder {
     /// When [`Forwarder::turn`] is due without an event.
     pub fn next_due(&mut self, now: Time) -> Option<Time> {
         let delay = self.interface.poll_delay(instant(now), &self.sockets);
-        let smoltcp = delay.map(|delay| {
-            Time(
-                now.0
-                    .saturating_add(delay.total_micros().saturating_mul(1000) / HASTE),
-            )
-        });
-        let connecting = self
-            .connections
-            .values()
-            .filter_map(Connection::deadline)
-            .min();
-        smoltcp.into_iter().chain(connecting).min()
+        let nanos = delay.map(|delay| delay.total_micros().saturating_mul(1000) / HASTE);
+        let smoltcp = nanos.map(|nanos| now.plus(nanos));
+        let connecting = self.connections.values().filter_map(Connection::deadline);
+        connecting.chain(smoltcp).min()
     }
 
     /// Does what there is to do. Afterwards frames are to be taken.
@@ -383,7 +366,7 @@ impl Forwarder {
     /// Asks by ARP who has `address`, unless that was asked lately. smoltcp asks, too, but for one address a second in
     /// all.
     fn seek(&mut self, own: Ipv4Addr, address: Ipv4Addr, now: Time) {
-        let lately = |asked: &Time| now.0 < asked.0.saturating_add(SEEK.as_nanos() as u64);
+        let lately = |asked: &Time| now < asked.plus(SEEK.as_nanos() as u64);
         if self.sought.get(&address).is_some_and(lately) {
             return;
         }
@@ -414,10 +397,6 @@ impl Forwarder {
         let Some(connection) = self.connections.remove(&number) else {
             return;
         };
-        let socket = self.sockets.get_mut::<tcp::Socket<'_>>(connection.handle);
-        if left == Left::Broken {
-            socket.abort();
-        }
         self.sockets.remove(connection.handle);
         if left == Left::Broken {
             connection.break_off();

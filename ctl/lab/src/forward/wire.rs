@@ -18,15 +18,12 @@ pub struct Nic {
     received: VecDeque<Vec<u8>>,
     sent: VecDeque<Vec<u8>>,
     spare: Vec<Vec<u8>>,
-    /// Frames that found the queue full.
-    pub dropped: u64,
 }
 
 impl Nic {
-    /// A frame from the switch.
+    /// A frame from the switch. It is dropped if the queue is full.
     pub fn push(&mut self, frame: &[u8]) {
         if self.received.len() == MAX_QUEUE {
-            self.dropped += 1;
             return;
         }
         let mut buffer = self.spare.pop().unwrap_or_default();

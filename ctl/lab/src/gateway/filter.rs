@@ -1,6 +1,6 @@
 //! Decides which frames may leave the lab.
 
-use smoltcp::wire::{EthernetProtocol, IPV4_HEADER_LEN, IpProtocol, Ipv4Packet};
+use smoltcp::wire::{IPV4_HEADER_LEN, IpProtocol, Ipv4Packet};
 
 use crate::forward::MAC;
 use crate::packet;
@@ -11,7 +11,7 @@ const DNS_PORT: u16 = 53;
 /// The packet in `frame`, if it may leave: TCP, UDP or ICMP over plain IPv4, from the subnet to a unicast address that
 /// is neither link-local nor loopback. Clouds serve a machine's credentials at a link-local address.
 pub fn outbound(subnet: Subnet, frame: &[u8]) -> Option<Ipv4Packet<&[u8]>> {
-    let packet = Ipv4Packet::new_checked(packet::payload(frame, EthernetProtocol::Ipv4)?).ok()?;
+    let packet = packet::ipv4(frame)?;
     // An option could name another destination.
     let is_plain = packet.version() == 4 && usize::from(packet.header_len()) == IPV4_HEADER_LEN;
     if !frame.starts_with(&MAC) || !is_plain || !subnet.contains(packet.src_addr()) {

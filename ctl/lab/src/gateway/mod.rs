@@ -16,7 +16,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use smoltcp::wire::{EthernetProtocol, Ipv4Packet};
+use smoltcp::wire::EthernetProtocol;
 
 use crate::forward::MAC;
 use crate::packet::{self, Arp, BROADCAST};
@@ -125,11 +125,9 @@ impl Gateway {
     }
 
     fn inbound(&self, frame: &[u8]) -> Option<Vec<u8>> {
-        let packet = packet::payload(frame, EthernetProtocol::Ipv4)?;
-        let guest = self
-            .guests
-            .get(&Ipv4Packet::new_checked(packet).ok()?.dst_addr())?;
-        Some(packet::frame(*guest, MAC, EthernetProtocol::Ipv4, packet))
+        let packet = packet::ipv4(frame)?;
+        let (guest, bytes) = (*self.guests.get(&packet.dst_addr())?, packet.into_inner());
+        Some(packet::frame(guest, MAC, EthernetProtocol::Ipv4, bytes))
     }
 
     fn send(&self, frame: &[u8]) {

@@ -4,6 +4,7 @@ use std::net::UdpSocket;
 use std::{env, fs, thread};
 
 use nix::poll::{PollFd, PollFlags, poll};
+use smoltcp::wire::Ipv4Packet;
 
 use super::*;
 use crate::station::{Datagram, Station, read_datagram};
@@ -129,7 +130,7 @@ fn a_guest_reaches_a_server_and_the_name_server() {
             gateway.read();
         }
         let frame = gateway.take().remove(0);
-        let reply = read_datagram(&frame[14..]).unwrap();
+        let reply = read_datagram(&frame).unwrap();
         assert_eq!(
             (&frame[..6], &*reply.from.to_string(), reply.payload),
             (&GUEST_MAC[..], to, server.as_bytes())

@@ -63,13 +63,10 @@ impl Demux {
             Some(port) if used(port) => return Err(format!("port {port} is taken already")),
             Some(port) => port,
             // There are more of them than takers.
-            None => {
-                let own = |port: &u16| !used(*port);
-                let all = (self.next_port..=u16::MAX).chain(FIRST_PORT..self.next_port);
-                all.into_iter()
-                    .find(own)
-                    .ok_or_else(|| "no port is free".to_string())?
-            }
+            None => (self.next_port..=u16::MAX)
+                .chain(FIRST_PORT..self.next_port)
+                .find(|port| !used(*port))
+                .ok_or("no port is free")?,
         };
         if port >= FIRST_PORT {
             // A port that was just given back is not given again at once, so that late answers find nobody.

@@ -17,10 +17,11 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use smoltcp::phy::ChecksumCapabilities;
 use smoltcp::wire::{
-    ArpOperation, ArpPacket, ArpRepr, EthernetAddress, EthernetFrame, EthernetProtocol,
-    EthernetRepr, IpAddress, IpProtocol, Ipv4Packet, Ipv4Repr, UdpPacket, UdpRepr,
+    EthernetAddress, EthernetFrame, EthernetProtocol, IpAddress, IpProtocol, Ipv4Packet, Ipv4Repr,
+    UdpPacket, UdpRepr,
 };
 
+use super::packet::{self, Arp, BROADCAST};
 use super::switch::pipe::Time;
 pub use demux::Demux;
 
@@ -164,7 +165,7 @@ impl Station {
             return Ok(());
         }
         let known = self.neighbours.get(to.ip()).copied();
-        let fresh = |it: Neighbour| now.0 < it.heard.0.saturating_add(NEIGHBOUR_AGE);
+        let fresh = |it: Neighbour| now < it.heard.plus(NEIGHBOUR_AGE);
         if !known.is_some_and(fresh) {
             self.ask(now, *from.ip(), *to.ip());
         }
@@ -177,7 +178,7 @@ impl Station {
 
     /// Lets a frame wait for its receiver's address.
     fn wait(&mut self, now: Time, to: Ipv4Addr, frame: Vec<u8>) {
-        let young = |it: &Pending| now.0 < it.since.0.saturating_add(PENDING_AGE);
+        let young = |it: &Pending| now < it.since.plus(PENDING_AGE);
         self.pending.retain(young);
         if self.pending.len() == MAX_PENDING {
             self.pending.pop_front();
@@ -192,7 +193,7 @@ impl Station {
 
     /// Asks by ARP who has an address, unless that was asked just now.
     fn ask(&mut self, now: Time, own: Ipv4Addr, to: Ipv4Addr) {
-        let lately = |asked: &Time| now.0 < asked.0.saturating_add(ASK_GAP);
+        let lately = |asked: &Time| now < asked.plus(ASK_GAP);
         if self.asked.get(&to).is_some_and(lately) {
             return;
         }
@@ -200,47 +201,8 @@ impl Station {
             self.asked.clear();
         }
         self.asked.insert(to, now);
-        self.send_arp(
-            ArpOperation::Request,
-            own,
-            EthernetAddress::BROADCAST,
-            to,
-            EthernetAddress::BROADCAST,
-        );
-    }
-
-    fn send_arp(
-        &mut self,
-        operation: ArpOperation,
-        own: Ipv4Addr,
-        target: EthernetAddress,
-        target_address: Ipv4Addr,
-        to: EthernetAddress,
-    ) {
-        let packet = ArpRepr::EthernetIpv4 {
-            operation,
-            source_hardware_addr: self.mac,
-            source_protocol_addr: own,
-            target_hardware_addr: target,
-            target_protocol_addr: target_address,
-        };
-        let mut frame = self.headed(EthernetProtocol::Arp, packet.buffer_len());
-        packet.emit(&mut ArpPacket::new_unchecked(
-            EthernetFrame::new_unchecked(&mut frame).payload_mut(),
-        ));
-        self.finish(frame, to);
-    }
-
-    /// A frame with room for its payload, all but its receiver written.
-    fn headed(&self, ethertype: EthernetProtocol, payload: usize) -> Vec<u8> {
-        let head = EthernetRepr {
-            src_addr: self.mac,
-            dst_addr: EthernetAddress::BROADCAST,
-            ethertype,
-        };
-        let mut frame = vec![0; head.buffer_len() + payload];
-        head.emit(&mut EthernetFrame::new_unchecked(&mut frame));
-        frame
+        let request = Arp::request(self.mac.0, own, to);
+        self.finish(request, EthernetAddress::BROADCAST);
     }
 
     /// A datagram's frame, addressed to all stations.
@@ -257,9 +219,8 @@ impl Station {
             payload_len: udp.header_len() + datagram.payload.len(),
             hop_limit: HOPS,
         };
-        let mut frame = self.headed(EthernetProtocol::Ipv4, ip.buffer_len() + ip.payload_len);
-        let mut ethernet = EthernetFrame::new_unchecked(&mut frame);
-        let mut packet = Ipv4Packet::new_unchecked(ethernet.payload_mut());
+        let mut bytes = vec![0; ip.buffer_len() + ip.payload_len];
+        let mut packet = Ipv4Packet::new_unchecked(&mut bytes);
         ip.emit(&mut packet, &checksums);
         udp.emit(
             &mut UdpPacket::new_unchecked(packet.payload_mut()),
@@ -269,7 +230,7 @@ impl Station {
             |room| room.copy_from_slice(datagram.payload),
             &checksums,
         );
-        frame
+        packet::frame(BROADCAST, self.mac.0, EthernetProtocol::Ipv4, &bytes)
     }
 
     fn finish(&mut self, mut frame: Vec<u8>, to: EthernetAddress) {
@@ -293,47 +254,30 @@ impl Station {
         if to != self.mac && !to.is_broadcast() && !to.is_multicast() {
             return None;
         }
-        match ethernet.ethertype() {
-            EthernetProtocol::Arp => {
-                self.receive_arp(now, ethernet.payload());
-                None
-            }
-            EthernetProtocol::Ipv4 => {
-                let datagram = read_datagram(ethernet.payload())?;
-                let own = self.own.contains(datagram.to.ip());
-                let known = self.neighbours.contains_key(datagram.from.ip());
-                // Its sums do not cover who sent it: enough for somebody new, and not to forget what is known.
-                if own && !known && ethernet.src_addr().is_unicast() {
-                    self.learn(now, *datagram.from.ip(), ethernet.src_addr());
-                }
-                (own || datagram.to.ip().is_multicast()).then_some(datagram)
-            }
-            _ => None,
+        if let Some(arp) = Arp::parse(frame) {
+            self.receive_arp(now, arp);
         }
+        let datagram = read_datagram(frame)?;
+        let own = self.own.contains(datagram.to.ip());
+        let known = self.neighbours.contains_key(datagram.from.ip());
+        // Its sums do not cover who sent it: enough for somebody new, and not to forget what is known.
+        if own && !known && ethernet.src_addr().is_unicast() {
+            self.learn(now, *datagram.from.ip(), ethernet.src_addr());
+        }
+        (own || datagram.to.ip().is_multicast()).then_some(datagram)
     }
 
-    fn receive_arp(&mut self, now: Time, packet: &[u8]) -> Option<()> {
-        let packet = ArpPacket::new_checked(packet).ok()?;
-        let ArpRepr::EthernetIpv4 {
-            operation,
-            source_hardware_addr: mac,
-            source_protocol_addr: address,
-            target_protocol_addr: target,
-            ..
-        } = ArpRepr::parse(&packet).ok()?
-        else {
-            return None;
-        };
-        let asked = self.own.contains(&target);
+    fn receive_arp(&mut self, now: Time, arp: Arp) {
+        let (address, mac) = (arp.sender, EthernetAddress(arp.sender_mac));
+        let asked = self.own.contains(&arp.target);
         let wanted = self.neighbours.contains_key(&address)
             || self.pending.iter().any(|it| it.to == address);
         if (asked || wanted) && !address.is_unspecified() && mac.is_unicast() {
             self.learn(now, address, mac);
         }
-        if asked && operation == ArpOperation::Request {
-            self.send_arp(ArpOperation::Reply, target, mac, address, mac);
+        if asked && let Some(reply) = arp.reply(self.mac.0) {
+            self.finish(reply, mac);
         }
-        Some(())
     }
 
     /// Remembers who has an address, and sends what waited for that.
@@ -347,7 +291,7 @@ impl Station {
             let Some(waiting) = self.pending.pop_front() else {
                 return;
             };
-            let young = now.0 < waiting.since.0.saturating_add(PENDING_AGE);
+            let young = now < waiting.since.plus(PENDING_AGE);
             match waiting.to == address {
                 true if young => self.finish(waiting.frame, mac),
                 true => self.dropped += 1,
@@ -357,15 +301,12 @@ impl Station {
     }
 }
 
-/// The datagram in a packet; none in what is broken, a fragment, or something else.
-pub fn read_datagram(packet: &[u8]) -> Option<Datagram<'_>> {
+/// The datagram in a frame; none in what is broken, a fragment, or something else.
+pub fn read_datagram(frame: &[u8]) -> Option<Datagram<'_>> {
     let checksums = ChecksumCapabilities::default();
-    let packet = Ipv4Packet::new_checked(packet).ok()?;
+    let packet = packet::ipv4(frame)?;
     let ip = Ipv4Repr::parse(&packet, &checksums).ok()?;
-    if ip.next_header != IpProtocol::Udp || packet.more_frags() || packet.frag_offset() != 0 {
-        return None;
-    }
-    let udp = UdpPacket::new_checked(packet.payload()).ok()?;
+    let udp = packet::udp(&packet)?;
     let (from, to) = (IpAddress::Ipv4(ip.src_addr), IpAddress::Ipv4(ip.dst_addr));
     let ports = UdpRepr::parse(&udp, &from, &to, &checksums).ok()?;
     Some(Datagram {

@@ -1,13 +1,13 @@
 //! Watches over the boards: their starts, consoles and ends.
 
-use std::os::fd::BorrowedFd;
+use std::os::unix::net::UnixStream;
 
 use lab_clock::Pace;
 use nix::errno::Errno;
 use nix::sys::epoll::{EpollEvent, EpollFlags};
 use nix::sys::signal::Signal;
 
-use super::super::board::{Board, Process, watched};
+use super::super::board::{Board, Process};
 use super::super::protocol::{Condition, STARTS};
 use super::super::switch::pipe::Time;
 use super::{END, START, Supervisor, Token};
@@ -21,7 +21,7 @@ impl Supervisor<'_> {
         self.note_lines(board);
         self.news = true;
         if ended {
-            self.unwatch(board, |process| Some(watched(process).0));
+            self.unwatch(board, |process| Some(&process.console));
         } else {
             self.watch_console(board);
         }
@@ -33,7 +33,7 @@ impl Supervisor<'_> {
         self.check_clock(board);
         self.news = true;
         if flags.intersects(EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR) {
-            self.unwatch(board, |process| watched(process).1);
+            self.unwatch(board, |process| process.control.as_ref());
         }
     }
 
@@ -54,7 +54,7 @@ impl Supervisor<'_> {
     }
 
     /// A socket of the board has ended and would be ready for ever.
-    fn unwatch(&self, board: usize, which: impl Fn(&Process) -> Option<BorrowedFd<'_>>) {
+    fn unwatch(&self, board: usize, which: impl Fn(&Process) -> Option<&UnixStream>) {
         let process = self.boards[board].process.as_ref();
         if let Some(socket) = process.and_then(which) {
             // It may have been taken out already.
@@ -70,7 +70,7 @@ impl Supervisor<'_> {
         if let Some(process) = &entry.process {
             let event = &mut EpollEvent::new(interest, Token::Console(board).number());
             // A console that has ended is not watched any more.
-            let _ = self.epoll.modify(watched(process).0, event);
+            let _ = self.epoll.modify(&process.console, event);
         }
     }
 
@@ -80,24 +80,20 @@ impl Supervisor<'_> {
         let networks = entry.start(&self.plan.qemu, self.clock.file())?;
         let (name, port, second) = (entry.plan.name.clone(), entry.port, entry.second);
         let trouble = |error: Errno| format!("cannot watch board {name}: {error}");
+        let input = |token: Token| EpollEvent::new(EpollFlags::EPOLLIN, token.number());
+        let watch = |socket, token| self.epoll.add(socket, input(token)).map_err(trouble);
         if let Some(process) = &entry.process {
-            let (console, control) = watched(process);
-            let console = (Some(console), Token::Console(board));
-            for (socket, token) in [console, (control, Token::Control(board))] {
-                let event = EpollEvent::new(EpollFlags::EPOLLIN, token.number());
-                socket
-                    .map_or(Ok(()), |socket| self.epoll.add(socket, event))
-                    .map_err(trouble)?;
+            watch(&process.console, Token::Console(board))?;
+            if let Some(control) = &process.control {
+                watch(control, Token::Control(board))?;
             }
         }
+        let mut plug = |port, socket, token: Token| self.ports.plug(port, socket, token.number());
         match networks {
             Some((network, its_second)) => {
-                let card = (port, network, Token::Network(board));
-                let second = second.zip(its_second);
-                let second = second.map(|(port, network)| (port, network, Token::Second(board)));
-                for (port, network, token) in [Some(card), second].into_iter().flatten() {
-                    let plugged = self.ports.plug(port, network, token.number());
-                    plugged.map_err(trouble)?;
+                plug(port, network, Token::Network(board)).map_err(trouble)?;
+                if let Some((port, network)) = second.zip(its_second) {
+                    plug(port, network, Token::Second(board)).map_err(trouble)?;
                 }
             }
             None => self.ports.plug_inside(port),
@@ -145,21 +141,10 @@ impl Supervisor<'_> {
         if self.report.is_none() || self.ending.is_some() {
             return;
         }
-        let state = |board: &&Board| match &board.condition {
-            Condition::Ended(how) => Some(format!(
-                "board {} exited right after its start: {how}\n{}",
-                board.plan.name,
-                board.complaint()
-            )),
-            _ => None,
-        };
-        if let Some(trouble) = self.boards.iter().find_map(|board| state(&board)) {
+        let is_starting = |board: &Board| board.condition == Condition::Starting;
+        if let Some(trouble) = self.boards.iter().find_map(Board::failed_start) {
             self.fail(trouble.trim_end().to_string());
-        } else if self
-            .boards
-            .iter()
-            .all(|board| board.condition != Condition::Starting)
-        {
+        } else if !self.boards.iter().any(is_starting) {
             let state = self.state();
             let heard = self.report.take().is_none_or(|report| report(Ok(state)));
             if !heard {

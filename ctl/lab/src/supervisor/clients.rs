@@ -42,7 +42,7 @@ pub struct Client {
 
 /// What a connection is for.
 #[derive(Debug)]
-enum Mode {
+pub enum Mode {
     /// Its request has not come yet.
     Asking,
     /// Its answer has to wait.
@@ -83,14 +83,8 @@ pub enum Reply {
     Now(Value),
     /// Later.
     Later(Waiting),
-    /// With the console of a board from that place on.
-    Console(usize, u64),
-    /// With a forward from this port.
-    Tunnel(SocketAddr),
-    /// With datagrams.
-    Datagrams(Ask),
-    /// With the frames for that MAC address.
-    Frames([u8; 6]),
+    /// At once, and the connection stays open for another purpose.
+    Open(Value, Mode),
 }
 
 impl Client {
@@ -146,7 +140,7 @@ impl Client {
 
 /// That it was done.
 pub fn done(what: impl Into<String>) -> Value {
-    value(Done { done: what.into() })
+    value(Done::new(what))
 }
 
 impl Supervisor<'_> {
@@ -199,11 +193,10 @@ impl Supervisor<'_> {
         };
         let mut chunk = [0; CHUNK];
         // What a board cannot take yet stays where it is.
-        let room = match client.mode {
-            Mode::Console(board, _) if self.boards[board].is_typing() => return true,
-            _ => chunk.len(),
-        };
-        let length = match client.stream.read(&mut chunk[..room]) {
+        if matches!(client.mode, Mode::Console(board, _) if self.boards[board].is_typing()) {
+            return true;
+        }
+        let length = match client.stream.read(&mut chunk) {
             Ok(0) => return false,
             Ok(length) => length,
             Err(error) => {
@@ -250,53 +243,37 @@ impl Supervisor<'_> {
         let request = parse(&client.inbox[..end]);
         let typed = client.inbox.split_off(end + 1);
         client.inbox.clear();
-        let reply = request.and_then(|request| self.command(request));
+        let reply = request.and_then(|request| self.command(number, request));
         let Some(client) = self.clients.get_mut(&number) else {
             return;
         };
         match reply {
             Ok(Reply::Now(answer)) => client.answer(Ok(answer)),
             Ok(Reply::Later(waiting)) => client.mode = Mode::Waiting(waiting),
-            Ok(Reply::Console(board, place)) => {
-                let name = &self.boards[board].plan.name;
-                client.answer(Ok(json!({ "console": name })));
-                client.mode = Mode::Console(board, place);
-                self.boards[board].type_in(&typed);
-                self.watch_console(board);
+            Ok(Reply::Open(answer, mode)) => {
+                client.answer(Ok(answer));
+                client.mode = mode;
             }
-            Ok(Reply::Frames(mac)) => {
-                let clock = self.clock.path();
-                client.answer(Ok(value(Opened { port: 0, clock })));
-                client.mode = Mode::Frames(mac);
-            }
-            Ok(Reply::Tunnel(listen)) => {
-                client.answer(Ok(json!({ "listen": listen })));
-                client.mode = Mode::Tunnel(listen);
-            }
-            Ok(Reply::Datagrams(ask)) => self.open_datagrams(number, ask),
             Err(trouble) => client.answer(Err(trouble)),
+        }
+        if let Mode::Console(board, _) = client.mode {
+            self.boards[board].type_in(&typed);
+            self.watch_console(board);
         }
     }
 
     /// Joins a client to a station.
-    fn open_datagrams(&mut self, number: u64, ask: Ask) {
-        let access_point = self.access_point(ask.witness.as_deref());
-        let opened = access_point.and_then(|access_point| {
-            let demux = &mut self.membership[access_point].demux;
-            let port = demux.open(number, ask.port, ask.groups)?;
-            Ok((access_point, port))
-        });
+    pub fn open_datagrams(&mut self, number: u64, ask: Ask) -> Result<Reply, String> {
+        let access_point = self.access_point(ask.witness.as_deref())?;
+        let demux = &mut self.membership[access_point].demux;
+        let port = demux.open(number, ask.port, ask.groups)?;
+        Ok(self.opened(port, Mode::Datagrams(access_point)))
+    }
+
+    /// The reply after which a connection carries datagrams or frames.
+    pub fn opened(&self, port: u16, mode: Mode) -> Reply {
         let clock = self.clock.path();
-        let Some(client) = self.clients.get_mut(&number) else {
-            return;
-        };
-        match opened {
-            Ok((access_point, port)) => {
-                client.answer(Ok(value(Opened { port, clock })));
-                client.mode = Mode::Datagrams(access_point);
-            }
-            Err(trouble) => client.answer(Err(trouble)),
-        }
+        Reply::Open(value(Opened { port, clock }), mode)
     }
 
     /// The voter slot of a witness, or of everybody else.
@@ -389,15 +366,9 @@ impl Supervisor<'_> {
             }
             Waiting::Running(board) if !self.revive[*board] => {
                 let board = &self.boards[*board];
-                let name = &board.plan.name;
-                match &board.condition {
-                    Condition::Starting => None,
-                    Condition::Ended(how) => Some(Err(format!(
-                        "board {name} exited right after its start: {how}\n{}",
-                        board.complaint()
-                    ))),
-                    _ => Some(Ok(done(format!("board {name} runs")))),
-                }
+                let runs = || Ok(done(format!("board {} runs", board.plan.name)));
+                let is_decided = board.condition != Condition::Starting;
+                is_decided.then(|| board.failed_start().map_or_else(runs, Err))
             }
             Waiting::Running(_) => None,
             Waiting::Text(board, text, from, deadline) => {

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use serde_json::json;
 
 use super::super::pcap::CaptureState;
 use super::super::plan::LAB_LINK;
@@ -15,14 +16,15 @@ use super::super::switch::faults::Faults;
 use super::super::switch::{Direction, Mac, PortId, Segment};
 use super::super::value;
 use super::Supervisor;
-use super::clients::{Reply, Waiting, done};
+use super::clients::{Mode, Reply, Waiting, done};
+use super::trials::copy;
 
 /// The longest wait, milliseconds: a day.
 const MAX_WAIT: u64 = 86_400_000;
 
 impl Supervisor<'_> {
-    /// Does what is wanted.
-    pub fn command(&mut self, request: Request) -> Result<Reply, String> {
+    /// Does what the client with this number wants.
+    pub fn command(&mut self, client: u64, request: Request) -> Result<Reply, String> {
         if self.ending.is_some() && !matches!(request, Request::Down) {
             return Err(format!("lab {} is ending", self.plan.name));
         }
@@ -80,7 +82,7 @@ impl Supervisor<'_> {
                 let ended = self.ports.end_captures(file.as_deref());
                 match (ended.is_empty(), file) {
                     (true, Some(file)) => Err(format!("there is no capture to {}", file.display())),
-                    _ => Ok(Reply::Now(serde_json::json!({ "captures": ended }))),
+                    _ => Ok(Reply::Now(json!({ "captures": ended }))),
                 }
             }
             Request::Forward { listen, to } => {
@@ -88,14 +90,13 @@ impl Supervisor<'_> {
                 let listen = self.forwarder.add(listen, to)?;
                 self.forward = true;
                 self.note(&format!("forward from {listen} to {to}"));
-                Ok(Reply::Now(
-                    serde_json::json!({ "listen": listen, "to": to }),
-                ))
+                Ok(Reply::Now(json!({ "listen": listen, "to": to })))
             }
-            Request::Tunnel { to } => self
-                .forwarder
-                .add((Ipv4Addr::LOCALHOST, 0).into(), to)
-                .map(Reply::Tunnel),
+            Request::Tunnel { to } => {
+                let listen = self.forwarder.add((Ipv4Addr::LOCALHOST, 0).into(), to)?;
+                let answer = json!({ "listen": listen });
+                Ok(Reply::Open(answer, Mode::Tunnel(listen)))
+            }
             Request::EndForward { listen } => match self.forwarder.remove(listen) {
                 true => Ok(Reply::Now(done(format!(
                     "no forward from {listen} any more"
@@ -117,8 +118,8 @@ impl Supervisor<'_> {
             }
             Request::Sleep { time_ms } => Ok(Reply::Later(Waiting::Moment(self.until(time_ms)))),
             Request::Events { after } => Ok(Reply::Now(value(self.journal.from(after)))),
-            Request::Datagrams(ask) => Ok(Reply::Datagrams(ask)),
-            Request::Frames { mac } => Ok(Reply::Frames(mac)),
+            Request::Datagrams(ask) => self.open_datagrams(client, ask),
+            Request::Frames { mac } => Ok(self.opened(0, Mode::Frames(mac))),
             Request::Console { who, board, lines } => self.console(&who, board.as_deref(), lines),
             Request::Log { board, lines } => {
                 let said = &self.boards[self.board(&board)?].said;
@@ -182,16 +183,8 @@ impl Supervisor<'_> {
         let board = self.board(name)?;
         // Whatever restarts a board ends its trial.
         self.end_trial(board);
-        let package = match package {
-            Some(package) => {
-                // It lies where those are that the lab has made.
-                let own = self.file(name, "cpio");
-                std::fs::copy(&package, &own)
-                    .map_err(|error| format!("cannot copy {}: {error}", package.display()))?;
-                Some(own)
-            }
-            None => None,
-        };
+        // It lies where those are that the lab has made.
+        let package = copy(package.as_deref(), self.file(name, "cpio"))?;
         let taken = self.boards[board].plan.what.take(image, package);
         taken.map_err(|why| format!("{name} {why}"))?;
         self.start_again(board)
@@ -280,17 +273,14 @@ impl Supervisor<'_> {
         becomes: impl Fn(Faults) -> Faults,
     ) -> Result<Reply, String> {
         for &port in &ports {
-            let ways = Direction::BOTH.into_iter();
-            let wanted: Vec<_> = ways
-                .filter(|way| direction.is_none_or(|wanted| wanted == *way))
-                .collect();
             let mut said = Vec::new();
-            for way in &wanted {
-                let before = self.switch.faults(port, *way);
+            let ways = Direction::BOTH.into_iter();
+            for way in ways.filter(|way| direction.is_none_or(|wanted| wanted == *way)) {
+                let before = self.switch.faults(port, way);
                 let faults = becomes(before);
-                self.switch.set_faults(port, *way, faults);
+                self.switch.set_faults(port, way, faults);
                 if faults != before {
-                    said.push((*way, faults.to_string()));
+                    said.push((way, faults.to_string()));
                 }
             }
             let name = self.switch.name(port).to_string();
@@ -381,8 +371,9 @@ impl Supervisor<'_> {
         let entry = &mut self.boards[board];
         let from = entry.said.last_lines(lines);
         entry.type_in(&keys);
+        let answer = json!({ "console": entry.plan.name });
         self.watch_console(board);
-        Ok(Reply::Console(board, from))
+        Ok(Reply::Open(answer, Mode::Console(board, from)))
     }
 
     /// The board on which a guest is: as told, where it was last heard, or where it starts.

@@ -4,8 +4,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use smoltcp::wire::{EthernetFrame, EthernetProtocol, IpProtocol, Ipv4Packet, UdpPacket};
-
+use super::super::packet;
 use super::super::protocol::{Journal, LabEvent, LabEventKind, STARVED};
 use super::Supervisor;
 
@@ -101,15 +100,7 @@ impl Supervisor<'_> {
 
 /// The text of a frame that is a whole UDP datagram with nothing but text in it.
 fn datagram(frame: &[u8]) -> Option<String> {
-    let frame = EthernetFrame::new_checked(frame).ok()?;
-    if frame.ethertype() != EthernetProtocol::Ipv4 {
-        return None;
-    }
-    let packet = Ipv4Packet::new_checked(frame.payload()).ok()?;
-    if packet.next_header() != IpProtocol::Udp || packet.more_frags() || packet.frag_offset() != 0 {
-        return None;
-    }
-    let datagram = UdpPacket::new_checked(packet.payload()).ok()?;
+    let datagram = packet::udp(&packet::ipv4(frame)?)?;
     let text = std::str::from_utf8(datagram.payload()).ok()?;
     Some(text.trim_end().into())
 }

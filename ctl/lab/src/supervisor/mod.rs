@@ -26,7 +26,7 @@ use std::time::Duration;
 use lab_clock::{Clock, Pace};
 use nix::errno::Errno;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
-use nix::sys::signal::{SigSet, Signal};
+use nix::sys::signal::Signal;
 use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::sys::time::TimeSpec;
 use nix::sys::timer::{Expiration, TimerSetTimeFlags};
@@ -38,9 +38,9 @@ use super::board::Board;
 use super::dhcp::{DhcpServer, Leases};
 use super::forward::Forwarder;
 use super::gateway::Gateway;
-use super::plan::{LAB_LINK, Plan, SECOND};
+use super::plan::{BoardKind, LAB_LINK, Plan, SECOND};
 use super::ports::{Batch, Ports};
-use super::protocol::{LabState, address_prefix};
+use super::protocol::{LabState, address_prefix, name_taken};
 use super::starved::LOOK_EVERY;
 use super::station::time::TimeServer;
 use super::switch::pipe::Time;
@@ -138,9 +138,7 @@ impl<'r> Supervisor<'r> {
         let listener = SocketAddr::from_abstract_name(address)
             .and_then(|address| UnixListener::bind_addr(&address))
             .map_err(|error| match error.kind() {
-                io::ErrorKind::AddrInUse => {
-                    format!("lab {name} is up already: `hearth lab down --name {name}` ends it, `--name` gives another name")
-                }
+                io::ErrorKind::AddrInUse => name_taken(name),
                 _ => format!("cannot listen for commands: {error}"),
             })?;
         Self::with(plan, listener).map_err(|error: Errors| error.0)
@@ -149,15 +147,7 @@ impl<'r> Supervisor<'r> {
     /// The rest of the making, with the name taken.
     fn with(plan: Plan, listener: UnixListener) -> Result<Self, Errors> {
         listener.set_nonblocking(true)?;
-        let mut mask = SigSet::empty();
-        for signal in [
-            Signal::SIGTERM,
-            Signal::SIGINT,
-            Signal::SIGHUP,
-            Signal::SIGCHLD,
-        ] {
-            mask.add(signal);
-        }
+        let mask = Signal::SIGTERM | Signal::SIGINT | Signal::SIGHUP | Signal::SIGCHLD;
         mask.thread_block()?;
         let signals = SignalFd::with_flags(&mask, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?;
         let timer = TimerFd::new(
@@ -183,10 +173,10 @@ impl<'r> Supervisor<'r> {
         ports.plug_inside(forwarder_port);
         let mut membership = vec![AccessPoint::new(forwarder_port, STATION_MAC, None)];
         for board in &boards {
-            let witness = board.plan.witness();
-            membership.extend(
-                witness.map(|it| AccessPoint::new(board.port, board.plan.mac, Some(it.address))),
-            );
+            if let BoardKind::Witness(witness) = &board.plan.what {
+                let address = Some(witness.address);
+                membership.push(AccessPoint::new(board.port, board.plan.mac, address));
+            }
         }
         let address = plan
             .address
@@ -260,7 +250,7 @@ impl<'r> Supervisor<'r> {
     }
 
     fn after(&self, duration: Duration) -> Time {
-        Time(self.now().0.saturating_add(duration.as_nanos() as u64))
+        self.now().plus(duration.as_nanos() as u64)
     }
 
     fn run(&mut self) -> Result<(), String> {

@@ -20,6 +20,13 @@ pub struct Trial {
     until: Time,
 }
 
+/// Copies a file, if one is given, and returns the copy's path.
+pub fn copy(from: Option<&Path>, to: PathBuf) -> Result<Option<PathBuf>, String> {
+    let Some(from) = from else { return Ok(None) };
+    fs::copy(from, &to).map_err(|error| format!("cannot copy {}: {error}", from.display()))?;
+    Ok(Some(to))
+}
+
 impl Supervisor<'_> {
     /// Starts a board from another image and package, for as long as it may take until it is kept.
     pub fn try_out(
@@ -33,14 +40,8 @@ impl Supervisor<'_> {
         if self.trials[board].is_some() {
             return Err(format!("board {name} is on trial already"));
         }
-        let copy = |from: Option<&Path>, kind| {
-            let Some(from) = from else { return Ok(None) };
-            let own = self.trial_file(name, kind);
-            let copied = fs::copy(from, &own);
-            copied.map_err(|error| format!("cannot copy {}: {error}", from.display()))?;
-            Ok::<_, String>(Some(own))
-        };
-        let (image, package) = (copy(image, "img")?, copy(package, "cpio")?);
+        let image = copy(image, self.trial_file(name, "img"))?;
+        let package = copy(package, self.trial_file(name, "cpio"))?;
         let what = &mut self.boards[board].plan.what;
         let former = what.clone();
         what.take(image, package)

@@ -15,7 +15,7 @@ pub const HOLD: Duration = Duration::from_millis(1);
 
 /// How likely something is, in parts per million, up to a million.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "u32", into = "u32")]
+#[serde(try_from = "u32")]
 pub struct Probability(u32);
 
 impl Probability {
@@ -39,12 +39,6 @@ impl TryFrom<u32> for Probability {
             return Err(format!("{parts} parts per million are more than all"));
         }
         Ok(Self(parts))
-    }
-}
-
-impl From<Probability> for u32 {
-    fn from(probability: Probability) -> Self {
-        probability.0
     }
 }
 
@@ -74,7 +68,7 @@ impl fmt::Display for Probability {
 
 /// A span of time up to [`MAX_DELAY`], in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "u64", into = "u64")]
+#[serde(try_from = "u64")]
 pub struct Span(u64);
 
 impl Span {
@@ -107,12 +101,6 @@ impl TryFrom<u64> for Span {
     }
 }
 
-impl From<Span> for u64 {
-    fn from(span: Span) -> Self {
-        span.0
-    }
-}
-
 impl FromStr for Span {
     type Err = String;
 
@@ -130,16 +118,18 @@ impl fmt::Display for Span {
     }
 }
 
+/// Splits a text before its first letter.
+fn split_unit(text: &str) -> Option<(&str, &str)> {
+    Some(text.split_at(text.find(|letter: char| letter.is_ascii_alphabetic())?))
+}
+
 /// A time as people write it: `250us`, `5ms`, `1.5s`, `2m`.
 ///
 /// # Errors
 /// What is wrong with it and how to write it.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let help = || format!("`{text}` is not a time: write 250us, 5ms, 1.5s or 2m");
-    let unit_at = text
-        .find(|letter: char| letter.is_ascii_alphabetic())
-        .ok_or_else(help)?;
-    let (number, unit) = text.split_at(unit_at);
+    let (number, unit) = split_unit(text).ok_or_else(help)?;
     let seconds = match unit {
         "ns" => 1e-9,
         "us" => 1e-6,
@@ -183,10 +173,7 @@ impl FromStr for Rate {
         if text == "off" {
             return Ok(Self(0));
         }
-        let unit_at = text
-            .find(|letter: char| letter.is_ascii_alphabetic())
-            .ok_or_else(help)?;
-        let (number, unit) = text.split_at(unit_at);
+        let (number, unit) = split_unit(text).ok_or_else(help)?;
         let factor = match unit {
             "bit" => 1,
             "kbit" => 1_000,
@@ -217,7 +204,7 @@ impl fmt::Display for Rate {
 
 /// The longest IP packet that passes, bytes; 0: any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(try_from = "u32", into = "u32")]
+#[serde(try_from = "u32")]
 pub struct Mtu(u32);
 
 impl Mtu {
@@ -239,12 +226,6 @@ impl TryFrom<u32> for Mtu {
             true => Ok(Self(bytes)),
             false => Err(format!("{bytes} is no MTU: write 576 to 65535, or off")),
         }
-    }
-}
-
-impl From<Mtu> for u32 {
-    fn from(mtu: Mtu) -> Self {
-        mtu.0
     }
 }
 
@@ -345,7 +326,7 @@ mod tests {
 
     #[test]
     fn people_write_them() {
-        let percent = |text: &str| text.parse::<Probability>().map(u32::from);
+        let percent = |text: &str| text.parse::<Probability>().map(|it| it.0);
         assert_eq!(percent("20%"), Ok(200_000));
         assert_eq!(percent("0.01%"), Ok(100));
         assert_eq!(percent("off"), Ok(0));

@@ -1,13 +1,13 @@
 //! What some networks do not carry: frames to groups, and long packets.
 
+use crate::packet::BROADCAST;
+
 /// The type of ARP's frames.
 const ARP: [u8; 2] = [0x08, 0x06];
 /// The types of IPv4's and IPv6's.
 const IP: [[u8; 2]; 2] = [[0x08, 0x00], [0x86, 0xdd]];
 /// The types of tags, which stand before a frame's own type (IEEE 802.1Q).
 const TAGS: [[u8; 2]; 2] = [[0x81, 0x00], [0x88, 0xa8]];
-/// Everybody.
-const BROADCAST: [u8; 6] = [0xff; 6];
 
 /// The type of a frame, and what it carries.
 fn payload(frame: &[u8]) -> Option<([u8; 2], &[u8])> {

@@ -43,7 +43,7 @@ const SPARE_BUFFERS: usize = 512;
 pub struct PortId(pub usize);
 
 /// A direction of a link, seen from the board.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
     /// What the board sends.
@@ -111,8 +111,8 @@ pub trait Wire {
     fn look(&mut self, at: Time, place: TapPoint, port: PortId, frame: &[u8]);
 }
 
-/// A frame in flight.
-#[derive(Debug)]
+/// A frame in flight. The first two fields decide the order, since no two frames have the same `sequence`.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Event {
     due: Time,
     /// Tells frames of one moment apart: the first in is the first out.
@@ -123,51 +123,25 @@ struct Event {
     frame: Vec<u8>,
 }
 
-impl Event {
-    fn key(&self) -> Reverse<(Time, u64)> {
-        Reverse((self.due, self.sequence))
-    }
-}
-
-impl PartialEq for Event {
-    fn eq(&self, other: &Self) -> bool {
-        self.key() == other.key()
-    }
-}
-
-impl Eq for Event {}
-
-impl PartialOrd for Event {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Event {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        self.key().cmp(&other.key())
-    }
-}
-
 /// A link with its two directions.
 #[derive(Debug)]
 struct Link {
     name: String,
     segment: Segment,
-    from: Pipe,
-    to: Pipe,
+    /// In the order of [`Direction::BOTH`].
+    pipes: [Pipe; 2],
     /// Frames that were no Ethernet frames.
     malformed: u64,
 }
 
 /// The switches and their links.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Switch {
     seed: Seed,
     links: Vec<Link>,
     /// Who is behind which port.
     pub stations: Stations,
-    events: BinaryHeap<Event>,
+    events: BinaryHeap<Reverse<Event>>,
     sequence: u64,
     spare: Vec<Vec<u8>>,
 }
@@ -177,11 +151,7 @@ impl Switch {
     pub fn new(seed: Seed) -> Self {
         Self {
             seed,
-            links: Vec::new(),
-            stations: Stations::default(),
-            events: BinaryHeap::new(),
-            sequence: 0,
-            spare: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -191,8 +161,7 @@ impl Switch {
         self.links.push(Link {
             name: name.into(),
             segment,
-            from: Pipe::new(seed.of(Direction::From.name())),
-            to: Pipe::new(seed.of(Direction::To.name())),
+            pipes: Direction::BOTH.map(|direction| Pipe::new(seed.of(direction.name()))),
             malformed: 0,
         });
         PortId(self.links.len() - 1)
@@ -260,7 +229,7 @@ impl Switch {
 
     /// When [`Switch::poll`] is to be called next.
     pub fn next_due(&self) -> Option<Time> {
-        self.events.peek().map(|event| event.due)
+        self.events.peek().map(|Reverse(event)| event.due)
     }
 
     /// A frame that who is at `port` has sent.
@@ -280,7 +249,7 @@ impl Switch {
     /// Lets come out what is due.
     pub fn poll(&mut self, now: Time, wire: &mut impl Wire) {
         while self.next_due().is_some_and(|due| due <= now) {
-            let Some(event) = self.events.pop() else {
+            let Some(Reverse(event)) = self.events.pop() else {
                 return;
             };
             let (port, direction) = (event.port, event.direction);
@@ -364,30 +333,22 @@ impl Switch {
         pipe.hold(frame.len());
         let life = pipe.generation();
         self.sequence += 1;
-        self.events.push(Event {
+        self.events.push(Reverse(Event {
             due,
             sequence: self.sequence,
             port,
             direction,
             life,
             frame: copy,
-        });
+        }));
     }
 
     fn pipe(&self, port: PortId, direction: Direction) -> &Pipe {
-        let link = &self.links[port.0];
-        match direction {
-            Direction::From => &link.from,
-            Direction::To => &link.to,
-        }
+        &self.links[port.0].pipes[direction as usize]
     }
 
     fn pipe_mut(&mut self, port: PortId, direction: Direction) -> &mut Pipe {
-        let link = &mut self.links[port.0];
-        match direction {
-            Direction::From => &mut link.from,
-            Direction::To => &mut link.to,
-        }
+        &mut self.links[port.0].pipes[direction as usize]
     }
 }
 

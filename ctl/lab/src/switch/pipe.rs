@@ -18,7 +18,8 @@ pub const MAX_WAIT: u64 = 50_000_000;
 pub struct Time(pub u64);
 
 impl Time {
-    fn plus(self, nanos: u64) -> Self {
+    /// So many nanoseconds later.
+    pub fn plus(self, nanos: u64) -> Self {
         Self(self.0.saturating_add(nanos))
     }
 }
@@ -79,7 +80,7 @@ pub struct Transit {
 }
 
 /// One direction of a link.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Pipe {
     faults: Faults,
     seed: Seed,
@@ -101,15 +102,8 @@ impl Pipe {
     /// A sound one.
     pub fn new(seed: Seed) -> Self {
         Self {
-            faults: Faults::default(),
             seed,
-            number: 0,
-            free: Time(0),
-            last: Time(0),
-            frames: 0,
-            bytes: 0,
-            generation: 0,
-            counters: Counters::default(),
+            ..Self::default()
         }
     }
 

@@ -10,7 +10,7 @@
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Where a direction's dice begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seed(pub u64);
 
 impl Seed {

@@ -4,20 +4,14 @@
 use std::ops::Range;
 
 use hearth_common::wire::{LINK_PORT, PORT};
-use smoltcp::wire::{EthernetFrame, EthernetProtocol, IpProtocol, Ipv4Packet, UdpPacket};
+use smoltcp::wire::{EthernetFrame, Ipv4Packet, UdpPacket};
+
+use crate::packet;
 
 /// Where in a frame the cluster's own datagram is that it carries, if it does.
 pub fn datagram(frame: &[u8]) -> Option<Range<usize>> {
-    let ethernet = EthernetFrame::new_checked(frame).ok()?;
-    if ethernet.ethertype() != EthernetProtocol::Ipv4 {
-        return None;
-    }
-    let packet = Ipv4Packet::new_checked(ethernet.payload()).ok()?;
-    let is_part = packet.more_frags() || packet.frag_offset() != 0;
-    if packet.next_header() != IpProtocol::Udp || is_part {
-        return None;
-    }
-    let udp = UdpPacket::new_checked(packet.payload()).ok()?;
+    let packet = packet::ipv4(frame)?;
+    let udp = packet::udp(&packet)?;
     if !matches!(udp.dst_port(), PORT | LINK_PORT) || udp.payload().is_empty() {
         return None;
     }

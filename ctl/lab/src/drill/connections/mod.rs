@@ -13,13 +13,11 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use smoltcp::iface::{Config, Interface, SocketSet};
 use smoltcp::time::Instant;
-use smoltcp::wire::{
-    ArpOperation, ArpPacket, EthernetAddress, EthernetFrame, EthernetProtocol, Ipv4Cidr,
-    Ipv4Packet, TcpPacket,
-};
+use smoltcp::wire::{ArpOperation, EthernetAddress, Ipv4Cidr, TcpPacket};
 
 use super::trace::{Observation, Timestamp};
 use crate::forward::{HASTE, Nic};
+use crate::packet::{self, Arp};
 use connection::{Connection, Kind};
 
 /// The clients' MAC address, next to those of the lab's other stations.
@@ -189,21 +187,12 @@ impl Clients {
     }
 }
 
-fn payload(frame: &[u8], protocol: EthernetProtocol) -> Option<&[u8]> {
-    let frame = EthernetFrame::new_checked(frame).ok()?;
-    (frame.ethertype() == protocol).then(|| frame.payload())
-}
-
 fn destination_port(frame: &[u8]) -> Option<u16> {
-    let packet = Ipv4Packet::new_checked(payload(frame, EthernetProtocol::Ipv4)?).ok()?;
+    let packet = packet::ipv4(frame)?;
     Some(TcpPacket::new_checked(packet.payload()).ok()?.dst_port())
 }
 
 fn is_arp_reply(frame: &[u8], from: Ipv4Addr) -> bool {
-    let packet =
-        payload(frame, EthernetProtocol::Arp).and_then(|it| ArpPacket::new_checked(it).ok());
-    frame.starts_with(&MAC)
-        && packet.is_some_and(|it| {
-            it.operation() == ArpOperation::Reply && it.source_protocol_addr() == from.octets()
-        })
+    let is_reply = |arp: Arp| arp.operation == ArpOperation::Reply && arp.sender == from;
+    frame.starts_with(&MAC) && Arp::parse(frame).is_some_and(is_reply)
 }

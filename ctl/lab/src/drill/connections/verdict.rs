@@ -136,54 +136,34 @@ impl ConnectionVerdict {
 
     /// What the limits do not allow. `stall_us` limits the wait on a held connection.
     pub fn violations(&self, limits: &ConnectionLimits, stall_us: Option<u64>) -> Vec<String> {
+        let unchecked = self
+            .held
+            .saturating_sub(self.survived + self.broken + self.lost);
         let mut found = Vec::new();
         let mut check = |what: &str, count: usize, limit: Option<usize>| {
             if let Some(limit) = limit.filter(|limit| count > *limit) {
                 found.push(format!("{what}: {count}, where {limit} are allowed"));
             }
         };
-        let unchecked = self
-            .held
-            .saturating_sub(self.survived + self.broken + self.lost);
-        check(
-            "connections to living back ends that broke",
-            self.broken,
-            Some(0),
-        );
-        check(
-            "connections to lost back ends that were never reset",
-            self.hung,
-            Some(0),
-        );
-        check(
-            "connections that were not checked at the end",
-            unchecked,
-            Some(0),
-        );
-        check(
-            "back ends that were lost",
-            self.lost_backends,
-            Some(limits.lost),
-        );
+        let never_reset = "connections to lost back ends that were never reset";
+        for (what, count, limit) in [
+            ("connections to living back ends that broke", self.broken, 0),
+            (never_reset, self.hung, 0),
+            ("connections that were not checked at the end", unchecked, 0),
+            ("back ends that were lost", self.lost_backends, limits.lost),
+        ] {
+            check(what, count, Some(limit));
+        }
         check("new connections that failed", self.failed, limits.failed);
         let stall_ms = stall_us.map(|stall| (stall / 1000) as usize);
-        check(
-            "milliseconds that an open connection waited",
-            self.longest_wait_ms as usize,
-            stall_ms,
-        );
+        let what = "milliseconds that an open connection waited";
+        check(what, self.longest_wait_ms as usize, stall_ms);
         if let Some(limit) = limits.failover.map(|limit| limit.as_millis() as usize) {
-            check(
-                "new connections that failed before any kill",
-                self.failed_before_kill,
-                Some(0),
-            );
+            let what = "new connections that failed before any kill";
+            check(what, self.failed_before_kill, Some(0));
             for ms in &self.failover_ms {
-                check(
-                    "milliseconds after a kill in which new connections failed",
-                    *ms as usize,
-                    Some(limit),
-                );
+                let what = "milliseconds after a kill in which new connections failed";
+                check(what, *ms as usize, Some(limit));
             }
         }
         found
