@@ -77,7 +77,21 @@ await withPage(loginLink, async (page) => {
   await answer("Drain");
   await sees("files stays");
   await button("Undrain").click();
-  await button("Drain").waitFor();
+  await button("Drain").click();
+  await answer("Drain");
+  await button("Undrain").waitFor();
+
+  // Advice in the cluster's sentences comes with buttons.
+  await section("Overview");
+  await page.getByText(/^\d+ notes$/).click();
+  await button("Undrain gamma").click();
+  await button("Undrain gamma").waitFor({ state: "detached" });
+  await page.locator("[data-guest=files]").click();
+  await page.getByLabel("More actions").click();
+  await button("Force stop").click();
+  await answer("Confirm");
+  await button("Start files").click();
+  await sees("files is running on gamma");
 
   await order("endless migrations");
   await section("Overview");

@@ -88,6 +88,18 @@ impl Site {
         fs::write(&path, fs::read_to_string(&path).unwrap().replace(old, new)).unwrap();
     }
 
+    fn damage_packs(&self) {
+        let packs = fs::read_dir(self.0.folder().join("repository/data")).unwrap();
+        for pack in packs.flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap()) {
+            let path = pack.unwrap().path();
+            let mut bytes = fs::read(&path).unwrap();
+            bytes[20] ^= 1;
+            fs::remove_file(&path)
+                .and_then(|()| fs::write(&path, bytes))
+                .unwrap();
+        }
+    }
+
     /// The troubles and notes of the status, after the boards have had some time. `None` if there is no trouble.
     fn complaints(&self) -> Option<String> {
         self.boards(|it| it.sleep(Duration::from_secs(3)));
@@ -157,13 +169,7 @@ troubles! {
 
     a_repository_is_damaged: |site| {
         site.run("backup run db", 0);
-        let packs = fs::read_dir(site.0.folder().join("repository/data")).unwrap();
-        for pack in packs.flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap()) {
-            let path = pack.unwrap().path();
-            let mut bytes = fs::read(&path).unwrap();
-            bytes[20] ^= 1;
-            fs::remove_file(&path).and_then(|()| fs::write(&path, bytes)).unwrap();
-        }
+        site.damage_packs();
         assert!(site.run("backup verify", 1).contains("`hearth backup repair`"));
         site.run("drain beta --wait", 0);
         site.run("undrain beta", 0);
@@ -236,4 +242,22 @@ troubles! {
             }
         });
     } => [("volume remove ballast --board gamma", 0)];
+}
+
+#[test]
+fn a_damaged_repository_is_pruned_only_by_force() {
+    let site = Site::start();
+    site.run("backup run db", 0);
+    site.run("backup run files", 0);
+    site.damage_packs();
+    site.run("backup verify", 1);
+    assert!(
+        site.run("backup prune --forget files", 3)
+            .contains("`hearth backup prune --force`")
+    );
+    assert!(site.run("backup list", 0).contains("files"));
+    // With every tree damaged restic frees no space, but it has removed the backup by then.
+    site.run("backup prune --forget files --force", 3);
+    let left = site.run("backup list", 0);
+    assert!(left.contains("db") && !left.contains("files"), "{left}");
 }

@@ -16,7 +16,7 @@ use super::rig::*;
 
 impl Rig {
     /// Restarts the switch, after which gamma's port stays down.
-    fn lose_gamma_in_an_outage(&self) {
+    pub fn lose_gamma_in_an_outage(&self) {
         let links = (0..3).flat_map(|from| (0..3).map(move |to| (from, to)));
         self.fake.cluster.lock().network.cuts = links.collect();
         self.fake.cluster.sleep(Duration::from_secs(5));

@@ -2,16 +2,21 @@
 
 use std::fs;
 
+use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
+use hearth_client::boards::{drain, key};
 use hearth_client::guests::{lifecycle, shutdown};
+use hearth_client::upgrade::{UpgradePlan, Upgraded, plan_upgrade};
 use hearth_client::{
-    Client, Code, Plan, Result, groups, migrate, restore, save, services, snapshots, templates,
-    volumes,
+    Client, Code, Plan, Preview, Result, backup, groups, migrate, restore, save, services,
+    snapshots, templates, volumes,
 };
 
+use super::backups::Site;
 use super::rig::*;
 use super::snapshots::take;
+use super::upgrade::Host;
 
 /// Makes a plan, lets `interfere` change the cluster, and checks that the execution is refused and changes nothing.
 #[track_caller]
@@ -130,17 +135,67 @@ fn replace_group(_: &Rig, client: &mut Client) {
 
 /// Makes more happen than the cluster remembers, so that nobody can tell whether `db` has been replaced.
 fn flood_events(rig: &Rig, client: &mut Client) {
+    flood_with(FILES, rig, client);
+}
+
+fn flood_with_db(rig: &Rig, client: &mut Client) {
+    flood_with(DB, rig, client);
+}
+
+fn flood_with(guest: GuestId, rig: &Rig, client: &mut Client) {
     for wanted in [Wanted::Stopped, Wanted::Running].repeat(cluster_proto::limits::EVENTS / 2) {
-        hearth_client::submit::submit(
-            client,
-            Operation::Want {
-                guest: FILES,
-                wanted,
-            },
-        )
-        .unwrap();
+        hearth_client::submit::submit(client, Operation::Want { guest, wanted }).unwrap();
     }
     rig.settle();
+}
+
+fn stop_files(rig: &Rig, _: &mut Client) {
+    rig.want(FILES, Wanted::Stopped);
+}
+
+fn start_files(rig: &Rig, _: &mut Client) {
+    rig.want(FILES, Wanted::Running);
+}
+
+/// Makes a drain of gamma cost the memory of `files`.
+fn silence_gamma(rig: &Rig, client: &mut Client) {
+    client
+        .propose(Operation::SetRejoinGrace { grace_ms: 600_000 })
+        .unwrap();
+    rig.lose_gamma_in_an_outage();
+}
+
+fn renew_key(rig: &Rig, client: &mut Client) {
+    key::renew(client.config()).unwrap();
+    *client = rig.connect();
+}
+
+fn replace_former_key(_: &Rig, client: &mut Client) {
+    run(key::plan_finish(client, true), client);
+    key::renew(client.config()).unwrap();
+}
+
+/// An upgrade of gamma. Its execution also needs a host.
+struct Upgrade<'a>(UpgradePlan, Host<'a>);
+
+impl<'a> Upgrade<'a> {
+    fn plan(rig: &'a Rig, client: &mut Client) -> Result<Self> {
+        let host = Host::new(rig, 0);
+        let plan = plan_upgrade(client, request!("board": "gamma", "all": true), &host)?;
+        Ok(Self(plan, host))
+    }
+}
+
+impl Plan for Upgrade<'_> {
+    type Output = Upgraded;
+
+    fn preview(&self) -> Preview {
+        self.0.preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Upgraded> {
+        self.0.execute(client, &self.1)
+    }
 }
 
 /// Each row is a test: what is prepared, what is planned, and what happens before the execution.
@@ -209,6 +264,64 @@ table! {
         |rig, it| save::plan_save(it, request!("guest": "db", "file": rig.path("out"), "overwrite": true)), add_file;
     deletion_of_a_replaced_service: [add_service], |_, it| services::plan_delete(it, "www"), replace_service;
     deletion_of_a_replaced_group: [add_group], |_, it| groups::plan_delete(it, request!("name": "web")), replace_group;
+    drain_of_a_silent_board_after_too_many_events: [silence_gamma],
+        |_, it| drain::plan_drain(it, request!("board": "gamma")), flood_with_db;
+    removal_of_a_replaced_key: [renew_key], |_, it| key::plan_finish(it, true), replace_former_key;
+    upgrade_under_a_started_guest: [stop_files], |rig, it| Upgrade::plan(rig, it), start_files;
+}
+
+fn switch_db(site: &mut Site, action: &str) {
+    let request = request!("guest": "db", "action": action, "wait": "unlimited");
+    run(
+        lifecycle::plan_power(&mut site.client, request),
+        &mut site.client,
+    );
+}
+
+fn stop_at_site(site: &mut Site) {
+    switch_db(site, "stop");
+}
+
+fn start_at_site(site: &mut Site) {
+    switch_db(site, "start");
+}
+
+fn replace_at_site(site: &mut Site) {
+    run(
+        lifecycle::plan_delete(&mut site.client, "db"),
+        &mut site.client,
+    );
+    apply(&mut site.client, false).unwrap();
+    stop_at_site(site);
+}
+
+fn back_up_again(site: &mut Site) {
+    site.back_up("db");
+}
+
+/// The same for backups, which need whole boards. Each row begins with one backup of `db`.
+macro_rules! backup_table {
+    ($($name:ident: [$($prepare:ident),*], |$client:ident| $plan:expr, $interfere:ident;)*) => {$(
+        #[test]
+        fn $name() {
+            let site = &mut Site::new();
+            site.back_up("db");
+            $($prepare(site);)*
+            let $client = &mut site.client;
+            let plan = $plan.unwrap();
+            $interfere(site);
+            assert_fails(plan.execute(&mut site.client), Code::StalePlan);
+        }
+    )*};
+}
+
+backup_table! {
+    restore_of_a_backup_over_a_started_guest: [stop_at_site],
+        |it| backup::plan_restore(it, request!("guest": "db")), start_at_site;
+    restore_of_a_backup_over_a_replaced_guest: [stop_at_site],
+        |it| backup::plan_restore(it, request!("guest": "db")), replace_at_site;
+    forgetting_a_guest_that_has_a_new_backup: [],
+        |it| backup::plan_prune(it, request!("forget": ["db"])), back_up_again;
 }
 
 #[test]

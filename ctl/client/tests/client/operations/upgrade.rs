@@ -23,7 +23,7 @@ use test_kit::BoardSpec;
 use super::rig::*;
 
 /// Restarts gamma, and records the loader's calls.
-struct Host<'a> {
+pub struct Host<'a> {
     rig: &'a Rig,
     /// Fake boards always run image 0. Any other one hangs.
     image: u64,
@@ -31,7 +31,7 @@ struct Host<'a> {
 }
 
 impl<'a> Host<'a> {
-    fn new(rig: &'a Rig, image: u64) -> Self {
+    pub fn new(rig: &'a Rig, image: u64) -> Self {
         Self {
             rig,
             image,

@@ -42,15 +42,15 @@ hook
 "#;
 
 /// A cluster with a repository. The volume `data` of `db` has 13 MiB, with something in its first and last segment.
-struct Site {
+pub struct Site {
     rig: Rig<RealBoards>,
-    client: Client,
+    pub client: Client,
     /// Where the repository and its files are. It may be another site's.
     home: PathBuf,
 }
 
 impl Site {
-    fn new() -> Self {
+    pub fn new() -> Self {
         Self::with("", "")
     }
 
@@ -161,7 +161,7 @@ impl Site {
     }
 
     #[track_caller]
-    fn back_up(&mut self, guest: &str) -> GuestBackup {
+    pub fn back_up(&mut self, guest: &str) -> GuestBackup {
         let mut answer = stored(self.run(&[guest]));
         assert!(answer.failed.is_empty(), "{:?}", answer.failed);
         answer.guests.remove(0)
