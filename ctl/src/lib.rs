@@ -119,8 +119,8 @@ fn parse_arguments() -> Arguments {
         .unwrap_or_else(|error| error.format(&mut tool).exit())
 }
 
-/// Points `hearth start` to `hearth guest start`, and `hearth guest migrate` to `hearth migrate`, instead of to a
-/// command that is only spelt alike.
+/// Points a subcommand that was given in the wrong place, such as a bare `start`, to where it exists. By itself clap
+/// suggests whatever is spelt alike.
 fn locate_subcommand(mut error: clap::Error) -> clap::Error {
     let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidSubcommand) else {
         return error;

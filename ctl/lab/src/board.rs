@@ -316,7 +316,8 @@ impl Board {
         };
         let text = std::fs::read(&self.complaints).unwrap_or_default();
         let from = text.len().saturating_sub(MAX_COMPLAINT as usize);
-        let (name, complaint) = (&self.plan.name, String::from_utf8_lossy(&text[from..]));
+        let name = &self.plan.name;
+        let complaint = String::from_utf8_lossy(&text[from..]);
         let what = format!("board {name} exited right after its start: {how}");
         Some(format!("{what}\n{}", complaint.trim()))
     }

@@ -153,8 +153,8 @@ struct Send {
 /// Attach this terminal to the console of a board, or of a guest.
 ///
 /// Ctrl-\ x leaves (--escape chooses another key; with ] behind it, that is a Ctrl-] for the board). A guest's console
-/// is its board's (docs/reference/console.md), turned to the guest if the lab has one board; among others it may have
-/// another place on each, and Ctrl-] n turns to the next guest. `hearth guest console` shows a cluster's guest alone.
+/// is its board's (docs/reference/console.md), and shows that guest at once if the lab has one board. With several,
+/// press Ctrl-] n until the guest appears. `hearth guest console` shows a cluster's guest alone.
 #[derive(Args)]
 struct Console {
     /// A board's name, or a guest's.
@@ -309,7 +309,10 @@ fn list(name: Option<&str>) -> Result<Labs, String> {
     let labs = match name {
         Some(name) => vec![state(name)?],
         // One that ends just now is not there any more.
-        None => client::labs()?.iter().flat_map(|lab| state(lab)).collect(),
+        None => client::labs()?
+            .iter()
+            .filter_map(|lab| state(lab).ok())
+            .collect(),
     };
     Ok(Labs { labs })
 }

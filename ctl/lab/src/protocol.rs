@@ -204,6 +204,7 @@ pub enum Request {
 /// A change of faults, as the options of `hearth lab faults` give it: what is not given stays.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
+#[group(skip)]
 pub struct Change {
     /// Nothing passes, and what is in flight is lost; `--cut off` joins it again.
     #[arg(long, value_name = "on|off", num_args = 0..=1, default_missing_value = "on", value_parser = on_or_off)]

@@ -80,7 +80,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
 
   [[guest.disk]]             # up to 4
   image = "root.ext4"        # a disk image, fresh at every start of the guest, or:
-  volume = "web-data"        # a volume of the board's disk; with an image, too, it is made of that where there is none
+  volume = "web-data"        # a volume on the board's disk; if it is missing, it is created from `image`
   iso = "installer.iso"      # instead of an image: a read-only volume, which boots while no other disk does
   sha256 = "9f86d0..."       # the digest of an image or iso that is an http(s) URL
   raw = true                 # the image is taken byte for byte, even if it looks compressed or like qcow2

@@ -229,7 +229,9 @@ pub fn down(arguments: &Down) -> Result<Output> {
     let target = &arguments.target;
     let named = match &target.lab {
         Some(name) => Some(name.clone()),
-        None => (target.lab_of(&target.config()?.outline)).code(Code::InvalidRequest)?,
+        None => target
+            .lab_of(&target.config()?.outline)
+            .code(Code::InvalidRequest)?,
     };
     let name = named.ok_or_else(|| {
         Code::NotFound.error("no lab with these boards is up; `hearth lab list` shows all")

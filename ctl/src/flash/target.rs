@@ -55,10 +55,14 @@ impl Target {
     /// # Errors
     /// Something is there.
     pub fn image(path: &Path, bytes: u64, replace: bool) -> Result<Self, Error> {
+        if !folder_of(path).is_dir() {
+            return Err(path_error(
+                Code::NotFound,
+                path,
+                "there is no such folder: make it first",
+            ));
+        }
         let (code, why) = match fs::metadata(path) {
-            _ if !folder_of(path).is_dir() => {
-                (Code::NotFound, "there is no such folder: make it first")
-            }
             Ok(it) if it.is_dir() => (
                 Code::File,
                 "it is a folder: give the image a name, or --all for all boards' images in that folder",

@@ -240,14 +240,14 @@ pub fn export(
     if label.is_blank() {
         return Err(no_volume(disk.path(), name, &[]));
     }
-    let (open, on_damage) = match options.salvage {
-        true => (PoolDisk::open_or_salvage(disk, label), OnDamage::Salvage),
+    let (mut open, on_damage) = match options.salvage {
+        true => (PoolDisk::open_or_salvage(disk, label)?, OnDamage::Salvage),
         false => (
-            PoolDisk::open(disk, label, OpenMode::ReadOnly),
+            PoolDisk::open(disk, label, OpenMode::ReadOnly)?,
             OnDamage::Refuse,
         ),
     };
-    let open = &mut open?;
+    let open = &mut open;
     let dataset = match options.snapshot {
         Some(snapshot) => find_snapshot(open, name, snapshot)?,
         None => find(open, name)?,

@@ -397,7 +397,8 @@ impl Reporter {
 
     /// Says `now` of `what`, unless that was said last.
     fn report_change(&mut self, what: &str, now: String) {
-        if self.said.insert(what.into(), now.clone()).as_ref() != Some(&now) {
+        let before = self.said.insert(what.into(), now.clone());
+        if before.as_ref() != Some(&now) {
             self.report(now);
         }
     }

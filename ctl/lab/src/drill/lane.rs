@@ -102,8 +102,7 @@ pub fn lanes(records: &[Record]) -> Lanes {
         return Lanes::default();
     };
     let since = |at: Timestamp| at - first.at;
-    let mut growing: [Growing; 4] = Default::default();
-    let [boots, links, owners, leaders] = &mut growing;
+    let [mut boots, mut links, mut owners, mut leaders]: [Growing; 4] = Default::default();
     let mut all = Lanes {
         length_us: since(last.at),
         ..Lanes::default()
@@ -138,10 +137,12 @@ pub fn lanes(records: &[Record]) -> Lanes {
     }
     all.stalls
         .extend(quiet.and_then(|quiet| stall(quiet, all.length_us)));
-    for (name, mut lane) in ["boot", "heard on", "owner", "leader"]
-        .into_iter()
-        .zip(growing)
-    {
+    for (name, mut lane) in [
+        ("boot", boots),
+        ("heard on", links),
+        ("owner", owners),
+        ("leader", leaders),
+    ] {
         lane.end(all.length_us);
         let segments = lane.segments;
         all.lanes.push(Lane { name, segments });

@@ -126,7 +126,8 @@ impl Gateway {
 
     fn inbound(&self, frame: &[u8]) -> Option<Vec<u8>> {
         let packet = packet::ipv4(frame)?;
-        let (guest, bytes) = (*self.guests.get(&packet.dst_addr())?, packet.into_inner());
+        let guest = *self.guests.get(&packet.dst_addr())?;
+        let bytes = packet.into_inner();
         Some(packet::frame(guest, MAC, EthernetProtocol::Ipv4, bytes))
     }
 

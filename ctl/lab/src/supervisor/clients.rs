@@ -49,7 +49,7 @@ pub enum Mode {
     Waiting(Waiting),
     /// It is the console of a board, and has seen it up to that place.
     Console(usize, u64),
-    /// It exchanges datagrams, by that voter slot.
+    /// It exchanges datagrams, by that access point.
     Datagrams(usize),
     /// It exchanges frames, with that MAC address.
     Frames([u8; 6]),
@@ -265,7 +265,7 @@ impl Supervisor<'_> {
     /// Joins a client to a station.
     pub fn open_datagrams(&mut self, number: u64, ask: Ask) -> Result<Reply, String> {
         let access_point = self.access_point(ask.witness.as_deref())?;
-        let demux = &mut self.membership[access_point].demux;
+        let demux = &mut self.access_points[access_point].demux;
         let port = demux.open(number, ask.port, ask.groups)?;
         Ok(self.opened(port, Mode::Datagrams(access_point)))
     }
@@ -276,13 +276,13 @@ impl Supervisor<'_> {
         Reply::Open(value(Opened { port, clock }), mode)
     }
 
-    /// The voter slot of a witness, or of everybody else.
+    /// The access point of a witness, or of everybody else.
     fn access_point(&self, witness: Option<&str>) -> Result<usize, String> {
         let Some(name) = witness else {
             return Ok(0);
         };
         let port = self.switch.find(name);
-        let access_point = self.membership.iter().position(|access_point| {
+        let access_point = self.access_points.iter().position(|access_point| {
             Some(access_point.port) == port && access_point.port != self.forwarder_port
         });
         access_point.ok_or_else(|| format!("lab {} has no witness {name}", self.plan.name))
@@ -291,7 +291,7 @@ impl Supervisor<'_> {
     /// Sends the datagrams that a client has given whole; whether they were any.
     fn send_datagrams(&mut self, number: u64, access_point: usize) -> bool {
         let now = self.now();
-        let AccessPoint { station, demux, .. } = &mut self.membership[access_point];
+        let AccessPoint { station, demux, .. } = &mut self.access_points[access_point];
         let (Some(client), Some(port)) = (self.clients.get_mut(&number), demux.port(number)) else {
             return false;
         };
@@ -333,7 +333,7 @@ impl Supervisor<'_> {
     }
 
     fn drop_client(&mut self, number: u64) {
-        for access_point in &mut self.membership {
+        for access_point in &mut self.access_points {
             access_point.demux.close(number);
         }
         match self.clients.remove(&number).map(|it| it.mode) {
@@ -366,9 +366,11 @@ impl Supervisor<'_> {
             }
             Waiting::Running(board) if !self.revive[*board] => {
                 let board = &self.boards[*board];
-                let runs = || Ok(done(format!("board {} runs", board.plan.name)));
-                let is_decided = board.condition != Condition::Starting;
-                is_decided.then(|| board.failed_start().map_or_else(runs, Err))
+                match board.failed_start() {
+                    Some(why) => Some(Err(why)),
+                    None if board.condition == Condition::Starting => None,
+                    None => Some(Ok(done(format!("board {} runs", board.plan.name)))),
+                }
             }
             Waiting::Running(_) => None,
             Waiting::Text(board, text, from, deadline) => {

@@ -91,7 +91,7 @@ struct Supervisor<'r> {
     forward_due: Option<Time>,
     /// The stations by which clients exchange datagrams with boards: the first shares the forwarder's link, each
     /// witness has one.
-    membership: Vec<AccessPoint>,
+    access_points: Vec<AccessPoint>,
     /// It shares the forwarder's link, too.
     time_server: TimeServer,
     dhcp: Option<DhcpServer>,
@@ -171,11 +171,11 @@ impl<'r> Supervisor<'r> {
         switch.set_all_faults(plan.faults);
         let mut ports = Ports::new(switch.ports().count(), Rc::clone(&epoll), clock.epoch());
         ports.plug_inside(forwarder_port);
-        let mut membership = vec![AccessPoint::new(forwarder_port, STATION_MAC, None)];
+        let mut access_points = vec![AccessPoint::new(forwarder_port, STATION_MAC, None)];
         for board in &boards {
             if let BoardKind::Witness(witness) = &board.plan.what {
                 let address = Some(witness.address);
-                membership.push(AccessPoint::new(board.port, board.plan.mac, address));
+                access_points.push(AccessPoint::new(board.port, board.plan.mac, address));
             }
         }
         let address = plan
@@ -233,7 +233,7 @@ impl<'r> Supervisor<'r> {
             forwarder_port,
             forward: false,
             forward_due: None,
-            membership,
+            access_points,
             clients: HashMap::new(),
             next_client: 0,
             news: true,

@@ -45,7 +45,7 @@ impl Supervisor<'_> {
             return;
         }
         self.forward = false;
-        for access_point in 0..self.membership.len() {
+        for access_point in 0..self.access_points.len() {
             self.poll_access_point(now, access_point);
         }
         if let Err(error) = self.forwarder.turn(now) {
@@ -64,13 +64,13 @@ impl Supervisor<'_> {
 
     /// Takes the frames that came for a station of this process.
     fn poll_access_point(&mut self, now: Time, number: usize) {
-        let port = self.membership[number].port;
+        let port = self.access_points[number].port;
         while let Some(frame) = self.ports.take(port) {
             if port == self.forwarder_port && self.offer_to_servers(now, &frame) {
                 self.ports.recycle(frame);
                 continue;
             }
-            let access_point = &mut self.membership[number];
+            let access_point = &mut self.access_points[number];
             let meant = access_point.station.is_meant(&frame);
             if let Some(datagram) = access_point.station.receive(now, &frame) {
                 let takers: Vec<_> = access_point.demux.takers(&datagram).collect();
@@ -121,7 +121,7 @@ impl Supervisor<'_> {
             let port = self.forwarder_port;
             self.switch.input(now, port, &frame, &mut self.ports);
         }
-        for access_point in &mut self.membership {
+        for access_point in &mut self.access_points {
             while let Some(frame) = access_point.station.take() {
                 self.switch
                     .input(now, access_point.port, &frame, &mut self.ports);

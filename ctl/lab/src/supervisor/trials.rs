@@ -23,7 +23,12 @@ pub struct Trial {
 /// Copies a file, if one is given, and returns the copy's path.
 pub fn copy(from: Option<&Path>, to: PathBuf) -> Result<Option<PathBuf>, String> {
     let Some(from) = from else { return Ok(None) };
-    fs::copy(from, &to).map_err(|error| format!("cannot copy {}: {error}", from.display()))?;
+    // Copying a file onto itself would empty it.
+    let is_same =
+        fs::canonicalize(from).is_ok_and(|it| fs::canonicalize(&to).is_ok_and(|to| to == it));
+    if !is_same {
+        fs::copy(from, &to).map_err(|error| format!("cannot copy {}: {error}", from.display()))?;
+    }
     Ok(Some(to))
 }
 

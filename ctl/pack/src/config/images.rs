@@ -282,9 +282,6 @@ impl Images {
         }
         let help = "use the same file for several guests; a package does not hold as many images";
         let too_many = || Unusable::new("is one image too many", help);
-        if self.list.len() == MAX_IMAGES {
-            return Err(too_many());
-        }
         let report = |bytes| self.progress.more("reading", path, bytes);
         let found = measure(&mut content, path, format, report)?;
         if let Some(note) = content.note() {

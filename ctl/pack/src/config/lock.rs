@@ -246,12 +246,10 @@ impl Lock {
         let removed = (0..self.boards.len()).filter(|at| self.boards[*at].is_empty());
         let mut free = never_used.chain(removed);
         let known = |name: &Name| self.boards.iter().position(|it| it == name.as_str());
-        // There are at most 16.
         let number = |name: &Option<&Name>| {
-            name.and_then(known)
-                .or_else(|| free.next())?
-                .try_into()
-                .ok()
+            let index = name.and_then(known).or_else(|| free.next())?;
+            // There are at most 16.
+            index.try_into().ok()
         };
         names.iter().map(number).collect()
     }

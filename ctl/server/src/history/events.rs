@@ -133,7 +133,11 @@ impl EventLog {
 
     /// The matching events, the oldest first. Unless `guests` is empty, only theirs are looked at.
     pub fn list(&self, filter: &EventFilter, guests: &[String]) -> Result<Vec<Event>> {
-        let order = filter.after.map_or("DESC", |_| "ASC");
+        let order = if filter.after.is_some() {
+            "ASC"
+        } else {
+            "DESC"
+        };
         let sql = format!(
             "SELECT id, time, author, record FROM events
              WHERE id > :after AND id < :before AND time BETWEEN :since AND :until

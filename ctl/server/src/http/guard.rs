@@ -146,7 +146,8 @@ impl Guard {
                 "the request comes from another site's page",
             ));
         }
-        let forwarded = forwarded_for(headers).filter(|_| self.proxies.contains(&endpoints.remote));
+        let is_proxy = self.proxies.contains(&endpoints.remote);
+        let forwarded = is_proxy.then(|| forwarded_for(headers)).flatten();
         Ok(Peer(forwarded.unwrap_or(endpoints.remote)))
     }
 

@@ -75,8 +75,9 @@ impl Outbox {
 
     /// What was stored last. State that cannot be read counts as none, so that what is wrong is reported once more.
     pub fn progress(&self) -> Result<Option<Progress>> {
-        let stored: Option<String> = self.0.value("SELECT progress FROM progress", [])?;
-        Ok(stored.and_then(|it| serde_json::from_str(&it).ok()))
+        let read = |row: &Row<'_>| Ok(json_column(row, 0).ok());
+        let stored = self.0.rows("SELECT progress FROM progress", [], read)?;
+        Ok(stored.into_iter().flatten().next())
     }
 
     /// Queues `notifications` for each target, and stores `progress`, both or neither.

@@ -201,6 +201,6 @@ mod tests {
     fn a_guest_cannot_have_more_than_it_can_use() {
         let scene = Scene::new();
         let why = place(&scene.0, WEB, Some(60_000), None).unwrap_err();
-        assert!(why.contains("cannot use more"), "{why}");
+        assert!(why.contains("can use at most 100 %"), "{why}");
     }
 }

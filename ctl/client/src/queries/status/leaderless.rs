@@ -1,6 +1,5 @@
 //! Explains why a cluster has no leader, and what an operator can do about it.
 
-use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::RECOVERY_TIMEOUT;
 
 use super::Quorum;
@@ -58,10 +57,22 @@ pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
 
 #[cfg(test)]
 mod tests {
+    use cluster_proto::ids::BoardId;
+    use cluster_proto::wire::note::Note;
+
     use super::*;
     use crate::operations::why;
     use crate::queries::status::types::ClusterStatus;
     use crate::testing::{BETA, GAMMA, Scene, WEB};
+
+    #[test]
+    fn without_a_leader_a_guest_on_a_silent_board_is_not_said_to_run() {
+        let mut scene = Scene::new();
+        scene.place(WEB, GAMMA);
+        scene.0.leader = None;
+        let summary = why::explain(&scene.0, WEB).unwrap().summary;
+        assert_eq!(summary, "web was last seen on gamma, which is offline");
+    }
 
     /// What `status` says first when alpha has this note. `why` has to say the same.
     fn reported(unheard: &[BoardId], newer: &[BoardId]) -> String {

@@ -325,7 +325,8 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         range: RangeInclusive<T>,
         example: &str,
     ) -> Option<Located<T>> {
-        let (value, wanted) = (self.get(key)?, "a whole number without quotes");
+        let value = self.get(key)?;
+        let wanted = "a whole number without quotes";
         let integer = self
             .typed(value, DeValue::as_integer, (key, wanted, example))?
             .value;
@@ -460,7 +461,8 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
 
     /// The tables of `key`; none if it is not there.
     pub fn tables(&mut self, key: &'static str, example: &str) -> Vec<Located<&'a DeTable<'i>>> {
-        let (value, wanted) = (self.get(key), (key, "a list of tables", example));
+        let value = self.get(key);
+        let wanted = (key, "a list of tables", example);
         let array = value.and_then(|it| self.typed(it, DeValue::as_array, wanted));
         let items = array.into_iter().flat_map(|it| it.value.iter());
         items

@@ -232,6 +232,7 @@ mod tests {
             class: Class::NONE,
             to: None,
         });
+        scene.pack([1; 3]);
         let explained = crate::operations::why::explain(&scene.0, WEB).expect("a guest");
         assert_eq!(
             explained.in_short().split(';').next(),
