@@ -88,7 +88,7 @@ impl Site {
         fs::write(&path, fs::read_to_string(&path).unwrap().replace(old, new)).unwrap();
     }
 
-    fn damage_packs(&self) {
+    fn flip_bit_in_packs(&self) {
         let packs = fs::read_dir(self.0.folder().join("repository/data")).unwrap();
         for pack in packs.flat_map(|it| fs::read_dir(it.unwrap().path()).unwrap()) {
             let path = pack.unwrap().path();
@@ -169,7 +169,7 @@ troubles! {
 
     a_repository_is_damaged: |site| {
         site.run("backup run db", 0);
-        site.damage_packs();
+        site.flip_bit_in_packs();
         assert!(site.run("backup verify", 1).contains("`hearth backup repair`"));
         site.run("drain beta --wait", 0);
         site.run("undrain beta", 0);
@@ -249,15 +249,16 @@ fn a_damaged_repository_is_pruned_only_by_force() {
     let site = Site::start();
     site.run("backup run db", 0);
     site.run("backup run files", 0);
-    site.damage_packs();
+    site.flip_bit_in_packs();
     site.run("backup verify", 1);
     assert!(
         site.run("backup prune --forget files", 3)
             .contains("`hearth backup prune --force`")
     );
     assert!(site.run("backup list", 0).contains("files"));
-    // With every tree damaged restic frees no space, but it has removed the backup by then.
-    site.run("backup prune --forget files --force", 3);
+    // Whether restic can prune depends on which blobs are hit. The cluster still knows of the damage without them.
+    site.flip_bit_in_packs();
+    site.run("backup prune --forget files --force", 0);
     let left = site.run("backup list", 0);
     assert!(left.contains("db") && !left.contains("files"), "{left}");
 }

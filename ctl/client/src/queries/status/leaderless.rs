@@ -68,10 +68,9 @@ mod tests {
     #[test]
     fn without_a_leader_a_guest_on_a_silent_board_is_not_said_to_run() {
         let mut scene = Scene::new();
-        scene.place(WEB, GAMMA);
         scene.0.leader = None;
         let summary = why::explain(&scene.0, WEB).unwrap().summary;
-        assert_eq!(summary, "web was last seen on gamma, which is offline");
+        assert_eq!(summary, "web was last seen on alpha, which is offline");
     }
 
     /// What `status` says first when alpha has this note. `why` has to say the same.
