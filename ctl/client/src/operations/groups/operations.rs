@@ -145,6 +145,12 @@ impl Planner<'_> {
         if spec.addresses.is_none() && view.state.nic_address(guest, 0).is_some() {
             summary += "\nthey do not inherit its address: they need --addresses, or your network's DHCP server";
         }
+        let command_line = view.state.guest(guest).map(|it| &it.spec.command_line);
+        if let Some(word) = command_line.and_then(|it| fixed_address(it)) {
+            summary += &format!(
+                "\nthey all inherit `{word}` from its command line, and so share one address: copy a guest without that"
+            );
+        }
         let template = Template::Copy { guest };
         Batch::checked(
             view,
@@ -318,6 +324,13 @@ impl Planner<'_> {
 fn subnet(nic: &NicAddress) -> (u64, u8) {
     let address = u64::from(u32::from_be_bytes(nic.address));
     (address << nic.prefix >> u32::BITS, nic.prefix)
+}
+
+/// The word with which a command line gives its guest a static address, if it does.
+pub(super) fn fixed_address(command_line: &str) -> Option<&str> {
+    let is_address = |value: &str| value.starts_with(|it: char| it.is_ascii_digit());
+    let mut words = command_line.split_whitespace();
+    words.find(|it| it.strip_prefix("ip=").is_some_and(is_address))
 }
 
 /// A group's size and addresses in words.

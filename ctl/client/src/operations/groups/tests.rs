@@ -97,3 +97,16 @@ fn up_and_upgrade_wait_only_for_back_ends_that_should_come_back() {
     assert!(stopped.unready_services().is_empty());
     assert!(recovering(&before.services, &scene.0).is_empty());
 }
+
+#[test]
+fn only_a_static_address_on_a_command_line_is_warned_of() {
+    use super::operations::fixed_address;
+
+    assert_eq!(
+        fixed_address("quiet ip=10.7.0.11/24"),
+        Some("ip=10.7.0.11/24")
+    );
+    for harmless in ["", "ip=dhcp", "ip=:::::eth0:dhcp", "skip=1"] {
+        assert_eq!(fixed_address(harmless), None, "{harmless}");
+    }
+}

@@ -57,12 +57,7 @@ pub fn largest(view: &ClusterView, board: BoardId, disk: &Disk) -> Option<String
     items.sort_by_key(|it| Reverse(it.bytes.unwrap_or(u64::MAX)));
     let lines = items.iter().take(MAX_LISTED).map(|it| {
         let size = it.bytes.map(|it| format!(" ({})", Size(it)));
-        format!(
-            "{}{} with `{}`",
-            it.what,
-            size.unwrap_or_default(),
-            it.command
-        )
+        format!("{}{}: `{}`", it.what, size.unwrap_or_default(), it.command)
     });
     let lines = Vec::from_iter(lines);
     (!lines.is_empty()).then(|| {
@@ -144,7 +139,7 @@ fn of_volume(view: &ClusterView, board: BoardId, volume: &VolumeInfo) -> Option<
         bytes: volume.snapshot_bytes,
         what: match kept.count() {
             0 => format!("snapshot {oldest} of {name}"),
-            others => format!("the oldest of the {} snapshots of {name}", others + 1),
+            others => format!("the {} snapshots of {name}, oldest first", others + 1),
         },
         command: format!(
             "hearth guest snapshot {} {oldest} --delete",
