@@ -13,7 +13,8 @@ use crate::limits::{
     BASE_GUESTS, BASE_VOLUMES, GUESTS, JOURNAL_GROWTH, LOG, MAX_LOG_COMMAND, MAX_RECORD, PAYLOAD,
     SECTOR_BODY, VOLUMES,
 };
-use crate::node::Journal;
+use crate::node::{FrameKey, Journal};
+use crate::package::Package;
 use crate::state::size::max_encoded_bytes;
 
 /// Bytes of a sector.
@@ -80,15 +81,62 @@ impl Area {
     }
 }
 
-/// Whose a journal is: a description's, on one board. A copied card, or a board that was packed anew, does not go on
-/// with what another one promised. `manifest` is the first cluster state's checksum, `station` the board's Ethernet
-/// address.
+/// Whose a journal is to the releases up to `9d2b74e`: one configuration's, on one board. `manifest` is the initial
+/// state's checksum, `station` the board's Ethernet address.
 pub fn owner(cluster: u32, board: BoardId, manifest: u64, station: [u8; 6]) -> u64 {
     let cluster = cluster.to_le_bytes();
     let known: [&[u8]; 4] = [&cluster, &[board.0], &manifest.to_le_bytes(), &station];
     known
         .iter()
         .fold(0, |all, part| fnv1a(part) ^ all.rotate_left(17))
+}
+
+/// Whose a journal is: one cluster's, on one board, whatever else the board's package says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct JournalOwner {
+    /// The [`owner`] by which an earlier release knows it, in case the board goes back to that.
+    package: u64,
+    /// Digests of the board's number with the cluster's name, its key and its former key; zero for none. Any one of
+    /// them identifies the cluster, so that each can change, and change back after a failed trial boot.
+    marks: [u64; 3],
+    /// The board's Ethernet address.
+    station: u64,
+}
+
+impl JournalOwner {
+    /// The board of `package`, whose initial state has the digest `manifest`. `None` if the package has no key.
+    #[must_use]
+    pub fn of(package: &Package<'_>, manifest: u64, station: [u8; 6]) -> Option<Self> {
+        let (key, name) = (package.key()?, package.cluster().as_str());
+        let board = BoardId(package.board_number().0);
+        let mark = |bytes: &[u8]| (fnv1a(bytes) ^ fnv1a(&[board.0]).rotate_left(17)).max(1);
+        let key_mark = |key| mark(&FrameKey::new(key, "").cluster.to_le_bytes());
+        let former_key = package.settings().former_key;
+        Some(Self {
+            package: owner(FrameKey::new(key, name).cluster, board, manifest, station),
+            marks: [
+                mark(name.as_bytes()),
+                key_mark(key),
+                former_key.map_or(0, key_mark),
+            ],
+            station: fnv1a(&station),
+        })
+    }
+
+    /// An owner that is known only by its [`owner`] digest.
+    #[must_use]
+    pub const fn of_one_package(package: u64) -> Self {
+        Self {
+            package,
+            marks: [0; 3],
+            station: 0,
+        }
+    }
+
+    fn shares_mark(&self, other: &Self) -> bool {
+        let mut marks = self.marks.iter().filter(|it| **it != 0);
+        marks.any(|it| other.marks.contains(it))
+    }
 }
 
 /// What makes a sector's sum: its bytes, and its place.
@@ -115,7 +163,7 @@ fn open(place: usize, sector: &[u8]) -> Option<(u64, &[u8])> {
 struct Header {
     name: u64,
     number: u64,
-    owner: u64,
+    owner: JournalOwner,
     /// How many sectors of records there were when it was written: all that it began with.
     initial_sectors: u64,
 }
@@ -123,7 +171,21 @@ struct Header {
 impl Header {
     fn write(&self, sector: &mut [u8]) {
         sector.fill(0);
-        let words = [self.number, self.owner, self.initial_sectors].map(u64::to_le_bytes);
+        let JournalOwner {
+            package,
+            marks: [name, key, former_key],
+            station,
+        } = self.owner;
+        let words = [
+            self.number,
+            package,
+            self.initial_sectors,
+            name,
+            key,
+            former_key,
+            station,
+        ];
+        let words = words.map(u64::to_le_bytes);
         let body = MAGIC.iter().chain(words.as_flattened());
         let bytes = self.name.to_le_bytes();
         for (to, byte) in sector.iter_mut().zip(bytes.iter().chain(body)) {
@@ -134,14 +196,18 @@ impl Header {
 
     fn read(sector: &[u8]) -> Option<Self> {
         let (name, body) = open(0, sector)?;
-        let (number, rest) = body.strip_prefix(&MAGIC)?.split_first_chunk()?;
-        let (owner, rest) = rest.split_first_chunk()?;
-        let (initial_sectors, _) = rest.split_first_chunk()?;
+        let (words, _) = body.strip_prefix(&MAGIC)?.as_chunks();
+        let [number, package, initial_sectors, marks @ .., station] =
+            words.first_chunk::<7>()?.map(u64::from_le_bytes);
         Some(Self {
             name,
-            number: u64::from_le_bytes(*number),
-            owner: u64::from_le_bytes(*owner),
-            initial_sectors: u64::from_le_bytes(*initial_sectors),
+            number,
+            owner: JournalOwner {
+                package,
+                marks,
+                station,
+            },
+            initial_sectors,
         })
     }
 }
@@ -158,7 +224,7 @@ pub struct Newest {
 pub enum Found<'a> {
     /// No journal.
     Nothing,
-    /// A journal that another package or another board wrote.
+    /// A journal of another cluster or board.
     Foreign,
     /// A journal that is not whole: what it promised is not known.
     Damaged,
@@ -166,8 +232,27 @@ pub enum Found<'a> {
     Records(Records<'a>),
 }
 
-/// Looks for the newest journal in both areas, as they were read from the disk, and takes it if it is `owner`'s.
+/// The result of [`find_owned`].
+#[derive(Debug)]
+pub struct Located<'a> {
+    /// What was in the areas.
+    pub found: Found<'a>,
+    /// Where the next journal goes.
+    pub newest: Newest,
+    /// True if this board's journal was written on other hardware. See
+    /// [`Node::disown_journal`](crate::node::Node::disown_journal).
+    pub has_moved: bool,
+}
+
+/// Like [`find_owned`], for an owner that is known only by its [`owner`] digest.
 pub fn find(areas: [&mut [u8]; 2], owner: u64) -> (Found<'_>, Newest) {
+    let located = find_owned(areas, Some(&JournalOwner::of_one_package(owner)));
+    (located.found, located.newest)
+}
+
+/// Looks for the newest journal in both areas, as they were read from the disk, and takes it if it is `owner`'s. Without
+/// an owner it takes any, which is for tools that only read it.
+pub fn find_owned<'a>(areas: [&'a mut [u8]; 2], owner: Option<&JournalOwner>) -> Located<'a> {
     let [first, second] = &areas;
     let heads = [&**first, &**second].map(|area| Header::read(area.get(..SECTOR_BYTES)?));
     let known = Area::BOTH.into_iter().zip(heads).zip(areas);
@@ -177,18 +262,27 @@ pub fn find(areas: [&mut [u8]; 2], owner: u64) -> (Found<'_>, Newest) {
             number: 0,
             area: Area::Second,
         };
-        return (Found::Nothing, none);
+        return Located {
+            found: Found::Nothing,
+            newest: none,
+            has_moved: false,
+        };
     };
     let newest = Newest {
         number: head.number,
         area,
     };
-    let found = if head.owner == owner {
-        gather(&head, bytes).map_or(Found::Damaged, Found::Records)
-    } else {
-        Found::Foreign
+    // The same package on the same hardware is all that a journal of an earlier release can show.
+    let other = owner.filter(|it| it.package != head.owner.package);
+    let found = match other.is_none_or(|it| it.shares_mark(&head.owner)) {
+        true => gather(&head, bytes).map_or(Found::Damaged, Found::Records),
+        false => Found::Foreign,
     };
-    (found, newest)
+    Located {
+        found,
+        newest,
+        has_moved: other.is_some_and(|it| it.station != head.owner.station),
+    }
 }
 
 /// Puts the bodies of a journal's sectors behind one another; none, if one is damaged or lacks.
@@ -284,7 +378,7 @@ enum Step {
 /// and written at once.
 #[derive(Debug)]
 pub struct JournalWriter<'a> {
-    owner: u64,
+    owner: JournalOwner,
     /// Added to a journal's number, it is the journal's name, which no other journal of this disk has had.
     salt: u64,
     newest: Newest,
@@ -307,9 +401,19 @@ pub struct JournalWriter<'a> {
 }
 
 impl<'a> JournalWriter<'a> {
+    /// Like [`Self::for_owner`], for an owner that is known only by its [`owner`] digest.
+    pub fn new(owner: u64, salt: u64, newest: Newest, staging: &'a mut [u8]) -> Self {
+        Self::for_owner(JournalOwner::of_one_package(owner), salt, newest, staging)
+    }
+
     /// For `owner`'s journals on a disk whose newest is `newest`. `salt` is random. What is not written yet waits in
     /// `staging`, which is as long as an area.
-    pub fn new(owner: u64, salt: u64, newest: Newest, staging: &'a mut [u8]) -> Self {
+    pub fn for_owner(
+        owner: JournalOwner,
+        salt: u64,
+        newest: Newest,
+        staging: &'a mut [u8],
+    ) -> Self {
         Self {
             owner,
             salt,

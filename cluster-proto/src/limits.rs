@@ -217,6 +217,10 @@ pub const ERA_TIMEOUT: Span = Span::millis(2_000);
 /// How long a voter that has read its journal waits for voters that do not answer. Boards that get their power back
 /// together are up within this time.
 pub const RECOVERY_TIMEOUT: Span = Span::millis(5_000);
+/// How long a sole voter listens for other boards after its link has come up. They send it a heartbeat at least twice.
+pub(crate) const SOLE_VOTER_WAIT: Span = Span::millis(1_200);
+/// How long after its boot it waits for that link. A Raspberry Pi's takes about four seconds.
+pub(crate) const LINK_WAIT: Span = Span::millis(6_000);
 /// The most terms that a voter skips when it goes on without an answer. Two histories meet in a term once in so many.
 pub(crate) const TERM_SKIP: u64 = 1_000;
 /// Between two announcements of the same durable index.

@@ -13,7 +13,8 @@ use core::fmt::Display;
 
 use cluster_proto::agent::JournalLost;
 use cluster_proto::journal_area::{
-    self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalWriter, LARGE_AREA_BYTES, Write,
+    self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalOwner, JournalWriter, LARGE_AREA_BYTES,
+    Located, Write,
 };
 use cluster_proto::node::Journal;
 use cluster_proto::service::damage::Subject;
@@ -77,15 +78,30 @@ impl<D: DiskDriver> DiskJournal<D> {
         Self(Mutex::new(None))
     }
 
-    /// Reads the journal of `owner`, passes it to `recover`, and starts a new one. It blocks, so call it at boot.
+    /// Like `open_for`, for an owner that is known only by its [`journal_area::owner`] digest.
     ///
     /// # Errors
-    /// The board cannot keep a journal. `recover` has not been called.
+    /// Those of `open_for`.
     pub fn open(
         &self,
         disk: Option<&'static BoardDisk<D>>,
         owner: u64,
         recover: impl FnOnce(Found<'_>),
+    ) -> Result<(), BootError> {
+        let owner = JournalOwner::of_one_package(owner);
+        self.open_for(disk, owner, |found, _| recover(found))
+    }
+
+    /// Reads the journal of `owner`, passes it to `recover`, and starts a new one. `recover` also learns whether it was
+    /// written on other hardware. This blocks, so call it at boot.
+    ///
+    /// # Errors
+    /// The board cannot keep a journal. `recover` has not been called.
+    pub(crate) fn open_for(
+        &self,
+        disk: Option<&'static BoardDisk<D>>,
+        owner: JournalOwner,
+        recover: impl FnOnce(Found<'_>, bool),
     ) -> Result<(), BootError> {
         let disk = disk
             .filter(|disk| disk.can_hold_journal())
@@ -111,18 +127,24 @@ impl<D: DiskDriver> DiskJournal<D> {
             read_area(disk.journal_start()[0])?.leak(),
             read_area(disk.journal_start()[1])?,
         );
-        let (found, newest) = journal_area::find([&mut *staging, buffer.bytes(area_bytes)], owner);
+        let areas = [&mut *staging, buffer.bytes(area_bytes)];
+        let Located {
+            found,
+            newest,
+            has_moved,
+        } = journal_area::find_owned(areas, Some(&owner));
         // An unreadable area may have held the newest journal.
         let found = if is_readable { found } else { Found::Damaged };
         if matches!(found, Found::Damaged) {
             // A new journal replaces it, and rewriting often repairs a sector. If not, `give_up` corrects this report.
             disk.damage().metadata_repaired(Subject::Journal);
         }
-        recover(found);
+        recover(found, has_moved);
         let salt = u64::from_le_bytes(random::draw());
         *self.0.lock() = Some(OpenJournal {
             disk,
-            writer: JournalWriter::new(owner, salt, newest, staging).with_area_bytes(area_bytes),
+            writer: JournalWriter::for_owner(owner, salt, newest, staging)
+                .with_area_bytes(area_bytes),
             area_bytes,
             buffer,
             step: Step::Idle,

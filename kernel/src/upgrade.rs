@@ -1,9 +1,13 @@
 //! A/B upgrades of a board that boots from an SD card.
 //!
 //! The tool uploads an encrypted image. The board writes it to the boot partition that it is not running from, verifies
-//! it, and boots it once on trial. Until the tool confirms the new image, any restart returns to the old one.
+//! it, and boots it once on trial. Until the tool confirms the new image, any restart returns to the old one. A
+//! partition that differs only in its package can also be installed without a restart.
 //!
-//! Only that partition and the sector with the loader's [`BootChoice`] are ever written. The housekeeping core does all
+//! Afterwards the other partition is made unbootable. A loader may fall back to it, and its package could found a
+//! cluster beside the one that has grown since.
+//!
+//! Only the spare partition and the sector with the loader's [`BootChoice`] are ever written. The housekeeping core does all
 //! the work, one disk request at a time and without blocking.
 //!
 //! **Lock order.** The agent, the upgrade, the disk.
@@ -11,7 +15,7 @@
 #[cfg(test)]
 pub(crate) mod tests;
 
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
@@ -21,7 +25,7 @@ use el2_hyp::lock::Mutex;
 use el2_hyp::volume::pieces::PIECE_BYTES;
 use el2_hyp::volume::slots::{BootChoice, BootSlots, SLOTS};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
-use platform::disk::Operation;
+use platform::disk::{Flush, Operation};
 use platform::tree::Loader;
 
 use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult};
@@ -81,6 +85,8 @@ pub struct Upgrade<D: 'static, B> {
     card: Mutex<Option<BootCard<D>>>,
     /// A copy of the trial's deadline that can be read without the lock.
     due: AtomicTicks,
+    /// The same for [`is_confirmed`](Self::is_confirmed).
+    is_confirmed: AtomicBool,
     boot: B,
 }
 
@@ -93,14 +99,22 @@ enum Job {
     Verify(u32),
     /// Tells the loader what to boot.
     Choose(BootChoice),
+    /// Makes the earlier writes durable.
+    Flush,
+    /// Overwrites the start of the spare partition's file system.
+    Erase,
 }
 
 struct BootCard<D: 'static> {
     disk: &'static BoardDisk<D>,
-    /// The running image's index in [`SLOTS`].
+    /// The index in [`SLOTS`] of the running image's partition, or of the one that was installed in its place.
     running: usize,
-    /// The other boot partition, in absolute sectors.
-    spare: Extent,
+    /// Both boot partitions, in absolute sectors.
+    partitions: [Extent; 2],
+    /// False if a loader could boot the spare partition.
+    is_spare_blank: bool,
+    /// The image that was last installed, so that a repeated request succeeds too.
+    installed: Option<Digest>,
     choice_sector: Sector,
     loader: Loader,
     buffer: DmaBuffer,
@@ -120,21 +134,28 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
         Self {
             card: Mutex::new(None),
             due: AtomicTicks::new(Ticks::NEVER),
+            is_confirmed: AtomicBool::new(true),
             boot,
         }
     }
 
     /// Looks for the two boot partitions, and finds out whether this boot is a trial. It blocks, so call it at boot.
     pub fn initialise(&self, disk: &'static BoardDisk<D>, loader: Loader) {
-        *self.card.lock() =
-            BootCard::open(disk, loader).inspect(|card| self.publish_deadline(card));
+        *self.card.lock() = BootCard::open(disk, loader).inspect(|card| self.publish(card));
     }
 
-    fn publish_deadline(&self, card: &BootCard<D>) {
+    fn publish(&self, card: &BootCard<D>) {
         self.due.store(
             card.trial_ends_at.unwrap_or(Ticks::NEVER),
             Ordering::Relaxed,
         );
+        let is_confirmed = card.is_spare_blank && card.trial_ends_at.is_none();
+        self.is_confirmed.store(is_confirmed, Ordering::Relaxed);
+    }
+
+    /// Returns true if there is only one package from which the board could start.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_confirmed.load(Ordering::Relaxed)
     }
 
     /// When a trial times out. [`poll`](Self::poll) must be called then, even if the agent has never started.
@@ -166,6 +187,7 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
         };
         if card.job.is_none() {
             card.begin(step, digest, find, &self.boot);
+            self.publish(card);
             card.submit();
         }
         card.state()
@@ -187,7 +209,7 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
     pub fn complete(&self, result: IoResult) {
         if let Some(card) = &mut *self.card.lock() {
             card.complete(result, &self.boot);
-            self.publish_deadline(card);
+            self.publish(card);
             card.submit();
         }
     }
@@ -208,21 +230,33 @@ impl<D: DiskDriver> BootCard<D> {
             info!("this image is on trial: the board restarts from its old one unless it is kept");
         }
         // A failed trial leaves its section in the file. It must go, because older loaders would misread it.
-        let has_stale_trial = !is_on_trial && choice != BootChoice::Usual(running);
+        let has_stale_trial = choice != BootChoice::Usual(running);
+        let is_spare_blank = read(slots.boot[1 - running].first()).is_some_and(|it| it == [0; _]);
+        let job = match (is_on_trial, has_stale_trial) {
+            (true, _) => None,
+            (false, true) => Some(Job::Choose(BootChoice::Usual(running))),
+            (false, false) => (!is_spare_blank).then_some(Job::Erase),
+        };
         Some(Self {
             disk,
             running,
-            spare: slots.boot[1 - running],
+            partitions: slots.boot,
+            is_spare_blank,
+            installed: None,
             choice_sector,
             loader,
             buffer,
-            job: has_stale_trial.then_some(Job::Choose(BootChoice::Usual(running))),
+            job,
             is_in_flight: false,
             image: None,
             verified_bytes: 0,
             error: Trouble::None,
             trial_ends_at: is_on_trial.then(|| time::after_us(TRIAL_US)),
         })
+    }
+
+    fn spare(&self) -> Extent {
+        self.partitions[1 - self.running]
     }
 
     fn begin(
@@ -253,12 +287,25 @@ impl<D: DiskDriver> BootCard<D> {
                 self.job = Some(Job::Choose(BootChoice::Usual(self.running)))
             }
             CardStep::GoBack if is_on_trial => boot.restart(),
-            CardStep::Look | CardStep::Keep | CardStep::GoBack => {}
+            CardStep::GoBack if !self.is_spare_blank => self.abandon_image(),
+            CardStep::Install if is_verified => {
+                self.installed = Some(*digest);
+                self.job = Some(Job::Flush);
+            }
+            CardStep::Install if self.installed != Some(*digest) => self.error = Trouble::NotHere,
+            CardStep::Look | CardStep::Keep | CardStep::GoBack | CardStep::Install => {}
         }
     }
 
+    /// Gives up what was written to the spare partition. After a failed request the loader's choice is uncertain, so
+    /// that is written first.
+    fn abandon_image(&mut self) {
+        (self.image, self.verified_bytes, self.installed) = (None, 0, None);
+        self.job = Some(Job::Choose(BootChoice::Usual(self.running)));
+    }
+
     fn begin_write(&mut self, image: Option<SealedImage>) {
-        let capacity = self.spare.sectors() * SECTOR_BYTES;
+        let capacity = self.spare().sectors() * SECTOR_BYTES;
         let fits =
             |length: u64| (1..=capacity).contains(&length) && length.is_multiple_of(SECTOR_BYTES);
         self.error = match &image {
@@ -267,13 +314,14 @@ impl<D: DiskDriver> BootCard<D> {
             Some(_) => Trouble::None,
         };
         self.job = (self.error == Trouble::None).then_some(Job::Write(0));
-        (self.image, self.verified_bytes) = (image, 0);
+        self.is_spare_blank &= self.job.is_none();
+        (self.image, self.verified_bytes, self.installed) = (image, 0, None);
     }
 
     fn state(&self) -> CardState {
         CardState {
             // An MBR partition has fewer than 2^32 sectors.
-            sectors: self.spare.sectors() as u32,
+            sectors: self.spare().sectors() as u32,
             can_try: self.loader.can_try,
             on_trial: self.trial_ends_at.is_some(),
             busy: self.job.is_some(),
@@ -286,8 +334,8 @@ impl<D: DiskDriver> BootCard<D> {
         let Some(job) = self.job.filter(|_| !self.is_in_flight) else {
             return;
         };
-        let sector_at =
-            |offset: u32| Sector(self.spare.first().0 + u64::from(offset) / SECTOR_BYTES);
+        let spare = self.spare().first();
+        let sector_at = |offset: u32| Sector(spare.0 + u64::from(offset) / SECTOR_BYTES);
         let (operation, sector, length) = match (job, &self.image) {
             (Job::Write(offset), Some(image)) => {
                 let chunk = image.chunk(offset);
@@ -307,6 +355,12 @@ impl<D: DiskDriver> BootCard<D> {
                 self.buffer.bytes(bytes.len()).copy_from_slice(&bytes);
                 (Operation::Write, self.choice_sector, bytes.len())
             }
+            (Job::Erase, _) => {
+                // This covers FAT32's backup of the boot sector too.
+                self.buffer.bytes(CHUNK_BYTES as usize).fill(0);
+                (Operation::Write, spare, CHUNK_BYTES as usize)
+            }
+            (Job::Flush, _) => return self.flush(),
         };
         let submitted = self.disk.transfer(
             BoardIo::Upgrade,
@@ -316,6 +370,25 @@ impl<D: DiskDriver> BootCard<D> {
             length,
         );
         self.is_in_flight = submitted.is_ok();
+    }
+
+    fn flush(&mut self) {
+        match self.disk.flush(BoardIo::Upgrade) {
+            Ok(Flush::Underway) => self.is_in_flight = true,
+            Ok(Flush::Needless) => {
+                self.job = Some(self.after_flush());
+                self.submit();
+            }
+            Err(_) => {}
+        }
+    }
+
+    /// The spare partition is durable before the loader is told to boot it, and that before the other one is erased.
+    fn after_flush(&self) -> Job {
+        match self.installed.is_some() && self.image.is_some() {
+            true => Job::Choose(BootChoice::Usual(1 - self.running)),
+            false => Job::Erase,
+        }
     }
 
     fn complete(&mut self, result: IoResult, boot: &impl BootControl) {
@@ -350,11 +423,17 @@ impl<D: DiskDriver> BootCard<D> {
                 }
                 boot.restart();
             }
-            (Job::Choose(BootChoice::Usual(_)), _) => {
+            (Job::Choose(BootChoice::Usual(usual)), _) => {
                 if self.trial_ends_at.take().is_some() {
                     info!("this image is kept");
+                } else if usual != self.running {
+                    info!("the next boot package is installed");
                 }
+                (self.running, self.image, self.verified_bytes) = (usual, None, 0);
+                self.job = Some(Job::Flush);
             }
+            (Job::Flush, _) => self.job = Some(self.after_flush()),
+            (Job::Erase, _) => self.is_spare_blank = true,
         }
     }
 }

@@ -229,6 +229,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     self.send_message(from, &ServiceMessage::CardIs { state }, host);
                 }
             }
+            Ok(ServiceMessage::Repacked { package }) => {
+                if let Party::Operator(_) = from {
+                    self.node.adopt_package(&package);
+                }
+            }
             Ok(ServiceMessage::Save { guest, epoch, id }) => {
                 let at = self.peers.find(Recipient::One(from));
                 if let (Party::Operator(_), Some(at), true) = (from, at, id.is_of_file())

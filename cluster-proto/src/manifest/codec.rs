@@ -452,6 +452,11 @@ impl<'a> ManifestView<'a> {
         extension::decode(self.policies.guests)
     }
 
+    /// True if the board runs its guests by itself, without a cluster state, and answers no tool.
+    pub fn is_standalone(&self) -> bool {
+        self.summary().boards < 2 && !self.policies.is_cluster_of_one
+    }
+
     /// The cluster's rejoin grace, in milliseconds.
     pub fn rejoin_grace_ms(&self) -> u32 {
         self.policies.rejoin_grace_ms

@@ -5,6 +5,7 @@ use super::durable::Announced;
 use super::guest_copy::{Backoff, GuestCopy};
 use super::keys::Keys;
 use super::outage::Outage;
+use super::own_package::OwnPackage;
 use super::readiness::OwnVolumes;
 use super::reboots::ResetStreak;
 use super::services::ServiceState;
@@ -44,6 +45,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             identity: (Name::new(), false),
             configured_membership: Membership::NONE,
             configured_boards: BoardSet(0),
+            package: OwnPackage::NEW,
             links: BoardSet(0),
             lacks_entropy: false,
             introduced_at: Micros(0),
@@ -56,6 +58,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             #[cfg(feature = "mutations")]
             mutation: None,
             booted_at: Micros(0),
+            listening_since: Micros(0),
             old_promises_end: Micros(0),
             now: Micros(0),
             storage_id: StorageId(0),
@@ -160,7 +163,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         {
             self.mutation = setup.mutation;
         }
-        self.booted_at = now;
+        (self.booted_at, self.listening_since) = (now, now);
         self.now = now;
         for peer in &mut self.peers {
             *peer = Peer::new(setup.pace);
@@ -183,6 +186,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.introduced_at = now;
         self.configured_membership = self.cluster_state.seats;
         self.configured_boards = self.cluster_state.board_set();
+        self.package = OwnPackage::NEW;
         self.links = BoardSet(0);
         self.has_initial_state = true;
         for copy in &mut self.copies {

@@ -113,7 +113,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// The memories of all configured voters, if each is there, remembers nothing, and has the same package, or may
     /// have an older one.
     fn blank_membership(&self) -> Option<Membership> {
-        if self.hears_existing_cluster() {
+        let listens = self.listens_for_others(self.live_boards());
+        if self.hears_existing_cluster() || listens || self.awaits_return() {
             return None;
         }
         let mut membership = self.cluster_state.seats;
@@ -392,10 +393,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let goes_on = other == era && self.now.since(last) <= self.timing.era_timeout();
         let since = if goes_on { since } else { self.now };
         self.foreign_era = (era, since, self.now);
-        !self.lease.holds(self.now)
+        let is_silent = !self.lease.holds(self.now)
             && self.now.since(self.era_heard) > self.timing.era_timeout()
-            && self.now.since(since) > self.timing.era_timeout()
-            && self.role != Role::Leader
+            && self.role != Role::Leader;
+        let is_outvoted = era.generation == self.era.generation && self.is_outvoted_by(era);
+        (is_silent || is_outvoted) && self.now.since(since) > self.timing.era_timeout()
     }
 
     fn join_era(&mut self, era: Era, out: &mut dyn Sink) -> bool {

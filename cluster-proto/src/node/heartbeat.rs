@@ -36,7 +36,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let status = self.status();
         let mut scratch = [0; ECHO * BOARDS_MAX];
         let note = self.announce_durable().or_else(|| self.edition_note());
-        let echoes = self.write_echoes(&[note], &mut scratch);
+        let echoes = self.write_echoes(&[note, self.trial_note()], &mut scratch);
         self.send(
             Recipient::All,
             &Message::Heartbeat(status.clone(), echoes),
@@ -118,7 +118,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 break;
             }
         }
-        for note in self.behind_notes().chain(notes.iter().flatten().cloned()) {
+        let behind = self.behind_notes().chain(self.outdated_leader_notes());
+        for note in behind.chain(notes.iter().flatten().cloned()) {
             note.append(&mut to);
         }
         self.append_disk_notes(&mut to);
@@ -212,7 +213,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if status.role == Role::Leader && !self.check_era(status.era, out) {
             return;
         }
-        if self.role == Role::Leader && status.era == self.era && status.term > self.term {
+        let is_outdated_leader = self.is_outdated_leader(&status);
+        let has_newer_term = status.era == self.era && status.term > self.term;
+        if self.role == Role::Leader && has_newer_term && !is_outdated_leader {
             // A node with a newer term never follows this leader. That term began with a majority of pre-votes, so step
             // down.
             self.become_follower(status.term, None, out);
@@ -244,7 +247,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.promises.promise(board, now.after(self.promise_span));
             }
         }
-        if status.role == Role::Leader && status.era == self.era {
+        if status.role == Role::Leader && status.era == self.era && !is_outdated_leader {
             self.on_leader_heartbeat(board, &status, out);
         } else if self.leader == Some(board)
             && (status.era, status.term) == (self.era, self.term)
@@ -272,6 +275,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let has_lost_us = (peer.hears - hears).has(self.board);
         peer.hears = hears;
         (peer.volumes, peer.disk, peer.unsteady) = (VolumeReport::READY, None, BoardSet(0));
+        (peer.is_on_trial, peer.is_outdated_leader) = (false, is_outdated_leader);
         peer.footprints.clear();
         peer.status = Some(status);
         if has_lost_us {
@@ -308,6 +312,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 ..
             } => self.on_absence_note(board, absent, grace_ms),
             Note::Unsteady { boards } => self.peers[board.at()].unsteady = boards,
+            Note::Package { is_on_trial, .. } => self.peers[board.at()].is_on_trial = is_on_trial,
             Note::ReturnBlocked { .. } | Note::Encryption { .. } | Note::LastOutage { .. } => {}
         }
     }

@@ -136,6 +136,14 @@ pub enum Mutation {
     FollowerIgnored,
     /// A return goes ahead although a blank voter's package is newer than the cluster state.
     NewerPackageIgnored,
+    /// The membership follows a package that is still on trial.
+    TrialCounts,
+    /// A sole voter admits another board while it could start from a package that names none.
+    LonePackageIgnored,
+    /// A sole voter leads as soon as it has booted.
+    SoleVoterHastens,
+    /// Voters follow a leader that lacks a committed change of the membership.
+    OutdatedLeaderFollowed,
     /// A board announces its service addresses although its lease has expired.
     AnnounceWithoutLease,
     /// The leader gives a revoked service address away before its announcer has confirmed that it stopped.

@@ -308,6 +308,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Ok(Recovered::Remembered)
     }
 
+    /// Keeps the cluster state of a journal that was replayed on other hardware, but not its vote: the SD card may be a
+    /// copy, whose original still votes. A sole voter has given no other voter its word, and goes on as it is.
+    pub fn disown_journal(&mut self) {
+        if !self.is_sole_voter() {
+            self.storage_id = self.new_storage_id();
+            self.recovery = None;
+        }
+    }
+
     fn replay_record(&mut self, head: Record, rest: &[u8]) -> Result<(), JournalError> {
         match head {
             Record::Identity {

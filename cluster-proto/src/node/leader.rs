@@ -62,7 +62,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Proposes a new tenure for a board that asks to join.
     pub(super) fn on_join(&mut self, board: BoardId, join: &JoinRequest, out: &mut dyn Sink) {
-        if !self.leads() || join.era != self.era || self.defers_joins() {
+        if !self.leads() || join.era != self.era || self.defers_joins() || self.keeps_out(board) {
             return;
         }
         let version = self.cluster_state.terms.version;

@@ -366,6 +366,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         if term > self.term || self.leader != Some(board) {
+            // A rightful leader's next heartbeat shows its membership.
+            let status = self.peers.get(board.at()).and_then(|it| it.status.as_ref());
+            let is_unproven = self.cluster_state.index.0 > 0 && term > self.term;
+            if status.map_or(is_unproven, |it| self.cannot_lead(it, term)) {
+                return false;
+            }
             if term == self.term && self.role == Role::Leader {
                 // Two leaders in one term should be impossible. If it happens anyway, the one that notices steps down.
                 self.counters.contradictions += 1;

@@ -112,10 +112,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// the same, and before that only in the place of boards that were removed: without them nobody founds by an old
     /// package.
     fn desired_voters(&self) -> Option<Membership> {
-        let alike = |board: BoardId| {
-            let status = self.live_status(board);
-            board == self.board || status.is_some_and(|status| status.manifest == self.manifest)
-        };
+        let alike = |board| self.shares_package(board);
         let (seated, described) = (self.config.boards(), self.configured_membership.boards());
         let known = self.cluster_state.board_set();
         let concerned = seated | described;

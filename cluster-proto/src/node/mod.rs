@@ -19,6 +19,7 @@
 //! - Transport: `session` and `operators` (replay protection), `keys` (key rotation), `unicast` (networks without
 //!   multicast), `paths` (boards with two NICs), `encryption`.
 //! - Forming a cluster: `bootstrap`, `membership`, and after a majority has lost its state `reform` and `auto_reform`.
+//!   `own_package` and `sole_voter` guard a cluster that grows from one board.
 //! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals).
 //! - Guests: `migration`, `standbys`, `replicas`, `readiness` and `disks` (volumes), `services`, `balancing`,
 //!   `spreading` (soft anti-affinity), `power_button` (shutdowns), `start_order` (guests that wait for others).
@@ -50,6 +51,7 @@ mod membership;
 mod migration;
 mod operators;
 mod outage;
+mod own_package;
 mod paths;
 mod power_button;
 mod readiness;
@@ -61,6 +63,7 @@ mod requests;
 mod services;
 mod session;
 mod snapshot;
+mod sole_voter;
 mod spreading;
 mod stable;
 mod standbys;
@@ -128,6 +131,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     /// The voters according to this board's package.
     configured_membership: Membership,
     configured_boards: BoardSet,
+    package: own_package::OwnPackage,
     /// The other boards on the cluster's own link, if this board is on it.
     links: BoardSet,
     /// True if the board has no source of randomness. Its storage id could repeat, so it gets none and never votes.
@@ -145,6 +149,8 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     mutation: Option<Mutation>,
 
     booted_at: Micros,
+    /// Since when other boards could have been heard: the boot, or when the link came up.
+    listening_since: Micros,
     /// When all promises that this board may have given before its reboot have expired.
     old_promises_end: Micros,
     now: Micros,

@@ -102,8 +102,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             recovery.floor_heard = self.now;
             let since = recovery.could_proceed_since;
-            if self.intersects_all_quorums(recovery.answered) {
+            if self.listens_for_others(recovery.answered) {
+                recovery.could_proceed_since = None;
+            } else if self.intersects_all_quorums(recovery.answered) {
                 recovery.is_listening = false;
+                if self.is_sole_voter() && recovery.answered.is_empty() {
+                    self.skip_terms(out);
+                }
             } else if since.is_some_and(|since| self.now.since(since) >= self.recovery_timeout()) {
                 recovery.is_listening = false;
                 self.skip_terms(out);

@@ -45,6 +45,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.return_blocked_note(),
             self.encryption_note(),
             self.outage.last_outage_note(self.now),
+            Some(self.package_note()),
         ];
         let echoes = self.write_echoes(&notes, &mut scratch);
         let status = self.status();

@@ -113,6 +113,10 @@ pub(super) struct Peer {
     pub footprints: super::Footprints,
     /// The boards that it has seen to keep dropping out, by its newest heartbeat.
     pub unsteady: BoardSet,
+    /// True if its package is not confirmed, by its newest heartbeat.
+    pub is_on_trial: bool,
+    /// True if it leads from an old journal, by its newest heartbeat.
+    pub is_outdated_leader: bool,
 }
 
 impl Peer {
@@ -140,6 +144,8 @@ impl Peer {
         disk: None,
         footprints: heapless::Vec::new(),
         unsteady: BoardSet(0),
+        is_on_trial: false,
+        is_outdated_leader: false,
     };
 
     /// A peer that has not been heard yet.

@@ -14,6 +14,7 @@
 
 mod cpio;
 mod error;
+mod outline;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -26,6 +27,7 @@ use crate::manifest::{
 };
 
 pub use error::{EntryName, Fault, GuestError, PackageError};
+pub use outline::{PackageOutline, settings_digest};
 pub use settings::{MAX_SETTINGS_BYTES, Settings};
 
 use cpio::Entries;
@@ -190,6 +192,12 @@ impl<'a> Package<'a> {
     /// What the description says beyond the manifest. Where that is damaged it is as if nothing were said.
     pub fn settings(&self) -> Settings {
         self.find_settings().unwrap_or_default()
+    }
+
+    /// The [digest](settings_digest) of the settings of the package's board.
+    pub fn settings_digest(&self) -> u64 {
+        let console = self.manifest.summary().console;
+        settings_digest(&self.board, console, &self.settings())
     }
 
     fn find_settings(&self) -> Result<Settings, PackageError> {

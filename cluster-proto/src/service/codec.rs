@@ -385,6 +385,10 @@ impl<'a> ServiceMessage<'a> {
                 86u8.put(to)?;
                 id.put(to)
             }
+            Self::Repacked { ref package } => {
+                120u8.put(to)?;
+                package.put(to)
+            }
             Self::AskGuestHealth {} => 87u8.put(to),
             Self::GuestHealth { guests } => {
                 88u8.put(to)?;
@@ -658,6 +662,9 @@ impl<'a> ServiceMessage<'a> {
             },
             86 => Self::CancelJob {
                 id: Wire::get(from)?,
+            },
+            120 => Self::Repacked {
+                package: Wire::get(from)?,
             },
             87 => Self::AskGuestHealth {},
             88 => Self::GuestHealth {

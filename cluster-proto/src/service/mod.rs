@@ -45,6 +45,7 @@ pub mod volumes;
 use crate::encryption::is_sealed;
 use crate::ids::{Epoch, GuestId, GuestSet, Incarnation, MigrationId, ServiceId};
 use crate::limits::{MAX_FRAME, PATH_FRAME};
+use crate::package::PackageOutline;
 use crate::replication::comparison::Comparison;
 use crate::state::types::Digest;
 use crate::wire::codec::choice;
@@ -599,6 +600,12 @@ pub enum ServiceMessage<'a> {
     GuestHealth {
         /// A [`GuestHealthList`](guest_health::GuestHealthList), encoded.
         guests: &'a [u8],
+    },
+    /// From a tool: the board's boot package has been replaced, and no other is left. Its heartbeats then show the new
+    /// one. Known since version 8.
+    Repacked {
+        /// The new package.
+        package: PackageOutline,
     },
 }
 

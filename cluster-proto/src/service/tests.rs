@@ -129,6 +129,14 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             status: super::jobs::JobError::InUse.into()
         },
         ServiceMessage::CancelJob { id: 7 },
+        ServiceMessage::Repacked {
+            package: crate::package::PackageOutline {
+                digest: 9,
+                edition: 2,
+                boards: crate::ids::BoardSet(3),
+                voters: crate::ids::BoardSet(1),
+            }
+        },
         ServiceMessage::AskGuestHealth {},
         ServiceMessage::GuestHealth { guests: &[0, 0] },
         ServiceMessage::AskGuestAgent { guest, request },

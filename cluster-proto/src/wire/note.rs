@@ -91,6 +91,15 @@ tagged! {
             /// What a new copy takes of a pool, with its snapshots; zero if the volumes' sizes say so.
             mib: u32,
         },
+        /// The sender's boot package. Tools always get this note, and boards while it is on trial.
+        11 => Package {
+            /// The [digest](crate::package::settings_digest) of its settings; zero if it does not know them.
+            settings: u64,
+            /// True if the board could also start from another package.
+            is_on_trial: bool,
+            /// True if it admits no further board, since it could start from a package that names none.
+            runs_alone: bool,
+        },
     }
 }
 

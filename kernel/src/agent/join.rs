@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, Incarnation};
 use cluster_proto::initial_state::{InitialStateError, initial_state};
-use cluster_proto::journal_area::{self, Found};
+use cluster_proto::journal_area::{Found, JournalOwner};
 use cluster_proto::node::{FrameKey, JournalError, Recovered, Setup};
 use cluster_proto::package::Package;
 use cluster_proto::state::types::{Capacity, Class};
@@ -22,7 +22,7 @@ const RESERVE_DIVISOR: usize = 8;
 
 /// Whether a package is for a member of a cluster, rather than for a standalone board.
 pub fn is_for_member(package: &Package<'_>) -> bool {
-    package.manifest().summary().boards > 1
+    !package.manifest().is_standalone()
 }
 
 /// Returns the settings that the agent was booted with, or logs why the package is unusable.
@@ -69,13 +69,15 @@ pub(super) fn boot_agent(
             }
         );
     }
-    if setup.journal && !replay_journal(agent, host, &mut setup) {
+    let owner = JournalOwner::of(package, agent.node().manifest(), host.net().mac())?;
+    if setup.journal && !replay_journal(agent, host, owner, &mut setup) {
         // A replay that failed half way may have changed the agent.
         start_incarnation(agent, &mut setup, package).ok()?;
     }
     agent.enable_encryption(&setup, host.keyring(), random::draw(), settings.encrypt);
     agent.expect(package.manifest(), datagram::PORT);
     agent.expect_links(settings.links);
+    agent.node_mut().report_settings(package.settings_digest());
     Some(setup)
 }
 
@@ -96,25 +98,30 @@ fn start_incarnation(
 }
 
 /// Opens the journal, and returns whether the votes and the log of the previous boot were recovered from it.
-fn replay_journal(agent: &mut BoardAgent, host: &impl MemberHost, setup: &mut Setup) -> bool {
-    let owner = journal_area::owner(
-        setup.key.cluster,
-        setup.board,
-        agent.node().manifest(),
-        host.net().mac(),
-    );
+fn replay_journal(
+    agent: &mut BoardAgent,
+    host: &impl MemberHost,
+    owner: JournalOwner,
+    setup: &mut Setup,
+) -> bool {
     let mut outcome = Ok(Recovered::Nothing);
-    let opened = host
-        .journal()
-        .open(host.board_disk(), owner, |found| match found {
-            Found::Nothing => {}
-            Found::Foreign => info!(
-                "cluster: the journal on the disk belongs to another board or package; \
+    let opened =
+        host.journal()
+            .open_for(host.board_disk(), owner, |found, has_moved| match found {
+                Found::Nothing => {}
+                Found::Foreign => info!(
+                    "cluster: the journal on the disk belongs to another board or cluster; \
                  starting a new one"
-            ),
-            Found::Damaged => outcome = Err(JournalError::Damaged),
-            Found::Records(records) => outcome = agent.node_mut().replay_journal(records),
-        });
+                ),
+                Found::Damaged => outcome = Err(JournalError::Damaged),
+                Found::Records(records) => {
+                    outcome = agent.node_mut().replay_journal(records);
+                    if has_moved {
+                        info!("cluster: the journal on the disk was written on other hardware");
+                        agent.node_mut().disown_journal();
+                    }
+                }
+            });
     match outcome {
         Ok(Recovered::Nothing) => {}
         Ok(Recovered::Remembered) => info!("cluster: this board remembers what it promised"),

@@ -208,6 +208,13 @@ impl Locked {
             batch: &batch,
         };
 
+        agent
+            .node_mut()
+            .confirm_package(host.upgrade().is_confirmed());
+        if !net.has_carrier() {
+            agent.node_mut().await_link(now_micros());
+        }
+
         // Inputs come before timeouts, so that a heartbeat which is already waiting does not count as missed.
         if let Some(sample) = net.take_time() {
             agent.set_time(sample.at, Source::Ntp, sample.unix_ms);

@@ -1,5 +1,5 @@
 use super::*;
-use crate::testing::{FakeDisk, advance_us, log};
+use crate::testing::{FakeDisk, advance_us, log, package};
 
 const OWNER: u64 = 7;
 
@@ -61,6 +61,38 @@ fn a_record_is_reported_exactly_when_it_survives_a_power_cut() {
         let board = Board::voting();
         assert_eq!(board.complete_requests(requests), Ok(durable));
         assert_eq!(board.last_record_after_power_cut(), survivor.as_bytes());
+    }
+}
+
+#[test]
+fn a_journal_follows_its_board_to_another_package_and_to_other_hardware() {
+    let owner = |board, manifest, station| {
+        JournalOwner::of(&package::package(board, 3, &[]), manifest, [station; 6]).unwrap()
+    };
+    let cases = [
+        (owner(0, 1, 2), Some(false)),
+        (owner(0, 9, 2), Some(false)),
+        (owner(0, 9, 4), Some(true)),
+        (owner(1, 1, 2), None),
+    ];
+    for (next, expected) in cases {
+        let mut board = Board::boot(FakeDisk::formatted());
+        board.journal = DiskJournal::new();
+        let opened = board
+            .journal
+            .open_for(Some(board.disk), owner(0, 1, 2), |_, _| {});
+        assert_eq!(opened, Ok(()));
+        board.journal.write(Journal::Begin, b"header");
+        board.journal.write(Journal::Complete, b"state");
+        board.journal.poll();
+        assert_eq!(board.complete_requests(10), Ok(2));
+
+        let mut moved = None;
+        let opened =
+            DiskJournal::new().open_for(Some(board.medium.boot()), next, |found, has_moved| {
+                moved = matches!(found, Found::Records(_)).then_some(has_moved);
+            });
+        assert_eq!((opened, moved), (Ok(()), expected));
     }
 }
 

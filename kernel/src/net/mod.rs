@@ -64,7 +64,7 @@ use datagram::{FrameBuffer, LocalAddress};
 pub use frame_queue::FrameQueues;
 pub(crate) use frame_queue::{MAX_REPLICATION_WORKERS, StreamInbox};
 use link::ClusterLink;
-use neighbours::ArpCache;
+use neighbours::{ArpCache, Relays};
 use nic::Nic;
 pub use nic::{NicDriver, NicParts};
 use ports::PortOwners;
@@ -192,6 +192,7 @@ pub struct Network<N: NicDriver> {
     loopback: LocalAddress,
     subnet: Option<Ipv4Cidr>,
     arp_cache: Mutex<ArpCache>,
+    relays: Mutex<Relays>,
     is_member: AtomicBool,
     has_reported_cabling: AtomicBool,
 }
@@ -231,6 +232,7 @@ impl<N: NicDriver> Network<N> {
             loopback: local(address.unwrap_or(datagram::LOOPBACK)),
             subnet: addresses.ipv4,
             arp_cache: Mutex::new(ArpCache::new()),
+            relays: Mutex::new(Relays::new()),
             is_member: AtomicBool::new(false),
             has_reported_cabling: AtomicBool::new(false),
         }

@@ -20,6 +20,9 @@ const ENTRIES: usize = BOARDS;
 const RETRY_INTERVAL: Span = Span::millis(100);
 /// The time between requests for a resolved address. ARP has no checksum, so a corrupted reply must not last.
 const REFRESH_INTERVAL: Span = Span::millis(5_000);
+/// How long a station that has sent a datagram from another subnet counts as the way back. Boards send at least two
+/// heartbeats in that time.
+const RELAY_LIFETIME: Span = Span::millis(1_200);
 /// An Ethernet header and an ARP packet.
 const REQUEST_BYTES: usize = 14 + 28;
 
@@ -43,6 +46,29 @@ pub struct Lookup {
 
 /// The addresses that the board has asked for. When it is full, the one that was requested longest ago is evicted.
 pub struct ArpCache([Option<Entry>; ENTRIES]);
+
+/// The stations that have lately sent datagrams from other subnets, and when. Each is a router, or a peer on this link
+/// that no router knows, as while a cluster is renumbered.
+pub(super) struct Relays([([u8; 6], Micros); ENTRIES]);
+
+impl Relays {
+    pub const fn new() -> Self {
+        Self([(UNKNOWN_MAC, Micros(0)); ENTRIES])
+    }
+
+    /// Records a datagram, in place of the oldest one if its station is new.
+    pub fn hear(&mut self, station: [u8; 6], now: Micros) {
+        if let Some(slot) = self.0.iter_mut().min_by_key(|it| (it.0 != station, it.1)) {
+            *slot = (station, now);
+        }
+    }
+
+    pub fn is_alive(&self, station: [u8; 6], now: Micros) -> bool {
+        let is_recent =
+            |it: &([u8; 6], Micros)| it.0 == station && now < it.1.after(RELAY_LIFETIME);
+        station != UNKNOWN_MAC && self.0.iter().any(is_recent)
+    }
+}
 
 /// The IPv4 address that must be resolved to reach `to`; `None` if its Ethernet address can be used as it is.
 pub fn next_hop(subnet: Ipv4Cidr, to: Endpoint) -> Option<[u8; 4]> {

@@ -10,7 +10,7 @@ use el2_hyp::host::Network as _;
 use el2_hyp::switch::{OwnFrame, PortId};
 use platform::nic::Receive as _;
 
-use super::neighbours::UNKNOWN_MAC;
+use super::neighbours::{self, UNKNOWN_MAC};
 use super::nic::{Carrier, Nic, NicDriver};
 use super::{FrameQueues, NetHost, Network, datagram};
 use crate::cores::{self, HOUSEKEEPING_CORE};
@@ -201,7 +201,16 @@ impl<N: NicDriver> Network<N> {
                 // The reply may have to use the other network, where the sender has another Ethernet address.
                 from.station = UNKNOWN_MAC;
             }
+            self.note_relay(from);
             host.receive_stream(from, payload);
+        }
+    }
+
+    /// Remembers the station of a sender on the guests' network whose answers would otherwise go to the gateway.
+    fn note_relay(&self, from: Endpoint) {
+        let is_routed = |subnet| neighbours::next_hop(subnet, from).is_some();
+        if from.station != UNKNOWN_MAC && self.subnet.is_some_and(is_routed) {
+            self.relays.lock().hear(from.station, time::now_micros());
         }
     }
 
@@ -236,6 +245,9 @@ impl<N: NicDriver> Network<N> {
         loop {
             let parsed = self.queues.cluster(path).lock().pop(|frame| {
                 let (from, payload) = datagram::read(frame, local, port)?;
+                if path == Path::Network {
+                    self.note_relay(from);
+                }
                 buffer[..payload.len()].copy_from_slice(payload);
                 Some((from, payload.len()))
             })?;

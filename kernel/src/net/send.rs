@@ -218,6 +218,9 @@ impl<H: NetHost> Batch<'_, H> {
         {
             network.switch.send_own(&request, self);
         }
+        if network.relays.lock().is_alive(to.station, now_micros()) {
+            return Some(to);
+        }
         let last_seen = (to.station != UNKNOWN_MAC).then_some(to.station);
         let station = lookup.mac.or(last_seen)?;
         Some(Endpoint { station, ..to })

@@ -16,6 +16,7 @@ const CHUNK: Body<'_> = Body::Chunk {
     bytes: b"page",
 };
 const STATUS: Body<'_> = Body::Word(b"status");
+const ROUTER: u8 = 254;
 
 /// What the network has passed to its host.
 #[derive(Debug, PartialEq)]
@@ -131,7 +132,12 @@ impl Board {
             FakeNic::new(address(station).mac),
             FakeNic::new(link_mac(station)),
         );
-        let ipv4 = Ipv4Cidr::new(address(station).address.into(), 24, None).ok();
+        let ipv4 = Ipv4Cidr::new(
+            address(station).address.into(),
+            24,
+            Some(address(ROUTER).address.into()),
+        )
+        .ok();
         let addresses = Addresses {
             mac: None,
             ipv4,
@@ -240,6 +246,38 @@ fn an_unknown_peer_is_resolved_by_arp() {
         beta.deliver_to(&alpha);
         assert_eq!(beta.datagram(Path::Network), expected);
     }
+}
+
+#[test]
+fn another_subnet_is_answered_the_way_it_came_until_that_station_falls_silent() {
+    let (alpha, router) = (Board::new(1), address(ROUTER));
+    let tool = LocalAddress {
+        address: [192, 168, 7, 9],
+        ..address(9)
+    };
+    let to = Destination::One(Endpoint {
+        address: tool.address,
+        ..endpoint(9, PORT)
+    });
+    let next_hop = || {
+        alpha.send(|batch| batch.send_datagram(to, b"here"));
+        let sent = alpha.nic.take_sent();
+        sent.iter().find(|it| it.ends_with(b"here")).unwrap()[..6].to_vec()
+    };
+    next_hop();
+    let mut buffer = FrameBuffer::EMPTY;
+    let to_alpha = Destination::One(endpoint(1, PORT));
+    alpha
+        .nic
+        .inject(datagram::write(to_alpha, PORT, tool, &mut buffer, |_| 4));
+    alpha
+        .nic
+        .inject(&neighbours::arp_request(router, address(1).address));
+    alpha.poll();
+    assert!(alpha.datagram(Path::Network).is_some());
+    assert_eq!(next_hop(), tool.mac);
+    advance_us(1_200_000);
+    assert_eq!(next_hop(), router.mac);
 }
 
 #[test]

@@ -82,7 +82,10 @@ struct Board {
 
 impl Board {
     fn boot(choice: BootChoice, running: usize) -> Self {
-        let card = boot_card(choice);
+        Self::boot_from(boot_card(choice), running)
+    }
+
+    fn boot_from(card: FakeDisk, running: usize) -> Self {
         let (disk, upgrade) = (card.boot(), Upgrade::new(Firmware::default()));
         upgrade.initialise(
             disk,
@@ -101,13 +104,21 @@ impl Board {
     fn run(&self, step: CardStep) -> CardState {
         let mut state = self.upgrade.step(step, &DIGEST, || sealed(IMAGE_SECTORS));
         while state.busy {
-            self.upgrade.poll();
-            self.disk
-                .poll(|_, run| self.upgrade.complete(run[0].result))
-                .unwrap();
-            state = self.upgrade.step(CardStep::Look, &DIGEST, || None);
+            state = self.advance();
         }
         state
+    }
+
+    fn advance(&self) -> CardState {
+        self.upgrade.poll();
+        self.disk
+            .poll(|_, run| self.upgrade.complete(run[0].result))
+            .unwrap();
+        self.upgrade.step(CardStep::Look, &DIGEST, || None)
+    }
+
+    fn is_bootable(&self, slot: usize) -> bool {
+        self.card.read(PARTITIONS[1 + slot], 1) != [0; 512]
     }
 
     fn choice(&self) -> BootChoice {
@@ -186,4 +197,73 @@ fn a_failed_trial_is_removed_from_the_loaders_file() {
     let board = Board::boot(BootChoice::Trial(0), 0);
     assert!(!board.run(CardStep::Look).on_trial);
     assert_eq!(board.choice(), BootChoice::Usual(0));
+}
+
+/// A card with a file system in each of these boot partitions.
+fn used_card(choice: BootChoice, slots: &[usize]) -> FakeDisk {
+    let card = boot_card(choice);
+    for slot in slots {
+        card.write(PARTITIONS[1 + slot], &[0xeb; 512]);
+    }
+    card
+}
+
+#[test]
+fn a_package_is_confirmed_only_when_the_other_partition_is_erased() {
+    let cases = [
+        (BootChoice::Usual(1), CardStep::Look),
+        (BootChoice::Trial(1), CardStep::Look),
+        (BootChoice::Trial(0), CardStep::Keep),
+    ];
+    for (choice, step) in cases {
+        let board = Board::boot_from(used_card(choice, &[0, 1]), 1);
+        assert!(!board.upgrade.is_confirmed());
+        board.run(step);
+        assert!(board.upgrade.is_confirmed());
+        assert_eq!((board.is_bootable(0), board.is_bootable(1)), (false, true));
+        board.run(CardStep::Write);
+        assert!(!board.upgrade.is_confirmed());
+        board.run(CardStep::GoBack);
+        assert!(board.upgrade.is_confirmed() && !board.is_bootable(0));
+    }
+}
+
+#[test]
+fn an_installed_package_replaces_the_old_one_without_a_restart() {
+    let board = Board::boot_from(used_card(BootChoice::Usual(0), &[0]), 0);
+    assert_eq!(board.run(CardStep::Install).trouble, Trouble::NotHere);
+    for installed in [1, 0] {
+        board.run(CardStep::Write);
+        for _repeated in 0..2 {
+            assert_eq!(board.run(CardStep::Install).trouble, Trouble::None);
+        }
+        assert_eq!(board.choice(), BootChoice::Usual(installed));
+        assert!(board.is_bootable(installed) && !board.is_bootable(1 - installed));
+        assert!(board.upgrade.is_confirmed() && !board.has_restarted());
+    }
+}
+
+#[test]
+fn a_card_boots_after_a_power_cut_at_any_step_of_an_installation() {
+    for steps in 0.. {
+        let board = Board::boot_from(used_card(BootChoice::Usual(0), &[0]), 0);
+        board.run(CardStep::Write);
+        let mut state = board.upgrade.step(CardStep::Install, &DIGEST, || None);
+        for _ in 0..steps {
+            state = board.advance();
+        }
+        board.card.cut_power();
+        let BootChoice::Usual(chosen) = board.choice() else {
+            panic!("an installation has no trial");
+        };
+        assert!(board.is_bootable(chosen), "after {steps} steps");
+        if chosen == 1 {
+            let written = board.card.read(PARTITIONS[2], IMAGE_SECTORS);
+            assert_eq!(written, contents(IMAGE_SECTORS));
+        }
+        if !state.busy {
+            assert_eq!(chosen, 1);
+            break;
+        }
+    }
 }

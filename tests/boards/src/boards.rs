@@ -105,6 +105,16 @@ impl Boards {
         self.cluster.reboot(board);
     }
 
+    /// Gives a board the boot package for its next boot.
+    pub fn replace_package(&mut self, board: usize, package: Vec<u8>) {
+        self.cluster.replace_package(board, package);
+    }
+
+    /// Boots one more board.
+    pub fn add(&mut self, package: Vec<u8>, disk: FakeDisk) {
+        self.cluster.add(package, disk);
+    }
+
     /// Whether a board is on.
     #[must_use]
     pub fn is_on(&self, board: usize) -> bool {

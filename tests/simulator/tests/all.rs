@@ -15,6 +15,7 @@ mod encryption;
 mod full_pools;
 mod histories;
 mod keys;
+mod lifetime;
 mod loss;
 mod losses;
 mod model;

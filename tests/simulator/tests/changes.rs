@@ -55,7 +55,7 @@ fn pack_again(
 }
 
 /// The boards that have a voter slot, by the leader's cluster state.
-fn voters(world: &World) -> Vec<u8> {
+pub(crate) fn voters(world: &World) -> Vec<u8> {
     let leads = leader(world).expect("it is whole");
     let membership = world.machines[leads].node.config();
     let mut voters: Vec<_> = membership

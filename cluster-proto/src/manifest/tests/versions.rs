@@ -55,6 +55,7 @@ fn policies_are_version_9_and_their_ranges_are_checked() {
     let written = |rejoin_grace_ms, failover_delay_ms| {
         let check = Some(GuestCheck::new(CheckProbe::Tcp { port: 22 }));
         let policies = Policies {
+            is_cluster_of_one: false,
             rejoin_grace_ms,
             guests: &[GuestPolicy {
                 failover_delay_ms,

@@ -113,6 +113,19 @@ impl Cluster {
         );
     }
 
+    /// Gives a board the package for its next boot.
+    pub fn replace_package(&mut self, board: usize, archive: Vec<u8>) {
+        self.archives[board] = archive.leak();
+    }
+
+    /// Boots one more board.
+    pub fn add(&mut self, archive: Vec<u8>, disk: FakeDisk) {
+        let (number, archive) = (self.boards.len() as u8, &*archive.leak());
+        self.archives.push(archive);
+        self.boards
+            .push(TestBoard::boot(number, archive, Some(disk)));
+    }
+
     /// Cuts a board off from the other boards. The client still hears it, and so would notice a second copy of a guest.
     pub fn isolate(&mut self, board: usize) {
         self.drops = Box::new(move |hop| {

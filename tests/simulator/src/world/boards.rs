@@ -2,12 +2,13 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, Incarnation};
 use cluster_proto::node::{FrameKey, Local, Recovered, Setup};
+use cluster_proto::package::PackageOutline;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
     Board, Capacity, GuestSpec, Membership, Operation, Reason, RequestId, Volume, VolumeKind,
 };
 
-use super::{ClusterSpec, ScheduledEvent, World};
+use super::{ClusterSpec, Packed, ScheduledEvent, World};
 use crate::machine::{BOARDS, GUESTS, VOLUMES};
 use crate::violation::Violation;
 
@@ -82,12 +83,51 @@ impl World {
         }
     }
 
+    /// The cast as the package of `board` describes it.
+    fn packed_cast(&self, board: usize) -> ClusterSpec {
+        let Packed { boards, guests, .. } = self.packed[board];
+        ClusterSpec {
+            boards,
+            guests,
+            seatless: self.cast.seatless || self.has_odd_voters && boards.is_multiple_of(2),
+            ..self.cast.clone()
+        }
+    }
+
+    /// Replaces a board's package while it runs.
+    pub fn install(&mut self, board: usize, package: Packed) {
+        self.packed[board] = package;
+        let mut initial = Box::new(ClusterState::new());
+        Self::first_cluster_state(&self.packed_cast(board), self.non_voters, &mut initial);
+        let outline = PackageOutline::of(&initial, package.edition);
+        self.machines[board].node.adopt_package(&outline);
+    }
+
+    /// Restarts a board from a package that is not confirmed yet.
+    pub fn boot_on_trial(&mut self, board: usize, package: Packed) {
+        self.crash(board);
+        self.packed[board] = package;
+        self.boot(board);
+        self.machines[board].node.confirm_package(false);
+    }
+
+    /// Starts a board that is off with its disk in other hardware.
+    pub fn boot_on_other_hardware(&mut self, board: usize) {
+        self.boot(board);
+        let node = &mut self.machines[board].node;
+        let storage_id = node.storage_id();
+        node.disown_journal();
+        if node.storage_id() != storage_id {
+            self.oracle.forgot(storage_id);
+        }
+    }
+
     /// Gives a board power.
     pub fn boot(&mut self, board: usize) {
         if self.machines[board].on {
             return;
         }
-        let setup = self.setup(board);
+        let (setup, cast) = (self.setup(board), self.packed_cast(board));
         let machine = &mut self.machines[board];
         machine.on = true;
         machine.life += 1;
@@ -106,11 +146,6 @@ impl World {
                 .wrapping_add(1 << 41);
         }
         let local = machine.clock.local(self.now);
-        let cast = ClusterSpec {
-            boards: self.packed[board].boards,
-            guests: self.packed[board].guests,
-            ..self.cast.clone()
-        };
         let memory = machine.node.storage_id();
         let first = |state: &mut ClusterState<BOARDS, GUESTS, VOLUMES>| {
             Self::first_cluster_state(&cast, self.non_voters, state);

@@ -137,6 +137,8 @@ pub struct World {
     pub longest_pace: Timing,
     /// Further boards that their packages give no vote.
     pub non_voters: BoardSet,
+    /// Whether a package with an even number of boards gives the last one no vote, as real ones do.
+    pub has_odd_voters: bool,
     /// Whether owners wait for their standbys as real boards do, and not during outages. Otherwise they give up at any
     /// moment.
     pub pauses_standby_timers: bool,
@@ -208,6 +210,7 @@ impl World {
         let operator = operator::Operator::new(cast.boards, dice.roll());
         Self {
             non_voters: BoardSet(0),
+            has_odd_voters: false,
             pauses_standby_timers: false,
             nameless: None,
             packed: vec![Packed::first(&cast); cast.boards.into()],
