@@ -1,6 +1,6 @@
 //! The waiting options of a command whose work this process does itself, so that it cannot return early.
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub struct AlwaysWaits {
     /// Wait until it is done. This is the default and the only choice, because this program does the work itself.
     #[arg(long)]

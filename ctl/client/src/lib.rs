@@ -114,6 +114,7 @@ pub use workflows::clone;
 pub use workflows::create;
 pub use workflows::kept_config;
 pub use workflows::managed;
+pub use workflows::membership;
 pub use workflows::saved_guests::restore;
 pub use workflows::saved_guests::save;
 pub use workflows::startup;

@@ -42,6 +42,8 @@ const MAX_COMPLAINT: u64 = 2000;
 pub struct Board {
     /// What it is made from.
     pub plan: BoardPlan,
+    /// True once it has left the cluster for good.
+    pub is_removed: bool,
     /// Its link.
     pub port: PortId,
     /// That of its second NIC, if it has one.
@@ -111,6 +113,7 @@ impl Board {
             condition: Condition::Ended("not started".into()),
             said: Scrollback::default(),
             process: None,
+            is_removed: false,
             starts: 0,
             starved: Starved::default(),
             log_path,

@@ -176,6 +176,8 @@ pub struct Cluster {
     pub name: Option<String>,
     /// Its boards and witnesses.
     pub boards: Vec<ClusterBoard>,
+    /// The names of its guests.
+    pub guests: Vec<String>,
     /// Its first board's address and prefix length.
     pub network: Option<(Ipv4Addr, u8)>,
     /// The router that guests with a configured address are given.
@@ -222,6 +224,9 @@ pub fn read_cluster(path: &Path) -> Result<Cluster, Failure> {
         name: setting("name").map(String::from),
         escape: setting("escape").and_then(|key| key.parse().ok()),
         boards: boards.chain(witnesses).collect(),
+        guests: all("guest")
+            .filter_map(|it| Some(it.get("name")?.as_str()?.into()))
+            .collect(),
         network: listed("board").and_then(|it| network(it.first()?.get("address")?.as_str()?).ok()),
         router: setting("gateway").and_then(|it| it.parse().ok()),
         time: super::station::time::expected(&table),

@@ -89,6 +89,7 @@ pub fn up(
 ) -> Result<Answer, Failure> {
     let mut arguments = arguments.clone();
     arguments.description = Some(configuration.to_path_buf());
+    arguments.is_applied_later = true;
     up::run(name, &arguments)
 }
 
@@ -259,4 +260,31 @@ pub fn try_out(
 pub fn keep(lab: &str, board: &str) -> Result<(), String> {
     let board = board.to_string();
     client::get::<protocol::Done>(lab, protocol::Request::Keep { board }).map(drop)
+}
+
+/// Gives a board another package for its next start, and leaves it running.
+///
+/// # Errors
+/// Why the lab cannot.
+pub fn install(lab: &str, board: &str, package: PathBuf) -> Result<(), String> {
+    let board = board.to_string();
+    client::get::<protocol::Done>(lab, protocol::Request::Install { board, package }).map(drop)
+}
+
+/// Starts a further board from that package. It is built like the lab's first.
+///
+/// # Errors
+/// Why the lab cannot.
+pub fn add_board(lab: &str, board: &str, package: PathBuf) -> Result<(), String> {
+    let board = board.to_string();
+    client::get::<protocol::Done>(lab, protocol::Request::Add { board, package }).map(drop)
+}
+
+/// Switches a board off and takes it out of the lab, if that has it. Its disk stays.
+///
+/// # Errors
+/// Why the lab cannot.
+pub fn remove_board(lab: &str, board: &str) -> Result<(), String> {
+    let board = board.to_string();
+    client::get::<protocol::Done>(lab, protocol::Request::Remove { board }).map(drop)
 }

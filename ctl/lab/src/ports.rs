@@ -75,6 +75,11 @@ impl Ports {
         }
     }
 
+    /// Adds a port behind the others, for the one that the switch has just got.
+    pub fn add(&mut self) {
+        self.ports.push(Port::default());
+    }
+
     /// The station behind this port is in this process: [`Ports::take`] has its frames.
     pub fn plug_inside(&mut self, port: PortId) {
         self.ports[port.0].inside = true;

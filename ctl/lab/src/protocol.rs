@@ -83,6 +83,25 @@ pub enum Request {
         /// Its name.
         board: String,
     },
+    /// Give a board another package for its next start.
+    Install {
+        /// Its name.
+        board: String,
+        /// The package.
+        package: PathBuf,
+    },
+    /// Start a further board.
+    Add {
+        /// Its name.
+        board: String,
+        /// Its package.
+        package: PathBuf,
+    },
+    /// Take a board out of the lab.
+    Remove {
+        /// Its name.
+        board: String,
+    },
     /// Links, their faults and counters.
     Links,
     /// Change what is wrong with links.

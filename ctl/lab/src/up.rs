@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use crate::carried;
+use cluster_proto::wire::frame::VERSION_8;
 use hearth_common::process;
 use hearth_common::report::{Answer, Failure};
 use hearth_common::source::resolve;
@@ -25,7 +26,7 @@ use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
 use super::protocol::{Done, LabState, Request, check_name, name_taken};
-use super::resume::{Repacked, choose_packages};
+use super::resume::{Repacked, Start, choose_packages};
 use super::subnet::Subnet;
 use super::supervisor;
 use super::switch::faults::{Faults, Mtu};
@@ -46,6 +47,12 @@ pub struct Arguments {
     /// Stay in this terminal until Ctrl-C.
     #[arg(long)]
     foreground: bool,
+    /// Start even if that drops guests, groups or services of the cluster on the boards' disks, or destroys data.
+    #[arg(long, short)]
+    pub yes: bool,
+    /// True if the caller applies the file's changes to a resumed cluster.
+    #[arg(skip)]
+    pub(crate) is_applied_later: bool,
     /// The random seed for injected faults.
     #[arg(env = "HEARTH_SEED", long)]
     seed: Option<u64>,
@@ -242,7 +249,13 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         boards.push(making.board(place, table)?);
     }
     pack::print_notes(making.disk_note);
-    pack::print_notes(choose_packages(&folder, &making.repacked)?);
+    pack::print_notes(match choose_packages(&folder, &making.repacked, arguments.yes)? {
+        Start::FoundedAgain(note) => Some(note),
+        Start::Outdated if !arguments.is_applied_later => Some(
+            "the cluster resumes from its disks, but may differ from its file: run `hearth apply`".into(),
+        ),
+        Start::Outdated | Start::Current => None,
+    });
     let subnet = address.map_or(Subnet::of_board(named.network), |(own, prefix)| Subnet {
         own,
         prefix,
@@ -325,6 +338,8 @@ impl Making<'_> {
             (self.repacked.get_mut(next), &plan.what)
         {
             (repacked.disk, repacked.mac) = (board.disk.clone(), plan.mac);
+            let image = fs::read(&board.kernel);
+            repacked.has_old_image = image.is_ok_and(|it| !pack::speaks_protocol(&it, VERSION_8));
         }
         Ok(plan)
     }
@@ -484,6 +499,7 @@ impl Making<'_> {
             staged,
             disk: None,
             mac: [0; 6],
+            has_old_image: false,
         });
         Ok(Some(output))
     }

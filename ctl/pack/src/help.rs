@@ -12,6 +12,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   name = "home"              # a to z, digits, hyphens; up to 63
   console = "focus"          # or "all"; default "focus"
   key = "cluster.key"        # the cluster's key; default cluster.key beside this file
+  standalone = false         # makes a single board a cluster that answers this tool; by default it is none
   encrypt = true             # encrypt guests' memory and disks on the network, refuse older tools; default false
   ntp = "10.7.0.254"         # optional: the server that boards ask for the time of day
   escape = "^o"              # the escape key of boards' own consoles, Ctrl and a letter; default "^]"

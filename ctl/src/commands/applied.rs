@@ -1,20 +1,18 @@
-//! Tells a lab which configuration its cluster has, so that the next `hearth up` resumes the cluster.
+//! Tells a lab which configuration its cluster has, so that the next `hearth up` applies only later changes.
+//!
+//! A record that is missing costs nothing but that comparison, so failures are not reported.
 
 use hearth_client::apply::configuration_digest;
-use hearth_client::{Client, Code, Result};
+use hearth_client::{Client, Result};
 use hearth_lab::AppliedConfiguration;
-use hearth_pack::print_notes;
 
-/// Records a completed `apply`. The cluster has changed by now, so a failure is only noted.
+/// Records a completed `apply`.
 pub fn record(client: &Client, digest: &str) {
-    note_failure(update(client, |applied| Ok(applied.set(digest)?)));
-}
-
-/// Warns, in a lab, that a failed `apply` is not recorded.
-pub fn note_unfinished(client: &Client) {
-    note_failure(update(client, |_| {
-        Err(Code::Failed.error("the change is not complete"))
-    }));
+    if let Some(applied) = of(client) {
+        _ = applied
+            .set(digest)
+            .and_then(|()| applied.set_guests(&client.config().path));
+    }
 }
 
 /// Runs a command that makes the same change to the cluster and to its configuration file.
@@ -30,20 +28,14 @@ pub fn saving<T>(client: &mut Client, command: impl FnOnce(&mut Client) -> Resul
 
 /// Records that the cluster and its file, which had the digest `before`, have got the same change.
 pub fn record_edit(client: &Client, before: &str) {
-    note_failure(update(client, |applied| match applied.is(before) {
-        true => Ok(applied.set(&configuration_digest(client)?)?),
-        false => Err(Code::Conflict.error("the file has other changes too")),
-    }));
+    if of(client).is_some_and(|it| it.is(before))
+        && let Ok(digest) = configuration_digest(client)
+    {
+        record(client, &digest);
+    }
 }
 
-fn update(client: &Client, change: impl FnOnce(AppliedConfiguration) -> Result<()>) -> Result<()> {
-    client
-        .network_name()
-        .map_or(Ok(()), |lab| change(AppliedConfiguration::of(&lab)?))
-}
-
-fn note_failure(result: Result<()>) {
-    print_notes(result.err().map(|why| {
-        format!("{why}: run `hearth apply` before `hearth down`, or the next `hearth up` founds the cluster again")
-    }));
+/// The record of the client's lab, if it has one.
+pub fn of(client: &Client) -> Option<AppliedConfiguration> {
+    AppliedConfiguration::of(&client.network_name()?).ok()
 }

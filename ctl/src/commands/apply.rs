@@ -83,9 +83,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             return Ok(plan.report);
         }
         let digest = plan.configuration.clone();
-        run_plan(client, plan)
-            .inspect(|_| applied::record(client, &digest))
-            .inspect_err(|_| applied::note_unfinished(client))
+        run_plan(client, plan).inspect(|_| applied::record(client, &digest))
     })
 }
 

@@ -80,7 +80,7 @@ impl Arguments {
 /// Lists groups, or changes one.
 pub fn run(arguments: &Arguments) -> Result<Output> {
     let target = &arguments.target;
-    target.require_several_boards("group")?;
+    target.source().require_cluster()?;
     match arguments.name.as_deref() {
         Some(name) if arguments.delete => target.change(|client| delete(client, name, arguments)),
         Some(name) if !arguments.only_lists() => {

@@ -90,7 +90,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         Command::Create(options) => &options.target,
         Command::List { target, .. } | Command::Delete { target, .. } => target,
     };
-    target.require_several_boards("service")?;
+    target.source().require_cluster()?;
     match &arguments.command {
         Command::Create(options) => target.change(|client| create(client, options)),
         Command::List { name, .. } => target.query(|it| services::list(it, name.as_deref())),

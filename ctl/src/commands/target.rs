@@ -102,20 +102,6 @@ impl Target {
         })
     }
 
-    /// Checks that the configuration is not that of a lone board, which has no cluster state to hold a `kind`.
-    ///
-    /// # Errors
-    /// It is, or it cannot be read.
-    pub fn require_several_boards(&self, kind: &str) -> Result<()> {
-        if self.source().outline()?.used().count() > 1 {
-            return Ok(());
-        }
-        Err(Code::Configuration.error(format!(
-            "a {kind} needs a cluster of several boards: add a second [[board]] to {}",
-            self.cluster.display()
-        )))
-    }
-
     /// The lab that runs the cluster: the one that is named, or the only one that has its boards. With `--at`, no lab
     /// is looked for.
     ///
@@ -129,14 +115,24 @@ impl Target {
         let names = outline.used().map(|board| board.name.to_string());
         let mut own: Vec<_> = names.collect();
         own.sort();
-        let has_them = |lab: &String| {
-            hearth_lab::boards(lab).is_ok_and(|mut boards| {
-                boards.sort();
-                boards == own
-            })
+        let boards_of = |lab: &String| {
+            let mut boards = hearth_lab::boards(lab).unwrap_or_default();
+            boards.sort();
+            boards
         };
-        let labs = hearth_lab::labs().unwrap_or_default();
-        let mut labs: Vec<_> = labs.into_iter().filter(has_them).collect();
+        let all = hearth_lab::labs().unwrap_or_default();
+        let mut labs: Vec<_> = all
+            .iter()
+            .filter(|it| boards_of(it) == own)
+            .cloned()
+            .collect();
+        if labs.is_empty() {
+            // The file may be ahead of its lab, as after an interrupted `board add`.
+            let is_own = |lab: &String| {
+                *lab == outline.cluster.as_str() && boards_of(lab).iter().any(|it| own.contains(it))
+            };
+            labs.extend(all.into_iter().find(is_own));
+        }
         if labs.len() > 1 {
             return Err(format!(
                 "several labs have these boards: choose one with --lab: {}",

@@ -5,14 +5,17 @@ use std::net::{SocketAddr, SocketAddrV4};
 use std::path::{Path, PathBuf};
 
 use hearth_client::status::ClusterStatus;
-use hearth_client::{Code, Done, Result, Wait, Waited, WithCode as _, startup};
+use hearth_client::{
+    Client, Code, Done, Error, Loss, LossKind, Result, Wait, Waited, WithCode as _, startup,
+};
 use hearth_common::report::EXIT_CODES;
 use hearth_lab as lab;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::execute::run_plan;
 use super::quick::{self, Choice};
-use super::{Output, Target, WaitOptions, cancel_on_interrupt};
+use super::{Output, Prompt, Target, WaitOptions, applied, cancel_on_interrupt, confirmed};
 use crate::render::Render;
 
 const ABOUT: &str = "\
@@ -22,12 +25,16 @@ and every service has a healthy back end.
 It waits for 180 s by default, and creates missing volumes meanwhile; after --no-wait, `hearth apply` creates them. \
 Ctrl-C ends only the waiting; `hearth down` ends the lab and its witnesses.
 
-Boards with disks resume their cluster. If the configuration has changes that were not applied, the cluster is \
-founded again: volumes are kept, and whatever else is not in the file is dropped.
+Boards with disks resume their cluster, with the guests that commands have made. Changes to the configuration are then \
+applied, with the restarts that they need. If they would destroy data, it asks.
 
 Without a configuration (no argument, no HEARTH_CLUSTER, no cluster.toml here) an empty folder gets one, of three \
 boards and a web server, and that is started.";
 
+const PROMPT: Prompt = Prompt {
+    question: "Apply these changes?",
+    unattended: "`hearth apply --restart --yes` carries them out",
+};
 const DEFAULT_WAIT: Wait = Wait::Seconds(180);
 const HTTP_PORT: u16 = 80;
 
@@ -80,6 +87,11 @@ pub fn up(arguments: &Up) -> Result<Output> {
             "lab {name} is up; its board has no address, so its status is unknown"
         )));
     }
+    if let Err(standalone) = target.source().require_cluster() {
+        return Ok(Output::message(format!(
+            "lab {name} is up, and {standalone}"
+        )));
+    }
     let output = |done: Done, guests| {
         let has_failed = done.complete == Some(false);
         let started = Started {
@@ -92,15 +104,22 @@ pub fn up(arguments: &Up) -> Result<Output> {
         Output::of(&started).failed_if(has_failed)
     };
     let wait = arguments.wait.resolve(DEFAULT_WAIT);
+    let mut client = target.connect()?;
     if !wait.waits() {
+        if outdated_record(&client).is_some() {
+            client.note("the cluster resumes from its disks, but may differ from its file: run `hearth apply`");
+        }
         let done = Done::new(format!(
             "lab {name} is up, and its boards are starting: see `hearth status`"
         ));
         return Ok(output(done, Vec::new()));
     }
-    let mut client = target.connect()?;
     let cluster = client.outline.cluster.to_string();
-    match startup::wait_until_up(&mut client, wait.timeout())? {
+    let waited = match catch_up(&mut client, wait, arguments.lab.yes)? {
+        Waited::Complete => startup::wait_until_up(&mut client, wait.timeout())?,
+        unfinished => unfinished,
+    };
+    match waited {
         Waited::Complete => {
             let done = Done {
                 complete: Some(true),
@@ -131,6 +150,48 @@ pub fn up(arguments: &Up) -> Result<Output> {
             Ok(output(done, Vec::new()))
         }
     }
+}
+
+/// The lab's record of its last configuration, if the file has changed since.
+fn outdated_record(client: &Client) -> Option<lab::AppliedConfiguration> {
+    applied::of(client).filter(lab::AppliedConfiguration::is_outdated)
+}
+
+/// Applies to a resumed cluster what has changed in its file while the lab was down.
+fn catch_up(client: &mut Client, wait: Wait, yes: bool) -> Result<Waited> {
+    let Some(record) = outdated_record(client) else {
+        return Ok(Waited::Complete);
+    };
+    let waited = startup::wait_until_resumed(client, wait.timeout())?;
+    if waited != Waited::Complete {
+        return Ok(waited);
+    }
+    let unapplied = |error: Error| {
+        error.map_message(|why| {
+            format!("the lab is up, but the changes to its file are not applied: {why}")
+        })
+    };
+    let plan = startup::plan_catch_up(client, &record.guests()).map_err(unapplied)?;
+    // Whoever has removed these from the file has asked for that, and guests have only just booted.
+    let is_asked_for = |loss: &Loss| {
+        matches!(
+            loss.kind,
+            LossKind::Memory | LossKind::Guest | LossKind::Group | LossKind::Service
+        )
+    };
+    let is_harmless = plan.destroys.iter().all(is_asked_for);
+    if confirmed(&plan.report.changes, PROMPT, yes || is_harmless).map_err(unapplied)? {
+        let digest = plan.configuration.clone();
+        let report = run_plan(client, plan).map_err(unapplied)?;
+        client.notes(
+            report
+                .lost_volumes
+                .iter()
+                .map(|it| format!("no board has the volume {it} any more")),
+        );
+        applied::record(client, &digest);
+    }
+    Ok(Waited::Complete)
 }
 
 /// The configuration to start. In an empty folder one is created, but only once it is clear that it can be started.

@@ -19,9 +19,6 @@ use crate::always_waits::AlwaysWaits;
 use crate::flash::{self, Firmware};
 use crate::image::BoardImage;
 
-/// Where an image names the newest protocol version that it knows. Those before version 8 do not.
-const PROTOCOL_MARK: usize = 80;
-
 const ABOUT: &str = "\
 Upgrades one board after another, the leader last: its guests are live-migrated, it restarts from this tool's image \
 and a package of the cluster's configuration, and it takes guests again. The new image becomes permanent only once \
@@ -137,10 +134,7 @@ impl UpgradeHost for BootFiles {
     }
 
     fn speaks(&self, version: u8) -> bool {
-        match self.image.bytes.get(PROTOCOL_MARK..) {
-            Some([b'P', b'R', b'O', b'T', newest, ..]) => version <= *newest,
-            _ => version < cluster_proto::wire::frame::VERSION_8,
-        }
+        pack::speaks_protocol(&self.image.bytes, version)
     }
 
     fn reads_pools(&self) -> bool {
@@ -218,6 +212,15 @@ impl Loader for LabLoader<'_> {
             timeout + LAB_TRIAL_MARGIN,
         )
         .code(Code::Failed)
+    }
+
+    fn replace_package(
+        &mut self,
+        _: &mut Client,
+        board: &OutdatedBoard,
+        package: &Path,
+    ) -> Result<()> {
+        lab::install(self.lab, &board.name, package.into()).code(Code::Failed)
     }
 
     fn commit(&mut self, _: &mut Client, board: &OutdatedBoard) -> Result<()> {

@@ -83,6 +83,34 @@ pub struct Arguments {
     wait: AlwaysWaits,
 }
 
+impl Arguments {
+    /// Asks for the image of one board's SD card, with all defaults.
+    pub(crate) fn for_image(
+        target: &crate::commands::Target,
+        board: &str,
+        output: &Path,
+        image: Option<PathBuf>,
+        firmware: Option<PathBuf>,
+    ) -> Self {
+        Self {
+            cluster: target.cluster.clone(),
+            board: Some(board.into()),
+            all: false,
+            output: Some(output.into()),
+            force: false,
+            size: None,
+            format: None,
+            to: None,
+            yes: false,
+            fixed: false,
+            key: target.key.clone(),
+            image,
+            firmware,
+            wait: AlwaysWaits::default(),
+        }
+    }
+}
+
 const EXAMPLES: &str = "\
 Examples:
   hearth flash cluster.toml --board alpha -o alpha.img

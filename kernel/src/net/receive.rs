@@ -245,13 +245,13 @@ impl<N: NicDriver> Network<N> {
         loop {
             let parsed = self.queues.cluster(path).lock().pop(|frame| {
                 let (from, payload) = datagram::read(frame, local, port)?;
-                if path == Path::Network {
-                    self.note_relay(from);
-                }
                 buffer[..payload.len()].copy_from_slice(payload);
                 Some((from, payload.len()))
             })?;
             if let Some((from, length)) = parsed {
+                if path == Path::Network {
+                    self.note_relay(from);
+                }
                 if path == Path::Network && is_image_request(&buffer[..length]) {
                     // A board on the link asks this way only after the link has lost a request or a reply.
                     self.report_link_loss(from.address);

@@ -39,6 +39,22 @@ impl ConfigSource {
         self.read_with(hearth_pack::outline)
     }
 
+    /// Checks that the configuration is not that of a standalone board, which has no cluster state.
+    ///
+    /// # Errors
+    /// It is, and how to change that.
+    pub fn require_cluster(&self) -> Result<()> {
+        if !Source::read(&self.cluster).is_ok_and(|it| hearth_pack::is_standalone_board(&it)) {
+            return Ok(());
+        }
+        Err(Code::Configuration.error(format!(
+            "the only board of {0} is standalone: it runs its guests, but answers no tool. To make it a cluster, write \
+             `standalone = false` under [cluster]. Then rewrite its SD card with `hearth flash {0} --update --to DISK`, \
+             or restart its lab",
+            self.cluster.display()
+        )))
+    }
+
     fn read_with(&self, read: fn(&Source) -> Result<Outline, Vec<Problem>>) -> Result<Outline> {
         let path = self.cluster.clone();
         let text = source::read(&path).map_err(|error| {

@@ -6,6 +6,7 @@ pub mod clone;
 pub mod create;
 pub mod kept_config;
 pub mod managed;
+pub mod membership;
 pub(crate) mod saved_guests;
 pub mod startup;
 pub mod upgrade;

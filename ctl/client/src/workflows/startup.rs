@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::types::{Digest, VolumeKind};
 
 use crate::cluster::wait::{wait_asking, wait_until};
 use crate::operations::guests::lost_images::is_held;
+use crate::operations::lock;
 use crate::operations::protection::obstacles;
 use crate::operations::volumes::provision::create_initial;
 use crate::queries::status::{ClusterStatus, GuestStatus};
-use crate::workflows::apply::upload_lost;
+use crate::workflows::apply::{ApplyPlan, ApplyRequest, plan_sparing, upload_lost};
 use crate::{Client, ClusterView, Result, Waited};
 
 /// How long the other guests get to start while one waits for a template, which only the operator can add.
@@ -49,6 +50,65 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
         upload_lost(client)?;
         Ok(vec!["waiting for the guests' images".into()])
     })
+}
+
+/// Waits until the boards of the configuration have joined the cluster on their disks. If that has no quorum without
+/// boards that the configuration has lost, it is reformed: the caller vouches that these are off.
+///
+/// # Errors
+/// The transport has failed.
+pub fn wait_until_resumed(client: &mut Client, timeout: Option<Duration>) -> Result<Waited> {
+    let cluster = client.outline.cluster.to_string();
+    wait_asking(client, timeout, &mut |client, view| {
+        let configured = client
+            .outline
+            .used()
+            .filter_map(|it| client.outline.find(it.name.as_str()));
+        let configured: BoardSet = configured.collect();
+        let lost = view.state.board_set() - configured;
+        let are_all_on = configured.iter().all(|it| view.report(it).is_some());
+        if view.leader.is_none() && !lost.is_empty() && are_all_on {
+            // The board refuses if the others can elect a leader.
+            client.reform(view.source, lost)?;
+        }
+        let status = ClusterStatus::of(&cluster, view);
+        let boards = view.state.boards().zip(&status.boards);
+        let late = boards.filter(|((id, entry), board)| {
+            configured.has(*id) && !entry.witness && (entry.tenure.0 == 0 || board.rebooted)
+        });
+        let mut pending =
+            Vec::from_iter(late.map(|it| format!("{} has not joined yet", it.1.name)));
+        pending.extend(view.leader.is_none().then(|| "waiting for a leader".into()));
+        Ok(pending)
+    })
+}
+
+/// Plans to bring a resumed cluster to its configuration, with the restarts that this takes. Of the guests that the
+/// configuration lacks, only those in `removed` are deleted. The others were made by commands.
+///
+/// # Errors
+/// Those of [`plan_apply`](crate::apply::plan_apply).
+pub fn plan_catch_up(client: &mut Client, removed: &[String]) -> Result<ApplyPlan> {
+    let (view, path) = (client.view()?, client.config().path.clone());
+    // The file may be an older one from version control, and counts all the same.
+    if let Some(mut lock) = lock::read(&path)?.filter(|it| it.edition < view.state.terms.edition) {
+        lock.edition = view.state.terms.edition + 1;
+        lock.write(&path)?;
+    }
+    let names = view
+        .state
+        .guests()
+        .filter(|it| !view.state.is_successor(it.0));
+    let names = names.map(|it| it.2.spec.name.to_string());
+    let request = ApplyRequest {
+        restart: true,
+        ..ApplyRequest::default()
+    };
+    plan_sparing(
+        client,
+        &request,
+        names.filter(|it| !removed.contains(it)).collect(),
+    )
 }
 
 /// The images that guests need and no board holds.

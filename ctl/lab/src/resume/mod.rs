@@ -1,8 +1,7 @@
-//! Chooses the packages with which boards start on disks that may hold a cluster.
+//! Makes sure that boards which start on used disks resume their cluster, and remembers which configuration that has.
 //!
-//! A board takes only a journal that it wrote under a package with the same initial state, so repacking all boards
-//! from a changed file founds a new cluster. If the cluster already has all of the change, boards keep their packages
-//! instead, as real ones do after `hearth apply`.
+//! A board keeps its journal under any package of the same cluster. Only a journal of an earlier release is bound to
+//! its package, so such boards start from their previous packages once more.
 
 mod package;
 #[cfg(test)]
@@ -18,7 +17,7 @@ use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use package::Journal;
 pub use package::PackageInfo;
 
-/// The file in a lab's folder that identifies the last configuration which its cluster got in full.
+/// The files in a lab's folder that describe the last configuration which its cluster got in full.
 pub struct AppliedConfiguration(PathBuf);
 
 impl AppliedConfiguration {
@@ -46,8 +45,53 @@ impl AppliedConfiguration {
     /// # Errors
     /// The file cannot be written.
     pub fn set(&self, digest: &str) -> Result<(), Failure> {
-        fs::write(&self.0, digest).map_err(|error| Failure::file("write", &self.0, error))
+        write(&self.0, digest)?;
+        self.set_outdated(false)
     }
+
+    /// True if the cluster has resumed from its disks, and its file has changes that it has not got since.
+    pub fn is_outdated(&self) -> bool {
+        self.0.with_extension("outdated").exists()
+    }
+
+    fn set_outdated(&self, is_outdated: bool) -> Result<(), Failure> {
+        let path = self.0.with_extension("outdated");
+        match (is_outdated, path.exists()) {
+            (true, false) => write(&path, ""),
+            (false, true) => {
+                fs::remove_file(&path).map_err(|error| Failure::file("remove", &path, error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The names of its guests. If a file lacks one of them, that guest was removed on purpose.
+    pub fn guests(&self) -> Vec<String> {
+        let names = fs::read_to_string(self.guests_path()).unwrap_or_default();
+        names.lines().map(String::from).collect()
+    }
+
+    /// Records the guests of the configuration at that path.
+    ///
+    /// # Errors
+    /// It cannot be read, or the record cannot be written.
+    pub fn set_guests(&self, configuration: &Path) -> Result<(), Failure> {
+        let names = crate::configuration::read_cluster(configuration)?.guests;
+        write(&self.guests_path(), &names.join("\n"))
+    }
+
+    fn guests_path(&self) -> PathBuf {
+        self.0.with_extension("guests")
+    }
+
+    /// Records the guests of an initial state.
+    fn set_guests_of(&self, state: &FullClusterState) -> Result<(), Failure> {
+        write(&self.guests_path(), &guest_names(state).join("\n"))
+    }
+}
+
+fn write(path: &Path, text: &str) -> Result<(), Failure> {
+    fs::write(path, text).map_err(|error| Failure::file("write", path, error))
 }
 
 /// A board or witness that has just been packed.
@@ -59,6 +103,8 @@ pub struct Repacked {
     pub disk: Option<PathBuf>,
     /// The address of its NIC.
     pub mac: [u8; 6],
+    /// True if its image is of a release that binds a journal to its package.
+    pub has_old_image: bool,
 }
 
 /// What such a board has.
@@ -72,11 +118,12 @@ impl Repacked {
     fn inspect(&self) -> Option<Inspected> {
         let read = |path| {
             let disk = Disk::open(path, Access::Read, VolumeRegion::Found).ok()?;
-            Journal::new(disk.journal_areas().ok()?, self.mac)
+            Journal::new(disk.journal_areas().ok()?)
         };
+        let package = |path| PackageInfo::read_for(path, self.mac, self.has_old_image);
         Some(Inspected {
-            old: PackageInfo::read(&self.package),
-            new: PackageInfo::read(&self.staged)?,
+            old: package(&self.package),
+            new: package(&self.staged)?,
             journal: self.disk.as_deref().and_then(read),
         })
     }
@@ -95,83 +142,128 @@ impl Inspected {
     }
 }
 
-/// Installs the new packages unless the cluster can resume only without them. Returns a note for the operator.
-pub fn choose_packages(folder: &Path, repacked: &[Repacked]) -> Result<Option<String>, Failure> {
+/// How a lab's cluster starts.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Start {
+    /// As its file says.
+    Current,
+    /// From its disks, which lack changes of its file.
+    Outdated,
+    /// From its file, although its disks held a cluster. The text says so.
+    FoundedAgain(String),
+}
+
+/// Installs the new packages, unless the cluster can resume only without them.
+///
+/// # Errors
+/// It cannot resume and would lose guests, groups or services, unless `may_drop`.
+pub fn choose_packages(
+    folder: &Path,
+    repacked: &[Repacked],
+    may_drop: bool,
+) -> Result<Start, Failure> {
     let install = || repacked.iter().try_for_each(Repacked::install);
     let has_disks = repacked.iter().any(|it| it.disk.is_some());
-    let boards: Vec<_> = repacked
-        .iter()
-        .filter(|_| has_disks)
-        .filter_map(Repacked::inspect)
-        .collect();
-    let Some(first) = boards.first() else {
-        return install().map(|()| None);
-    };
+    let boards = repacked.iter().filter(|_| has_disks);
+    let boards: Vec<_> = boards.filter_map(Repacked::inspect).collect();
     let applied = AppliedConfiguration::in_folder(folder);
+    let Some(first) = boards.first() else {
+        applied.set_outdated(false)?;
+        return install().map(|()| Start::Current);
+    };
     let digest = hearth_pack::configuration_digest(&first.new.state);
+
     let needs_old = |it: &Inspected| {
         !it.resumes_with(&it.new) && it.old.as_ref().is_some_and(|old| it.resumes_with(old))
     };
     let can_keep = |it: &Inspected| it.old.as_ref().is_some_and(|old| old.setup == it.new.setup);
-    let is_known = boards.iter().any(needs_old);
-    if is_known && applied.is(&digest) && boards.iter().all(can_keep) {
-        return Ok(Some(
-            "the cluster resumes from its disks, and the boards keep their packages".into(),
-        ));
-    }
-    install()?;
-    let resumes = boards.iter().any(|it| it.resumes_with(&it.new));
-    if !resumes || !applied.0.exists() {
-        applied.set(&digest)?;
-    }
-    if !applied.is(&digest) {
-        return Ok(Some(
-            "the cluster resumes from its disks, but may differ from its file: run `hearth apply`"
-                .into(),
-        ));
-    }
-    if resumes || boards.iter().all(|it| it.journal.is_none()) {
-        return Ok(None);
-    }
-    let cause = match is_known {
-        false => "this lab does not have the packages that its disks were last used with",
-        true if boards.iter().all(can_keep) => {
-            "its configuration has changes that were not applied"
+    let keeps = boards.iter().any(needs_old) && boards.iter().all(can_keep);
+    if keeps || boards.iter().any(|it| it.resumes_with(&it.new)) {
+        if let Some(old) = first
+            .old
+            .as_ref()
+            .filter(|_| !applied.guests_path().exists())
+        {
+            applied.set_guests_of(&old.state)?;
         }
-        true => "its boards, key or settings have changed",
+        if !keeps {
+            install()?;
+        }
+        applied.set_outdated(!applied.is(&digest))?;
+        return Ok(if applied.is(&digest) {
+            Start::Current
+        } else {
+            Start::Outdated
+        });
+    }
+
+    let start = founding(&boards, &first.new, boards.iter().any(needs_old), may_drop)?;
+    install()?;
+    applied.set(&digest)?;
+    applied.set_guests_of(&first.new.state).map(|()| start)
+}
+
+/// Says what it costs to found a cluster from `package` on the disks of `boards`.
+fn founding(
+    boards: &[Inspected],
+    package: &PackageInfo,
+    has_old_packages: bool,
+    may_drop: bool,
+) -> Result<Start, Failure> {
+    let states = boards.iter().filter_map(|it| it.journal.as_ref()?.replay());
+    let Some(state) = states.max_by_key(|it| (it.term, it.index)) else {
+        return Ok(Start::Current);
     };
-    let states = boards
-        .iter()
-        .filter_map(|it| it.journal.as_ref()?.replay(it.old.as_ref()?));
-    let loss = match states
-        .max_by_key(|it| (it.term, it.index))
-        .map(|it| dropped(&it, &first.new.state))
-    {
-        None => " Whatever is not in the file is dropped.".into(),
-        Some(names) if names.is_empty() => String::new(),
-        Some(names) => format!(" Dropped: {}.", names.join(", ")),
+    let (cause, remedy) = match (package.is_standalone(), has_old_packages) {
+        (true, _) => (
+            "a single board is standalone",
+            "write `standalone = false` under [cluster]",
+        ),
+        (false, true) => (
+            "an earlier release has written them, and the boards, key or settings have changed since",
+            "undo that change, run `hearth up` and `hearth down` once, and make it again",
+        ),
+        (false, false) => (
+            "they were written for another cluster, or by an earlier release under another configuration",
+            "start it with its own cluster.toml, cluster.key and cluster.lock",
+        ),
     };
-    Ok(Some(format!(
-        "the cluster is founded again, because {cause}.{loss} Guests start as the file says, even if they were stopped. \
-         Volumes are kept: a [[guest]] that names one, and `hearth apply`, put it to use again"
+    let dropped = dropped(&state, &package.state).join(", ");
+    if !dropped.is_empty() && !may_drop {
+        return Err(Failure::Trouble(format!(
+            "the cluster on the boards' disks cannot resume, because {cause}. It has {dropped}, which the file lacks. \
+             To keep them, {remedy}. --yes drops them, and keeps their volumes"
+        )));
+    }
+    let loss = if dropped.is_empty() {
+        dropped
+    } else {
+        format!(" Dropped: {dropped}.")
+    };
+    Ok(Start::FoundedAgain(format!(
+        "the cluster on the boards' disks does not resume, because {cause}.{loss} Guests start as the file says, even \
+         if they were stopped. Volumes are kept: a [[guest]] that names one, and `hearth apply`, put it to use again"
     )))
+}
+
+fn guest_names(state: &FullClusterState) -> Vec<String> {
+    let guests = state
+        .guests()
+        .filter(|it| hearth_pack::is_standalone(state, it.0));
+    guests.map(|it| it.2.spec.name.to_string()).collect()
 }
 
 /// The guests, groups and services that only `old` has.
 fn dropped(old: &FullClusterState, new: &FullClusterState) -> Vec<String> {
     let names = |state: &FullClusterState| -> Vec<_> {
-        let guests = state
-            .guests()
-            .filter(|it| hearth_pack::is_standalone(state, it.0));
-        guests
-            .map(|it| format!("guest {}", it.2.spec.name))
-            .chain(state.groups().map(|it| format!("group {}", it.1.spec.name)))
-            .chain(
-                state
-                    .services()
-                    .map(|it| format!("service {}", it.1.spec.name)),
-            )
-            .collect()
+        let guests = guest_names(state)
+            .into_iter()
+            .map(|it| format!("guest {it}"));
+        let groups = state.groups().map(|it| format!("group {}", it.1.spec.name));
+        let services = state
+            .services()
+            .map(|it| format!("service {}", it.1.spec.name));
+        guests.chain(groups).chain(services).collect()
     };
     let kept = names(new);
     names(old)

@@ -5,9 +5,9 @@ use std::path::Path;
 
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::initial_state::initial_state;
-use cluster_proto::journal_area::{self, Found};
+use cluster_proto::journal_area::{self, Found, JournalOwner};
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
-use cluster_proto::manifest::{Board, ConsoleMode, Mac, Name};
+use cluster_proto::manifest::{Board, ConsoleMode, MAX_BOARDS, Mac, Name};
 use cluster_proto::node::{FrameKey, Node, Recovered, Setup};
 use cluster_proto::package::{KEY_BYTES, Package, Settings};
 use cluster_proto::state::types::ClusterSettings;
@@ -33,11 +33,18 @@ pub struct PackageInfo {
     pub state: Box<FullClusterState>,
     /// True if a volume is thin, or the clone of a template.
     pub has_pool_volumes: bool,
+    /// What its board marks its journal with. A standalone board keeps none.
+    pub owner: Option<JournalOwner>,
 }
 
 impl PackageInfo {
     /// Returns `None` if the file is missing or damaged.
     pub fn read(path: &Path) -> Option<Self> {
+        Self::read_for(path, [0; 6], false)
+    }
+
+    /// The same for a board with this NIC, whose image may be of a release that binds a journal to its package.
+    pub fn read_for(path: &Path, nic: [u8; 6], has_old_image: bool) -> Option<Self> {
         let bytes = fs::read(path).ok()?;
         let package = Package::parse(&bytes)
             .ok()
@@ -60,72 +67,71 @@ impl PackageInfo {
             },
         };
         let has_pool_volumes = package.manifest().volume_options().any(|it| !it.is_empty());
+        let (digest, mac) = (
+            state.package_digest(),
+            package.board().mac.map_or(nic, Mac::octets),
+        );
+        let owner = match has_old_image {
+            true => {
+                let tag = FrameKey::new(setup.key, setup.cluster.as_str()).cluster;
+                JournalOwner::of_one_package(journal_area::owner(tag, setup.board, digest, mac))
+            }
+            false => JournalOwner::of(&package, digest, mac)?,
+        };
         Some(Self {
             setup,
             state,
             has_pool_volumes,
+            owner: (!package.manifest().is_standalone()).then_some(owner),
         })
     }
 
-    fn frame_key(&self) -> FrameKey {
-        FrameKey::new(self.setup.key, self.setup.cluster.as_str())
-    }
-
-    /// What a board with this package and this NIC marks its journal with.
-    pub fn journal_owner(&self, nic: [u8; 6]) -> u64 {
-        let BoardSetup { board, boards, .. } = &self.setup;
-        let mac = boards
-            .get(board.at())
-            .and_then(|it| it.mac)
-            .map_or(nic, Mac::octets);
-        journal_area::owner(
-            self.frame_key().cluster,
-            *board,
-            self.state.package_digest(),
-            mac,
-        )
+    pub fn is_standalone(&self) -> bool {
+        self.owner.is_none()
     }
 }
 
 /// The journal on a board's disk.
 pub struct Journal {
     areas: [Vec<u8>; 2],
-    nic: [u8; 6],
 }
 
 impl Journal {
     /// Returns `None` if the areas hold no journal.
-    pub fn new(areas: [Vec<u8>; 2], nic: [u8; 6]) -> Option<Self> {
-        Some(Self { areas, nic }).filter(|it| it.find(0, |found| !matches!(found, Found::Nothing)))
+    pub fn new(areas: [Vec<u8>; 2]) -> Option<Self> {
+        Some(Self { areas }).filter(|it| it.find(None, |found| !matches!(found, Found::Nothing)))
     }
 
-    fn find<T>(&self, owner: u64, read: impl FnOnce(Found<'_>) -> T) -> T {
+    fn find<T>(&self, owner: Option<&JournalOwner>, read: impl FnOnce(Found<'_>) -> T) -> T {
         // The search rearranges the bytes.
         let [mut first, mut second] = self.areas.clone();
-        read(journal_area::find([&mut first, &mut second], owner).0)
+        read(journal_area::find_owned([&mut first, &mut second], owner).found)
     }
 
     pub fn belongs_to(&self, package: &PackageInfo) -> bool {
-        self.find(package.journal_owner(self.nic), |found| {
-            matches!(found, Found::Records(_))
-        })
+        let is_whole = |found: Found<'_>| matches!(found, Found::Records(_));
+        package
+            .owner
+            .is_some_and(|it| self.find(Some(&it), is_whole))
     }
 
-    /// The last cluster state that the board knew to be committed.
-    pub fn replay(&self, package: &PackageInfo) -> Option<Box<FullClusterState>> {
-        self.find(package.journal_owner(self.nic), |found| {
+    /// The last cluster state that its board knew to be committed, whichever board that was.
+    pub fn replay(&self) -> Option<Box<FullClusterState>> {
+        self.find(None, |found| {
             let Found::Records(records) = found else {
                 return None;
             };
             let mut node = Box::new(Node::<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>::new());
-            let setup = Setup::new(
-                package.setup.board,
-                package.frame_key(),
-                (Incarnation(1), 1),
-            );
-            node.boot(&setup, Micros(0), |state| state.clone_from(&package.state));
-            (node.replay_journal(records) == Ok(Recovered::Remembered))
-                .then(|| Box::new(node.cluster_state().clone()))
+            let key = FrameKey::new([0; KEY_BYTES], "");
+            let has_state = (0..).map(BoardId).take(MAX_BOARDS).any(|board| {
+                node.boot(
+                    &Setup::new(board, key, (Incarnation(1), 1)),
+                    Micros(0),
+                    |_| {},
+                );
+                node.replay_journal(records.clone()) == Ok(Recovered::Remembered)
+            });
+            has_state.then(|| Box::new(node.cluster_state().clone()))
         })
     }
 }

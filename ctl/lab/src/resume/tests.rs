@@ -1,5 +1,8 @@
+use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::journal_area::{self, AREA_BYTES, JournalWriter, SECTOR_BYTES};
-use cluster_proto::node;
+use cluster_proto::limits::{BOARDS as MAX_BOARDS, GUESTS, LOG, VOLUMES};
+use cluster_proto::node::{Effect, FrameKey, Node, Setup, Sink};
+use cluster_proto::wire::auth::ClusterKey;
 use hearth_pack::{self as pack, DiskFormat};
 
 use super::*;
@@ -12,9 +15,20 @@ struct Lab {
     alpha: [Repacked; 1],
 }
 
+/// Passes a node's records to a writer.
+struct Records<'a>(JournalWriter<'a>);
+
+impl Sink for Records<'_> {
+    fn emit(&mut self, effect: Effect<'_>) {
+        if let Effect::Persist { place, record } = effect {
+            self.0.write(place, record).unwrap();
+        }
+    }
+}
+
 impl Lab {
-    /// One that has run with the guest `web`.
-    fn used() -> Self {
+    /// One that has founded a cluster with the guest `web`, on an earlier release if `has_old_journal`.
+    fn used(has_old_journal: bool) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let path = |name| folder.path().join(name);
         fs::write(path("kernel"), [1; 4096]).unwrap();
@@ -25,15 +39,32 @@ impl Lab {
             staged: path("new"),
             disk: Some(path("disk")),
             mac: [2; 6],
+            has_old_image: false,
         }];
         let lab = Self { folder, alpha };
-        let owner = lab.pack("web", BOARDS).journal_owner(lab.alpha[0].mac);
-        assert_eq!(lab.up(), "");
-
+        lab.pack("web", BOARDS);
+        let package = PackageInfo::read_for(&lab.alpha[0].staged, [2; 6], has_old_journal).unwrap();
+        assert_eq!(lab.up(), Ok(Start::Current));
         let (mut staging, mut buffer) = (vec![0; AREA_BYTES], vec![0; AREA_BYTES]);
-        let newest = journal_area::find([&mut staging, &mut buffer], owner).1;
-        let mut writer = JournalWriter::new(owner, 1, newest, &mut staging);
-        writer.write(node::Journal::Begin, b"record").unwrap();
+        let newest = journal_area::find([&mut staging, &mut buffer], 0).1;
+        let mut records = Records(JournalWriter::for_owner(
+            package.owner.unwrap(),
+            1,
+            newest,
+            &mut staging,
+        ));
+        let mut node = Box::new(Node::<ClusterKey, MAX_BOARDS, GUESTS, VOLUMES, LOG>::new());
+        let mut setup = Setup::new(
+            BoardId(0),
+            FrameKey::new([1; 32], "home"),
+            (Incarnation(1), 1),
+        );
+        setup.journal = true;
+        node.boot(&setup, Micros(0), |state| state.clone_from(&package.state));
+        while node.era().is_blank() {
+            node.tick(node.deadline(), &mut records);
+        }
+        let Records(mut writer) = records;
         while let Some(write) = writer.next(&mut buffer).unwrap() {
             let area = disk.pool_label().unwrap().journal_offsets()[write.area as usize];
             disk.write(
@@ -74,10 +105,8 @@ impl Lab {
             .unwrap();
     }
 
-    fn up(&self) -> String {
-        choose_packages(self.folder.path(), &self.alpha)
-            .unwrap()
-            .unwrap_or_default()
+    fn up(&self) -> Result<Start, String> {
+        choose_packages(self.folder.path(), &self.alpha, false).map_err(|it| format!("{it:?}"))
     }
 
     fn package(&self) -> Vec<u8> {
@@ -86,37 +115,73 @@ impl Lab {
 }
 
 #[test]
-fn only_an_applied_change_keeps_the_packages() {
-    let lab = Lab::used();
-    let first = lab.pack("web", BOARDS);
-    assert_eq!(lab.up(), "");
-    let before = lab.package();
+fn a_changed_file_resumes_from_new_packages() {
+    let lab = Lab::used(false);
+    let applied = AppliedConfiguration::in_folder(lab.folder.path());
     lab.apply("db", BOARDS);
-    for _ in 0..2 {
-        assert!(lab.up().contains("resumes") && lab.package() == before);
+    assert_eq!(lab.up(), Ok(Start::Current));
+    for boards in [BOARDS.to_string(), BOARDS.replace("10.7", "10.8")] {
+        let before = lab.package();
+        lab.pack("mail", &boards);
+        assert_eq!(lab.up(), Ok(Start::Outdated));
+        assert!(applied.is_outdated() && lab.package() != before);
     }
-    lab.pack("web", BOARDS);
-    assert!(lab.up().contains("may differ from its file"));
-    let edited = lab.pack("mail", BOARDS);
-    assert!(lab.up().contains("changes that were not applied") && lab.package() != before);
-    assert_eq!(dropped(&first.state, &edited.state), ["guest web"]);
+    assert_eq!(applied.guests(), ["web"]);
 }
 
 #[test]
-fn packages_for_other_addresses_are_not_kept() {
-    let lab = Lab::used();
-    lab.apply("db", &BOARDS.replace("10.7", "10.8"));
-    assert!(lab.up().contains("founded again, because its boards"));
-}
-
-#[test]
-fn lost_packages_are_reported_and_a_lost_disk_needs_none() {
-    let lab = Lab::used();
-    lab.apply("db", BOARDS);
+fn a_cluster_resumes_without_its_key_or_its_packages() {
+    let lab = Lab::used(false);
     fs::remove_file(&lab.alpha[0].package).unwrap();
-    assert!(lab.up().contains("does not have the packages"));
+    fs::remove_file(lab.folder.path().join("cluster.key")).unwrap();
+    lab.pack("web", BOARDS);
+    assert_eq!(lab.up(), Ok(Start::Current));
+}
+
+#[test]
+fn the_journal_of_an_earlier_release_keeps_its_packages() {
+    let lab = Lab::used(true);
     let before = lab.package();
-    lab.apply("mail", BOARDS);
+    lab.apply("db", BOARDS);
+    assert_eq!(
+        (lab.up(), lab.package() == before),
+        (Ok(Start::Current), true)
+    );
+    lab.pack("mail", BOARDS);
+    assert_eq!(
+        (lab.up(), lab.package() == before),
+        (Ok(Start::Outdated), true)
+    );
+}
+
+#[test]
+fn a_cluster_that_cannot_resume_drops_no_guest_unasked() {
+    let alone = BOARDS.replace(", { name = 'beta', address = '10.7.0.2/24' }", "");
+    let cases = [
+        (true, BOARDS.replace("10.7", "10.8"), "an earlier release"),
+        (false, alone, "standalone = false"),
+    ];
+    for (has_old_journal, boards, advice) in cases {
+        let lab = Lab::used(has_old_journal);
+        let before = lab.package();
+        lab.pack("db", &boards);
+        let refusal = lab.up().unwrap_err();
+        assert!(
+            refusal.contains("guest web") && refusal.contains(advice),
+            "{refusal}"
+        );
+        assert!(lab.package() == before);
+
+        let start = choose_packages(lab.folder.path(), &lab.alpha, true).unwrap();
+        assert!(matches!(start, Start::FoundedAgain(it) if it.contains("Dropped: guest web")));
+    }
+}
+
+#[test]
+fn a_lost_disk_needs_no_old_package() {
+    let lab = Lab::used(true);
+    let before = lab.package();
+    lab.pack("mail", BOARDS);
     fs::remove_file(lab.folder.path().join("disk")).unwrap();
-    assert!(lab.up().is_empty() && lab.package() != before);
+    assert!(lab.up() == Ok(Start::Current) && lab.package() != before);
 }

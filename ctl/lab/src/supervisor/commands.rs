@@ -7,6 +7,7 @@ use std::time::Duration;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
+use super::super::board::Board;
 use super::super::pcap::CaptureState;
 use super::super::plan::LAB_LINK;
 use super::super::protocol::{
@@ -59,6 +60,9 @@ impl Supervisor<'_> {
                 self.try_out(&board, image.as_deref(), package.as_deref(), limit)
             }
             Request::Keep { board } => self.keep(&board),
+            Request::Install { board, package } => self.install(&board, &package),
+            Request::Add { board, package } => self.add_board(&board, &package),
+            Request::Remove { board } => self.remove_board(&board),
             Request::Links => Ok(Reply::Now(value(self.links(self.switch.ports())))),
             Request::Faults {
                 link,
@@ -157,9 +161,10 @@ impl Supervisor<'_> {
 
     /// The board or witness called so.
     pub fn board(&self, name: &str) -> Result<usize, String> {
-        let names = || self.boards.iter().map(|board| board.plan.name.as_str());
-        names().position(|it| it == name).ok_or_else(|| {
-            let known = names().collect::<Vec<_>>().join(", ");
+        let is_meant = |board: &Board| board.plan.name == name && !board.is_removed;
+        self.boards.iter().position(is_meant).ok_or_else(|| {
+            let known =
+                Vec::from_iter(self.state().boards.into_iter().map(|it| it.name)).join(", ");
             format!(
                 "lab {} has no board {name}: its boards are {known}",
                 self.plan.name

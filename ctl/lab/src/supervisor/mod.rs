@@ -3,7 +3,8 @@
 //! Everything happens in one thread, which waits for sockets, signals and the next moment that something is due. That
 //! thread is also the boards' parent: when it ends, however it ends, the kernel kills them (see [`super::spawn`]).
 //! [`boards`] are watched, [`network`] carries their frames, [`clients`] talks with the operator's tool, [`commands`]
-//! does what it asks for ([`trials`] starts boards from files that they may not keep), [`journal`] remembers what
+//! does what it asks for ([`trials`] starts boards from files that they may not keep, [`roster`] adds and removes
+//! them), [`journal`] remembers what
 //! happened.
 
 mod boards;
@@ -11,6 +12,7 @@ mod clients;
 mod commands;
 mod journal;
 mod network;
+mod roster;
 mod token;
 mod trials;
 
@@ -388,7 +390,12 @@ impl<'r> Supervisor<'r> {
             pace: self.clock.pace(),
             speed: self.clock.speed(),
             clock: self.clock.path(),
-            boards: self.boards.iter().map(Board::state).collect(),
+            boards: self
+                .boards
+                .iter()
+                .filter(|it| !it.is_removed)
+                .map(Board::state)
+                .collect(),
             forwards: self.forwarder.list(),
             captures: self.ports.captures(),
         }

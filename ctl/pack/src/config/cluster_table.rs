@@ -16,6 +16,9 @@ use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 use crate::config::syntax::values::parse_name;
 
+/// What makes a single board a cluster.
+pub const CLUSTER_OF_ONE: &str = "write `standalone = false` under [cluster]";
+
 /// The table of the cluster, as far as it could be read.
 pub struct ReadCluster {
     pub name: Checked<Name>,
@@ -28,6 +31,8 @@ pub struct ReadCluster {
     pub escape: Option<u8>,
     /// Whether streams are encrypted.
     pub encrypt: bool,
+    /// Whether a single board runs without a cluster, if the file says so.
+    pub standalone: Option<Located<bool>>,
     /// How patient the cluster is.
     pub pace: Timing,
     pub rejoin_grace_ms: u32,
@@ -52,6 +57,7 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
     let ntp = read_server(&mut keys);
     let escape = read_escape(&mut keys);
     let encrypt = keys.is_true("encrypt", false);
+    let standalone = keys.truth("standalone", false);
     let range = LEASE_MS_MIN.into()..=LEASE_MS_MAX.into();
     let timeout = keys.timeout(
         "failover_timeout",
@@ -81,6 +87,7 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
         ntp,
         escape,
         encrypt,
+        standalone,
         pace: timeout
             .and_then(|it| Timing::new(u16::try_from(it.value).ok()?))
             .unwrap_or_default(),

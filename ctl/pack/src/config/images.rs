@@ -149,6 +149,8 @@ pub struct Images {
     pub(crate) missing: BTreeSet<String>,
     /// The package's rejoin grace. It is here because a new field of `Plan` would break that struct's users.
     pub(crate) rejoin_grace_ms: u32,
+    /// Whether the only board is a cluster. It is here for the same reason.
+    pub(crate) is_cluster_of_one: bool,
     progress: Progress,
 }
 

@@ -20,7 +20,7 @@ use crate::config::boards::{
     ReadBoard, choose_board, in_order, limit_witnesses, number_boards, read_boards, read_links,
 };
 use crate::config::capacity::check_memory;
-use crate::config::cluster_table::read_cluster;
+use crate::config::cluster_table::{CLUSTER_OF_ONE, read_cluster};
 use crate::config::group::{ReadGroup, read_groups};
 use crate::config::guest::nic_address::DhcpOptions;
 use crate::config::guest::{Shared, read_guest};
@@ -325,10 +325,11 @@ fn read(
         ("a cluster", "guests"),
     );
     let is_lone = board_tables.len() < 2;
-    let group_tables = cluster_tables(&mut keys, "group", GROUPS, is_lone);
-    let service_tables = cluster_tables(&mut keys, "service", SERVICES, is_lone);
+    let is_standalone = describes_standalone_board(document);
+    let group_tables = cluster_tables(&mut keys, "group", GROUPS, is_standalone);
+    let service_tables = cluster_tables(&mut keys, "service", SERVICES, is_standalone);
     // A cluster can get its guests later.
-    if is_lone && group_tables.is_empty() {
+    if is_standalone && group_tables.is_empty() {
         keys.require("guest", "[[guest]] and below it name, memory and kernel");
     }
     // How a lab runs these boards is nothing to a package.
@@ -351,11 +352,15 @@ fn read(
         read_boards(&board_tables, &witness_tables, &mut macs, problems);
     number_boards(&mut boards, &mut witnesses, lock, problems);
     let links = read_links(&boards, problems);
+    if let Some(setting) = cluster.as_ref().ok().and_then(|it| it.standalone.as_ref()) {
+        problems.extend(check_standalone(setting, &boards));
+    }
     let cluster_name = cluster
         .as_ref()
         .and_then(|cluster| cluster.name.as_ref())
         .map_err(|it| *it);
     let mut shared = Shared::new(folder, (cluster_name, lock), &boards, macs, images);
+    shared.is_standalone = is_standalone;
     shared.firmware = Some(FirmwareStore::beside(path));
     shared.dhcp = cluster
         .as_ref()
@@ -367,7 +372,7 @@ fn read(
         .iter()
         .map(|table| read_guest(table, &mut shared, problems))
         .collect();
-    start_order::read(&guest_tables, &mut guests, is_lone, problems);
+    start_order::read(&guest_tables, &mut guests, is_standalone, problems);
     let groups = read_groups(&group_tables, &mut shared, problems);
     let services = read_services(&service_tables, &guests, &groups, &mut shared, problems);
     check_listed(&shared.macs, problems);
@@ -421,8 +426,9 @@ fn read(
         images,
     };
     plan.images.rejoin_grace_ms = cluster.rejoin_grace_ms;
+    plan.images.is_cluster_of_one = is_lone && !is_standalone;
     let has_delay = plan.machines().any(|it| it.policy.failover_delay_ms != 0);
-    if is_lone && (has_delay || cluster.rejoin_grace_ms != REJOIN_GRACE_MS) {
+    if is_standalone && (has_delay || cluster.rejoin_grace_ms != REJOIN_GRACE_MS) {
         plan.images
             .note("`failover_delay` and `rejoin_grace` have no effect on a single board");
     }
@@ -434,28 +440,54 @@ fn read(
     Ok(plan)
 }
 
+/// True if `source` describes a single board that runs without a cluster, and so answers no tool.
+pub fn is_standalone_board(source: &Source) -> bool {
+    parse(source).is_ok_and(|it| describes_standalone_board(&it))
+}
+
+/// Mistakes are left to those who read these keys.
+fn describes_standalone_board(document: &DeTable<'_>) -> bool {
+    let value = |key| document.get(key).map(|it| it.get_ref());
+    let boards = value("board")
+        .and_then(|it| it.as_array())
+        .map_or(0, |it| it.len());
+    let setting = value("cluster").and_then(|it| it.get("standalone")?.get_ref().as_bool());
+    boards < 2 && setting != Some(false)
+}
+
+/// What is wrong with the key `standalone` for these boards.
+fn check_standalone(setting: &Located<bool>, boards: &[ReadBoard]) -> Option<Problem> {
+    let (message, help) = match boards {
+        [_, _, ..] if setting.value => {
+            ("only a single board can be standalone", "remove this line")
+        }
+        [only] if !setting.value && only.board.as_ref().is_ok_and(|it| it.address.is_none()) => (
+            "a cluster's board needs an address",
+            "add a [[board]] with a name, and a line such as address = \"10.7.0.1/24\"",
+        ),
+        _ => return None,
+    };
+    Some(Problem::at(setting.span.clone(), message, help))
+}
+
 /// The table `[cluster]`, which every file must have.
 fn cluster_table<'a, 'i>(keys: &mut Keys<'_, 'a, 'i>) -> Checked<Located<&'a DeTable<'i>>> {
     let table = keys.table("cluster", EXAMPLE_CLUSTER);
     keys.required("cluster", "[cluster] and below it name = \"home\"", table)
 }
 
-/// The tables of groups or services, which live in the cluster state. A lone board has none.
+/// The tables of groups or services, which live in the cluster state. A standalone board has none.
 fn cluster_tables<'a, 'i>(
     keys: &mut Keys<'_, 'a, 'i>,
     key: &'static str,
     most: usize,
-    is_lone: bool,
+    is_standalone: bool,
 ) -> Vec<Located<&'a DeTable<'i>>> {
     let tables = keys.tables(key, &format!("[[{key}]]"));
     limit(keys, &tables, most, ("a cluster", &format!("{key}s")));
-    if let Some(first) = tables.first().filter(|_| is_lone) {
-        let message = format!("a {key} needs a cluster of several boards");
-        keys.problem(
-            first.span.clone(),
-            message,
-            "add a second [[board]], or remove it",
-        );
+    if let Some(first) = tables.first().filter(|_| is_standalone) {
+        let message = format!("a {key} needs a cluster, and this board is standalone");
+        keys.problem(first.span.clone(), message, CLUSTER_OF_ONE);
     }
     tables
 }

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary};
-use cluster_proto::package::Settings;
+use cluster_proto::package::{Settings, settings_digest};
 use cluster_proto::state::types::{ServiceSpec, VolumeOptionList};
 use hearth_common::report::Failure;
 
@@ -57,6 +58,17 @@ impl Plan {
         guests
             .flat_map(|it| it.new_volumes.iter().cloned())
             .collect()
+    }
+
+    /// True if its only board runs without a cluster.
+    pub fn is_standalone(&self) -> bool {
+        self.boards.len() < 2 && !self.images.is_cluster_of_one
+    }
+
+    /// The [digest](settings_digest) that a board reports if it has booted from a package of this plan.
+    pub fn settings_digest(&self, board: BoardId) -> Option<u64> {
+        let board = self.boards.get(board.at())?;
+        Some(settings_digest(board, self.summary.console, &self.settings))
     }
 
     /// Whether the package is for a witness.

@@ -10,12 +10,12 @@ use crate::config::syntax::keys::{Keys, Located};
 
 const EXAMPLE: &str = "after = [\"db\"]";
 
-/// Reads `after` from the table of each of `guests`, and refuses unknown names and cycles. `is_lone` is true for a
+/// Reads `after` from the table of each of `guests`, and refuses unknown names and cycles. `is_standalone` is true for a
 /// single board, which starts its guests without a cluster.
 pub fn read(
     tables: &[Located<&DeTable<'_>>],
     guests: &mut [ReadGuest],
-    is_lone: bool,
+    is_standalone: bool,
     problems: &mut Vec<Problem>,
 ) {
     let names: Vec<_> = guests.iter().map(|it| it.name.clone()).collect();
@@ -25,9 +25,9 @@ pub fn read(
         let mut keys = Keys::of(table, "[[guest]]", problems);
         for text in keys.texts("after", EXAMPLE).unwrap_or_default() {
             let (message, help) = match (0..names.len()).find(|it| name_of(*it) == text.value) {
-                _ if is_lone => (
-                    "`after` needs a cluster of several boards".into(),
-                    "add a second [[board]], or remove it".into(),
+                _ if is_standalone => (
+                    "`after` needs a cluster, and this board is standalone".into(),
+                    crate::config::cluster_table::CLUSTER_OF_ONE.into(),
                 ),
                 None => {
                     let known: Vec<_> = names.iter().flatten().map(|it| it.as_str()).collect();

@@ -49,6 +49,7 @@ impl Plan {
         };
         let policies = Policies {
             rejoin_grace_ms: self.images.rejoin_grace_ms,
+            is_cluster_of_one: self.images.is_cluster_of_one,
             guests: &Vec::from_iter(self.machines().map(|it| it.policy.clone())),
         };
         let images: Vec<Image> = self.images.iter().map(|found| found.image).collect();

@@ -7,3 +7,14 @@ pub(crate) mod disk_image;
 pub(crate) mod helper;
 pub(crate) mod image_store;
 pub mod uefi;
+
+/// Where a board's image names the newest protocol version that it knows. Those before version 8 do not.
+const PROTOCOL_MARK: usize = 80;
+
+/// False if a board's `image` is known to predate that version of the cluster's protocol.
+pub fn speaks_protocol(image: &[u8], version: u8) -> bool {
+    match image.get(PROTOCOL_MARK..) {
+        Some([b'P', b'R', b'O', b'T', newest, ..]) => version <= *newest,
+        _ => version < cluster_proto::wire::frame::VERSION_8,
+    }
+}

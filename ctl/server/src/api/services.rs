@@ -2,7 +2,7 @@
 
 use hearth_client::groups::{self, GroupList, GroupRequest};
 use hearth_client::services::{self, ServiceList};
-use hearth_client::{Code, Done, Plan as _};
+use hearth_client::{Done, Plan as _};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -31,7 +31,7 @@ pub fn routes() -> Vec<Route> {
             .summary("List the services"),
         route("create_service", "POST /services")
             .task(Cluster(Operator), |job, request| {
-                require_several_boards(job)?;
+                job.client.config().source.require_cluster()?;
                 let plan = services::plan_create(&mut job.client, &request)?;
                 job.run(plan)
             })
@@ -62,7 +62,7 @@ pub fn routes() -> Vec<Route> {
 }
 
 fn set_group(job: &mut Job, request: GroupRequest) -> ApiResult<Done> {
-    require_several_boards(job)?;
+    job.client.config().source.require_cluster()?;
     require_no_trunk(job, request.from.as_ref().unwrap_or(&request.name))?;
     let plan = groups::plan_change(&mut job.client, &request)?;
     let mut preview = plan.preview();
@@ -82,13 +82,4 @@ fn set_group(job: &mut Job, request: GroupRequest) -> ApiResult<Done> {
     }
     job.approve(preview)?;
     Ok(plan.execute(&mut job.client)?)
-}
-
-fn require_several_boards(job: &Job) -> ApiResult<()> {
-    match job.client.outline.used().count() > 1 {
-        true => Ok(()),
-        false => Err(Code::Configuration
-            .error("services and groups need a cluster of several boards")
-            .into()),
-    }
 }

@@ -1,12 +1,13 @@
 //! `hearth board`.
 
+mod change;
 mod log;
 
 use hearth_client::Result;
 
 use super::{Output, Target};
 
-/// Read a board's log, or replace its hardware.
+/// Add, remove or replace a board, or read its log.
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -15,6 +16,8 @@ pub struct Arguments {
 
 #[derive(clap::Subcommand)]
 enum Command {
+    Add(change::Add),
+    Remove(change::Remove),
     Log(log::Arguments),
     /// Give a board's name to new hardware
     ///
@@ -32,6 +35,8 @@ enum Command {
 /// Shows a board's log, or replaces a board.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     match &arguments.command {
+        Command::Add(arguments) => change::add(arguments),
+        Command::Remove(arguments) => change::remove(arguments),
         Command::Log(arguments) => log::run(arguments, json),
         Command::Replace { name, target } => super::apply::replace_board(name, target),
     }

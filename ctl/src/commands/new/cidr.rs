@@ -76,6 +76,14 @@ impl Ipv4Cidr {
         (self.address.to_bits() ^ other.to_bits()) & self.mask() == 0
     }
 
+    /// The addresses that follow this one in its network, the lowest last.
+    pub fn following(self) -> impl Iterator<Item = Ipv4Addr> {
+        let next = (1..=CANDIDATES)
+            .rev()
+            .map(move |it| Ipv4Addr::from_bits(self.address.to_bits().wrapping_add(it)));
+        next.filter(move |it| self.contains(*it))
+    }
+
     /// The last addresses of the network, the lowest last.
     fn candidates(self) -> impl Iterator<Item = Ipv4Addr> {
         let network = self.address.to_bits() & self.mask();

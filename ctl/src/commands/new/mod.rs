@@ -10,9 +10,10 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use cluster_proto::manifest::Name;
-use hearth_client::{Code, Error, Result};
+use hearth_client::{Client, Code, Error, Result, WithCode as _};
 use hearth_common::plural::counted;
 use hearth_common::report::EXIT_CODES;
+use hearth_pack::{AddressMap, Claim};
 use serde::Serialize;
 
 use super::output::Output;
@@ -32,6 +33,9 @@ const BOARDS: [&str; 16] = [
 ];
 /// The fewest boards that survive the loss of one without a witness.
 const DEFAULT_BOARDS: u8 = 3;
+/// Added to `[cluster]`, since any cluster may come to have a single board.
+const CLUSTER_OF_ONE: &str = "standalone = false         # a single board is a cluster too, and `hearth board add` grows it\n";
+
 /// Added to a configuration with two boards.
 const WITNESS: &str = "\
 [[witness]]                # the vote that decides when one of two boards is lost: run `hearth witness` on any machine
@@ -152,6 +156,59 @@ impl Arguments {
     }
 }
 
+/// The address of a further board in the network of the cluster's first: the `given` one, or else a free one, about
+/// which the user is asked unless `is_silent`.
+pub(super) fn address_for(
+    client: &mut Client,
+    board: &str,
+    given: Option<&str>,
+    is_silent: bool,
+) -> Result<String> {
+    let first = client.outline.used().find_map(|it| it.address);
+    let own = first.map(|it| Ipv4Cidr {
+        address: it.address(),
+        prefix: it.prefix(),
+    });
+    if let Some(given) = given {
+        let cidr = Ipv4Cidr::parse(given).or_else(|_| Ipv4Cidr::parse_in_network(given, own));
+        return cidr.map(|it| it.to_string()).code(Code::InvalidRequest);
+    }
+    if !is_silent && !stdin().is_terminal() {
+        return Err(Code::ConfirmationRequired
+            .error("cannot ask without a terminal: give --address, or --yes to take a free one"));
+    }
+    let state = client.view()?.state;
+    let taken = AddressMap::of(&client.outline.boards, &state);
+    let mut proposals = match (own, client.network_name()) {
+        (None, _) => Vec::new(),
+        (Some(own), None) => cidr::free(own),
+        // A lab's network is not this machine's.
+        (Some(own), Some(_)) => own.following().collect(),
+    };
+    let claim = |it: &Ipv4Addr| {
+        Claim::guest(
+            board,
+            &client
+                .outline
+                .nic_address(*it, own.map_or(0, |it| it.prefix)),
+            None,
+        )
+    };
+    proposals.retain(|it| taken.check(&claim(it)).is_ok());
+    let mut prompt = AddressPrompt {
+        given: BTreeSet::new(),
+        proposals,
+        own,
+        is_silent,
+    };
+    let cidr = prompt.ask(
+        &format!("address of board {board}"),
+        &mut stdin().lock(),
+        &mut stderr(),
+    )?;
+    Ok(cidr.to_string())
+}
+
 /// Asks the user for addresses.
 struct AddressPrompt {
     given: BTreeSet<Ipv4Addr>,
@@ -232,6 +289,7 @@ fn configuration(name: &str, boards: &[Ipv4Cidr], guest: Ipv4Addr) -> String {
     let (head, rest) = quick::FIRST.split_once("[[board]]").expect("it has boards");
     let (_, rest) = rest.split_once("[[guest]]").expect("and a guest");
     let mut text = head.replace(&format!("\"{}\"", quick::NAME), &format!("\"{name}\""));
+    text.insert_str(text.len() - 1, CLUSTER_OF_ONE);
     for (board, cidr) in BOARDS.iter().zip(boards) {
         let _ = write!(
             text,

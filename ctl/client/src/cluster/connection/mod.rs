@@ -1,7 +1,7 @@
 //! The [`Client`]: sends requests to a cluster's boards, and retransmits them until they are answered.
 //!
 //! This file has the exchanges, and `channel` their way through encryption to the socket. `open` chooses the key and
-//! checks board numbers, `view` combines the boards' answers into a [`ClusterView`], `follower` keeps one up to date,
+//! checks board numbers, `search` finds boards in another subnet, `view` combines the boards' answers into a [`ClusterView`], `follower` keeps one up to date,
 //! `names` looks things up in one, and `time_of_day` sets and reads the boards' clocks.
 
 mod absence;
@@ -10,10 +10,12 @@ mod follower;
 mod names;
 mod open;
 mod release;
+mod search;
 mod time_of_day;
 mod view;
 
 use std::collections::VecDeque;
+use std::net::SocketAddrV4;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -84,6 +86,10 @@ pub struct Client {
     started: Stopwatch,
     /// When the boards are next offered the time of day.
     time_sync_at: Deadline,
+    /// When silent boards may next be searched for.
+    search_at: Deadline,
+    /// Where the last datagram came from.
+    last_sender: Option<SocketAddrV4>,
     /// Service messages that have arrived and were not read yet.
     messages: VecDeque<(BoardId, Vec<u8>)>,
     /// The same for frames of bulk streams.
@@ -154,6 +160,8 @@ impl Client {
             wire: environment.transport.open()?,
             started: environment.stopwatch(),
             time_sync_at: environment.deadline(Duration::ZERO),
+            search_at: environment.deadline(Duration::ZERO),
+            last_sender: None,
             messages: VecDeque::new(),
             bulk: VecDeque::new(),
             images: Default::default(),
@@ -231,6 +239,7 @@ impl Client {
             return Ok(None);
         };
         tracing::trace!(%from, bytes = datagram.len(), "received");
+        self.last_sender = Some(from);
         if from.port() == BULK_PORT {
             // The queue holds more than a window. A frame that still does not fit counts as lost.
             if self.bulk.len() < MAX_BULK {
@@ -456,6 +465,9 @@ impl Client {
     }
 
     fn nobody_answers(&self) -> Error {
+        if let Err(standalone) = self.config.source.require_cluster() {
+            return Code::Unreachable.error(standalone.message);
+        }
         Code::Unreachable.error(format!(
             "no board of cluster {} answers (tried {}). Are the boards on, is this machine on their network, and were \
              they packed with this key? `hearth up` starts a lab, and `hearth lab restart BOARD` a board that was killed",

@@ -37,6 +37,28 @@ pub struct BoardReport {
 }
 
 impl BoardReport {
+    /// The digest of the settings with which it has booted; `None` for a witness or an earlier release.
+    pub(crate) fn settings_digest(&self) -> Option<u64> {
+        self.notes.iter().find_map(|note| match *note {
+            Note::Package { settings, .. } if settings != 0 => Some(settings),
+            _ => None,
+        })
+    }
+
+    /// True if it admits no further board, because it could start from a package that names none.
+    pub(crate) fn runs_alone(&self) -> bool {
+        let is_alone = |note: &Note| {
+            matches!(
+                note,
+                Note::Package {
+                    runs_alone: true,
+                    ..
+                }
+            )
+        };
+        self.notes.iter().any(is_alone)
+    }
+
     /// The format and free space of its disk; `None` for an earlier release.
     pub fn disk(&self) -> Option<DiskSummary> {
         self.notes.iter().find_map(|note| match note {
@@ -73,6 +95,14 @@ impl ClusterView {
     /// The report of `board`, if it has answered.
     pub fn report(&self, board: BoardId) -> Option<&BoardReport> {
         self.reports.get(board.at())?.as_ref()
+    }
+
+    /// True if `board` reports other settings than `plan` has for it, such as another address.
+    pub(crate) fn has_other_settings(&self, board: BoardId, plan: &hearth_pack::Plan) -> bool {
+        let reported = self.report(board).and_then(BoardReport::settings_digest);
+        reported
+            .zip(plan.settings_digest(board))
+            .is_some_and(|(has, wanted)| has != wanted)
     }
 
     /// Whether this view's state is the one that a board with this status has committed.
@@ -183,7 +213,10 @@ impl Client {
     /// # Errors
     /// [`Code::Unreachable`] if no board answers; [`Code::Busy`] if the state keeps changing during the read.
     pub fn view(&mut self) -> Result<ClusterView> {
-        let reports = self.reports()?;
+        let mut reports = self.reports()?;
+        if self.search_link(&reports)? {
+            reports = self.reports()?;
+        }
         self.view_from(reports, None, BoardSet(0))
     }
 

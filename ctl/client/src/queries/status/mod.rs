@@ -8,7 +8,7 @@ mod board_loss;
 mod build;
 mod details;
 pub(crate) mod encryption;
-mod leaderless;
+pub(crate) mod leaderless;
 mod reports;
 mod top;
 pub(crate) mod troubles;

@@ -47,8 +47,8 @@ pub(super) fn troubles(
         let voter = view.state.seats.iter().next();
         let voter = voter.map(|it| view.board_name(it.1)).unwrap_or_default();
         troubles.push(TroubleId::QuorumAtRisk.with(format!(
-            "{voter} is the only voter: if it is lost, all guests are paused. Add a third board or a witness (`hearth \
-             witness --help`)"
+            "{voter} is the only voter: if it is lost, all guests are paused. Add a third board (`hearth board add \
+             NAME`) or a witness (`hearth witness --help`)"
         )));
     } else if !survives_one_more_loss && voters > 1 {
         troubles.push(TroubleId::QuorumAtRisk.with(format!(
@@ -57,6 +57,20 @@ pub(super) fn troubles(
     }
     for ((id, _), board) in view.state.boards().zip(&status.boards) {
         troubles.extend(board_troubles(board, status, view.grace_left_s(id), advice));
+    }
+    if let Some(leader) = view
+        .leader
+        .filter(|it| view.report(*it).is_some_and(|it| it.runs_alone()))
+        && let Some((_, waiting)) = view
+            .state
+            .boards()
+            .find(|it| it.1.incarnation.0 == 0 && !it.1.witness)
+    {
+        let (leader, name) = (view.board_name(leader), &waiting.name);
+        troubles.push(TroubleId::BoardJoining.with(format!(
+            "{name} cannot join while {leader} has a boot package for a single board. `hearth board add {name}` \
+             replaces that"
+        )));
     }
     let faults = status.links.faults.iter();
     troubles.extend(faults.map(|it| TroubleId::LinkFault.with(it)));

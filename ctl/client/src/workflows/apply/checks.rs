@@ -178,7 +178,7 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
 }
 
 /// True if `hearth volume move` could choose `board` for a copy of the guest's volumes.
-fn can_take_copy(view: &ClusterView, guest: GuestId, board: BoardId) -> bool {
+pub(crate) fn can_take_copy(view: &ClusterView, guest: GuestId, board: BoardId) -> bool {
     let allowed = view.state.guest(guest).map(|it| it.spec.allowed);
     let disk = view.report(board).and_then(|it| it.disk());
     view.state.tenure(board).0 != 0

@@ -40,6 +40,7 @@ use crate::workflows::kept_config;
 use crate::{Client, Code, Plan, Planned, Preview, Result, WithCode as _};
 use prepare::Prepared;
 
+pub(crate) use checks::can_take_copy;
 pub(crate) use images::upload_lost;
 pub use managers::Unmanaged;
 pub(crate) use one_guest::GuestChanges;
@@ -66,6 +67,9 @@ pub struct ApplyPlan {
     compared: Vec<Compared>,
     #[serde(skip)]
     planned_unix_ms: u64,
+    /// The guests that stay although the configuration lacks them.
+    #[serde(skip)]
+    spared: Vec<String>,
 }
 
 /// Compares the client's configuration file with the cluster. This changes nothing, except that a lost `cluster.lock`
@@ -74,8 +78,17 @@ pub struct ApplyPlan {
 /// # Errors
 /// The configuration has mistakes or is older than the cluster's, or applying it would fail halfway or risk data.
 pub fn plan_apply(client: &mut Client, request: &ApplyRequest) -> Result<ApplyPlan> {
+    plan_sparing(client, request, Vec::new())
+}
+
+/// Like [`plan_apply`], but the guests in `spared` are not removed.
+pub(crate) fn plan_sparing(
+    client: &mut Client,
+    request: &ApplyRequest,
+    spared: Vec<String>,
+) -> Result<ApplyPlan> {
     lock::rebuild_if_missing(client)?;
-    let prepared = Prepared::new(client, request, None, &[])?;
+    let prepared = Prepared::new(client, request, None, &[], &spared)?;
     client.notes(prepared.plan.images.notes());
     Ok(ApplyPlan {
         request: request.clone(),
@@ -84,6 +97,7 @@ pub fn plan_apply(client: &mut Client, request: &ApplyRequest) -> Result<ApplyPl
         report: prepared.report,
         compared: prepared.volumes.compared,
         planned_unix_ms: client.unix_ms(),
+        spared,
     })
 }
 
@@ -124,7 +138,7 @@ impl<'a> Request for &'a ApplyPlan {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared<'a>)> {
         lock::rebuild_if_missing(client)?;
-        let prepared = Prepared::new(client, &self.request, None, &self.compared)?;
+        let prepared = Prepared::new(client, &self.request, None, &self.compared, &self.spared)?;
         if prepared.digest() != self.configuration {
             return Err(stale_plan("the configuration has changed"));
         }

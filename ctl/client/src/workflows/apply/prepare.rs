@@ -57,18 +57,21 @@ pub struct Prepared<'a> {
 }
 
 impl<'a> Prepared<'a> {
-    /// Reads the configuration and the cluster. The copies in `compared` are taken to be identical.
+    /// Reads the configuration and the cluster. The copies in `compared` are taken to be identical. The guests in
+    /// `spared` stay even if the configuration lacks them.
     pub fn new(
         client: &mut Client,
         request: &'a ApplyRequest,
         replaced: Option<BoardId>,
         compared: &[Compared],
+        spared: &[String],
     ) -> Result<Self> {
         let (mut plan, old_lock) = load_configuration(client)?;
         let view = client.view()?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         check_limits(&view, &wanted)?;
         let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
+        changes.retain(|it| !(matches!(it.step, Step::Delete { .. }) && spared.contains(&it.name)));
         let new = changes.iter().filter(|it| it.step == Step::Create);
         for guest in new.filter(|_| replaced.is_none()) {
             managed::refuse_departed(&view, &guest.name)?;
@@ -105,6 +108,8 @@ impl<'a> Prepared<'a> {
                 volumes.notes.push(format!(
                     "`encrypt = {encrypt}` takes effect when the boards are repacked: `hearth upgrade`"
                 ));
+            } else {
+                volumes.notes.extend(report::other_settings(&view, &plan));
             }
             changes = rehearsed(&view, &plan, &wanted, changes, request.restart)?;
             changes.splice(..0, images::lost(client, &view.state, &plan));

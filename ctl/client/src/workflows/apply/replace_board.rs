@@ -63,7 +63,7 @@ impl Request for ReplaceBoardRequest {
         lock.write(&path)?;
         let applied = client.reconnect().and_then(|()| {
             let request = ApplyRequest::default();
-            let prepared = Prepared::new(client, &request, Some(board), &[])?;
+            let prepared = Prepared::new(client, &request, Some(board), &[], &[])?;
             authorize(client, &approved.losses, &prepared.losses())?;
             for change in &prepared.report.changes {
                 client.step(format!("  {change}"));

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Guest, Phase};
 use cluster_proto::wire::message::Status;
 use hearth_pack::{FullClusterState, Size};
@@ -88,6 +88,20 @@ pub fn outdated_packages(
          change once all have the same configuration; and a cluster that loses all \
          persistent state starts from its packages"
     ))
+}
+
+/// Names the boards that have booted with other settings than `plan` has for them.
+pub fn other_settings(view: &ClusterView, plan: &hearth_pack::Plan) -> Option<String> {
+    let boards = view.state.board_set().iter();
+    let boards: BoardSet = boards
+        .filter(|it| view.has_other_settings(*it, plan))
+        .collect();
+    (!boards.is_empty()).then(|| {
+        format!(
+            "{}: a new address, or another of the boards' own settings, takes effect with `hearth upgrade`",
+            board_names(view, boards)
+        )
+    })
 }
 
 /// What the operator has to do by hand for these changes.

@@ -3,7 +3,7 @@
 //! For a disk image, `image_table` writes the guest's table, `from_image` carries it out, and `configuration` adds it
 //! to `cluster.toml`.
 
-mod configuration;
+pub(crate) mod configuration;
 pub(crate) mod entry;
 mod from_image;
 pub(crate) mod image_table;

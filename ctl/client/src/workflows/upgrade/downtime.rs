@@ -22,7 +22,8 @@ identifiers! {
     DowntimeKind {
         /// All guests pause, since there is no quorum without the board.
         ClusterPause = "cluster_pause",
-        /// All guests reboot, since that board also forgets its votes: it has no disk, or gets another configuration.
+        /// All guests reboot, since that board also forgets its votes: it has no disk, or an earlier release gets another
+        /// configuration.
         ClusterReset = "cluster_reset",
         /// A guest cannot leave the board, so it is shut down and boots again.
         GuestRestart = "guest_restart",
@@ -79,11 +80,14 @@ pub(super) fn predict(
     if is_indispensable(view, board) {
         if keeps_journal && has_journal(view, board) {
             let text = format!("all guests pause {until}: there is no quorum without it");
-            add(DowntimeKind::ClusterPause, None, text);
+            // The guests of a single board are off meanwhile, and each is named below.
+            if state.board_set().len() > 1 {
+                add(DowntimeKind::ClusterPause, None, text);
+            }
         } else {
             let why = match keeps_journal {
                 true => "it reports no disk for its votes",
-                false => "a new configuration makes it forget its votes",
+                false => "its release forgets its votes with a new configuration",
             };
             let text = format!(
                 "all guests pause {until}, and then reboot as after a power cut: there is no quorum without it, and \

@@ -17,13 +17,23 @@ use crate::{ClusterView, Code, Result};
 
 /// Refuses to pack a sole voter while the cluster has further boards that the configuration lacks. If it did not hear
 /// them after its restart, it would found a second cluster beside them.
-pub(super) fn check_voters(state: &FullClusterState, wanted: &FullClusterState) -> Result<()> {
-    let mut voters = state.boards().filter(|it| it.1.votes);
+pub(super) fn check_voters(
+    state: &FullClusterState,
+    configuration: &pack::Plan,
+    wanted: &FullClusterState,
+) -> Result<()> {
+    if configuration.is_standalone() {
+        let why = "the only board would become standalone, and answer no tool. Write `standalone = false` under [cluster]";
+        return Err(refusal(Code::Conflict, why));
+    }
+    // The package of a single board would also run the guests that are on another.
+    let is_single = wanted.board_set().len() == 1;
+    let mut voters = state.boards().filter(|it| it.1.votes || is_single);
     match voters.find(|it| wanted.board(it.0).is_none()) {
         Some((_, board)) if has_sole_voter(wanted) => {
             let name = &board.name;
             let why = format!(
-                "{name} still votes, but the configuration lacks it. Run `hearth apply` first"
+                "{name} is still in the cluster, but the configuration lacks it. Run `hearth apply` first"
             );
             Err(refusal(Code::Conflict, why))
         }

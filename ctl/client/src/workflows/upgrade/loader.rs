@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::outdated::OutdatedBoard;
-use crate::{Client, Result};
+use crate::{Client, Code, Result};
 
 /// Builds boot files for an upgrade. The program that runs the upgrade implements it.
 pub trait UpgradeHost {
@@ -61,6 +61,22 @@ pub trait Loader {
         package: &Path,
         timeout: Duration,
     ) -> Result<()>;
+
+    /// Makes `package` the only one from which the board can start, without restarting it.
+    ///
+    /// # Errors
+    /// The board has one of the two packages. By default it is unsupported.
+    fn replace_package(
+        &mut self,
+        _: &mut Client,
+        board: &OutdatedBoard,
+        _package: &Path,
+    ) -> Result<()> {
+        Err(Code::Unsupported.error(format!(
+            "{} cannot take a package while it runs",
+            board.name
+        )))
+    }
 
     /// Makes the new files permanent.
     ///

@@ -3,12 +3,13 @@
 //! `outdated` finds the boards that need it, `downtime` says what their restarts cost, and `readiness` when they are
 //! safe. `claim` keeps other clients from upgrading at the same time. `rollout` takes each board through its restart.
 //! A `loader` boots a board on trial; `sd_card` is the one for real boards. `convert` uses the same rolling restart to
-//! give boards' disks a pool.
+//! give boards' disks a pool. `install` replaces a package without any restart.
 
 mod claim;
 mod convert;
 mod downtime;
 mod founding;
+mod install;
 mod loader;
 mod outdated;
 mod readiness;
@@ -18,6 +19,7 @@ mod sd_card;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack as pack;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -34,6 +36,7 @@ use sd_card::check_package;
 
 pub use convert::{ConvertPlan, ConvertRequest, Converted, ExtentDisk, plan_convert};
 pub use downtime::{Downtime, DowntimeKind};
+pub(crate) use install::Installer;
 pub use loader::{Loader, UpgradeHost};
 pub use outdated::{OutdatedBoard, UpgradeReason};
 
@@ -246,7 +249,8 @@ impl Outdated {
         let goal = UpgradeGoal {
             image: host.image_id(),
             package: wanted.package_digest(),
-            encrypt: configuration.settings.encrypt,
+            configuration: &configuration,
+            keeps_journals: host.speaks(VERSION_8),
             without_key: client.without_new_key()?.unwrap_or_default(),
             all: request.all,
             limit_s: request.trial_timeout_s,
@@ -272,9 +276,10 @@ impl Outdated {
                 outdated => boards.extend(outdated),
             }
         }
+        let package = goal.package;
         predict_downtime(&view, &mut boards);
         if view.leader.is_some() {
-            founding::check_voters(&view.state, &wanted)?;
+            founding::check_voters(&view.state, &configuration, &wanted)?;
         }
         founding::check_founding(&view, &configuration, &wanted, &mut boards)?;
         if view.state.disarmed {
@@ -285,7 +290,7 @@ impl Outdated {
             needed_version: view.state.terms.version.max(wanted.terms.version),
             view,
             configuration,
-            package: goal.package,
+            package,
             boards,
             next,
             silent,

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use cluster_proto::ids::BoardId;
+use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -34,7 +35,7 @@ pub struct OutdatedBoard {
     /// How many seconds it may take to come back.
     #[serde(skip)]
     pub(super) limit_s: u64,
-    /// A board discards its journal when it boots from a package with another digest.
+    /// Earlier releases bind a journal to its package and key.
     #[serde(skip)]
     pub(super) keeps_journal: bool,
 }
@@ -114,12 +115,14 @@ impl UpgradeReason {
 }
 
 /// What boards should have.
-pub struct UpgradeGoal {
+pub struct UpgradeGoal<'a> {
     pub image: u64,
     /// The digest of the boot package.
     pub package: u64,
-    /// The setting `encrypt`, which that digest leaves out.
-    pub encrypt: bool,
+    /// The settings, which that digest leaves out.
+    pub configuration: &'a hearth_pack::Plan,
+    /// True if the new image keeps the journal of another package.
+    pub keeps_journals: bool,
     /// While the cluster's key is changed, the boards that do not answer under the new one.
     pub without_key: Vec<String>,
     /// Count up-to-date boards as outdated too.
@@ -128,7 +131,7 @@ pub struct UpgradeGoal {
     pub limit_s: u64,
 }
 
-impl UpgradeGoal {
+impl UpgradeGoal<'_> {
     /// Says why a board that reports this `image` is outdated, if it is.
     pub fn compare(
         &self,
@@ -146,7 +149,8 @@ impl UpgradeGoal {
         }
         let package = view.report(board).map(|it| it.status.manifest);
         if package.is_some_and(|it| it != self.package)
-            || has_other_setting(view, board, self.encrypt)
+            || view.has_other_settings(board, self.configuration)
+            || has_other_setting(view, board, self.configuration.settings.encrypt)
         {
             why.push(UpgradeReason::OtherConfiguration);
         }
@@ -159,6 +163,8 @@ impl UpgradeGoal {
         if entry.drained {
             why.push(UpgradeReason::Drained);
         }
+        let keeps_any_journal = self.keeps_journals && view.supports(board, VERSION_8);
+        let has_same_package = package == Some(self.package) && !self.without_key.contains(&name);
         Some(OutdatedBoard {
             name,
             number: board.0,
@@ -167,7 +173,7 @@ impl UpgradeGoal {
             why_ids: why,
             downtime: Vec::new(),
             limit_s: self.limit_s,
-            keeps_journal: package == Some(self.package),
+            keeps_journal: keeps_any_journal || has_same_package,
         })
     }
 }

@@ -1,10 +1,11 @@
 //! Drains and restarts one board at a time. Whatever goes wrong, the board is undrained before that is reported.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId, Incarnation};
 use cluster_proto::state::types::{Guest, Operation, Phase, Wanted};
+use tempfile::TempDir;
 
 use super::claim::{UpgradeClaim, running_image};
 use super::downtime::{self, Downtime, DowntimeKind, eviction, is_stuck};
@@ -98,6 +99,23 @@ pub fn loader_for<'a>(
             board.name
         ))
     })
+}
+
+/// Writes a board's package into a private folder, and checks its size.
+pub fn pack(
+    client: &mut Client,
+    board: &OutdatedBoard,
+    host: &dyn UpgradeHost,
+) -> Result<(TempDir, PathBuf)> {
+    let folder = tempfile::tempdir()
+        .map_err(|error| Code::File.error(format!("cannot create a temporary folder: {error}")))?;
+    let package = folder.path().join("boot.cpio");
+    host.pack(&board.name, &package)?;
+    let metadata = package
+        .metadata()
+        .map_err(|error| Error::file("read", &package, error))?;
+    check_package(client, board, host, metadata.len())?;
+    Ok((folder, package))
 }
 
 /// Takes one board through its restart.
@@ -196,15 +214,7 @@ impl Rollout<'_> {
 
     pub fn upgrade(&mut self, new: &NewImage<'_>, board: &OutdatedBoard) -> Result<End> {
         let mut loader = loader_for(self.client, board, new.host)?;
-        let scratch = tempfile::tempdir().map_err(|error| {
-            Code::File.error(format!("cannot create a temporary folder: {error}"))
-        })?;
-        let package = scratch.path().join("boot.cpio");
-        new.host.pack(&board.name, &package)?;
-        let metadata = package
-            .metadata()
-            .map_err(|error| Error::file("read", &package, error))?;
-        check_package(self.client, board, new.host, metadata.len())?;
+        let (_folder, package) = pack(self.client, board, new.host)?;
         if board.witness || board.holds_up_founding(&self.client.view()?) {
             return self.restart(new, board, &package, &mut *loader);
         }

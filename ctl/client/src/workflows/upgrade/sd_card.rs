@@ -123,6 +123,26 @@ impl<'a> SdCardLoader<'a> {
         }
     }
 
+    /// Has the board write the new files to its inactive partition, and read them back.
+    fn write(&mut self, client: &mut Client, board: &OutdatedBoard, package: &Path) -> Result<()> {
+        let name = &board.name;
+        if let Some(warning) = &self.firmware_warning {
+            client.step(format!("{name}: {warning}"));
+        }
+        let found = self.build(client, board, package)?;
+        upload(client, board.id(), &found)?;
+        let length = u64::from(found.image.length);
+        let meter = client.meter(format!("{name} writes its SD card"));
+        let written = self.run_step(client, board, CardStep::Write, move |state| {
+            meter.show_part(state.checked.into(), length)
+        })?;
+        if written.trouble != Trouble::None || u64::from(written.checked) != length {
+            return Err(refused(board, written.trouble));
+        }
+        client.step(format!("{name}: {} are on its SD card", Size(length)));
+        Ok(())
+    }
+
     /// Builds the partition image beside `package`. It holds the cluster's key, so it is private, and encrypted for the
     /// upload.
     fn build(
@@ -176,25 +196,27 @@ impl Loader for SdCardLoader<'_> {
         package: &Path,
         _: Duration,
     ) -> Result<()> {
-        let name = &board.name;
-        if let Some(warning) = &self.firmware_warning {
-            client.step(format!("{name}: {warning}"));
-        }
-        let found = self.build(client, board, package)?;
-        upload(client, board.id(), &found)?;
-        let length = u64::from(found.image.length);
-        let meter = client.meter(format!("{name} writes its SD card"));
-        let written = self.run_step(client, board, CardStep::Write, move |state| {
-            meter.show_part(state.checked.into(), length)
-        })?;
-        if written.trouble != Trouble::None || u64::from(written.checked) != length {
-            return Err(refused(board, written.trouble));
-        }
-        client.step(format!("{name}: {} are on its SD card", Size(length)));
+        self.write(client, board, package)?;
         // The board may restart before it has answered.
         match self.image.request(client, board, CardStep::Try)? {
             Some(state) if state.trouble != Trouble::None => Err(refused(board, state.trouble)),
             _ => Ok(()),
+        }
+    }
+
+    fn replace_package(
+        &mut self,
+        client: &mut Client,
+        board: &OutdatedBoard,
+        package: &Path,
+    ) -> Result<()> {
+        self.write(client, board, package)?;
+        match self
+            .run_step(client, board, CardStep::Install, |_| ())?
+            .trouble
+        {
+            Trouble::None => Ok(()),
+            trouble => Err(refused(board, trouble)),
         }
     }
 

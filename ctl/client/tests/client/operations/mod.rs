@@ -12,6 +12,7 @@ mod guests;
 mod kept_config;
 mod managed;
 mod members;
+mod membership;
 mod new_volumes;
 mod policies;
 mod pools;

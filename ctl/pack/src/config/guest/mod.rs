@@ -125,6 +125,8 @@ pub struct Shared<'s> {
     folder: &'s Path,
     pub cluster: Checked<&'s Name>,
     boards: &'s [ReadBoard],
+    /// True if the only board runs its guests without a cluster.
+    pub is_standalone: bool,
     pub lock: &'s Lock,
     /// The guests' names, and where they stand.
     pub names: HashMap<Name, Range<usize>>,
@@ -155,6 +157,7 @@ impl<'s> Shared<'s> {
             folder,
             cluster,
             boards,
+            is_standalone: false,
             lock,
             names: HashMap::new(),
             dhcp: DhcpOptions::default(),
@@ -280,7 +283,7 @@ pub fn read_machine(
         role,
         has_nic: !nic_tables.is_empty(),
         has_agent_port: machine.has_agent_port,
-        is_standalone: shared.boards.len() < 2,
+        is_standalone: shared.is_standalone,
     };
     let policy = policy::read(&mut keys, &context);
     let span = keys.span.clone();

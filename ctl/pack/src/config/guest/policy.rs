@@ -121,8 +121,8 @@ fn read_check(keys: &mut Keys<'_, '_, '_>, context: &CheckContext) -> Option<Gue
 fn obstacle(probe: &CheckProbe, context: &CheckContext) -> Option<(&'static str, String)> {
     match probe {
         _ if context.is_standalone => Some((
-            "a single board runs no `check`",
-            "add a second [[board]], or remove it".into(),
+            "a standalone board runs no `check`",
+            crate::config::cluster_table::CLUSTER_OF_ONE.into(),
         )),
         CheckProbe::Agent {} if !context.has_agent_port => Some((
             "this check needs a port for the guest agent",

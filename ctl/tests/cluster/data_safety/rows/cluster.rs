@@ -24,6 +24,12 @@ pub const ROWS: &[Row] = &[
         changes: &[],
     },
     Row {
+        title: "the setting for a single board changes",
+        covers: "cluster.standalone",
+        steps: &[Edit("patience", "standalone = false\npatience"), SAME],
+        changes: &[],
+    },
+    Row {
         title: "a key change is repeated, and ended too early",
         covers: "key renew, key done, file cluster.key.former",
         steps: &[

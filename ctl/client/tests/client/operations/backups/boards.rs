@@ -72,22 +72,26 @@ impl Rig<RealBoards> {
     }
 
     pub fn real_named(cluster: &str, tables: &str) -> Self {
+        Self::real_from(&(CLUSTER.replace("home", cluster) + tables), &BOARDS)
+    }
+
+    /// Boots these boards of a whole configuration.
+    pub fn real_from(configuration: &str, boards: &[&str]) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let path = |name| folder.path().join(name);
-        fs::write(
-            path("cluster.toml"),
-            CLUSTER.replace("home", cluster) + tables,
-        )
-        .unwrap();
+        fs::write(path("cluster.toml"), configuration).unwrap();
         fs::write(path("disks"), DISK_KERNEL).unwrap();
         fs::write(path("count.elf"), "a kernel that idles").unwrap();
         fs::write(path("rows.img"), "rows").unwrap();
         fs::write(path("seed.img"), "mail").unwrap();
-        let packages = BOARDS.map(|board| {
+        let packages = boards.iter().map(|board| {
             pack_board(&path("cluster.toml"), board, &path("boot.cpio")).unwrap();
             fs::read(path("boot.cpio")).unwrap()
         });
-        let boards = Boards::boot(packages.into(), BOARDS.map(|_| blank_disk()).into());
+        let boards = Boards::boot(
+            packages.collect(),
+            boards.iter().map(|_| blank_disk()).collect(),
+        );
         let boards = SharedBoards::new(boards);
         Self::of(RealBoards { boards, folder })
     }

@@ -1,7 +1,7 @@
 //! Backups of boards with the real pool and volume jobs, by the real restic.
 
 mod arrivals;
-mod boards;
+pub mod boards;
 mod damage;
 mod faults;
 mod model;

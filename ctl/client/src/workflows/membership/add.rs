@@ -1,0 +1,275 @@
+//! Adds a board to the configuration and to the cluster.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::manifest::Board;
+use cluster_proto::placement::pinned_by_volume;
+use cluster_proto::state::types::{Manager, Operation, Phase};
+use hearth_common::source::Source;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::file::ConfigurationFile;
+use super::repack;
+use crate::cluster::connection::parse_name;
+use crate::cluster::submit::submit;
+use crate::cluster::wait::wait_until;
+use crate::operations::replicas::names_of;
+use crate::operations::volumes::{CopiesRequest, plan_copies};
+use crate::plan::executor::{self, Effects, Request, refusal};
+use crate::workflows::kept_config;
+use crate::workflows::upgrade::UpgradeHost;
+use crate::{Client, ClusterView, Code, Done, Plan, Planned, Preview, Result, Wait, Waited};
+
+/// Asks to add a board. If the configuration has it already, what is left to do is done.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AddBoardRequest {
+    /// Its name.
+    pub name: String,
+    /// Its address with the prefix length, such as `10.7.0.2/24`. It gets the first board's `gateway`.
+    pub address: Option<String>,
+    /// Whether running guests with local volumes get a second copy of them.
+    pub second_copies: bool,
+    /// How long to wait for the board to join. Voters and copies follow only then.
+    pub wait: Wait,
+}
+
+/// What the new board boots from.
+pub trait NewBoard {
+    /// Makes its SD card, or starts it in a lab. The configuration has the board by then. Returns what the operator has
+    /// to do for it to start, if anything.
+    fn prepare(&self, client: &mut Client, name: &str) -> Result<Option<String>>;
+}
+
+/// A checked [`AddBoardRequest`].
+pub struct AddBoardPlan<'a> {
+    plan: Planned<AddBoard<'a>>,
+}
+
+struct AddBoard<'a> {
+    request: AddBoardRequest,
+    host: &'a dyn UpgradeHost,
+    board: &'a dyn NewBoard,
+    /// The guests that can get a second copy, as of the plan.
+    single_copies: Vec<String>,
+}
+
+/// Plans to add a board.
+///
+/// # Errors
+/// The name or address is taken, or another board is silent or needs an upgrade first.
+pub fn plan_add_board<'a>(
+    client: &mut Client,
+    request: &AddBoardRequest,
+    host: &'a dyn UpgradeHost,
+    board: &'a dyn NewBoard,
+) -> Result<AddBoardPlan<'a>> {
+    let request = AddBoard {
+        request: request.clone(),
+        host,
+        board,
+        single_copies: Vec::new(),
+    };
+    executor::plan(client, request).map(|plan| AddBoardPlan { plan })
+}
+
+impl AddBoardPlan<'_> {
+    /// The guests that get a second copy of their volumes, or would with `second_copies`.
+    pub fn single_copies(&self) -> &[String] {
+        &self.plan.request.single_copies
+    }
+}
+
+impl Plan for AddBoardPlan<'_> {
+    type Output = Done;
+
+    fn preview(&self) -> Preview {
+        self.plan.to_preview()
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Done> {
+        executor::execute(client, self.plan)
+    }
+}
+
+struct Found {
+    view: ClusterView,
+    edited: Source,
+    /// The running guests with local volumes, and their boards.
+    single_copies: Vec<(GuestId, BoardId)>,
+}
+
+impl Request for AddBoard<'_> {
+    type Found = Found;
+    type Output = Done;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Found)> {
+        let (name, view) = (&self.request.name, client.view()?);
+        parse_name(name)
+            .map_err(|rule| refusal(Code::InvalidRequest, format!("{name}: {rule}")))?;
+        let mut file = ConfigurationFile::parse(Source::read(&client.config().path)?)?;
+        let mut steps = Vec::from_iter(self.add_table(client, &mut file)?);
+        let number = client.outline.find(name);
+        if number.is_none_or(|it| view.report(it).is_none()) {
+            steps.push(format!(
+                "{name} gets its boot package, and joins when it is switched on"
+            ));
+        }
+        steps.push("the other boards get new boot packages; none of them restarts".into());
+        let single_copies = single_copies(&view);
+        for &(guest, home) in single_copies.iter().filter(|_| self.request.second_copies) {
+            let guest = view.guest_name(guest);
+            file.place_volumes(&guest, 2, &view.board_name(home));
+            steps.push(format!("guest {guest} gets a second copy of its volumes"));
+        }
+        let edited = file.finish();
+        let except = number.filter(|it| view.report(*it).is_none());
+        repack::check(client, &view, self.host, &edited, except)?;
+        let found = Found {
+            view,
+            edited,
+            single_copies,
+        };
+        Ok((Effects::steps(steps), found))
+    }
+
+    fn pin(&mut self, _: &Client, found: &Found) {
+        let names = found
+            .single_copies
+            .iter()
+            .map(|it| found.view.guest_name(it.0));
+        self.single_copies = names.collect();
+    }
+
+    fn run(&self, client: &mut Client, found: Found, _: &Effects) -> Result<Done> {
+        self.add(client, &found).map_err(|error| {
+            let name = &self.request.name;
+            error.map_message(|why| format!("{why}. `hearth board add {name}` continues from here"))
+        })
+    }
+}
+
+impl AddBoard<'_> {
+    /// Adds the `[[board]]` unless the file has it, and returns the plan's line for that.
+    fn add_table(&self, client: &Client, file: &mut ConfigurationFile) -> Result<Option<String>> {
+        let AddBoardRequest { name, address, .. } = &self.request;
+        let written = |board: &Board| {
+            board
+                .address
+                .map(|it| format!("{}/{}", it.address(), it.prefix()))
+        };
+        match (
+            client.outline.used().find(|it| it.name.as_str() == name),
+            address,
+        ) {
+            (Some(known), _)
+                if known.witness || address.is_some() && written(known) != *address =>
+            {
+                let why =
+                    format!("the cluster has another {name} already: choose a different name");
+                Err(refusal(Code::AlreadyExists, why))
+            }
+            (Some(_), _) => Ok(None),
+            (None, None) => Err(refusal(
+                Code::InvalidRequest,
+                format!("{name} needs an address"),
+            )),
+            (None, Some(address)) => {
+                let first = client.outline.used().next();
+                let gateway = first
+                    .and_then(|it| it.address?.gateway())
+                    .map(|it| it.to_string());
+                file.add_board(name, address, gateway.as_deref());
+                let path = client.config().path.display();
+                Ok(Some(format!("{path} gets board {name} at {address}")))
+            }
+        }
+    }
+
+    fn add(&self, client: &mut Client, found: &Found) -> Result<Done> {
+        let AddBoardRequest { name, wait, .. } = &self.request;
+        let (wanted, edition) = repack::write(client, &found.edited)?;
+        let board = client.board(name)?;
+        submit(client, Operation::Follow { edition })?;
+        // A voter that the cluster does not know would pass for a removed one, and another board would get its vote.
+        let admit = Operation::Admit {
+            board,
+            name: name.as_str().try_into().unwrap_or_default(),
+            witness: false,
+            edition,
+        };
+        submit(client, admit)?;
+        repack::run(client, self.host, &wanted, edition)?;
+        kept_config::keep(client);
+        let next = match found.view.report(board) {
+            Some(_) => None,
+            None => self.board.prepare(client, name)?,
+        };
+        client.notes(&next);
+
+        let unfinished =
+            format!("{name} is not added yet. `hearth board add {name}` continues from here");
+        if !wait.waits() {
+            return Ok(Done::new(unfinished));
+        }
+        let mut waited = wait_until(client, wait.timeout(), &mut |view| {
+            let has_joined = view.state.tenure(board).0 != 0 && view.report(board).is_some();
+            Vec::from_iter((!has_joined).then(|| format!("waiting for {name} to join")))
+        })?;
+        if waited == Waited::Complete {
+            // Its SD card may be from an earlier attempt.
+            repack::run(client, self.host, &wanted, edition)?;
+            waited = repack::wait_for_voters(client, &wanted)?;
+        }
+        if waited == Waited::Complete && self.request.second_copies {
+            let planned = found
+                .single_copies
+                .iter()
+                .map(|it| found.view.guest_name(it.0));
+            planned
+                .into_iter()
+                .try_for_each(|guest| add_copy(client, &guest))?;
+        }
+        let mut done = format!("{name} is in the cluster");
+        if wanted.seats.boards().len() == 1 {
+            done += ". One of two boards has the only vote, so add a third board or a witness to survive its loss";
+        }
+        Ok(Done::after(waited, done, unfinished + ":"))
+    }
+}
+
+/// The running guests with local volumes that could use another board, and their boards. Groups and Kubernetes decide
+/// about their guests' copies themselves.
+fn single_copies(view: &ClusterView) -> Vec<(GuestId, BoardId)> {
+    let state = &view.state;
+    let guests = state.guests().filter(|&(id, _, guest)| {
+        guest.phase == Phase::Running
+            && guest.spec.allowed.len() != 1
+            && state.successor(id).is_none()
+            && matches!(
+                state.manager(id),
+                Manager::File | Manager::Command | Manager::Api
+            )
+    });
+    guests
+        .filter_map(|it| Some((it.0, pinned_by_volume(state, it.0)?)))
+        .collect()
+}
+
+fn add_copy(client: &mut Client, guest: &str) -> Result<()> {
+    let view = client.view()?;
+    let Some(volume) = names_of(&view.state, view.guest_named(guest)?)
+        .into_iter()
+        .next()
+    else {
+        return Ok(());
+    };
+    let request = CopiesRequest {
+        name: volume.to_string(),
+        copies: 2,
+        to: None,
+        from: None,
+        wait: Wait::Unlimited,
+    };
+    plan_copies(client, &request)?.execute(client).map(drop)
+}

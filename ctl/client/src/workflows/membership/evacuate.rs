@@ -1,0 +1,243 @@
+//! Takes the guests and the copies of their volumes off a board that is to be removed.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::placement::{fits_elsewhere, pinned_by_volume};
+use cluster_proto::state::types::{Phase, Protection};
+
+use crate::cluster::wait::wait_until;
+use crate::operations::boards::drain::{shutdown_blockers, start_drain};
+use crate::operations::migrate::{MigrateRequest, plan_migrate};
+use crate::operations::replicas::{boards_of, names_of};
+use crate::operations::volumes::disks::is_to_run;
+use crate::operations::volumes::drop_replica::replica_loss;
+use crate::operations::volumes::{CopiesRequest, MoveRequest, plan_copies, plan_move};
+use crate::plan::executor::{Effects, refusal};
+use crate::workflows::apply::can_take_copy;
+use crate::{Client, ClusterView, Code, Loss, Plan, Planned, Result, Wait};
+
+/// What becomes of a guest's volumes on the board.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fate {
+    /// They are local, and go with the guest.
+    Migrate,
+    /// Another board gets that copy.
+    MoveCopy,
+    /// No board is left for that copy, so the guest keeps so many.
+    DropCopy(u8),
+}
+
+/// The way off a board for all that is on it.
+pub struct Evacuation {
+    board: BoardId,
+    name: String,
+    /// The guests with volumes there, by name.
+    volumes: Vec<(String, Fate)>,
+}
+
+impl Evacuation {
+    /// Checks that no guest is left without a board or its data.
+    pub fn check(
+        client: &mut Client,
+        view: &ClusterView,
+        board: BoardId,
+    ) -> Result<(Effects, Self)> {
+        let (state, name) = (&view.state, view.board_name(board));
+        let (mut steps, mut losses, mut volumes) = (Vec::new(), Vec::<Loss>::new(), Vec::new());
+        for (id, _, guest) in state.guests().filter(|it| !state.is_successor(it.0)) {
+            let fate = fate(view, id, board);
+            if let Some(why) = obstacle(view, id, board, fate) {
+                return Err(refusal(Code::Conflict, why));
+            }
+            let guest = guest.spec.name.to_string();
+            match fate {
+                Some(Fate::Migrate) => {
+                    steps.push(format!("guest {guest} migrates with its volumes"))
+                }
+                _ if view.owner(id) == Some(board) => {
+                    steps.push(format!("guest {guest} leaves {name}"))
+                }
+                _ => {}
+            }
+            match fate {
+                Some(Fate::MoveCopy) => {
+                    steps.push(format!(
+                        "another board gets the copy of the volumes of {guest}"
+                    ));
+                }
+                Some(Fate::DropCopy(_)) => losses.push(replica_loss(client, view, id, board)?),
+                Some(Fate::Migrate) | None => {}
+            }
+            volumes.extend(fate.map(|it| (guest, it)));
+        }
+        let evacuation = Self {
+            board,
+            name,
+            volumes,
+        };
+        Ok((Effects::steps(steps).losing_in(view, losses), evacuation))
+    }
+
+    /// The guests with volumes on the board.
+    pub fn guests(&self) -> impl Iterator<Item = &str> {
+        self.volumes.iter().map(|it| it.0.as_str())
+    }
+
+    /// Empties the board, and leaves it drained.
+    pub fn run(&self, client: &mut Client, approved: &Effects) -> Result<()> {
+        let (board, wait) = (self.board, Wait::Unlimited);
+        start_drain(client, board, None)?;
+        for (guest, _) in self.volumes.iter().filter(|it| it.1 == Fate::Migrate) {
+            let request = MigrateRequest {
+                guest: guest.clone(),
+                to: None,
+                downtime_ms: None,
+                wait,
+            };
+            let plan = plan_migrate(client, &request)?;
+            execute(client, plan, approved, &format!("hearth migrate {guest}"))?;
+        }
+        let waited = wait_until(client, None, &mut |view| {
+            let mut pending = shutdown_blockers(view, board);
+            // Only a running guest's copies can change.
+            let guests = self.guests().filter_map(|it| view.guest_named(it).ok());
+            let starting = guests.filter(|it| is_to_run(view, *it) && !runs(view, *it));
+            pending.extend(starting.map(|it| format!("{} is starting", view.guest_name(it))));
+            pending
+        })?;
+        if let Some(code) = waited.code() {
+            return Err(code.error(format!("{} still has guests", self.name)));
+        }
+        self.volumes
+            .iter()
+            .try_for_each(|(guest, fate)| self.release_copy(client, guest, *fate, approved))
+    }
+
+    fn release_copy(
+        &self,
+        client: &mut Client,
+        guest: &str,
+        fate: Fate,
+        approved: &Effects,
+    ) -> Result<()> {
+        let (view, from) = (client.view()?, Some(self.name.clone()));
+        let id = view.guest_named(guest)?;
+        match (fate, names_of(&view.state, id).first()) {
+            (Fate::MoveCopy, _) => {
+                let request = MoveRequest {
+                    guest: guest.into(),
+                    to: None,
+                    from,
+                    wait: Wait::Unlimited,
+                };
+                let plan = plan_move(client, &request)?;
+                execute(
+                    client,
+                    plan,
+                    approved,
+                    &format!("hearth volume move {guest} --from {}", self.name),
+                )
+            }
+            (Fate::DropCopy(copies), Some(volume)) => {
+                let request = CopiesRequest {
+                    name: volume.to_string(),
+                    copies,
+                    to: None,
+                    from: from.filter(|_| copies > 1),
+                    wait: Wait::Unlimited,
+                };
+                let plan = plan_copies(client, &request)?;
+                execute(
+                    client,
+                    plan,
+                    approved,
+                    &format!("hearth volume copies {volume} {copies}"),
+                )
+            }
+            (Fate::Migrate | Fate::DropCopy(_), _) => Ok(()),
+        }
+    }
+}
+
+/// Executes one step, unless it destroys more than the plan has named. `command` does the same, and asks.
+fn execute<R>(
+    client: &mut Client,
+    plan: Planned<R>,
+    approved: &Effects,
+    command: &str,
+) -> Result<()>
+where
+    Planned<R>: Plan,
+{
+    let is_approved = |loss: &&Loss| {
+        let mut approved = approved.losses.iter();
+        approved
+            .any(|it| (it.kind, &it.subject, &it.board) == (loss.kind, &loss.subject, &loss.board))
+    };
+    match plan.destroys.iter().find(|it| !is_approved(it)) {
+        Some(loss) => {
+            Err(Code::ConfirmationRequired.error(format!("{loss}. If you agree, run `{command}`")))
+        }
+        None => plan.execute(client).map(drop),
+    }
+}
+
+fn runs(view: &ClusterView, id: GuestId) -> bool {
+    view.state
+        .guest(id)
+        .is_some_and(|it| it.phase == Phase::Running)
+}
+
+fn fate(view: &ClusterView, id: GuestId, board: BoardId) -> Option<Fate> {
+    if pinned_by_volume(&view.state, id) == Some(board) {
+        return Some(Fate::Migrate);
+    }
+    let replicas = view.state.replicas(id).filter(|it| it.boards.has(board))?;
+    let mut others = (view.state.board_set() - replicas.boards).iter();
+    Some(match others.any(|it| can_take_copy(view, id, it)) {
+        true => Fate::MoveCopy,
+        false => Fate::DropCopy(replicas.rules.copies - 1),
+    })
+}
+
+/// Why a guest keeps the board from being removed, and what to do.
+fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>) -> Option<String> {
+    let (state, guest, name) = (&view.state, view.guest_name(id), view.board_name(board));
+    let is_here = view.owner(id) == Some(board);
+    if state.guest(id)?.spec.allowed == BoardSet::of(board) {
+        return Some(format!(
+            "guest {guest} may run only on {name}. Change its `allowed`, or delete it"
+        ));
+    }
+    if let Some(advice) = view.arm_advice(board).filter(|_| is_here) {
+        return Some(format!("guest {guest} waits for {name}. {advice}"));
+    }
+    let has_data_elsewhere = !state.with_data(id).without(board).is_empty();
+    match fate {
+        Some(Fate::Migrate) if !view.is_heard(board) => Some(format!(
+            "guest {guest} has its only volumes on {name}, which does not answer. `hearth backup restore {guest}` \
+             continues from its last backup; `hearth guest stop {guest} --wait` and `hearth guest delete {guest}` give \
+             it up"
+        )),
+        Some(Fate::MoveCopy | Fate::DropCopy(_)) if !view.is_heard(board) && !has_data_elsewhere => {
+            let other = view.board_name(boards_of(state, id).without(board).iter().next()?);
+            Some(format!(
+                "only {name} has all the data of guest {guest}. If it is gone for good, `hearth volume force {guest} \
+                 --board {other}` continues from an older copy"
+            ))
+        }
+        Some(_) if state.successor(id).is_some() => Some(format!(
+            "guest {guest} has volumes on {name}, and a pending change. Run `hearth guest reboot {guest}` first"
+        )),
+        Some(_) if !is_to_run(view, id) => Some(format!(
+            "guest {guest} has volumes on {name}, and only a running guest's can move. Run `hearth guest start {guest}` \
+             first, or delete it"
+        )),
+        Some(Fate::DropCopy(1)) if state.protection_state(id).wanted != Protection::None => Some(format!(
+            "guest {guest} is protected, and would have one copy left. Run `hearth protect {guest} --off` first"
+        )),
+        Some(Fate::Migrate) => None,
+        _ => (is_here && !fits_elsewhere(state, id, board)).then(|| {
+            format!("no other board can run guest {guest} (`hearth why {guest}`). Stop it, or free memory")
+        }),
+    }
+}

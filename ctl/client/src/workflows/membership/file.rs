@@ -1,0 +1,250 @@
+//! Edits the boards of `cluster.toml`, and the keys of guests that depend on them. Comments stay.
+
+use hearth_common::source::Source;
+use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value, value};
+
+use crate::{Code, Result};
+
+/// The keys of a disk that need several copies.
+const REPLICA_KEYS: [&str; 4] = ["min_copies", "replica_timeout", "patience", "replace_after"];
+
+/// A configuration that is being edited.
+pub struct ConfigurationFile {
+    source: Source,
+    document: DocumentMut,
+}
+
+impl ConfigurationFile {
+    pub fn parse(source: Source) -> Result<Self> {
+        let document = source.text.parse().map_err(|_| {
+            Code::InvalidRequest.error(format!(
+                "{} has mistakes: `hearth apply --dry-run` lists them",
+                source.path.display()
+            ))
+        })?;
+        Ok(Self { source, document })
+    }
+
+    /// The edited text. It keeps the file's line endings.
+    pub fn finish(self) -> Source {
+        let mut text = self.document.to_string();
+        if self.source.text.contains("\r\n") {
+            text = text.replace("\r\n", "\n").replace('\n', "\r\n");
+        }
+        Source {
+            text,
+            ..self.source
+        }
+    }
+
+    /// Adds a `[[board]]` after the others.
+    pub fn add_board(&mut self, name: &str, address: &str, gateway: Option<&str>) {
+        let mut table = Table::new();
+        (table["name"], table["address"]) = (value(name), value(address));
+        table.extend(gateway.map(|it| ("gateway", it)));
+        match self
+            .document
+            .entry("board")
+            .or_insert(ArrayOfTables::new().into())
+        {
+            Item::ArrayOfTables(tables) => tables.push(table),
+            Item::Value(Value::Array(inline)) => inline.push(table.into_inline_table()),
+            _ => {}
+        }
+    }
+
+    /// Removes a board or witness, and its name from every `allowed`.
+    pub fn remove_board(&mut self, name: &str) {
+        for kind in ["board", "witness"] {
+            match self.document.get_mut(kind) {
+                Some(Item::ArrayOfTables(tables)) => tables.retain(|it| !is_called(it, name)),
+                Some(Item::Value(Value::Array(inline))) => {
+                    inline.retain(|it| it.as_inline_table().is_none_or(|it| !is_called(it, name)));
+                }
+                _ => {}
+            }
+        }
+        for kind in ["guest", "group"] {
+            for table in tables(self.document.get_mut(kind)) {
+                if let Some(allowed) = table.get_mut("allowed").and_then(Item::as_array_mut)
+                    && allowed.iter().any(|it| it.as_str() == Some(name))
+                {
+                    allowed.retain(|it| it.as_str() != Some(name));
+                    allowed.fmt();
+                }
+                if table.get("board").and_then(Item::as_str) == Some(name) {
+                    table.remove("board");
+                }
+            }
+        }
+    }
+
+    /// The guests whose `board` is this one. Without that key it is the first.
+    pub fn guests_at_home_on(&mut self, board: &str) -> Vec<String> {
+        let is_first = self.is_first_board(board);
+        let guests = tables(self.document.get_mut("guest")).into_iter();
+        let guests = guests.filter(|it| {
+            it.get("board")
+                .map_or(is_first, |it| it.as_str() == Some(board))
+        });
+        guests
+            .filter_map(|it| Some(it.get("name")?.as_str()?.into()))
+            .collect()
+    }
+
+    /// The largest `copies` of a guest's disks; zero if none has that key.
+    pub fn copies(&mut self, guest: &str) -> usize {
+        let guests = tables(self.document.get_mut("guest")).into_iter();
+        let disks = guests
+            .filter(|it| is_called(&**it, guest))
+            .flat_map(|it| tables(it.get_mut("disk")));
+        let copies = disks.filter_map(|it| it.get("copies")?.as_integer()?.try_into().ok());
+        copies.max().unwrap_or(0)
+    }
+
+    fn is_first_board(&mut self, name: &str) -> bool {
+        let boards = tables(self.document.get_mut("board"));
+        boards.first().is_some_and(|it| is_called(&**it, name))
+    }
+
+    /// Keeps a single board from being standalone.
+    pub fn stay_cluster(&mut self) {
+        if let Some(cluster) = self
+            .document
+            .get_mut("cluster")
+            .and_then(Item::as_table_like_mut)
+        {
+            set(cluster, "standalone", false);
+        }
+    }
+
+    /// Gives a guest's volumes so many copies, of which the first is on `home`. Does nothing if the file lacks the
+    /// guest.
+    pub fn place_volumes(&mut self, guest: &str, copies: u8, home: &str) {
+        let is_default = self.is_first_board(home);
+        let mut guests = tables(self.document.get_mut("guest")).into_iter();
+        let Some(guest) = guests.find(|it| is_called(&**it, guest)) else {
+            return;
+        };
+        if !is_default || guest.contains_key("board") {
+            set(guest, "board", home);
+        }
+        for disk in tables(guest.get_mut("disk")) {
+            if copies == 1 {
+                for key in REPLICA_KEYS.into_iter().chain(["copies"]) {
+                    disk.remove(key);
+                }
+            } else if disk.contains_key("volume") || disk.contains_key("copies") {
+                let copies = i64::from(copies);
+                set(disk, "copies", copies);
+                if disk.get("min_copies").and_then(Item::as_integer) > Some(copies) {
+                    set(disk, "min_copies", copies);
+                }
+            }
+        }
+    }
+}
+
+/// The tables of an array, whether they have headers or braces.
+fn tables(item: Option<&mut Item>) -> Vec<&mut dyn TableLike> {
+    match item {
+        Some(Item::ArrayOfTables(all)) => all.iter_mut().map(|it| it as _).collect(),
+        Some(Item::Value(Value::Array(all))) => {
+            let inline = all.iter_mut().filter_map(Value::as_inline_table_mut);
+            inline.map(|it| it as _).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn is_called(table: &dyn TableLike, name: &str) -> bool {
+    table.get("name").and_then(Item::as_str) == Some(name)
+}
+
+/// Sets a key, and keeps the comment behind its value.
+fn set(table: &mut dyn TableLike, key: &str, new: impl Into<Value>) {
+    let mut new = new.into();
+    match table.get_mut(key).and_then(Item::as_value_mut) {
+        Some(old) => {
+            *new.decor_mut() = old.decor().clone();
+            *old = new;
+        }
+        None => _ = table.insert(key, new.into()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ONE: &str = "\
+[cluster]
+name = \"home\"
+standalone = false
+
+[[board]]   # in the hall
+name = \"alpha\"
+address = \"10.7.0.1/24\"
+
+# The shop.
+[[guest]]
+name = \"db\"
+
+[[guest.disk]]
+volume = \"data\"   # the orders
+
+[[guest.disk]]
+image = \"tools.img\"
+";
+
+    fn edited(text: &str, edit: impl FnOnce(&mut ConfigurationFile)) -> String {
+        let (path, text) = ("cluster.toml".into(), text.into());
+        let mut file = ConfigurationFile::parse(Source { path, text }).unwrap();
+        edit(&mut file);
+        file.finish().text
+    }
+
+    #[test]
+    fn removing_a_board_undoes_adding_it() {
+        for one in [ONE.to_string(), ONE.replace('\n', "\r\n")] {
+            let two = edited(&one, |file| {
+                file.add_board("beta", "10.7.0.2/24", None);
+                file.place_volumes("db", 2, "alpha");
+            });
+            let at = |text| two.find(text).unwrap();
+            assert!(
+                at("alpha") < at("beta") && at("beta") < at("# The shop."),
+                "{two}"
+            );
+            assert_eq!(two.matches("copies = 2").count(), 1, "{two}");
+            let again = edited(&two, |file| {
+                file.remove_board("beta");
+                file.place_volumes("db", 1, "alpha");
+                file.stay_cluster();
+            });
+            assert_eq!(again, one);
+        }
+    }
+
+    #[test]
+    fn guests_no_longer_name_a_removed_board() {
+        let text = "\
+cluster.name = 'home'
+board = [{ name = 'a' }, { name = 'b' }, { name = 'c' }]
+[[guest]]
+name = 'db'
+board = 'a'
+allowed = ['a', 'b', 'c']
+disk = [{ volume = 'data', copies = 3, min_copies = 3 }]
+";
+        let text = edited(text, |file| {
+            file.remove_board("a");
+            file.place_volumes("db", 2, "c");
+        });
+        assert!(
+            !text.contains("'a'") && text.contains("board = \"c\""),
+            "{text}"
+        );
+        assert!(text.contains("copies = 2, min_copies = 2"), "{text}");
+    }
+}

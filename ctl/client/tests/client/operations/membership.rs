@@ -1,0 +1,234 @@
+//! A cluster grows from one board and shrinks again, on boards with real pools and journals.
+
+use std::cell::Cell;
+use std::fs::{self, File};
+use std::path::Path;
+use std::time::Duration;
+
+use hearth_client::membership::{NewBoard, plan_add_board, plan_remove_board};
+use hearth_client::upgrade::{Loader, OutdatedBoard, UpgradeHost};
+use hearth_client::volumes::plan_copies;
+use hearth_client::{Client, Code, Done, Plan as _, Result};
+use test_boards::Io;
+
+use super::backups::boards::{RealBoards, blank_disk};
+use super::rig::*;
+
+const ONE_BOARD: &str = "\
+[cluster]
+name = 'home'
+standalone = false
+patience = 1500
+
+[[board]]
+name = 'alpha' # under the stairs
+address = '10.7.0.1/24'
+
+[[guest]]
+name = 'db'
+memory = 16
+kernel = 'disks'
+nic = [{}]
+disk = [{ image = 'rows.img', volume = 'data', size = 4 }]
+";
+
+/// The operator, who writes the boards' packages.
+struct Home {
+    rig: Rig<RealBoards>,
+    /// While this is set, no package can be replaced.
+    has_broken_cards: Cell<bool>,
+}
+
+impl Home {
+    fn new() -> Self {
+        Self {
+            rig: Rig::real_from(ONE_BOARD, &["alpha"]),
+            has_broken_cards: Cell::new(false),
+        }
+    }
+
+    fn add(&self, client: &mut Client, board: usize) -> Result<Done> {
+        let address = format!("10.7.0.{}/24", board + 1);
+        let request = request!("name": BOARDS[board], "address": address, "second_copies": true, "wait": "unlimited");
+        plan_add_board(client, request, self, self)?.execute(client)
+    }
+
+    fn remove(&self, client: &mut Client, board: usize) -> Result<Done> {
+        plan_remove_board(client, request!("name": BOARDS[board]), self)?.execute(client)
+    }
+
+    /// Checks the word that `db` wrote last, and has it write the next one.
+    #[track_caller]
+    fn assert_data(&self, last: &str, next: &str) {
+        self.rig.boards(|boards| {
+            assert!(boards.wait(Duration::from_secs(60), |it| it.owner("db").is_some()));
+            assert!(
+                boards
+                    .io("db", Io::Read(0, 512))
+                    .starts_with(last.as_bytes())
+            );
+            boards.write("db", 0, next.as_bytes());
+        });
+    }
+
+    /// Checks the number of voters, and that the file and the cluster agree.
+    #[track_caller]
+    fn assert_voters(&self, voters: usize) {
+        let client = &mut self.rig.connect();
+        assert_eq!(client.view().unwrap().state.seats.boards().len(), voters);
+        let plan = hearth_client::apply::plan_apply(client, request!()).unwrap();
+        assert_eq!(plan.preview().steps, [""; 0]);
+    }
+}
+
+impl NewBoard for Home {
+    fn prepare(&self, _: &mut Client, name: &str) -> Result<Option<String>> {
+        let package = self.rig.path("new.cpio");
+        self.pack(name, &package)?;
+        let package = fs::read(package).unwrap();
+        self.rig.boards(|it| it.add(package, blank_disk()));
+        Ok(None)
+    }
+}
+
+impl UpgradeHost for Home {
+    fn image_id(&self) -> u64 {
+        1
+    }
+
+    fn pack(&self, board: &str, to: &Path) -> Result<()> {
+        pack_board(&self.rig.path("cluster.toml"), board, to)
+    }
+
+    fn check_package(&self, _: u64) -> Result<()> {
+        Ok(())
+    }
+
+    fn check_firmware(&self) -> Result<Option<String>> {
+        unreachable!("these boards have no boot partitions")
+    }
+
+    fn write_boot_partition(&self, _: &File, _: u64, _: &str, _: &Path) -> Result<u64> {
+        unreachable!("these boards have no boot partitions")
+    }
+
+    fn external_loader(&self) -> Option<Box<dyn Loader + '_>> {
+        Some(Box::new(self))
+    }
+}
+
+impl Loader for &Home {
+    fn replace_package(
+        &mut self,
+        _: &mut Client,
+        board: &OutdatedBoard,
+        package: &Path,
+    ) -> Result<()> {
+        if self.has_broken_cards.get() {
+            return Err(Code::Failed.error("the card cannot be written"));
+        }
+        let board = BOARDS.iter().position(|it| *it == board.name).unwrap();
+        let package = fs::read(package).unwrap();
+        self.rig.boards(|it| it.replace_package(board, package));
+        Ok(())
+    }
+
+    fn start_trial(
+        &mut self,
+        _: &mut Client,
+        _: &OutdatedBoard,
+        _: &Path,
+        _: Duration,
+    ) -> Result<()> {
+        unreachable!("no board restarts")
+    }
+
+    fn commit(&mut self, _: &mut Client, _: &OutdatedBoard) -> Result<()> {
+        unreachable!("no board restarts")
+    }
+
+    fn roll_back(&mut self, _: &mut Client, _: &OutdatedBoard) -> Result<()> {
+        unreachable!("no board restarts")
+    }
+}
+
+#[test]
+fn a_guest_keeps_its_data_from_one_board_to_three_and_back() {
+    let home = Home::new();
+    let client = &mut home.rig.connect();
+    home.assert_data("rows", "one.");
+    home.add(client, BETA).unwrap();
+    home.assert_voters(1);
+    home.assert_data("one.", "two.");
+    home.add(client, GAMMA).unwrap();
+    home.assert_voters(3);
+
+    home.rig.power(ALPHA, false);
+    home.assert_data("two.", "gone");
+    home.remove(client, ALPHA).unwrap();
+    home.assert_voters(1);
+    home.assert_data("gone", "two.");
+    home.remove(client, BETA).unwrap();
+    home.rig.power(BETA, false);
+    home.rig.power(GAMMA, true);
+    home.assert_voters(1);
+    home.assert_data("two.", "one.");
+    assert_fails(home.remove(client, GAMMA), Code::Conflict);
+}
+
+#[test]
+fn no_second_board_is_made_while_the_first_has_its_old_package() {
+    let home = Home::new();
+    let client = &mut home.rig.connect();
+    home.assert_data("rows", "one.");
+    home.has_broken_cards.set(true);
+    let error = home.add(client, BETA).unwrap_err();
+    assert!(
+        error
+            .to_string()
+            .contains("`hearth board add beta` continues"),
+        "{error}"
+    );
+    assert!(!home.rig.path("new.cpio").exists());
+
+    home.rig.power(ALPHA, true);
+    home.assert_data("one.", "more");
+    home.has_broken_cards.set(false);
+    home.add(&mut home.rig.client(), BETA).unwrap();
+    for board in [ALPHA, BETA] {
+        home.rig.boards(|it| it.turn_on(board));
+    }
+    home.assert_voters(1);
+    let copy = home.rig.boards(|it| it.read(BETA, "data", 4));
+    assert_eq!(copy.unwrap(), b"more");
+    let file = fs::read_to_string(home.rig.path("cluster.toml")).unwrap();
+    assert!(
+        file.contains("# under the stairs") && file.contains("copies = 2"),
+        "{file}"
+    );
+}
+
+#[test]
+fn a_removal_continues_after_a_copy_was_dropped_and_installs_no_untried_settings() {
+    let home = Home::new();
+    let client = &mut home.rig.connect();
+    home.assert_data("rows", "one.");
+    home.add(client, BETA).unwrap();
+    let request = request!("name": "data", "copies": 1, "wait": "unlimited");
+    plan_copies(client, request)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+
+    home.rig.edit("10.7.0.1/24", "10.7.0.1/16");
+    let error = home.remove(&mut home.rig.client(), BETA).unwrap_err();
+    assert!(
+        error.to_string().contains("other settings for alpha"),
+        "{error}"
+    );
+    home.rig.edit("10.7.0.1/16", "10.7.0.1/24");
+    assert_fails(home.remove(client, GAMMA), Code::NotFound);
+    home.remove(client, BETA).unwrap();
+    home.assert_voters(1);
+    home.assert_data("one.", "more");
+}

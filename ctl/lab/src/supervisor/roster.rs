@@ -1,0 +1,123 @@
+//! Boards that come to a running lab and leave it, and packages that are replaced while their board runs.
+
+use std::path::Path;
+
+use hearth_common::report::Failure;
+use hearth_pack::DiskFormat;
+use hearth_pack::disk::{Access, Disk, VolumeRegion};
+use nix::sys::signal::Signal;
+
+use super::super::board::Board;
+use super::super::plan::{BoardKind, BoardPlan, Emulated, LAB_LINK, MAX_BOARDS, mac};
+use super::super::protocol::check_name;
+use super::super::switch::Segment;
+use super::Supervisor;
+use super::clients::{Reply, Waiting, done};
+use super::trials::copy;
+
+impl Supervisor<'_> {
+    /// Starts a board from `package`. A new one is built like the first, and gets a disk if that has one.
+    pub fn add_board(&mut self, name: &str, package: &Path) -> Result<Reply, String> {
+        let board = match self.boards.iter().position(|it| it.plan.name == name) {
+            Some(board) => board,
+            None => self.plug_in(name)?,
+        };
+        self.boards[board].is_removed = false;
+        self.replace_package(board, package)?;
+        self.start_again(board)
+    }
+
+    fn plug_in(&mut self, name: &str) -> Result<usize, String> {
+        check_name(name)?;
+        if name == LAB_LINK || self.boards.len() == MAX_BOARDS {
+            return Err(format!(
+                "lab {} has no place for a board {name}",
+                self.plan.name
+            ));
+        }
+        let first = self.boards.iter().find_map(|it| match &it.plan.what {
+            BoardKind::Emulated(emulated) if !it.is_removed => Some(emulated),
+            _ => None,
+        });
+        let first = first.ok_or("the lab has no board that a new one could be like")?;
+        let disk = first
+            .disk
+            .as_ref()
+            .map(|it| it.with_file_name(format!("{name}.img")));
+        if let Some((model, disk)) = first
+            .disk
+            .as_ref()
+            .zip(disk.as_ref())
+            .filter(|it| !it.1.exists())
+        {
+            make_disk_like(model, disk).map_err(|failure| match failure {
+                Failure::Trouble(why) => why,
+                _ => format!("cannot make {}", disk.display()),
+            })?;
+        }
+        let plan = BoardPlan {
+            name: name.into(),
+            mac: mac(self.boards.len()),
+            link: None,
+            what: BoardKind::Emulated(Emulated {
+                disk,
+                ..first.clone()
+            }),
+        };
+        let port = self.switch.add(name, Segment::Network);
+        self.ports.add();
+        self.boards
+            .push(Board::new(plan, (port, None), &self.plan.folder)?);
+        self.revive.push(false);
+        self.trials.push(None);
+        Ok(self.boards.len() - 1)
+    }
+
+    /// Switches a board off, and no longer lists it. Its disk stays.
+    pub fn remove_board(&mut self, name: &str) -> Result<Reply, String> {
+        let Ok(board) = self.board(name) else {
+            return Ok(Reply::Now(done(format!("there is no board {name}"))));
+        };
+        self.boards[board].is_removed = true;
+        self.end_trial(board);
+        self.note(&format!("board {name} is removed"));
+        if self.boards[board].process.is_some() {
+            self.boards[board].signal(Signal::SIGKILL)?;
+        }
+        Ok(Reply::Later(Waiting::Ended(board)))
+    }
+
+    /// Gives a board another package for its next start.
+    pub fn install(&mut self, name: &str, package: &Path) -> Result<Reply, String> {
+        let board = self.board(name)?;
+        if self.trials[board].is_some() {
+            return Err(format!("board {name} is on trial"));
+        }
+        self.replace_package(board, package)?;
+        Ok(Reply::Now(done(format!(
+            "board {name} has another package"
+        ))))
+    }
+
+    fn replace_package(&mut self, board: usize, package: &Path) -> Result<(), String> {
+        let file = self.file(&self.boards[board].plan.name, "cpio");
+        // QEMU keeps its initrd mapped, so the old file must not be written to.
+        let new = copy(Some(package), file.with_extension("new"))?.unwrap_or_default();
+        std::fs::rename(new, &file)
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        self.boards[board].plan.what.take(None, Some(file))
+    }
+}
+
+/// Creates an empty disk of the size and format of `model`.
+fn make_disk_like(model: &Path, disk: &Path) -> Result<(), Failure> {
+    let bytes = model
+        .metadata()
+        .map_err(|error| Failure::file("read", model, error))?
+        .len();
+    let format = match Disk::open(model, Access::Read, VolumeRegion::Found) {
+        Ok(model) if model.pool_label().is_some() => DiskFormat::Pool,
+        _ => DiskFormat::default_for(bytes),
+    };
+    Disk::make(disk, bytes)?.initialise(format).map(drop)
+}
