@@ -10,10 +10,12 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog};
+use super::damage::lacks_data;
 use super::record::{awaits_repair, record_removal};
 use super::restic::Restic;
 use super::retention::kept;
 use super::store::Store;
+use crate::cluster::words::listed;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::plan::executor::{Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
@@ -134,7 +136,7 @@ impl Store {
             self.environment
                 .step(format!("pruning {}", config.location));
             forget(&restic, &ids)?;
-            restic.run(&["prune"])?;
+            free_space(&restic)?;
         }
         Ok(Pruned {
             kept: catalog.complete.len() - catalog.of(None).count() - removed.len(),
@@ -146,7 +148,10 @@ impl Store {
     fn expired(&self, catalog: &Catalog, request: &PruneRequest) -> Result<Vec<Backup>> {
         // restic cannot tell which data such a snapshot needs.
         if let Some(warning) = catalog.unreadable_warning() {
-            return Err(Code::Damaged.error(format!("{warning}. {REPAIR_ADVICE}")));
+            return Err(Code::Damaged.error(format!(
+                "{warning}. {REPAIR_ADVICE}. If it has no space for that, move those files out of the repository's \
+                 folder `snapshots`, and repeat this"
+            )));
         }
         for guest in &request.forget {
             catalog.select(Some(guest), &Default::default())?;
@@ -191,6 +196,35 @@ impl Store {
             ..Loss::new(LossKind::Backup, guest, text)
         }
     }
+}
+
+/// Deletes the data that no snapshot needs. A repair may be waiting for that space, so it cannot be the only advice if
+/// damage is in the way.
+fn free_space(restic: &Restic) -> Result<()> {
+    let error = match restic.run(&["prune"]) {
+        Err(error) if error.code == Code::Damaged => error,
+        ended => return ended.map(drop),
+    };
+    let (mut catalog, mut unreadable) = (Catalog::default(), Vec::new());
+    catalog.read(restic)?;
+    for backup in catalog.complete.iter().chain(&catalog.partial) {
+        if lacks_data(restic, backup)? {
+            unreadable.push(backup);
+        }
+    }
+    let command = restic.command_line();
+    let way_out = if unreadable.is_empty() {
+        format!("`{command} prune --max-repack-size 0` frees what it can without reading the data")
+    } else {
+        let describe = |it: &&Backup| format!("{it} in cluster {}", it.cluster);
+        let ids = Vec::from_iter(unreadable.iter().map(|it| it.id.as_str()));
+        format!(
+            "give up what restic cannot read ({}) with `{command} forget {}`, and run `hearth backup prune --force`",
+            listed(&Vec::from_iter(unreadable.iter().map(describe)), "and"),
+            ids.join(" ")
+        )
+    };
+    Err(error.map_message(|why| format!("{why}. If it has no space for that, {way_out}")))
 }
 
 /// Removes snapshots, and leaves their data to the next pruning.

@@ -5,7 +5,7 @@ use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome};
 use super::catalog::{Backup, record_time};
 use crate::cluster::submit::submit;
 use crate::operations::policy::require_support;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Code, Result};
 
 /// Changes a guest's record, even if the operation was cancelled.
 pub fn update(
@@ -33,7 +33,16 @@ pub fn record_damage(client: &mut Client) {
     damage_before(client, now.saturating_add(1));
 }
 
-/// The same for the backups from before that time.
+/// Passes on the result of opening a backup, and records the damage that it shows: the cluster must not go on calling
+/// that backup good.
+pub fn noting_damage<T>(client: &mut Client, opened: Result<T>) -> Result<T> {
+    if opened.as_ref().is_err_and(|it| it.code == Code::Damaged) {
+        record_damage(client);
+    }
+    opened
+}
+
+/// Like [`record_damage`], for the backups from before that time.
 pub fn damage_before(client: &mut Client, time: u32) {
     let recorded = client.uncancellable(|client| {
         let view = client.view()?;

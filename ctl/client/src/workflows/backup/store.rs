@@ -8,6 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog, Selection};
+use super::record::noting_damage;
 use super::restic::Restic;
 use super::stored::Stored;
 use crate::cluster::words::listed;
@@ -157,6 +158,17 @@ impl Store {
             all.filter(|it| (it.series, &it.repository) == (backup.series, &backup.repository));
         let series = series.cloned().collect();
         Stored::open(self.restic(&backup.repository)?, backup, series)
+    }
+
+    /// Like [`Self::find`], and records in the client's cluster if the backup is too damaged to be opened.
+    pub(super) fn find_for(
+        &self,
+        client: &mut Client,
+        guest: &str,
+        succeeded_at: u32,
+        selection: &Selection,
+    ) -> Result<(Stored, Option<String>)> {
+        noting_damage(client, self.find(guest, succeeded_at, selection))
     }
 
     /// Opens a guest's backup. Also returns a warning if the choice may not be the one that is meant.

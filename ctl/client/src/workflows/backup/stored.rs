@@ -14,11 +14,12 @@ use hearth_pack::{DiskImage, FoundImage};
 
 use super::catalog::Backup;
 use super::contents::{Contents, SEGMENT_BYTES, StoredVolume, image_path, segment_digest};
+use super::record::record_damage;
 use super::restic::{Restic, Running};
 use super::scratch::{Scratch, scratch_error};
 use super::site::Site;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
-use crate::{Code, Environment, Error, Result};
+use crate::{Client, Code, Environment, Error, Result};
 
 /// The segments that are read ahead of a board.
 const READ_AHEAD_SEGMENTS: usize = 4;
@@ -45,6 +46,13 @@ impl Stored {
             series,
             contents,
         })
+    }
+
+    /// Tells the cluster if reading it has met damage so far.
+    pub fn record_seen_damage(&self, client: &mut Client) {
+        if self.restic.has_seen_damage() {
+            record_damage(client);
+        }
     }
 
     /// Describes it for a plan.

@@ -117,21 +117,17 @@ impl Request for TrialRequest {
         let (guest, (policy, succeeded_at)) = (self.guest.clone(), found);
         let _exclusive = exclude_others(client)?;
         remove_trials(client);
-        let found = Store::of(client).find(&guest, succeeded_at, &Selection::default());
+        let found = Store::of(client).find_for(client, &guest, succeeded_at, &Selection::default());
         let stored = found.map(|it| it.0);
         let number = stored.as_ref().ok().map(|it| it.backup.number);
-        let mut is_damaged = stored.as_ref().is_err_and(|it| it.code == Code::Damaged);
         let outcome = stored.and_then(|stored| {
             // The cache could hide damage that another machine would meet.
             let restic = stored.restic.without_cache();
             let stored = Stored { restic, ..stored };
             let outcome = attempt(client, &stored, &policy);
-            is_damaged = stored.restic.has_seen_damage();
+            stored.record_seen_damage(client);
             outcome
         });
-        if is_damaged {
-            record::record_damage(client);
-        }
         let is_shutting_down = client.view().is_ok_and(|it| it.state.is_shutting_down());
         let was_cancelled = client.is_cancelled();
         remove_trials(client);

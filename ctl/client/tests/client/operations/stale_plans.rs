@@ -310,7 +310,9 @@ macro_rules! backup_table {
             let $client = &mut site.client;
             let plan = $plan.unwrap();
             $interfere(site);
+            let before = site.state();
             assert_fails(plan.execute(&mut site.client), Code::StalePlan);
+            assert_eq!(site.state(), before);
         }
     )*};
 }

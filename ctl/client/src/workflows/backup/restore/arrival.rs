@@ -22,7 +22,8 @@ impl Arrival {
     pub fn prepare(client: &mut Client, request: &RestoreRequest, id: &str) -> Result<Self> {
         let (name, cluster) = (&request.guest, request.from_cluster.as_deref());
         let store = Store::of(client).made_by(cluster);
-        let (stored, _) = store.find(name, 0, &request.backup).map_err(|error| {
+        let found = store.find_for(client, name, 0, &request.backup);
+        let (stored, _) = found.map_err(|error| {
             error.map_message(|why| format!("{why}. Both sites need the same [backup] repository"))
         })?;
         if stored.backup.id != id {

@@ -108,16 +108,8 @@ pub fn plan_restore(
     client: &mut Client,
     request: &RestoreRequest,
 ) -> Result<Planned<RestoreRequest>> {
-    let (effects, restore) = OpenedBackup::open(client, request)?.check(client)?;
-    let backup = &restore.stored.backup;
-    Ok(effects.into_plan(RestoreRequest {
-        // A backup that is made meanwhile is not the one that was shown.
-        backup: Selection {
-            number: Some(backup.number),
-            before: Some(backup.time + 1),
-        },
-        ..request.clone()
-    }))
+    let opened = OpenedBackup::open(client, request)?;
+    Ok(executor::plan(client, opened)?.map_request(|it| it.request))
 }
 
 impl Plan for Planned<RestoreRequest> {
@@ -142,14 +134,11 @@ struct OpenedBackup {
 }
 
 impl OpenedBackup {
-    /// This is no part of the check, since it records damage: the cluster must not go on calling that backup good.
+    /// This is no part of the check, since it may record damage.
     fn open(client: &mut Client, request: &RestoreRequest) -> Result<Self> {
         let store = Store::of(client).made_by(request.from_cluster.as_deref());
         let succeeded_at = record::succeeded_at(&client.view()?, &request.guest);
-        let found = store.find(&request.guest, succeeded_at, &request.backup);
-        if found.as_ref().is_err_and(|it| it.code == Code::Damaged) {
-            record::record_damage(client);
-        }
+        let found = store.find_for(client, &request.guest, succeeded_at, &request.backup);
         found.map(|(stored, warning)| Self {
             request: request.clone(),
             stored: stored.into(),
@@ -188,6 +177,15 @@ impl Request for OpenedBackup {
         };
         let effects = Effects::steps(restore.steps().into_iter().chain(self.warning.clone()));
         Ok((effects.losing_in(&view, restore.losses()), restore))
+    }
+
+    /// A backup that is made meanwhile is not the one that was shown.
+    fn pin(&mut self, _: &Client, _: &GuestRestore) {
+        let backup = &self.stored.backup;
+        self.request.backup = Selection {
+            number: Some(backup.number),
+            before: Some(backup.time + 1),
+        };
     }
 
     fn run(&self, client: &mut Client, restore: GuestRestore, _: &Effects) -> Result<Restored> {
@@ -267,9 +265,7 @@ impl GuestRestore {
             How::Anew(it) => (it.name(), it.run(client, &self.stored), it.starts()),
             How::Beside(it) => (it.name(), it.run(client, &self.stored), true),
         };
-        if self.stored.restic.has_seen_damage() {
-            record::record_damage(client);
-        }
+        self.stored.record_seen_damage(client);
         let kept = kept?;
         if !matches!(self.how, How::Beside(_)) {
             // From now on it is the guest of this series, also to its next backup.

@@ -40,7 +40,8 @@ pub struct RestoreSiteRequest {
     pub stopped: bool,
 }
 
-/// Plans to restore a site. What cannot be restored is a step that says so, and does not hold up the rest.
+/// Plans to restore a site. What cannot be restored is a step that says so, and does not hold up the rest. A
+/// backup that is too damaged to be opened is [recorded](record::record_damage) in the cluster.
 ///
 /// # Errors
 /// A repository cannot be read, or has no backup of a site.
@@ -112,6 +113,7 @@ impl Request for RestoreSiteRequest {
         let (site, mut answer) = (&backups.stored.site, Restored::default());
         for template in &backups.stored.contents.volumes {
             let restored = templates::restore(client, &backups.stored, template);
+            backups.stored.record_seen_damage(client);
             answer.add(client, format!("template {}", template.name), restored)?;
         }
         let mut capacity = Capacity::query(client)?;
@@ -133,6 +135,7 @@ impl Request for RestoreSiteRequest {
         }
         for (at, group) in site.groups.iter().enumerate() {
             let created = backups.restore_group(client, at);
+            backups.stored.record_seen_damage(client);
             answer.add(client, format!("group {}", group.spec.name), created)?;
         }
         for service in &site.services {
@@ -148,18 +151,13 @@ impl Request for RestoreSiteRequest {
 
 impl Restored {
     /// Lists `what` in `others` if the result is true, or notes why it failed. Only a cancellation holds up the rest.
-    fn add(&mut self, client: &mut Client, what: String, restored: Result<bool>) -> Result<()> {
+    fn add(&mut self, client: &Client, what: String, restored: Result<bool>) -> Result<()> {
         if client.is_cancelled() {
             return Err(Code::Cancelled.error("cancelled: repeating the command restores the rest"));
         }
         match restored {
             Ok(is_new) => self.others.extend(is_new.then_some(what)),
-            Err(error) => {
-                if error.code == Code::Damaged {
-                    record::record_damage(client);
-                }
-                self.failed.push(format!("{what}: {error}"));
-            }
+            Err(error) => self.failed.push(format!("{what}: {error}")),
         }
         Ok(())
     }
@@ -176,7 +174,12 @@ pub(crate) struct SiteBackups {
 }
 
 impl SiteBackups {
-    fn open(client: &Client, request: &RestoreSiteRequest) -> Result<Self> {
+    fn open(client: &mut Client, request: &RestoreSiteRequest) -> Result<Self> {
+        let opened = Self::read(client, request);
+        record::noting_damage(client, opened)
+    }
+
+    fn read(client: &Client, request: &RestoreSiteRequest) -> Result<Self> {
         let store = Store::of(client).made_by(request.from_cluster.as_deref());
         let catalog = store.catalog()?;
         let selection = Selection {
@@ -251,6 +254,16 @@ impl SiteBackups {
 
     /// Returns `None` for a guest that needs no restore.
     fn check_guest(
+        &self,
+        client: &mut Client,
+        name: &str,
+        capacity: &mut Capacity,
+    ) -> Result<Option<GuestRestore>> {
+        let opened = self.open_guest(client, name, capacity);
+        record::noting_damage(client, opened)
+    }
+
+    fn open_guest(
         &self,
         client: &mut Client,
         name: &str,

@@ -1,7 +1,7 @@
 //! A backup that is called good restores, whatever has been damaged on the boards or in the repository.
 
 use cluster_proto::state::types::{Operation, TrialOutcome, Wanted};
-use hearth_client::backup::{Repaired, VerifyRequest, plan_prune, plan_repair};
+use hearth_client::backup::{Repaired, VerifyRequest, plan_prune, plan_repair, plan_restore_site};
 use hearth_client::{Code, Planned};
 
 use super::*;
@@ -20,6 +20,15 @@ impl Site {
         let repaired = stored(plan.execute(&mut self.client));
         assert_eq!(repaired.problems, [""; 0]);
         repaired
+    }
+
+    /// Overwrites all packs but their headers, so that restic can read no tree.
+    fn damage_all_trees(&self) {
+        self.shell(
+            "rm -rf cache; for pack in repository/data/*/*; do chmod u+w $pack; \
+             header=$(tail -c 4 $pack | od -An -tu4); \
+             dd if=/dev/zero of=$pack bs=$(($(wc -c <$pack) - header - 4)) count=1 conv=notrunc; done",
+        );
     }
 
     /// The time of the backup of `db` that the status calls good.
@@ -221,6 +230,37 @@ fn an_older_backup_is_not_restored_unasked_while_a_snapshot_is_unreadable() {
     site.repair();
     plan_restore(&mut site.client, request!("guest": "db")).unwrap();
     assert!(site.backups("db").iter().all(|it| it.series == 1));
+}
+
+#[test]
+fn planning_a_site_records_the_damage_that_it_meets() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    site.damage_all_trees();
+    assert_fails(
+        plan_restore_site(&mut site.client, request!()),
+        Code::Damaged,
+    );
+    assert!(
+        site.status()
+            .trouble_ids
+            .contains(&TroubleId::BackupDamaged)
+    );
+}
+
+#[test]
+fn a_forced_prune_that_cannot_read_a_tree_has_a_way_out_without_a_repair() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    site.damage_all_trees();
+    let store = site.store();
+    let prune = || store.prune(&store.plan_prune(request!())?);
+    let refusal = prune().unwrap_err().message;
+    assert!(refusal.contains("backup 1 of db"), "{refusal}");
+    let mut commands = refusal.split('`');
+    site.shell(commands.find(|it| it.contains(" forget ")).unwrap());
+    prune().unwrap();
+    assert_eq!(site.shell("find repository/data -type f"), b"");
 }
 
 #[test]

@@ -171,6 +171,23 @@ impl Site {
         list(&self.client, Some(guest)).unwrap().backups
     }
 
+    /// What a refused plan has to leave alone: the guests, the pools, and the volume and backups of `db`. The log's
+    /// index would not do, since it also advances on whole boards that are left alone.
+    pub fn state(&mut self) -> impl PartialEq + std::fmt::Debug + use<> {
+        self.rig.settle();
+        let datasets = [ALPHA, BETA, GAMMA].map(|board| self.rig.boards(|it| it.datasets(board)));
+        let state = self.client.view().unwrap().state;
+        let guests = Vec::from_iter(state.guests().map(|(id, _, guest)| {
+            format!(
+                "{guest:?} {:?} {:?}",
+                state.epoch(id),
+                state.backup_record(id)
+            )
+        }));
+        let data = hearth_pack::digest(&self.bytes(ALPHA, "data")).to_string();
+        (guests, datasets, data, self.backups("db"))
+    }
+
     fn store(&self) -> Store {
         Store::of(&self.client)
     }
