@@ -89,7 +89,10 @@ impl Render for BackupList {
                 .backups
                 .iter()
                 .rfind(|it| (&it.guest, &it.repository) == (&backup.guest, &backup.repository));
-            let earlier = newest.filter(|it| it.series != backup.series);
+            let note = match newest.is_some_and(|it| it.series != backup.series) {
+                true => "an earlier guest of this name",
+                false => "",
+            };
             rows.push(row![
                 guest,
                 backup.number,
@@ -98,7 +101,7 @@ impl Render for BackupList {
                 if backup.frozen { "yes" } else { "no" },
                 backup.id.get(..SHORT_ID_DIGITS).unwrap_or(&backup.id),
                 backup.repository,
-                earlier.map_or("", |_| "an earlier guest of this name"),
+                note,
             ]);
         }
         let Some(first) = self.backups.iter().find(|it| it.guest.is_some()) else {

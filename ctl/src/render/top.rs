@@ -58,11 +58,14 @@ impl Render for Top {
             "GUEST", "STATE", "BOARD", "USED", "WAITED", "VCPUS", "MEMORY", minutes
         ]];
         for guest in &self.guests {
-            let board = guest.board.as_deref();
+            let (state, board) = match &guest.board {
+                Some(board) => (guest.state.as_str(), board.as_str()),
+                None => (guest.state_id.as_str(), "-"),
+            };
             rows.push(row![
                 guest.name,
-                board.map_or(guest.state_id.as_str(), |_| &guest.state),
-                board.unwrap_or("-"),
+                state,
+                board,
                 percent_cell(guest.cpu_used_percent),
                 percent_cell(guest.cpu_waited_percent),
                 guest.vcpus,

@@ -19,23 +19,13 @@ impl Render for VolumeList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for disk in &self.boards {
             let (all, free) = (Size(disk.bytes), Size(disk.free_bytes));
-            write!(f, "{}: {all}, space for a volume of {free}", disk.board)?;
+            let summary = format!("{}: {all}, space for a volume of {free}", disk.board);
             if disk.has_pool() {
+                writeln!(f, "{summary}; {} used", size(disk.used_bytes))?;
                 write_pool(f, disk)?;
-                continue;
-            }
-            writeln!(f)?;
-            let widest = disk.volumes.iter().map(|it| it.name.len()).max();
-            let width = widest.unwrap_or(0);
-            for volume in &disk.volumes {
-                let size = Size(volume.bytes).to_string();
-                let state = state(volume);
-                let comma = if state.is_empty() { "" } else { ", " };
-                let only = if volume.read_only { ", read-only" } else { "" };
-                writeln!(f, "  {:width$}  {size:>9}{comma}{state}{only}", volume.name)?;
-            }
-            if disk.volumes.is_empty() {
-                writeln!(f, "  no volumes")?;
+            } else {
+                writeln!(f, "{summary}")?;
+                write_extents(f, disk)?;
             }
         }
         if !self.without.is_empty() {
@@ -46,10 +36,27 @@ impl Render for VolumeList {
     }
 }
 
-/// Completes the line about a disk, and lists what its pool holds.
+fn size(bytes: Option<u64>) -> String {
+    table::or_dash(bytes.map(Size))
+}
+
+/// Lists the volumes of a disk with extents.
+fn write_extents(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
+    let Some(width) = disk.volumes.iter().map(|it| it.name.len()).max() else {
+        return writeln!(f, "  no volumes");
+    };
+    for volume in &disk.volumes {
+        let size = Size(volume.bytes).to_string();
+        let state = state(volume);
+        let comma = if state.is_empty() { "" } else { ", " };
+        let only = if volume.read_only { ", read-only" } else { "" };
+        writeln!(f, "  {:width$}  {size:>9}{comma}{state}{only}", volume.name)?;
+    }
+    Ok(())
+}
+
+/// Lists what a pool holds.
 fn write_pool(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
-    let size = |bytes: Option<u64>| table::or_dash(bytes.map(Size));
-    writeln!(f, "; {} used", size(disk.used_bytes))?;
     let volume_row = |it: &VolumeInfo, state: &str| {
         let flags = [
             (!state.is_empty(), state),

@@ -70,11 +70,10 @@ fn set_group(job: &mut Job, request: GroupRequest) -> ApiResult<Done> {
     let groups = groups::list(&mut job.client, None)?.groups;
     let group = groups.iter().find(|it| it.name == request.name);
     let running = group.map_or(0, |it| it.running);
-    let ended = match request.size {
-        _ if request.restart => running,
-        Some(size) => running.saturating_sub(size.max.into()),
-        None => 0,
-    };
+    let surplus = request
+        .size
+        .map_or(0, |it| running.saturating_sub(it.max.into()));
+    let ended = if request.restart { running } else { surplus };
     if ended > 0 {
         preview.destroys.push(format!(
             "{ended} of its {running} running members lose their memory"

@@ -30,7 +30,6 @@ use notes::{migration_notes, notes};
 
 pub use services::Namesakes;
 
-const NO_BOARD: &str = "no board can run it";
 const RETIRING: &str = "its group no longer needs it";
 
 /// The explanation of whatever has a name.
@@ -111,19 +110,17 @@ pub struct GuestExplanation {
 }
 
 impl GuestExplanation {
-    /// The summary and the first note.
+    /// The summary and the first note. If no board would take the guest, it also says where their reasons are.
     pub fn in_short(&self) -> String {
-        match self.notes.first() {
-            // This comes without the boards' verdicts.
-            Some(note) if note == NO_BOARD => {
-                format!(
-                    "{}; {note}: `hearth why {}` lists each one's reason",
-                    self.summary, self.guest
-                )
-            }
-            Some(note) => format!("{}; {note}", self.summary),
-            None => self.summary.clone(),
+        let mut text = self.summary.clone();
+        if let Some(note) = self.notes.first() {
+            text += &format!("; {note}");
         }
+        let needs_board = self.wanted == DesiredState::Running && self.board.is_none();
+        if needs_board && self.would_go.is_none() {
+            text += &format!(". `hearth why {}` lists each board's reason", self.guest);
+        }
+        text
     }
 
     /// All its sentences, one per line.

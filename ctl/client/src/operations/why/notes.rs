@@ -5,7 +5,6 @@ use cluster_proto::placement::{self, Verdict};
 use cluster_proto::state::types::{EventKind, Guest, Reason};
 
 use super::GuestExplanation;
-use super::NO_BOARD;
 use crate::base::ids::{DesiredState, PhaseId};
 use crate::cluster::words;
 use crate::operations::boards::quorum::{blocked_return, quorum};
@@ -78,7 +77,7 @@ pub(super) fn notes(
             }
             (Some(to), None) => format!("it is about to start on {to}"),
             (Some(to), Some(other)) => format!("it waits for {other} to leave {to}"),
-            (None, _) => NO_BOARD.into(),
+            (None, _) => "no board can run it".into(),
         });
     }
     if view.leader.is_none() {
@@ -246,7 +245,7 @@ mod tests {
             .unwrap()
             .in_short();
         assert!(
-            short.contains("no board can run it: `hearth why web`"),
+            short.contains("no board can run it. `hearth why web`"),
             "{short}"
         );
     }

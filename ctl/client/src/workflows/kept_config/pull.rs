@@ -114,15 +114,16 @@ fn fetch_bundle(request: &PullRequest, environment: &Environment) -> Result<Bund
     })?;
     let image = view.state.images.iter().find(|it| it.digest == *digest);
     let holders = image.map(|it| it.holders()).filter(|it| !it.is_empty());
-    let bytes = download(client, &view, digest).map_err(|error| match holders {
-        _ if error.code != Code::NotFound => error,
-        Some(holders) => Code::NotFound.error(format!(
+    let missing = || match holders {
+        Some(holders) => format!(
             "the configuration is on {}: give that address with --from",
             board_names(&view, holders)
-        )),
-        None => {
-            Code::NotFound.error("the boards have lost the configuration; each backup has a copy")
-        }
+        ),
+        None => "the boards have lost the configuration; each backup has a copy".into(),
+    };
+    let bytes = download(client, &view, digest).map_err(|error| match error.code {
+        Code::NotFound => Code::NotFound.error(missing()),
+        _ => error,
     })?;
     let bundle = serde_json::from_slice(&bytes)
         .ok()
