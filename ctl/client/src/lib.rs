@@ -54,7 +54,7 @@
 //! | … on any of these | [`why`] |
 //! | `queries` | [`status`], [`metrics`], [`inventory`] |
 //! | `workflows` for a guest | [`create`], [`clone`], [`save`], [`restore`] |
-//! | … for the cluster | [`startup`], [`apply`], [`upgrade`], [`backup`], [`kept_config`], [`managed`] |
+//! | … for the cluster | [`startup`], [`apply`], [`upgrade`], [`backup`], [`kept_config`], [`settings`], [`managed`] |
 
 // The integration tests share `fake`, so it calls this crate by its name.
 #[cfg(test)]
@@ -117,5 +117,6 @@ pub use workflows::managed;
 pub use workflows::membership;
 pub use workflows::saved_guests::restore;
 pub use workflows::saved_guests::save;
+pub use workflows::settings;
 pub use workflows::startup;
 pub use workflows::upgrade;

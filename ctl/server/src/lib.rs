@@ -111,6 +111,7 @@ impl Server {
             .map_err(failed)?;
         monitor::start(&self.app, stop).map_err(failed)?;
         if duties == Duties::All {
+            self.app.monitor.announce_duties();
             notify::start(&self.app, stop).map_err(failed)?;
             schedule::start(&self.app, stop).map_err(failed)?;
         }

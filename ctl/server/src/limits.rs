@@ -14,6 +14,8 @@ pub const MAX_HEADER_BYTES: usize = 64 << 10;
 pub const MAX_BODY_BYTES: usize = 64 << 10;
 /// A name in a path. An image's digest is the longest.
 pub const MAX_NAME_BYTES: usize = 80;
+/// A password, a token, or the URL of a webhook or a repository.
+pub const MAX_SECRET_BYTES: usize = 4_096;
 /// An `Idempotency-Key`.
 pub const MAX_KEY_BYTES: usize = 128;
 

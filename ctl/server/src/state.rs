@@ -22,15 +22,8 @@ impl StateFolder {
     /// # Errors
     /// It cannot be created.
     pub fn open(path: &Path) -> Result<Self> {
-        let failed = |error| Error::file("create", path, error);
-        let path = std::path::absolute(path).map_err(failed)?;
-        if !path.is_dir() {
-            let mut builder = DirBuilder::new();
-            builder.recursive(true).mode(0o700);
-            builder.create(&path).map_err(failed)?;
-            // Configurations are often kept in git, and this must not go with them.
-            fs::write(path.join(".gitignore"), "*\n").map_err(failed)?;
-        }
+        let path = std::path::absolute(path).map_err(|error| Error::file("create", path, error))?;
+        create_private_folder(&path)?;
         Ok(Self(path))
     }
 
@@ -75,6 +68,17 @@ impl StateFolder {
     pub(crate) fn images_path(&self) -> PathBuf {
         self.0.join("images")
     }
+}
+
+/// Creates a folder that only this user can enter, unless it exists.
+pub(crate) fn create_private_folder(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
+    // Configurations are often kept in git, and this must not go with them.
+    let ignored = created.and_then(|()| fs::write(path.join(".gitignore"), "*\n"));
+    ignored.map_err(|error| Error::file("create", path, error))
 }
 
 /// Proof that no other server uses the folder.

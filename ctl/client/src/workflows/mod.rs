@@ -8,5 +8,6 @@ pub mod kept_config;
 pub mod managed;
 pub mod membership;
 pub(crate) mod saved_guests;
+pub mod settings;
 pub mod startup;
 pub mod upgrade;

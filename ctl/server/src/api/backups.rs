@@ -1,18 +1,20 @@
-//! A guest's backups. The repositories are those of the server's configuration, and no request can name another.
+//! Backups. The repositories are those of the server's configuration, and no request here can name another.
 
 use std::net::Ipv4Addr;
 
 use axum::body::Body;
 use axum::response::Response;
 use hearth_client::backup::{
-    BackedUp, BackupList, BackupRequest, RestoreRequest, Restored, Selection, Store, TrialRequest,
-    TrialResult, Tried, plan_backup, plan_restore,
+    BackedUp, BackupList, BackupRequest, PruneRequest, Pruned, RestoreRequest, Restored, Selection,
+    Store, TrialRequest, TrialResult, Tried, check_may_prune, plan_backup, plan_prune,
+    plan_restore,
 };
 use hearth_client::{CancelToken, Code, Environment, LossKind, Planned};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
 
+use super::Nothing;
 use crate::access::Access::{Cluster, Guest};
 use crate::access::Role::{Admin, Operator, Viewer};
 use crate::error::ApiResult;
@@ -30,6 +32,13 @@ pub struct BackUp {
     /// Read everything from the boards, and not only what has changed.
     #[serde(default)]
     pub full: bool,
+}
+
+/// Asks to remove all backups of one guest.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Forget {
+    guest: String,
 }
 
 /// Asks to return a guest to a backup.
@@ -63,6 +72,16 @@ struct RestoreBeside {
 
 pub fn routes() -> Vec<Route> {
     vec![
+        route("list_all_backups", "GET /backups").custom(Cluster(Viewer), list)
+            .summary("List all backups, also those of deleted guests")
+            .description("The list is empty if no repository is configured.")
+            .returning(Content::Json(schema_of::<BackupList>)),
+        route("prune_backups", "POST /backups/prune").task(Cluster(Admin), |job, Nothing {}| prune(job, Vec::new()))
+            .summary("Prune the backups"),
+        route("forget_backups", "DELETE /guests/{guest}/backups")
+            .task(Cluster(Admin), |job, Forget { guest }| prune(job, vec![guest]))
+            .summary("Remove the backups of {guest}")
+            .description("It also prunes, so its plan lists other guests' backups that the retention does not keep."),
         route("list_backups", "GET /guests/{guest}/backups").custom(Guest(Viewer), list)
             .summary("List a guest's backups")
             .description("It reads the repositories, so it also works for a deleted guest, and without the boards.")
@@ -95,7 +114,13 @@ async fn list(call: Call, _: Body) -> ApiResult<Response> {
     };
     let listing = blocking(move || {
         let _slot = slot;
-        Ok(store.list(Some(call.name("guest")))?)
+        let guest = call.names.get("guest").map(String::as_str);
+        if guest.is_none() && store.config.repositories().is_empty() {
+            return Ok(BackupList {
+                backups: Vec::new(),
+            });
+        }
+        Ok(store.list(guest)?)
     });
     let list = timeout(LISTING_TIMEOUT, listing).await.map_err(|_| {
         Code::Timeout.error(
@@ -128,6 +153,14 @@ pub fn back_up(job: &mut Job, BackUp { guest, full }: BackUp) -> ApiResult<Backe
     }
     job.incomplete_if(!answer.failed.is_empty());
     Ok(answer)
+}
+
+/// Prunes, and removes all backups of the guests in `forget`.
+pub fn prune(job: &mut Job, forget: Vec<String>) -> ApiResult<Pruned> {
+    // The execution checks this too, but only after somebody has confirmed the plan.
+    check_may_prune(&mut job.client)?;
+    let plan = plan_prune(&job.client, &PruneRequest { forget })?;
+    job.run(plan)
 }
 
 pub fn try_restore(job: &mut Job, request: TrialRequest) -> ApiResult<Tried> {

@@ -8,6 +8,7 @@ use hearth_client::{Done, lock};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
+use super::Nothing;
 use crate::access::Access::Cluster;
 use crate::access::Role::Admin;
 use crate::error::ApiResult;
@@ -16,10 +17,6 @@ use crate::images::ImageDigest;
 use crate::tasks::Job;
 
 const REVIEWED: &str = "Unless there is nothing to do, its plan always awaits confirmation.";
-
-#[derive(Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-struct Nothing {}
 
 /// Asks to give the boards a new image and configuration, one after another.
 #[derive(Deserialize, JsonSchema)]

@@ -13,12 +13,15 @@ mod images;
 mod notifications;
 mod services;
 mod session;
+mod settings;
 mod status;
 mod stream;
 mod tasks;
 mod volumes;
 
 use hearth_client::Wait;
+use schemars::JsonSchema;
+use serde::Deserialize;
 
 use crate::http::Route;
 
@@ -26,6 +29,11 @@ use crate::http::Route;
 const SHORT_WAIT: Wait = Wait::Seconds(120);
 /// The same for something that may copy guests' memory.
 const LONG_WAIT: Wait = Wait::Seconds(1_800);
+
+/// The body of a request that takes none.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct Nothing {}
 
 pub fn routes() -> Vec<Route> {
     let subjects = [
@@ -43,6 +51,7 @@ pub fn routes() -> Vec<Route> {
         images::routes,
         services::routes,
         cluster::routes,
+        settings::routes,
     ];
     subjects.iter().flat_map(|routes| routes()).collect()
 }

@@ -141,6 +141,11 @@ async fn start(call: Call, body: Body, prepare: Prepare) -> ApiResult<Response> 
     let StartQuery { timeout, review } = call.query()?;
     let request = complete_request(&call, body).await?;
     let work = prepare(&request)?;
+    // All of it is dropped, since a secret may also have been typed into the wrong field.
+    let request = match call.route.has_secret_body {
+        true => serde_json::json!(call.names),
+        false => request,
+    };
     let new = NewTask {
         operation: call.route.id,
         title: title(call.route.summary, &request),

@@ -77,6 +77,8 @@ pub struct Route {
     pub defaults: Map<String, Value>,
     /// Whether its task first checks that `cluster.lock` numbers the boards as the cluster does.
     pub needs_lock: bool,
+    /// Whether its body may hold secrets, so that its task must not keep it.
+    pub has_secret_body: bool,
     pub handler: Handler,
 }
 
@@ -124,6 +126,7 @@ impl Address {
             fixed: Map::new(),
             defaults: Map::new(),
             needs_lock: true,
+            has_secret_body: false,
             handler,
         }
     }
@@ -194,6 +197,12 @@ impl Route {
     /// For a task that sends nothing to a particular board, or rebuilds a missing `cluster.lock` itself.
     pub fn without_lock(mut self) -> Self {
         self.needs_lock = false;
+        self
+    }
+
+    /// For a task whose body may hold secrets. Its `request` then has only the names in the path.
+    pub fn with_secret_body(mut self) -> Self {
+        self.has_secret_body = true;
         self
     }
 

@@ -85,6 +85,10 @@ impl Monitor {
         self.published.subscribe()
     }
 
+    pub fn announce_duties(&self) {
+        self.update(|inputs| inputs.overview.has_duties = true);
+    }
+
     pub fn set_notify_targets(&self, targets: Vec<TargetStatus>) {
         if targets != self.latest().overview.notify {
             self.update(|inputs| inputs.overview.notify = targets);

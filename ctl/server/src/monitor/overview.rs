@@ -40,6 +40,8 @@ pub struct Overview {
     pub lab: Option<Vec<LabBoard>>,
     /// The targets of this server's notifications.
     pub notify: Vec<TargetStatus>,
+    /// Whether this server keeps the schedule of backups and sends notifications, which `hearth web` does not.
+    pub has_duties: bool,
 }
 
 /// The server's loss of contact with the cluster.

@@ -16,10 +16,9 @@ use tempfile::NamedTempFile;
 
 use super::format::{Notification, Request};
 use super::message::one_line;
+use crate::limits::MAX_SECRET_BYTES;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The longest URL or token.
-const MAX_SECRET_BYTES: usize = 4_096;
 /// How much of a program's output is kept.
 const MAX_OUTPUT_BYTES: usize = 300;
 /// How much of an answer's body is looked at. The refusals that come with the status of a success are far shorter.

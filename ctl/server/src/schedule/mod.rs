@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hearth_client::backup::schedule::due;
-use hearth_client::backup::{PruneRequest, TimeZone, TrialRequest, plan_prune};
+use hearth_client::backup::{TimeZone, TrialRequest};
 use hearth_client::{CancelToken, Code};
 use serde_json::{Value, json};
 
 use crate::access::Principal;
-use crate::api::backups::{BackUp, back_up, try_restore};
+use crate::api::backups::{BackUp, back_up, prune, try_restore};
 use crate::app::App;
 use crate::error::ApiResult;
 use crate::notify::Finding;
@@ -103,8 +103,7 @@ fn work(chore: Chore) -> Work {
             Chore::Prune => {
                 // The retention in the configuration is the confirmation.
                 job.confirm_in_advance();
-                let plan = plan_prune(&job.client, &PruneRequest::default())?;
-                json!(job.run(plan)?)
+                json!(prune(job, Vec::new())?)
             }
         })
     })

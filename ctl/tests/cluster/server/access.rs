@@ -21,7 +21,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "viewer",
         false,
         "explain board_load top inventory metrics board_log get_balance list_volumes list_templates list_services \
-         list_groups list_notifications",
+         list_groups list_notifications list_all_backups",
     ),
     (
         "operator",
@@ -42,7 +42,9 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "admin",
         false,
         "apply upgrade convert_disks reform replace_board renew_key finish_key remove_volume import_volume force_copy \
-         fetch_image restore_backup_as",
+         fetch_image restore_backup_as \
+         prune_backups forget_backups get_settings set_up_backups turn_off_backups set_up_notifications \
+         remove_notifications test_notifications",
     ),
 ];
 

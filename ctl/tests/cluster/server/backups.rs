@@ -22,7 +22,7 @@ impl Fleet for RealBoards {
 }
 
 /// The usual cluster without `web`.
-fn cluster() -> &'static str {
+pub fn cluster() -> &'static str {
     CLUSTER.split_once("[[guest]]\nname = 'web'").unwrap().0
 }
 
@@ -207,4 +207,18 @@ fn a_tenant_returns_its_guest_to_a_backup_and_only_an_admin_creates_one() {
     tenant
         .change("POST /guests/db/backups/restore", json!({}))
         .refused(403, "creates the guest again");
+
+    let listed = || {
+        let all = admin.get("/backups")["backups"].clone();
+        all.as_array()
+            .unwrap()
+            .iter()
+            .filter(|it| it["guest"] == "db")
+            .count()
+    };
+    assert_eq!(admin.does("POST /backups/prune", json!({}))["kept"], 1);
+    assert_eq!(listed(), 1);
+    let pruned = admin.confirms("DELETE /guests/db/backups", json!({}));
+    assert_eq!(pruned["removed"][0]["guest"], "db");
+    assert_eq!(listed(), 0);
 }

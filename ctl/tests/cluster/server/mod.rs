@@ -9,5 +9,6 @@ mod operations;
 mod page;
 mod released;
 mod rig;
+mod settings;
 mod tasks;
 mod watching;

@@ -25,14 +25,14 @@ url_file = 'heartbeat.url'
 ";
 
 /// A receiver on loopback, which answers with the HTTP status that it is told.
-struct Hook {
+pub struct Hook {
     status: Arc<AtomicU16>,
     /// The bodies that it has taken.
     taken: Receiver<Value>,
 }
 
 impl Hook {
-    fn start(url_file: &Path, status: u16) -> Self {
+    pub fn start(url_file: &Path, status: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         fs::write(
             url_file,
@@ -63,7 +63,7 @@ impl Hook {
         Self { status, taken }
     }
 
-    fn next(&self) -> Value {
+    pub fn next(&self) -> Value {
         self.taken.recv_timeout(TIMEOUT).unwrap()
     }
 }
