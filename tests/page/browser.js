@@ -5,11 +5,12 @@ import { delimiter, join } from "node:path";
 import { createInterface } from "node:readline";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
+import { closeDialog, openNextDialog, unreachable } from "./phone.js";
 
 /** Only a test that has failed waits this long. The machine may be busy with many emulated boards. */
 const TIMEOUT_MS = 400_000;
 const DESKTOP = { width: 1280, height: 800 };
-const PHONE = { width: 375, height: 740 };
+const PHONE = { width: 360, height: 740 };
 /** The folder that gets a picture of every view that is inspected, if any. */
 const PICTURES = process.env.HEARTH_SCREENSHOTS;
 
@@ -53,31 +54,45 @@ export async function withPage(link, scenario, options = {}) {
   }
 }
 
-/** Checks the present view: no accessibility violation, light or dark, and nothing wider than a phone. */
+/**
+ * Checks the present view: no accessibility violation, light or dark, and every control within reach on a phone. On
+ * the phone it also checks the dialogs that its buttons open.
+ */
 export async function inspect(page, name) {
   await page.locator(".loading", { hasText: "Loading" }).first().waitFor({ state: "detached" });
   await page.evaluate(`window.axe || (() => {${axe.source}})()`);
-  for (const [variant, colorScheme, viewport] of [
-    ["phone", "dark", PHONE],
-    ["dark", "dark", DESKTOP],
-    ["light", "light", DESKTOP],
-  ]) {
-    // The colours of the dark theme are checked on the phone.
-    if (variant === "dark" && !PICTURES) continue;
-    await page.emulateMedia({ colorScheme });
-    await page.setViewportSize(viewport);
-    await page.locator(`html[data-theme=${colorScheme}]`).waitFor();
-    await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
-    if (PICTURES) {
-      mkdirSync(PICTURES, { recursive: true });
-      await page.screenshot({ path: join(PICTURES, `${name}-${variant}.png`), fullPage: variant !== "phone" });
-    }
-    const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ["violations"] }));
-    const found = violations.flatMap(({ id, nodes }) => nodes.map((it) => `${id}: ${it.html}: ${it.failureSummary}`));
-    assert.deepEqual(found, [], `${name}, ${variant}`);
-    const width = await page.evaluate(() => document.documentElement.scrollWidth);
-    assert.ok(width <= viewport.width, `${name}, ${variant}: it is ${width} pixels wide`);
+  await show(page, "dark", PHONE);
+  await check(page, `${name}-phone`);
+  for (let label; (label = await page.evaluate(openNextDialog)); await page.evaluate(closeDialog)) {
+    await check(page, `${name}-${label.toLowerCase().replaceAll(" ", "-")}-phone`);
   }
+  // The colours of the dark theme have been checked on the phone.
+  for (const colorScheme of PICTURES ? ["dark", "light"] : ["light"]) {
+    await show(page, colorScheme, DESKTOP);
+    await check(page, `${name}-${colorScheme}`);
+  }
+}
+
+async function show(page, colorScheme, viewport) {
+  await page.emulateMedia({ colorScheme });
+  await page.setViewportSize(viewport);
+  await page.locator(`html[data-theme=${colorScheme}]`).waitFor();
+  await page.evaluate(() => new Promise((drawn) => requestAnimationFrame(() => requestAnimationFrame(drawn))));
+}
+
+async function check(page, name) {
+  const viewport = page.viewportSize();
+  if (PICTURES) {
+    mkdirSync(PICTURES, { recursive: true });
+    const fullPage = (await page.getByRole("dialog").count()) === 0;
+    await page.screenshot({ path: join(PICTURES, `${name}.png`), fullPage });
+  }
+  const { violations } = await page.evaluate(() => window.axe.run({ resultTypes: ["violations"] }));
+  const found = violations.flatMap(({ id, nodes }) => nodes.map((it) => `${id}: ${it.html}: ${it.failureSummary}`));
+  assert.deepEqual(found, [], name);
+  const width = await page.evaluate(() => document.documentElement.scrollWidth);
+  assert.ok(width <= viewport.width, `${name}: it is ${width} pixels wide`);
+  if (viewport.width === PHONE.width) assert.deepEqual(await page.evaluate(unreachable), [], name);
 }
 
 /** Does `action`, and waits until `selector` has matched. Polling could miss something that shows only briefly. */

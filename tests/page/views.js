@@ -43,6 +43,8 @@ await withPage(loginLink, async (page) => {
   await reach("Full screen");
   await page.locator(".console:fullscreen").waitFor();
   await button("Full screen").click();
+  await page.locator(".console:fullscreen").waitFor({ state: "detached" });
+  await inspect(page, "console");
   while (JSON.parse(await order("typed")) !== "root") await page.waitForTimeout(50);
 
   await link("Storage").click();
@@ -63,6 +65,11 @@ await withPage(loginLink, async (page) => {
   await button("Delete monday").click();
   await answer("Confirm");
   await sees("None yet.");
+
+  await page.getByLabel("More actions").click();
+  await button("Clone").click();
+  await inspect(page, "clone");
+  await answer("Cancel");
 
   await section("Services");
   await sees("Serving");

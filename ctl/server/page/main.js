@@ -8,13 +8,16 @@ import { html } from "./html.js";
 import { Empty, Heading, Sentence } from "./parts/basics.js";
 import { Icon } from "./parts/icons.js";
 import { Tray } from "./parts/tasks.js";
-import { isCurrent, operatesCluster, seesCluster, state, subscribe, update } from "./store.js";
+import { isAdmin, isCurrent, operatesCluster, seesCluster, state, subscribe, update } from "./store.js";
+import { BackupSetupView } from "./views/backup-setup.js";
 import { BoardView } from "./views/board.js";
+import { DataView } from "./views/data.js";
 import { EventsView } from "./views/events.js";
 import { GuestView } from "./views/guest.js";
 import { GuestsView } from "./views/guests.js";
 import { ImagesView } from "./views/images.js";
 import { NewGuestView } from "./views/new-guest.js";
+import { NotificationSetupView } from "./views/notification-setup.js";
 import { NotificationsView } from "./views/notifications.js";
 import { OverviewView } from "./views/overview.js";
 import { ServicesView } from "./views/services.js";
@@ -30,6 +33,7 @@ const SECTIONS = [
   { id: "guests", label: "Guests", icon: "guest" },
   { id: "services", label: "Services", icon: "service", needsCluster: true },
   { id: "images", label: "Images", icon: "image", needsCluster: true },
+  { id: "data", label: "Data", icon: "data", needsCluster: true },
   { id: "events", label: "Events", icon: "event" },
   { id: "tasks", label: "Tasks", icon: "task" },
 ];
@@ -46,6 +50,9 @@ function View() {
   const { section, name, tab, query } = route();
   if (section === "events") return html`<${EventsView} key=${location.hash} query=${query} />`;
   if (section === "tasks") return html`<${TasksView} />`;
+  if (section === "notifications" && name === "setup" && isAdmin()) {
+    return html`<${NotificationSetupView} key=${tab} name=${tab} />`;
+  }
   if (section === "notifications" && seesCluster()) return html`<${NotificationsView} />`;
   const status = state.overview?.status;
   if (!status) {
@@ -58,6 +65,8 @@ function View() {
   if (section === "boards") return html`<${BoardView} key=${name} status=${status} name=${name} />`;
   if (section === "services" && seesCluster()) return html`<${ServicesView} status=${status} />`;
   if (section === "images" && seesCluster()) return html`<${ImagesView} />`;
+  if (section === "data" && name === "setup" && isAdmin()) return html`<${BackupSetupView} />`;
+  if (section === "data" && seesCluster()) return html`<${DataView} status=${status} />`;
   if (section === "new" && operatesCluster()) return html`<${NewGuestView} status=${status} />`;
   return html`<${OverviewView} status=${status} />`;
 }

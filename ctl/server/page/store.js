@@ -63,6 +63,11 @@ export function operatesCluster() {
   return isOperator() && seesCluster();
 }
 
+/** Whether this server keeps the schedule of backups and sends notifications, which `hearth web` does not. */
+export function hasDuties() {
+  return !!state.overview?.has_duties;
+}
+
 export function isAdmin() {
   return state.user?.role === "admin";
 }

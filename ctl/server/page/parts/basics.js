@@ -27,10 +27,11 @@ export function Sentence({ text }) {
 /**
  * A button that changes the cluster. It is disabled while the page may show old state.
  * @param {{ onClick: () => void, icon?: IconName, kind?: string, disabled?: boolean, label?: string,
- *   children: Children }} props
+ *   opensDialog?: boolean, children: Children }} props
  */
-export function Action({ onClick, icon, kind = "", disabled, label, children }) {
+export function Action({ onClick, icon, kind = "", disabled, label, opensDialog, children }) {
   return html`<button type="button" class=${kind} disabled=${disabled || !isCurrent()} aria-label=${label}
+    aria-haspopup=${opensDialog ? "dialog" : undefined}
     onClick=${onClick}>${icon && html`<${Icon} name=${icon} />`}${children}</button>`;
 }
 
@@ -102,8 +103,10 @@ export function Facts({ rows }) {
 /** @param {{ label: string, columns: string[], children: Children }} props An empty heading is that of buttons. */
 export function Table({ label, columns, children }) {
   const heading = (/** @type {string} */ name) => name || html`<span class="hidden-text">Actions</span>`;
+  // On a phone each row is a block, and the style sheet repeats these headings in its cells.
+  const headings = Object.fromEntries(columns.map((name, index) => [`--heading-${index + 1}`, JSON.stringify(name)]));
   return html`<div class="scroller" role="group" aria-label=${label} tabindex="0">
-    <table>
+    <table style=${headings}>
       <thead><tr>${columns.map((name) => html`<th scope="col">${heading(name)}</th>`)}</tr></thead>
       <tbody>${children}</tbody>
     </table>

@@ -43,7 +43,7 @@ export function Prompt({ label, title, verb = label, icon, kind, disabled, onSub
     onSubmit(fields);
   };
   return html`
-    <${Action} icon=${icon} kind=${kind} disabled=${disabled} onClick=${() => setOpen(true)}>${label}<//>
+    <${Action} icon=${icon} kind=${kind} disabled=${disabled} opensDialog onClick=${() => setOpen(true)}>${label}<//>
     ${isOpen && html`<${Dialog} title=${title} verb=${verb} onSubmit=${submit} onCancel=${() => setOpen(false)}>
       ${children}
     <//>`}`;

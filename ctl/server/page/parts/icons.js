@@ -9,6 +9,7 @@ const PATHS = {
   board: "M6 6h12v12H6zM10 10h4v4h-4zM9 3v3M15 3v3M9 18v3M15 18v3M3 9h3M3 15h3M18 9h3M18 15h3",
   service: "M9 3h6v5H9zM3 16h6v5H3zM15 16h6v5h-6zM12 8v4M6 16v-4h12v4",
   image: `${CIRCLE}M12 10a2 2 0 1 0 0 4 2 2 0 0 0 0-4z`,
+  data: "M4 5h16v4H4zM6 9v10h12V9M10 13h4",
   event: "M3 12h4l3-7 4 14 3-7h4",
   task: "M4 6l2 2 3-4M4 16l2 2 3-4M13 7h7M13 17h7",
   plus: "M12 5v14M5 12h14",

@@ -1,6 +1,6 @@
 // A task's progress and outcome, the tray of this tab's tasks, and the dialog that confirms a plan.
 import { decide, dismiss, isFinished } from "../actions.js";
-import { size, words } from "../format.js";
+import { count, size, words } from "../format.js";
 import { html } from "../html.js";
 import { state, update } from "../store.js";
 import { Badge, Problem, Progress, Sentence } from "./basics.js";
@@ -60,6 +60,10 @@ function backupLines({ operation, result }) {
   if (operation === "back_up_guest") {
     const { failed } = /** @type {Api<"BackedUp">} */ (result);
     return Object.entries(failed).map(([what, error]) => `The backup of ${what} has failed: ${error.trouble}`);
+  }
+  if (operation === "prune_backups" || operation === "forget_backups") {
+    const { removed, kept } = /** @type {Api<"Pruned">} */ (result);
+    return [`Removed ${count(removed.length, "backup")}, and kept ${kept}.`];
   }
   if (operation === "restore_backup") {
     const { guests } = /** @type {{ guests: Api<"RestoredGuest">[] }} */ (result);

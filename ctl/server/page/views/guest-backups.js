@@ -7,6 +7,7 @@ import { html } from "../html.js";
 import { Action, Badge, Card, Empty, Facts, Input, NAME_INPUT, Sentence, Table, loaded } from "../parts/basics.js";
 import { Prompt } from "../parts/dialog.js";
 import { isAdmin, isOperator } from "../store.js";
+import { Schedule, SetUpBackups } from "./backup-setup.js";
 
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
 
@@ -27,9 +28,10 @@ export function GuestBackups({ guest }) {
   if (!last) {
     const advice = guest.group
       ? "Its group makes it anew when it is needed."
-      : "`[backup]` in the configuration names the repository, and `hearth backup init` creates it.";
+      : "An admin has to set up backups, or the configuration has `backup = false` for it.";
     return html`<section class="card"><${Empty} icon="shield" title="This guest is not backed up">
       <p><${Sentence} text=${advice} /></p>
+      ${!guest.group && html`<${SetUpBackups} />`}
     <//></section>`;
   }
   const base = path`/guests/${guest.name}/backups`;
@@ -45,7 +47,7 @@ export function GuestBackups({ guest }) {
         !!last.failed && ["Last failure", when(last.failed)],
         ["Last tried restore", last.trial ? dated(TRIALS[last.trial], when(last.trial_time)) : "never"],
         !!last.trial && last.trial !== "passed" && ["Last one that booted", when(last.trial_passed)],
-        ["Schedule", last.schedule ?? "none in the server's configuration"],
+        ["Schedule", last.schedule ? html`<${Schedule} text=${last.schedule} />` : "none in the configuration"],
       ]} />
     <//>
     <${Backups} name=${guest.name} newest=${last.time} />`;

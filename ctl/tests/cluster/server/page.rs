@@ -1,6 +1,7 @@
 //! The web page in Chromium, and the API under a fuzzer. The scripts are in `tests/page`.
 
 use std::fmt::Write as _;
+use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -9,7 +10,8 @@ use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentStatus};
 use nix::sys::signal::Signal;
 use serde_json::json;
 
-use super::backups::{backed_up, site_with_repository};
+use super::backups::{backed_up, cluster, site_with_repository};
+use super::notify::Hook;
 use super::rig::{CLUSTER, Site};
 use crate::NAMES;
 use crate::boards::{CONSOLE_OUTPUT, Migrations};
@@ -107,6 +109,40 @@ fn a_guest_is_backed_up_and_restored_beside_itself() {
     let site = site_with_repository(&backed_up("schedule = 'manual', trial = 'never'"));
     browse(&site.link(), "backups.js", |order| {
         panic!("unknown order {order:?}")
+    });
+}
+
+#[test]
+fn backups_and_notifications_are_set_up_and_what_a_guest_has_left_is_cleared_away() {
+    let mut site = site_with_repository(cluster());
+    let url_file = site.boards.folder().join("hook.url");
+    let hook = Hook::start(&url_file, 200);
+    browse(&site.link(), "settings.js", |order| match *order {
+        ["url"] => fs::read_to_string(&url_file).unwrap().trim().into(),
+        ["message"] => hook.next()["kind"].to_string(),
+        ["open", password] => {
+            let file = site.boards.folder().join("copied.key");
+            fs::write(&file, password).unwrap();
+            let repository = "--repository=cluster.backups/main";
+            let listed = site.answer(&["backup", "list", repository, "--password-file=copied.key"]);
+            listed["ok"].to_string()
+        }
+        ["delete", guest] => {
+            let admin = site.admin();
+            admin.confirms(&format!("POST /guests/{guest}/stop"), json!({}));
+            admin.confirms(&format!("DELETE /guests/{guest}"), json!({}));
+            "done".into()
+        }
+        ["stop", "server"] => site.stop(Signal::SIGTERM).to_string(),
+        ["start", "server"] => {
+            site.resume();
+            "done".into()
+        }
+        ["web", "instead"] => {
+            site.replace_by_web();
+            "done".into()
+        }
+        _ => panic!("unknown order {order:?}"),
     });
 }
 

@@ -152,6 +152,14 @@ impl<B: Fleet> Site<B> {
         (self.server, self.address) = serve(&self.boards, &self.address, &[]);
     }
 
+    /// Stops the server, and starts `hearth web` at the same address.
+    pub fn replace_by_web(&mut self) {
+        assert!(self.stop(Signal::SIGTERM));
+        let port = self.address.rsplit_once(':').unwrap().1;
+        let words = ["web", "--json", "--no-open", "--port", port];
+        (self.server, self.address) = start_server(&self.boards, &words);
+    }
+
     pub fn admin(&self) -> User<'_> {
         self.with_secret(&self.admin)
     }
@@ -219,12 +227,18 @@ fn create_token(boards: &impl Fleet, name: &str, options: &[&str]) -> String {
 }
 
 fn serve(boards: &impl Fleet, address: &str, options: &[&str]) -> (Child, String) {
+    start_server(
+        boards,
+        &[&["serve", "--json", "--listen", address], options].concat(),
+    )
+}
+
+fn start_server(boards: &impl Fleet, words: &[&str]) -> (Child, String) {
     let log = File::options()
         .create(true)
         .append(true)
         .open(boards.folder().join("server.log"));
-    let mut command =
-        boards.command(&[&["serve", "--json", "--listen", address], options].concat());
+    let mut command = boards.command(words);
     command
         .env("HEARTH_UEFI", "kernel")
         .env("XDG_CACHE_HOME", boards.folder().join("cache"));
