@@ -1,13 +1,20 @@
 //! The time of day that the board gives its guests.
 //!
 //! The best source is the cluster's agreed time, or an NTP server for a standalone board. Until then the board uses
-//! its real-time clock, but never a time before its boot package was made.
+//! its real-time clock, but never a time before its boot package was made. That is only a guess, so no running
+//! guest's clock is set from it.
 
-use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-use cluster_proto::ids::Micros;
+use cluster_proto::ids::{Micros, Span};
+use el2_hyp::guest_agent::RealTime;
 
 use crate::time::now_micros;
+
+/// The counter may be wrong by one part in this many.
+const DRIFT: u64 = 2_000;
+/// No source has told the time.
+const NEVER: i64 = i64::MIN;
 
 /// The time of day at one reading of the board's monotonic clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +29,8 @@ pub struct TimeSample {
 pub struct WallClock {
     /// The Unix time at which the counter was zero.
     offset_ms: AtomicU64,
+    /// When a source was last heard, by the monotonic clock. Another board may have heard it before this one booted.
+    heard_at_ms: AtomicI64,
     follows_cluster: AtomicBool,
 }
 
@@ -36,6 +45,7 @@ impl WallClock {
     pub const fn new() -> Self {
         Self {
             offset_ms: AtomicU64::new(0),
+            heard_at_ms: AtomicI64::new(NEVER),
             follows_cluster: AtomicBool::new(false),
         }
     }
@@ -43,7 +53,7 @@ impl WallClock {
     /// Sets the clock at boot. Both times are seconds since 1970.
     pub fn initialise(&self, real_time_clock: Option<u32>, package_date: u32) {
         let seconds = real_time_clock.unwrap_or(0).max(package_date);
-        self.set(TimeSample {
+        self.set_offset(TimeSample {
             at: now_micros(),
             unix_ms: u64::from(seconds) * 1_000,
         });
@@ -61,8 +71,31 @@ impl WallClock {
         }
     }
 
-    /// Sets the clock.
+    /// Sets the clock from a source that has just been heard.
     pub fn set(&self, sample: TimeSample) {
+        self.set_aged(sample, Span(0));
+    }
+
+    /// Sets the clock from a source that was heard `age` before the sample.
+    pub(crate) fn set_aged(&self, sample: TimeSample, age: Span) {
+        self.set_offset(sample);
+        let heard_at_ms = (sample.at.0 / 1_000).cast_signed() - (age.0 / 1_000).cast_signed();
+        self.heard_at_ms.store(heard_at_ms, Ordering::Release);
+    }
+
+    /// The time of day, unless it is only a guess.
+    pub(crate) fn real_time(&self) -> Option<RealTime> {
+        let (heard_at_ms, now_ms) = (
+            self.heard_at_ms.load(Ordering::Acquire),
+            now_micros().0 / 1_000,
+        );
+        (heard_at_ms != NEVER).then(|| RealTime {
+            unix_ms: self.offset_ms.load(Ordering::Relaxed) + now_ms,
+            max_error_ms: now_ms.cast_signed().abs_diff(heard_at_ms) / DRIFT,
+        })
+    }
+
+    fn set_offset(&self, sample: TimeSample) {
         self.offset_ms.store(
             sample.unix_ms.saturating_sub(sample.at.0 / 1_000),
             Ordering::Relaxed,
@@ -91,11 +124,21 @@ mod tests {
         clock.initialise(Some(500), 1_000);
         advance_us(2_000_000);
         assert_eq!(clock.seconds(), 1_002);
+        assert_eq!(clock.real_time(), None);
         clock.set_from_ntp(sample(2_000));
         assert_eq!(clock.seconds(), 2_000);
         clock.follow_cluster();
         clock.set(sample(3_000));
         clock.set_from_ntp(sample(4_000));
         assert_eq!(clock.seconds(), 3_000);
+    }
+
+    #[test]
+    fn the_error_grows_with_the_age_of_the_source() {
+        let (clock, at, unix_ms) = (WallClock::new(), now_micros(), 9_000_000_000);
+        clock.set_aged(TimeSample { at, unix_ms }, Span::millis(4_000_000));
+        advance_us(2_000_000);
+        let time = clock.real_time().unwrap();
+        assert_eq!((time.unix_ms, time.max_error_ms), (unix_ms + 2_000, 2_001));
     }
 }

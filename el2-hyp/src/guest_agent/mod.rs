@@ -7,7 +7,12 @@
 //! whenever it is owed and no tool holds the freeze.
 //!
 //! A ping is a synchronisation without a command. Any byte from the agent answers it, so it holds up no request.
+//!
+//! A check of the guest's clock (`clock`) runs only while nothing else does, and gives way to any request.
 
+mod clock;
+#[cfg(test)]
+mod clock_tests;
 #[cfg(not(target_os = "none"))]
 pub mod testing;
 #[cfg(test)]
@@ -17,6 +22,8 @@ use alloc::vec::Vec;
 use core::fmt::Write as _;
 
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
+use clock::ClockCheck;
+pub use clock::{CLOCK_ATTEMPTS, CLOCK_TOLERANCE_MS, ClockOutcome, RealTime};
 
 /// How much is kept of the list of interfaces: about twenty of them.
 pub const MAX_INTERFACES_BYTES: usize = 8 << 10;
@@ -59,7 +66,7 @@ pub enum Status {
     Absent,
     /// The agent has not answered in time.
     Silent,
-    /// Another tool's freeze has not ended yet.
+    /// Another tool's freeze has not ended yet, or the agent is setting the clock.
     Busy,
     /// The agent has been asked. For a thaw this also means that the freeze lasted until the request.
     Pending,
@@ -97,16 +104,8 @@ enum Command {
     Interfaces,
     Freeze,
     Thaw,
-}
-
-impl Command {
-    fn text(self) -> &'static [u8] {
-        match self {
-            Self::Interfaces => b"{\"execute\":\"guest-network-get-interfaces\"}\n",
-            Self::Freeze => b"{\"execute\":\"guest-fsfreeze-freeze\"}\n",
-            Self::Thaw => b"{\"execute\":\"guest-fsfreeze-thaw\"}\n",
-        }
-    }
+    ReadClock,
+    SetClock,
 }
 
 /// What the session waits for.
@@ -120,6 +119,15 @@ enum Phase {
     Executing(Command),
     /// The time to repeat a thaw that has failed.
     BackingOff,
+}
+
+impl Phase {
+    fn is_about_clock(self) -> bool {
+        let (Self::Syncing(command) | Self::Executing(command)) = self else {
+            return false;
+        };
+        matches!(command, Command::ReadClock | Command::SetClock)
+    }
 }
 
 type Line = heapless::Vec<u8, MAX_LINE_BYTES>;
@@ -175,6 +183,7 @@ pub struct Session {
     completed: Option<u64>,
     listing: Option<Listing>,
     pings: Pings,
+    clock: Option<ClockCheck>,
     /// Allocated by the first request, so never on a guest's exit path.
     interfaces: Vec<u8>,
 }
@@ -210,9 +219,7 @@ impl Session {
             }
             Phase::Syncing(Command::Thaw) | Phase::Executing(Command::Thaw)
                 if !self.has_waited(THAW_RETRY_MS) => {}
-            Phase::Syncing(Command::Thaw) | Phase::Executing(Command::Thaw) | Phase::BackingOff => {
-                self.become_idle();
-            }
+            Phase::Syncing(_) | Phase::Executing(_) | Phase::BackingOff => self.become_idle(),
         }
         self.thaw_if_due();
         self.phase != Phase::Idle || self.owes_thaw()
@@ -234,12 +241,13 @@ impl Session {
     }
 
     /// Whether the agent answers pings (`Done`), does not (`Silent`), or does not have the port open (`Absent`). There
-    /// is no verdict before the first answer is due (`Pending`), or while it works on a freeze or thaw (`Busy`).
+    /// is no verdict before the first answer is due (`Pending`), or while it freezes, thaws or sets the clock (`Busy`).
     pub fn liveness(&self) -> Status {
         let is_overdue = |since_ms| self.now_ms >= since_ms + ANSWER_TIMEOUT_MS;
         match self.phase {
             _ if !self.is_connected => Status::Absent,
-            Phase::Executing(Command::Freeze | Command::Thaw) | Phase::BackingOff => Status::Busy,
+            Phase::Executing(Command::Freeze | Command::Thaw | Command::SetClock)
+            | Phase::BackingOff => Status::Busy,
             _ if self.pings.unanswered_since_ms.is_some_and(is_overdue) => Status::Silent,
             _ if self.pings.has_answered => Status::Done,
             _ => Status::Pending,
@@ -334,7 +342,7 @@ impl Session {
         if let Some(status) = self.obstacle() {
             return status.into();
         }
-        if self.phase == Phase::Idle {
+        if self.phase == Phase::Idle || self.phase.is_about_clock() {
             self.interfaces.clear();
             if self
                 .interfaces
@@ -361,6 +369,10 @@ impl Session {
         if !self.is_newest_freeze(token) {
             if let Some(status) = self.obstacle() {
                 return status.into();
+            }
+            // That may take the agent a second, which must not count against the freeze's synchronisation.
+            if self.phase == Phase::Executing(Command::SetClock) {
+                return Status::Busy.into();
             }
             self.freeze = None;
             self.begin(Command::Freeze);
@@ -457,6 +469,28 @@ impl Session {
         self.enter(phase, &[&[DELIMITER], sync.as_bytes()]);
     }
 
+    /// Sends a command for which the agent has been synchronised.
+    fn execute(&mut self, command: Command) {
+        let mut text = heapless::String::<MAX_COMMAND_BYTES>::new();
+        let name = match command {
+            Command::Interfaces => "network-get-interfaces",
+            Command::Freeze => "fsfreeze-freeze",
+            Command::Thaw => "fsfreeze-thaw",
+            Command::ReadClock => "get-time",
+            Command::SetClock => "set-time",
+        };
+        write!(text, r#"{{"execute":"guest-{name}""#).expect("every command fits");
+        match (command, &mut self.clock) {
+            (Command::Freeze, _) => self.thaw_attempts = THAW_ATTEMPTS,
+            (Command::SetClock, Some(check)) => {
+                write!(text, r#","arguments":{{"time":{}}}"#, check.begin_attempt())
+                    .expect("every command fits");
+            }
+            _ => {}
+        }
+        self.enter(Phase::Executing(command), &[text.as_bytes(), b"}\n"]);
+    }
+
     fn become_idle(&mut self) {
         self.enter(Phase::Idle, &[]);
     }
@@ -478,14 +512,19 @@ impl Session {
             .line
             .strip_prefix(&[DELIMITER])
             .and_then(returned_number);
-        let is_success = returned_number(&self.line).is_some();
+        let returned = returned_number(&self.line);
+        let is_success = returned.is_some();
         match (self.phase, &mut self.freeze) {
-            (Phase::Syncing(command), _) if synced == Some(self.serial) => {
-                if command == Command::Freeze {
-                    self.thaw_attempts = THAW_ATTEMPTS;
-                }
-                self.enter(Phase::Executing(command), &[command.text()]);
+            (Phase::Syncing(command), _) if synced == Some(self.serial.into()) => {
+                self.execute(command);
             }
+            (Phase::Executing(Command::ReadClock), _) => {
+                if let Some(check) = &mut self.clock {
+                    check.record_reading(returned);
+                }
+                self.become_idle();
+            }
+            (Phase::Executing(Command::SetClock), _) => self.become_idle(),
             (Phase::Executing(Command::Freeze), Some(freeze)) => {
                 freeze.answer.clone_from(&self.line);
                 freeze.status = Status::Done;
@@ -514,7 +553,7 @@ impl Session {
 }
 
 /// The N of `{"return": N}`, which is all the JSON that the board understands.
-fn returned_number(line: &[u8]) -> Option<u32> {
+fn returned_number(line: &[u8]) -> Option<u64> {
     let mut rest = line.trim_ascii_end().strip_suffix(b"}")?;
     for token in ["{", "\"return\"", ":"] {
         rest = rest.trim_ascii_start().strip_prefix(token.as_bytes())?;

@@ -72,3 +72,52 @@ impl FakeAgent {
         }
     }
 }
+
+/// A [`FakeAgent`] in a guest whose clock stands still unless it is set.
+#[derive(Clone, Default)]
+pub struct ClockedAgent {
+    /// It executes all other commands.
+    pub agent: FakeAgent,
+    /// The clock, in milliseconds since 1970.
+    pub unix_ms: u64,
+    /// How often it has been told to set the clock.
+    pub settings: u8,
+    /// It refuses to.
+    pub is_read_only: bool,
+}
+
+impl ClockedAgent {
+    /// Answers the one command that the session has queued, if any.
+    ///
+    /// # Panics
+    /// If the command is unknown or malformed.
+    pub fn answer(&mut self, session: &mut Session) {
+        self.agent.accept(session, usize::MAX);
+        let line = String::from_utf8_lossy(&self.agent.input);
+        let setting = line.strip_prefix(r#"{"execute":"guest-set-time","arguments":{"time":"#);
+        if let Some(nanos) = setting {
+            let nanos: u64 = nanos.trim_end_matches("}}\n").parse().expect("a time");
+            self.settings += 1;
+            if self.is_read_only {
+                session.receive(ERROR);
+            } else {
+                self.unix_ms = nanos / 1_000_000;
+                session.receive(b"{\"return\": {}}\n");
+            }
+        } else if line == "{\"execute\":\"guest-get-time\"}\n" {
+            session.receive(format!("{{\"return\": {}000000}}\n", self.unix_ms).as_bytes());
+        } else {
+            while let Some(answer) = self.agent.execute() {
+                session.receive(&answer);
+            }
+        }
+        self.agent.input.clear();
+    }
+
+    /// Answers until the session has nothing more to say.
+    pub fn serve(&mut self, session: &mut Session) {
+        while !session.output().is_empty() {
+            self.answer(session);
+        }
+    }
+}

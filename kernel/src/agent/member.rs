@@ -254,10 +254,9 @@ impl Locked {
             host.replication().discount_outage(outage);
         }
         if let Some(time) = agent.time_of_day(now_micros()) {
-            host.wall_clock().set(TimeSample {
-                at: now_micros(),
-                unix_ms: time.unix_ms,
-            });
+            let (at, unix_ms) = (now_micros(), time.unix_ms);
+            host.wall_clock()
+                .set_aged(TimeSample { at, unix_ms }, time.age);
         }
         reconcile_streams(agent, turn.state, host);
         turn.apply_cpu_shares(agent.node().cluster_state());

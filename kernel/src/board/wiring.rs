@@ -13,6 +13,7 @@ use cluster_proto::service::volume_stream::job_of;
 use el2_hyp::balancer::Balancer;
 use el2_hyp::frame::{Frame, Mac};
 use el2_hyp::gate::Cleared;
+use el2_hyp::guest_agent::RealTime;
 use el2_hyp::host::Host;
 use el2_hyp::switch::{AttachError, Delivery, Forwarded, PortId, Stations};
 use el2_hyp::volume::{Label, Sector};
@@ -47,6 +48,10 @@ impl<P: Platform> GuestHost for Core<P> {
     #[inline(always)]
     fn guests(&self) -> &'static Guests {
         self.board().guests
+    }
+
+    fn real_time(&self) -> Option<RealTime> {
+        self.board().wall_clock.real_time()
     }
 
     fn add_console(&self, guest: usize, name: &str) {

@@ -58,6 +58,9 @@ impl Guests {
         if lifecycle.is_doomed || slot.guest.is_stopping() && lifecycle.is_running() {
             return;
         }
+        if !lifecycle.holds.is_suspended() {
+            lifecycle.lost_time.note_suspension();
+        }
         set(&mut lifecycle.holds);
         self.apply_holds(slot, lifecycle.holds);
         if lifecycle.holds.migration {
@@ -77,6 +80,7 @@ impl Guests {
             // The time for which the guest could not run must not count against it.
             slot.guest.restart_watchdog();
             lifecycle.silence.restart();
+            lifecycle.lost_time.note_resumption();
             self.apply_holds(slot, lifecycle.holds);
         }
         if lifecycle.is_running() {

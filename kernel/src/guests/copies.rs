@@ -129,6 +129,7 @@ impl Guests {
         lifecycle.stage = Stage::Running;
         // What the guest printed on other boards counts as a sign of life.
         lifecycle.silence = SilenceDetector::start(0);
+        lifecycle.lost_time.note_arrival();
         for vcpu in (0..guest.vcpus().len()).filter(|vcpu| guest.power(*vcpu) != VcpuPower::Off) {
             host.turn_on(id, vcpu);
         }

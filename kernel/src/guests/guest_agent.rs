@@ -1,17 +1,52 @@
-//! Relaying tools' requests to a guest's `qemu-guest-agent`, pinging it, and thawing its file systems in time.
+//! Relaying tools' requests to a guest's `qemu-guest-agent`, pinging it, thawing its file systems in time, and
+//! setting its clock.
 
 use cluster_proto::service::guest_agent::{
     GuestAgentCommand, GuestAgentReply, GuestAgentRequest, GuestAgentStatus,
 };
 use el2_hyp::guest::Guest;
-use el2_hyp::guest_agent::{Request, Status};
+use el2_hyp::guest_agent::{ClockOutcome, Request, Status};
 use el2_hyp::host::Host;
 
+use super::host::GuestHost;
 use super::table::Guests;
 use crate::time::{self, Ticks};
+use crate::{info, warn};
 
 /// How often the timeouts of a session are checked while it has any.
 const POLL_US: u64 = 250_000;
+/// How often a check of the clock looks whether the agent has started, or the board has learned the time.
+const CLOCK_POLL_US: u64 = 1_000_000;
+/// A guest's counter runs while it is suspended, but not every kernel accounts for a gap of this length.
+const LONG_PAUSE_US: u64 = 5_000_000;
+
+/// Notices when a running guest may have lost time.
+pub(super) struct LostTime {
+    suspended_at: Ticks,
+    /// The agent's session has yet to be told.
+    is_suspected: bool,
+}
+
+impl LostTime {
+    pub const NONE: Self = Self {
+        suspended_at: Ticks(0),
+        is_suspected: false,
+    };
+
+    /// A record does not tell how old it is: it may come from a file, a standby, or a migration that an outage has
+    /// held up. Nor does it tell whether the previous board had finished its own check.
+    pub fn note_arrival(&mut self) {
+        self.is_suspected = true;
+    }
+
+    pub fn note_suspension(&mut self) {
+        self.suspended_at = time::now();
+    }
+
+    pub fn note_resumption(&mut self) {
+        self.is_suspected |= time::now().since(self.suspended_at) >= time::ticks(LONG_PAUSE_US);
+    }
+}
 
 impl Guests {
     /// Starts a tool's request, or reports how far it is.
@@ -62,11 +97,39 @@ impl Guests {
     }
 }
 
-/// Handles the session's timeouts. Returns when that is due again.
-pub(super) fn poll(host: &impl Host, guest: &Guest) -> Option<Ticks> {
-    let mut is_busy = false;
-    guest.with_agent(host, &mut |session, now_ms| is_busy = session.poll(now_ms));
-    is_busy.then(|| time::after_us(POLL_US))
+/// Handles the session's timeouts, and checks the guest's clock if it may have lost time. Returns when that is due
+/// again.
+pub(super) fn poll(host: &impl GuestHost, guest: &Guest, lost: &mut LostTime) -> Option<Ticks> {
+    let is_suspected = core::mem::take(&mut lost.is_suspected);
+    // A command could wake a sleeping guest.
+    let real_time = host.real_time().filter(|_| !guest.is_asleep());
+    let (mut delay_us, mut outcome) = (None, None);
+    guest.with_agent(host, &mut |session, now_ms| {
+        if is_suspected {
+            session.check_clock();
+        }
+        session.poll(now_ms);
+        outcome = real_time.and_then(|it| session.poll_clock(it));
+        // That may have begun a command.
+        delay_us = match session.poll(now_ms) {
+            true => Some(POLL_US),
+            false => session.is_checking_clock().then_some(CLOCK_POLL_US),
+        };
+    });
+    let name = &guest.name;
+    match outcome {
+        Some(ClockOutcome::Set { lag_ms }) => {
+            info!(
+                "guest {name}: its clock was {} s behind, and has been set",
+                lag_ms / 1_000
+            )
+        }
+        Some(ClockOutcome::Refused) => {
+            warn!("guest {name}: its clock may be behind, and its agent does not set it")
+        }
+        None => {}
+    }
+    delay_us.map(time::after_us)
 }
 
 fn wire_status(status: Status) -> GuestAgentStatus {

@@ -5,6 +5,7 @@ use alloc::string::String;
 use cluster_proto::manifest::{Name, Nic};
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::frame::Mac;
+use el2_hyp::guest_agent::RealTime;
 use el2_hyp::host::Host;
 use el2_hyp::switch::{AttachError, PortId, Stations};
 use el2_hyp::volume::Extent;
@@ -53,6 +54,11 @@ pub struct VolumeUnavailable {
 pub trait GuestHost: Host + 'static {
     /// The board's guests.
     fn guests(&self) -> &'static Guests;
+
+    /// The time of day, if a source has told it to the board.
+    fn real_time(&self) -> Option<RealTime> {
+        None
+    }
 
     /// Adds a guest to the console multiplexer.
     fn add_console(&self, guest: usize, name: &str);

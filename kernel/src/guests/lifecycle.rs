@@ -23,6 +23,7 @@ use el2_hyp::guest::Stop;
 use el2_hyp::published::Withdrawn;
 
 use super::announce::Announcements;
+use super::guest_agent::LostTime;
 use super::health::HealthMonitor;
 use super::loader::LoadError;
 use super::silence::SilenceDetector;
@@ -144,6 +145,7 @@ pub(super) struct Lifecycle {
     pub announcements: Announcements,
     pub silence: SilenceDetector,
     pub health: HealthMonitor,
+    pub lost_time: LostTime,
     pub events: PendingEvents,
 }
 
@@ -158,6 +160,7 @@ impl Lifecycle {
             announcements: Announcements::NONE,
             silence: SilenceDetector::OFF,
             health: HealthMonitor::NEW,
+            lost_time: LostTime::NONE,
             events: PendingEvents::NONE,
         }
     }

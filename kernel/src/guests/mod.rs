@@ -10,7 +10,7 @@
 //! - `boot`, `loader`: copying its images into RAM, and starting its first vCPU. `fw_cfg`: what its firmware reads.
 //! - `control`: freezing, stopping and destroying.
 //! - `copies`: the two ends of a migration or a failover.
-//! - `housekeeping`, `announce`, `silence`: timers and teardown. `guest_agent`: requests to `qemu-guest-agent`.
+//! - `housekeeping`, `announce`, `silence`: timers and teardown. `guest_agent`: talking to `qemu-guest-agent`.
 //! - `health`: noticing a dead guest.
 //!
 //! **Locks.** A slot's lifecycle lock comes before all locks of its guest, except for the context of a vCPU that the

@@ -81,7 +81,7 @@ impl Scene {
     }
 }
 
-fn with_session(cluster: &Cluster, board: usize, mut action: impl FnMut(&mut Session)) {
+pub fn with_session(cluster: &Cluster, board: usize, mut action: impl FnMut(&mut Session)) {
     let board = &cluster.boards[board];
     board.machine.select();
     let guest = &board.parts.guests.find(0).unwrap().guest;

@@ -6,6 +6,7 @@ mod dead_guests;
 mod failover;
 mod flash;
 mod guest_agent;
+mod guest_clock;
 mod image_archive;
 mod jobs;
 mod local_volumes;
