@@ -33,6 +33,32 @@ fn json(output: &Output) -> Value {
 }
 
 #[test]
+fn a_second_key_for_the_same_lock_file_comes_with_a_warning() {
+    let folder = cluster();
+    let run = |arguments: &[&str]| {
+        let output = hearth(folder.path(), arguments);
+        let text = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8(text).unwrap())
+    };
+    let pack = |output| run(&["pack", "cluster.toml", "-o", output]);
+    assert!(!pack("boot.cpio").1.contains("accept"));
+
+    // The key is made even if the package cannot be written, and the next command would say nothing.
+    for (output, succeeds) in [("boot.cpio", true), ("kernel/boot.cpio", false)] {
+        fs::remove_file(folder.path().join("cluster.key")).unwrap();
+        let packed = [run(&["status"]), pack(output)];
+        assert_eq!(packed[1].0, succeeds);
+        for (_, text) in packed {
+            for words in ["cluster.lock", "not accept", "Copy the key from"] {
+                assert!(text.contains(words), "{text}");
+            }
+            assert!(!text.contains("keep it, every board"), "{text}");
+        }
+    }
+    assert!(!pack("boot.cpio").1.contains("accept"));
+}
+
+#[test]
 fn pack_then_show() {
     let folder = cluster();
     let packed = hearth(

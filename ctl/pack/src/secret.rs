@@ -12,10 +12,14 @@ use std::path::{Path, PathBuf};
 use cluster_proto::package::KEY_BYTES;
 use hearth_common::report::Failure;
 
+use crate::config::lock;
+
 /// What the key's file is called, beside the configuration of the cluster, where nothing else is said.
 pub const KEY_FILE: &str = "cluster.key";
 /// The bits of a file's mode that are others' and the group's.
 const NOT_OWNER: u32 = 0o077;
+/// What to do without the key of existing boards. Version control does not have it.
+const FIND_KEY: &str = "Copy the key from the machine that packed the boards, or from your backup";
 
 /// A key and how it was come by.
 pub struct Secret {
@@ -72,6 +76,34 @@ pub fn read(path: &Path) -> Result<Option<Secret>, Failure> {
         made: false,
         open: mode & NOT_OWNER != 0,
     }))
+}
+
+/// The error of a command that talks to the boards of `configuration`, and finds no key at `path`.
+pub fn missing_key(configuration: &Path, path: &Path) -> String {
+    let (key, lock) = (path.display(), lock::path_of(configuration));
+    match lock.exists() {
+        true => format!(
+            "the cluster's key {key} is missing. {} shows that this cluster has been packed before, and its boards \
+             will not accept a new key. {FIND_KEY}, or give its path with --key",
+            lock.display()
+        ),
+        false => format!(
+            "the cluster's key {key} is missing. {FIND_KEY}, or give its path with --key. For a new cluster, \
+             `hearth up`, `flash` or `pack` creates it"
+        ),
+    }
+}
+
+/// The warning for a key that has been made at `path` though `configuration` had a lock file.
+pub(crate) fn second_key_warning(configuration: &Path, path: &Path) -> String {
+    format!(
+        "{lock} shows that this cluster has been packed before, but its key {key} was missing, so a new one has been \
+         made. The existing boards will not accept it, nor any package or card that is made with it. To use those \
+         boards, delete {key}. {FIND_KEY}, and repeat this command. Keep the new key only for a separate cluster, or \
+         if you pack every board again",
+        lock = lock::path_of(configuration).display(),
+        key = path.display()
+    )
 }
 
 /// Where the former key is while the cluster's is changed.

@@ -120,13 +120,8 @@ impl ClusterConfig {
             source.key.as_deref(),
             outline.key.as_deref(),
         );
-        let secret = secret::read(&key_file)?.ok_or_else(|| {
-            Code::File.error(format!(
-                "the cluster's key {} is missing. If the boards were packed on another machine, copy it from there, or \
-                 give its path with --key. For a new cluster, `hearth up`, `flash` or `pack` creates it",
-                key_file.display()
-            ))
-        })?;
+        let secret = secret::read(&key_file)?
+            .ok_or_else(|| Code::File.error(secret::missing_key(&source.cluster, &key_file)))?;
         Ok(Self {
             source: source.clone(),
             path: source.cluster.clone(),

@@ -62,6 +62,9 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
         plan.images.note(NO_LOCK);
     }
     let secret = secret::read_or_make(&key)?;
+    let key_warning = (secret.made && !is_new).then(|| secret::second_key_warning(path, &key));
+    // The next command finds a key and says nothing, so this must be seen even if the rest of this one fails.
+    key_warning.iter().for_each(|it| observer.note(it));
     if is_new {
         // Where it cannot be kept, or another was made meanwhile, the guests' addresses are others.
         let made = lock.clone().make(path).unwrap_or_default();
@@ -76,7 +79,7 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
     let files = plan.images.paths().chain([path.as_path(), key.as_path()]);
     plan.settings.date = hearth_common::source::newest(files);
     let bytes = archive::write_out(&arguments.output, &plan, &secret.key)?;
-    summary(&arguments.output, bytes, &plan, key, &secret).map_err(Failure::Trouble)
+    summary(&arguments.output, bytes, &plan, key, &secret, key_warning).map_err(Failure::Trouble)
 }
 
 /// The manifest of the package for `board` of the cluster that `configuration` describes.

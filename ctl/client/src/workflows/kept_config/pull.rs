@@ -154,7 +154,8 @@ fn connect(request: &PullRequest, environment: &Environment) -> Result<Client> {
     };
     let secret = secret::read(&request.key)?.ok_or_else(|| {
         Code::File.error(format!(
-            "the cluster's key {} is not there; --key names it",
+            "the cluster's key {} is missing. Copy it from the machine that packed the boards, or from your backup, or \
+             give its path with --key",
             request.key.display()
         ))
     })?;
