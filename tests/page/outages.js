@@ -27,9 +27,20 @@ await withPage(loginLink, async (page) => {
   await sees("Choose what the guest boots");
   const letter = { name: "letter.img", mimeType: "text/plain", buffer: Buffer.alloc(1 << 20, "Dear Anna") };
   await page.getByLabel("Drop a disk image here").setInputFiles(letter);
+  await sees("letter.img has no UEFI boot loader");
+  assert.ok(await button("Create guest").isDisabled());
+  await inspect(page, "new-guest-unusable");
+
+  // A protective MBR without its GPT may still boot, so only the creation fails, for lack of memory.
+  await button("Choose another").click();
+  const disk = Buffer.alloc(1 << 20);
+  disk.write("55aa", 510, "hex");
+  disk.write("ee", 450, "hex");
+  await page.getByLabel("Drop a disk image here").setInputFiles({ ...letter, name: "odd.img", buffer: disk });
+  await sees("It holds a disk of 1");
+  await field("Memory in MiB").fill("1000000");
   await button("Create guest").click();
   await sees("Failed");
-  await sees("letter.img", page.locator(".problem"));
   assert.equal(await field("Name").inputValue(), "nas");
   await inspect(page, "new-guest-refused");
   await section("Images");

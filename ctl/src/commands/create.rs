@@ -104,9 +104,9 @@ struct ImageOptions {
     /// An installer, which starts while the disk has nothing to boot.
     #[arg(long, value_name = "FILE|URL")]
     iso: Option<String>,
-    /// The SHA-256 of the file at the URL.
-    #[arg(long, value_name = "DIGEST")]
-    sha256: Option<String>,
+    /// For a URL: the file's SHA-256 or SHA-512 digest, or the URL of a checksum list such as SHA512SUMS.
+    #[arg(long, visible_aliases = ["sha256", "sha512"], value_name = "DIGEST|URL")]
+    checksum: Option<String>,
     /// Take the file byte for byte, even if it seems to be compressed or truncated.
     #[arg(long)]
     raw: bool,
@@ -166,7 +166,7 @@ impl Arguments {
             image: uefi.image.clone(),
             template: None,
             iso: uefi.iso.clone(),
-            sha256: uefi.sha256.clone(),
+            sha256: uefi.checksum.clone(),
             raw: uefi.raw,
             memory_mib: self.memory,
             size_mib: uefi.size,

@@ -33,6 +33,7 @@ fn the_largest_windows_fit_the_memory_limit() {
     for pack in [
         "xz --lzma2=preset=0,dict=64M <raw >image",
         "zstd -1 --long=26 <raw >image",
+        r"printf '\125\252' | dd of=raw bs=1 seek=510 conv=notrunc; tar -Sc raw | xz --lzma2=preset=0,dict=64M >image",
     ] {
         run(&format!(
             "{pack}; rm -f disk back; hearth volume init disk --size 512M; hearth volume create disk root --from image
@@ -72,6 +73,7 @@ fn an_export_comes_back_unchanged_whatever_its_guest_wrote() {
     for data in [
         "seq 999 | gzip",
         "seq 9 >a.img; tar -c a.img",
+        "qemu-img create -qf qcow2 a.qcow2 1M; tar -c a.qcow2",
         "echo '<?xml'",
     ] {
         let script = format!(

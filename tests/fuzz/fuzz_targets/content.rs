@@ -22,7 +22,7 @@ static FILE: LazyLock<PathBuf> = LazyLock::new(|| {
 });
 
 /// The start of a file that is taken for one of its kind, whatever the fuzzer has put there.
-const STARTS: [&[(usize, &[u8])]; 12] = [
+const STARTS: [&[(usize, &[u8])]; 15] = [
     &[],
     &[
         (0, b"QFI\xfb\0\0\0\x03"),
@@ -44,6 +44,10 @@ const STARTS: [&[(usize, &[u8])]; 12] = [
     &[(0, b"\x1f\x8b\x08")],
     &[(0, b"\x28\xb5\x2f\xfd")],
     &[(0, b"BZh11AY&SY")],
+    &[(0, b"PK\x03\x04")],
+    // A tar archive of GNU's, and one that begins with a pax header.
+    &[(257, b"ustar  \0"), (511, &[0])],
+    &[(156, b"x"), (257, b"ustar\x0000"), (511, &[0])],
     // A FAT file system, a GPT, and an ISO whose catalog is its first block.
     &[
         (11, &[0, 2, 1, 1, 0, 1]),
@@ -59,6 +63,17 @@ const STARTS: [&[(usize, &[u8])]; 12] = [
     &[(0x8800, b"\0CD001\x01EL TORITO"), (0x8fff, &[0])],
 ];
 
+/// Gives each block that looks like a tar header its checksum, which the fuzzer would hardly find.
+fn seal_tar_headers(file: &mut [u8]) {
+    for block in file.as_chunks_mut::<512>().0 {
+        if block[257..].starts_with(b"ustar") {
+            block[148..156].fill(b' ');
+            let sum: u32 = block.iter().copied().map(u32::from).sum();
+            block[148..155].copy_from_slice(format!("{sum:06o}\0").as_bytes());
+        }
+    }
+}
+
 fuzz_target!(|input: (u8, bool, u64, &[u8])| {
     let (kind, is_disk, from, bytes) = input;
     let mut file = bytes.to_vec();
@@ -67,6 +82,7 @@ fuzz_target!(|input: (u8, bool, u64, &[u8])| {
         file.resize(file.len().max(at + field.len()), 0);
         file[*at..][..field.len()].copy_from_slice(field);
     }
+    seal_tar_headers(&mut file);
     fs::write(&*FILE, &file).expect("a file to read");
     if !is_disk {
         assert!(uefi::open(&FILE).map_or(0, |it| it.length()) <= file.len() as u64);

@@ -51,6 +51,9 @@ fn image_error(source: &ImageSource, error: ImageError) -> Error {
         ImageError::NoSpace(why) => {
             Error::from(why.into_failure(Path::new(&name))).with_code(Code::NoSpace)
         }
+        ImageError::Cancelled if matches!(source, ImageSource::Url(_)) => Code::Cancelled.error(format!(
+            "cancelled while reading {name}; an unfinished download resumes when you repeat the command"
+        )),
         ImageError::Cancelled => Code::Cancelled.error(format!("cancelled while reading {name}")),
     }
 }

@@ -19,13 +19,16 @@ use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::{Checked, Reported};
 use crate::formats::content::{Content, Unusable, Use};
 use crate::formats::image_store::{
-    ImageSource, ImageStore, PreparedImage, holds_known_disk, needs_unpacking,
+    ImageSource, ImageStore, PreparedImage, holds_known_disk, is_archive, needs_unpacking,
 };
 use crate::formats::uefi;
 use crate::progress::Progress;
 
 /// How much of a file is read at once.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// The keys for the checksum of a URL. Each takes every kind.
+pub(crate) const CHECKSUM_KEYS: [&str; 3] = ["checksum", "sha256", "sha512"];
 
 /// CRC-32C by sixteen tables: several times as quick as what a board carries for want of an instruction.
 const CRC: crc::Crc<u32, crc::Table<16>> = crc::Crc::<u32, crc::Table<16>>::new(&crc::CRC_32_ISCSI);
@@ -140,6 +143,8 @@ struct Read {
 pub struct Images {
     list: Vec<FoundImage>,
     by_path: HashMap<(PathBuf, Use), Read>,
+    /// The archives that a boot disk has been taken out of. Another disk may have the same file as it is.
+    boot_archives: HashMap<PathBuf, ImageNumber>,
     firmware: HashMap<PathBuf, ImageNumber>,
     /// Looked for only once, since a failing download is slow.
     default_firmware: Option<Result<PathBuf, String>>,
@@ -178,14 +183,43 @@ impl Images {
         added.map_err(|why| note_unusable(keys, path, &source, why))
     }
 
+    /// Like [`add`](Self::add), for the ephemeral disk that firmware boots. Only this one is taken out of an archive,
+    /// since a guest may read any other archive straight from its disk.
+    pub(crate) fn add_boot_disk(
+        &mut self,
+        keys: &mut Keys<'_, '_, '_>,
+        folder: &Path,
+        path: &Located<&str>,
+    ) -> Checked<ImageNumber> {
+        let source = read_source(keys, folder, path)?;
+        let added = self.add_boot_source(&source);
+        added.map_err(|why| note_unusable(keys, path, &source, why))
+    }
+
+    fn add_boot_source(&mut self, source: &ImageSource) -> Result<ImageNumber, Unusable> {
+        let observer = self.progress.observer();
+        let path = self.store.fetch(source, observer)?;
+        if let Some(number) = self.boot_archives.get(&path).filter(|_| !source.is_raw()) {
+            return Ok(*number);
+        }
+        if !source.is_raw() && is_archive(&path)? {
+            let image = self.store.prepare(&path, Some(u32::MAX.into()), observer)?;
+            match image.not_a_disk {
+                Some(data) => self.note(&data.note(source)),
+                None => {
+                    let number = self.read(&path, Format::Unpacked(image))?.number;
+                    self.boot_archives.insert(path, number);
+                    return Ok(number);
+                }
+            }
+        }
+        self.add_source(source, Use::Disk)
+    }
+
     fn add_source(&mut self, source: &ImageSource, used: Use) -> Result<ImageNumber, Unusable> {
         let observer = self.progress.observer();
         // An initrd is also taken byte for byte.
-        let used = if let ImageSource::Raw(_) = source {
-            Use::Initrd
-        } else {
-            used
-        };
+        let used = if source.is_raw() { Use::Initrd } else { used };
         let known = (self.store.fetch(source, observer)?, used);
         if let Some(read) = self.by_path.get(&known) {
             return Ok(read.number);
@@ -315,7 +349,8 @@ impl Images {
 
     /// All files that were read.
     pub fn paths(&self) -> impl Iterator<Item = &Path> {
-        self.by_path.keys().map(|(path, _)| path.as_path())
+        let files = self.by_path.keys().map(|(path, _)| path);
+        files.chain(self.boot_archives.keys()).map(PathBuf::as_path)
     }
 
     /// The first bytes of an image that [`Self::add`] gave.
@@ -364,32 +399,36 @@ impl Images {
     }
 }
 
-/// The file or URL that a disk's table names in `location`, `sha256` and `raw`.
+/// The file or URL that a disk's table names in `location`, its checksum and `raw`.
 fn read_source(
     keys: &mut Keys<'_, '_, '_>,
     folder: &Path,
     location: &Located<&str>,
 ) -> Checked<ImageSource> {
-    let sha256 = keys.text("sha256", "sha256 = \"9f86d081…\"");
-    let span = sha256.as_ref().unwrap_or(location).span.clone();
+    let checksums = CHECKSUM_KEYS.map(|key| keys.text(key, &format!("{key} = \"9f86d081…\"")));
+    let mut checksums = checksums.into_iter().flatten();
+    let (checksum, second) = (checksums.next(), checksums.next());
+    let span = checksum.as_ref().unwrap_or(location).span.clone();
     let path = match ImageSource::is_url(location.value) {
         true => location.value.into(),
         false => resolve(folder, location.value),
     };
-    let raw = keys.truth("raw", false).filter(|it| it.value);
-    let source = ImageSource::new(&path, sha256.map(|it| it.value));
-    match (source.map_err(|error| keys.error(span, &error))?, raw) {
-        (ImageSource::File(path), raw) => Ok(ImageSource::file(&path, raw.is_some())),
-        (_, Some(raw)) => {
-            Err(keys.problem(raw.span, "`raw` is for a file", "download the image first"))
-        }
-        (url, None) => Ok(url),
+    let is_raw = keys.truth("raw", false).is_some_and(|it| it.value);
+    if let Some(second) = second {
+        return Err(keys.problem(
+            second.span,
+            "this disk has two checksums",
+            "keep one of them",
+        ));
     }
+    let source = ImageSource::new(&path, checksum.map(|it| it.value));
+    let source = source.map_err(|error| keys.error(span, &error))?;
+    Ok(if is_raw { source.into_raw() } else { source })
 }
 
 /// The size in bytes of the disk in a file, unless it would have to be unpacked.
 fn disk_length(path: &Path) -> Result<Option<u64>, Unusable> {
-    if needs_unpacking(path)? {
+    if needs_unpacking(path)? || is_archive(path)? {
         return Ok(None);
     }
     match Content::open(path, Use::Disk)?.length() {

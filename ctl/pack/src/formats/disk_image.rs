@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use hearth_common::report::Failure;
 
-use crate::formats::content::{Content, Packaging, ReadAt, Unusable, Use};
+use crate::formats::content::{Content, NotADisk, ReadAt, Unusable, Use};
 
 /// An image of a disk, raw or qcow2, which holds something.
 pub struct DiskImage {
@@ -13,7 +13,7 @@ pub struct DiskImage {
     /// Its file.
     pub path: PathBuf,
     /// Set if the file is no disk image, and is taken as it is.
-    pub(crate) packaging: Option<Packaging>,
+    pub(crate) packaging: Option<NotADisk>,
 }
 
 impl DiskImage {
@@ -30,7 +30,7 @@ impl DiskImage {
     pub(crate) fn new(
         content: Content,
         path: &Path,
-        packaging: Option<Packaging>,
+        packaging: Option<NotADisk>,
     ) -> Result<Self, Unusable> {
         if content.length() == 0 {
             return Err(Unusable::new("is empty", "give the image that you meant"));

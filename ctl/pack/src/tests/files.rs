@@ -95,6 +95,34 @@ fn a_guest_has_no_more_memory_than_it_can_address() {
 }
 
 #[test]
+fn an_ephemeral_archive_is_unpacked_only_for_firmware_to_boot() {
+    let folder = folder();
+    let disk = [0x55, 0xaa].repeat(256);
+    let (mut builder, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    header.set_size(disk.len() as u64);
+    builder
+        .append_data(&mut header, "disk.raw", &*disk)
+        .unwrap();
+    let tar = builder.into_inner().unwrap();
+    fs::write(folder.path().join("a.tar"), &tar).unwrap();
+    let guests = [("kernel = 'Image'", false), ("firmware = 'flat.bin'", true)];
+    for (start, is_unpacked) in guests {
+        let text = format!(
+            "cluster.name = 'home'\n[[guest]]\nname = 'web'\nmemory = 256\n{start}\n\
+             disk = [{{ image = 'a.tar' }}, {{ image = 'a.tar', name = 'b' }}]\n"
+        );
+        pack(&folder, &text, None).unwrap();
+        let archive = fs::read(folder.path().join("boot.cpio")).unwrap();
+        let package = Package::parse(&archive).unwrap();
+        let guest = package.guests().next().unwrap().unwrap();
+        assert_eq!(
+            Vec::from_iter(guest.images().skip(1).map(|it| it.bytes)),
+            [if is_unpacked { &disk } else { &tar }, &tar]
+        );
+    }
+}
+
+#[test]
 fn only_an_ephemeral_disk_image_is_unpacked_and_a_volumes_url_is_not_fetched() {
     let folder = folder();
     let gzip = |name: &str, bytes: &[u8]| {

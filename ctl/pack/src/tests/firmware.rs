@@ -297,3 +297,23 @@ fn an_iso_has_a_volume_of_its_own_for_each_guest_and_download() {
         "{shared:?}"
     );
 }
+
+#[test]
+fn a_url_has_one_checksum_of_any_kind() {
+    let (folder, url) = (new_cluster(), "'http://127.0.0.1:0/a.iso'");
+    let (sha512, list) = ("8".repeat(128), "http://127.0.0.1:0/SHA512SUMS");
+    for (key, checksum, name) in [
+        ("sha512", &*sha512, "one-a-iso-88888888"),
+        ("checksum", list, "one-a-iso-09bb7207"),
+    ] {
+        let keys = format!("{url}, {key} = '{checksum}', raw = true");
+        let volume = &packed(&folder, &NAS.replace("'Root.ext4'", &keys)).new_volumes[0];
+        assert_eq!(volume.name.as_str(), name);
+        assert_eq!(volume.download.as_ref().unwrap().checksum(), checksum);
+        assert!(volume.image_source().unwrap().is_raw());
+    }
+    let both = guest_mistake(&format!(
+        "firmware = 'flat.bin'\ndisk = [{{ iso = {url}, sha512 = '{sha512}', checksum = '{list}' }}]"
+    ));
+    assert!(both.1.contains("two checksums"), "{both:?}");
+}

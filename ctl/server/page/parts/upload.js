@@ -49,7 +49,7 @@ export function DropZone({ upload, onFile }) {
   return html`<label class="drop ${isOver ? "over" : ""}">
     <${Icon} name="upload" />
     <strong>Drop a disk image here, or choose a file</strong>
-    <small>An arm64 image as you downloaded it: qcow2, raw, VMDK or VHDX, also compressed; or an ISO</small>
+    <small>An arm64 image as you downloaded it: qcow2, raw, VMDK, VHD(X), OVA or ISO, also compressed or zipped</small>
     <input type="file" onChange=${pick} onDragEnter=${() => setOver(true)} onDragLeave=${() => setOver(false)} />
   </label>`;
 }

@@ -8,6 +8,7 @@ import { html } from "../html.js";
 import {
   Card, Field, Heading, Input, NAME_INPUT, Problem, Select, Sentence, submitted, valueOf,
 } from "../parts/basics.js";
+import { BootCheck, useBootCheck } from "../parts/boot-check.js";
 import { TaskBadge, TaskOutcome } from "../parts/tasks.js";
 import { DropZone, useUpload } from "../parts/upload.js";
 import { isAdmin, isCurrent, state } from "../store.js";
@@ -28,19 +29,21 @@ const SSH_KEY = "hearth.ssh-key";
 /** @param {{ status: ClusterStatus }} props */
 export function NewGuestView({ status }) {
   useTitle("New guest");
-  const { source, isUploading, picker } = useSource();
-  // The form's fields, from its submission until the upload is complete.
+  const { source, isPreparing, isRefused, picker } = useSource();
+  // The form's fields, from its submission until the image is uploaded and checked.
   const [pending, setPending] = useState(/** @type {Fields | null} */ (null));
   const [problem, setProblem] = useState("");
   const { task, create } = useCreation(setProblem);
+  // A complaint about the previous image, or the lack of one, no longer applies.
+  useEffect(() => setProblem(""), [isPreparing]);
   useEffect(() => {
-    if (!pending || isUploading) return;
+    if (!pending || isPreparing) return;
     if (source) create(request(pending, source)).finally(() => setPending(null));
     else setPending(null);
-  }, [pending, isUploading]);
+  }, [pending, isPreparing]);
   const submit = (/** @type {SubmitEvent} */ event) => {
     const fields = submitted(event);
-    setProblem(source || isUploading ? "" : "Choose what the guest boots: drop an image, or pick a template.");
+    setProblem(source || isPreparing ? "" : "Choose what the guest boots: drop an image, or pick a template.");
     setPending(fields);
   };
   const isBusy = !!pending || (!!task && !isFinished(task));
@@ -50,15 +53,15 @@ export function NewGuestView({ status }) {
     ${!hasDisks && html`<${Problem} tone="warn" text=${NO_DISKS} />`}
     <form class="stack narrow" onSubmit=${submit}>
       <${Card} title="Image">${picker}<//>
-      <fieldset class="stack" disabled=${isBusy}>
+      <fieldset class="stack" disabled=${isBusy || isRefused}>
         <${Machine} status=${status} />
         <${Login} />
       </fieldset>
       ${problem && html`<div role="alert"><${Problem} text=${problem} /></div>`}
       ${task && html`<${Creation} task=${task} />`}
       <div class="buttons">
-        <button class="primary" disabled=${isBusy || !isCurrent()}>
-          ${pending && isUploading ? "Waiting for the upload…" : "Create guest"}
+        <button class="primary" disabled=${isBusy || isRefused || !isCurrent()}>
+          ${pending && isPreparing ? "Waiting for the image…" : "Create guest"}
         </button>
       </div>
     </form>`;
@@ -73,23 +76,26 @@ function useSource() {
   const templates = useResource("/templates");
   /** @type {import("../hooks.js").Resource<Api<"ImageList">>} */
   const images = useResource("/images", { revision: upload?.image?.digest });
-  const sourceOf = (/** @type {StoredImage} */ it) =>
-    (/\.iso$/i.test(it.name) ? { iso: it.digest } : { image: it.digest });
   /** @type {[Source, string][]} */
   const known = [
     ...(templates.data?.images ?? []).map((it) =>
       /** @type {[Source, string]} */ ([{ template: it.name }, `Template ${it.name} (${size(it.bytes)})`])),
     ...(images.data?.images ?? []).filter((it) => isDisk(it.name)).map((it) =>
-      /** @type {[Source, string]} */ ([sourceOf(it), `${it.name} (${size(it.bytes)})`])),
+      /** @type {[Source, string]} */ ([{ image: it.digest }, `${it.name} (${size(it.bytes)})`])),
   ];
   const options = [["", "None"], ...known.map(([source, text]) => [JSON.stringify(source), text])];
+  /** @type {Source | undefined} */
+  const chosen = upload ? upload.image && { image: upload.image.digest } : choice ? JSON.parse(choice) : undefined;
+  const check = useBootCheck(chosen?.image);
   const picker = html`
     <${DropZone} upload=${upload} onFile=${setFile} />
     ${!upload && known.length > 0 && html`<${Select} label="Or a template or an earlier upload" options=${options}
-      value=${choice} onChange=${(/** @type {Event} */ event) => setChoice(valueOf(event))} />`}`;
+      value=${choice} onChange=${(/** @type {Event} */ event) => setChoice(valueOf(event))} />`}
+    ${check && html`<${BootCheck} check=${check} />`}`;
+  const isRefused = !!(upload?.error ?? check?.refusal);
   /** @type {Source | undefined} */
-  const source = upload ? upload.image && sourceOf(upload.image) : choice ? JSON.parse(choice) : undefined;
-  return { source, isUploading: !!upload && !upload.image && !upload.error, picker };
+  const source = check ? check.result && { [check.result.is_iso ? "iso" : "image"]: check.digest } : chosen;
+  return { source, isPreparing: !!(upload ?? check) && !source && !isRefused, isRefused, picker };
 }
 
 /**

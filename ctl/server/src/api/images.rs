@@ -9,7 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use hearth_client::templates::{self, AddTemplateRequest, TemplateChanged};
 use hearth_client::{Code, Done, Error, Preview, WithCode as _};
-use hearth_pack::{ImageSource, Size};
+use hearth_pack::{ImageSource, Size, boot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncReadExt as _;
@@ -70,8 +70,19 @@ struct OneImage {
 struct Fetch {
     /// An http or https URL.
     url: String,
-    /// The SHA-256 that the file must have, in hexadecimal.
-    sha256: String,
+    /// The SHA-256 or SHA-512 digest that the file must have, in hexadecimal, or the URL of a checksum list.
+    checksum: Option<String>,
+    /// Another name for `checksum`.
+    sha256: Option<String>,
+}
+
+/// An image in which nothing was found that would keep a guest from booting.
+#[derive(Serialize, JsonSchema)]
+struct BootImage {
+    /// The size of the disk in it.
+    bytes: u64,
+    /// It is an installer, to be given as a guest's `iso`.
+    is_iso: bool,
 }
 
 /// Asks to put a template on every board that has a pool.
@@ -108,6 +119,10 @@ pub fn routes() -> Vec<Route> {
         route("delete_image", "DELETE /images/{digest}")
             .task(Own(Operator), delete)
             .summary("Delete an image from the server")
+            .without_lock(),
+        route("check_image", "POST /images/{digest}/check")
+            .task(Cluster(Operator), check)
+            .summary("Check that a guest can boot from an image")
             .without_lock(),
         route("fetch_image", "POST /downloads")
             .task(Cluster(Admin), fetch)
@@ -230,9 +245,33 @@ fn delete(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<Done> {
     Ok(Done::new(format!("deleted {name}")))
 }
 
-fn fetch(job: &mut Job, Fetch { url, sha256 }: Fetch) -> ApiResult<Image> {
+fn check(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<BootImage> {
+    let (Image { name, .. }, path) = job.app.images.find(&job.who, &digest)?;
+    job.approve_step(format!("look for a boot loader in {name}"))?;
+    let mut image = job.client.open_image(&ImageSource::File(path), None)?;
+    let inspection = boot::inspect(&mut image);
+    match inspection.truncation().or_else(|| inspection.refusal()) {
+        Some(why) => {
+            let error = Error::from(why.into_failure(Path::new(&name)));
+            Err(error.with_code(Code::InvalidRequest).into())
+        }
+        None => Ok(BootImage {
+            bytes: image.length(),
+            is_iso: inspection.is_iso,
+        }),
+    }
+}
+
+fn fetch(job: &mut Job, request: Fetch) -> ApiResult<Image> {
+    let ((Some(checksum), None) | (None, Some(checksum))) = (request.checksum, request.sha256)
+    else {
+        return Err(ApiError::invalid(
+            "a download needs one `checksum`: a SHA-256 or SHA-512 digest, or the URL of a checksum list",
+        ));
+    };
+    let url = request.url;
     let source =
-        ImageSource::is_url(&url).then(|| ImageSource::new(Path::new(&url), Some(&sha256)));
+        ImageSource::is_url(&url).then(|| ImageSource::new(Path::new(&url), Some(&checksum)));
     let Some(source @ ImageSource::Url(download)) =
         &source.transpose().code(Code::InvalidRequest)?
     else {

@@ -36,7 +36,8 @@ const ROUTES: [(&str, bool, &str); 6] = [
         false,
         "delete_guest scale_guest restore_guest create_guest create_kernel_guest clone_guest drain_board undrain_board \
          arm disarm set_balance rebalance lab_kill lab_restart lab_cut lab_heal create_volume copy_volume upload_image \
-         add_template delete_template create_service delete_service set_group delete_group set_guest_policy",
+         add_template delete_template create_service delete_service set_group delete_group set_guest_policy \
+         check_image",
     ),
     (
         "admin",

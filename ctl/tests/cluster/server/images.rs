@@ -101,6 +101,87 @@ fn a_web_page_replaces_no_volume() {
     );
 }
 
+/// Makes `good.zip` with a disk that boots, its `SHA512SUMS`, and `bad.zip` without a disk.
+fn publish(site: &Site) {
+    let script =
+        "mkdir -p EFI/BOOT; echo x >EFI/BOOT/BOOTAA64.EFI; mformat -C -i disk -T 2048 -h 1 -s 32
+         mcopy -s -i disk EFI ::; zip -q good.zip disk; zip -qr bad.zip EFI; sha512sum *.zip >SHA512SUMS";
+    let mut shell = std::process::Command::new("sh");
+    shell
+        .args(["-ec", script])
+        .current_dir(site.boards.path(""));
+    assert!(shell.status().unwrap().success());
+}
+
+#[test]
+fn the_server_and_a_command_fetch_an_archive_by_its_checksum_list() {
+    let site = Site::start();
+    publish(&site);
+    let (mirror, folder) = (
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+        site.boards.path(""),
+    );
+    let [url, list] = ["good.zip", "SHA512SUMS"]
+        .map(|it| format!("http://{}/{it}", mirror.local_addr().unwrap()));
+    std::thread::spawn(move || {
+        for mut connection in mirror.incoming().flatten() {
+            let mut request = [0; 4_096];
+            let _ = connection.read(&mut request);
+            let name = if request.starts_with(b"GET /good") {
+                "good.zip"
+            } else {
+                "SHA512SUMS"
+            };
+            let file = fs::read(folder.join(name)).unwrap();
+            let _ = connection.write_all(&[b"HTTP/1.0 200 OK\r\n\r\n", &*file].concat());
+        }
+    });
+    let request = json!({ "url": url, "checksum": list });
+    assert_eq!(
+        site.admin().does("POST /downloads", request)["name"],
+        "good.zip"
+    );
+
+    // The fake pools take no thin volume's contents.
+    for board in crate::NAMES {
+        site.boards.disk(board, |it| it.pool = None);
+    }
+    let create = format!(
+        "guest create nas --image {url} --checksum {list} --firmware kernel --memory 128M --stopped --save"
+    );
+    let mut command = site.boards.command(&Vec::from_iter(create.split(' ')));
+    let output = command
+        .env("XDG_CACHE_HOME", site.boards.path("cache"))
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && said.contains("the disk in it is used"),
+        "{said}"
+    );
+    let configuration = fs::read_to_string(site.boards.path("cluster.toml")).unwrap();
+    assert!(configuration.contains(&format!("checksum = \"{list}\"")));
+}
+
+#[test]
+fn an_upload_is_checked_before_any_guest_is_made_of_it() {
+    let site = Site::start();
+    let admin = site.admin();
+    publish(&site);
+    let check = |name| {
+        let digest = admin.upload(&fs::read(site.boards.path(name)).unwrap());
+        format!("POST /images/{digest}/check")
+    };
+    let answer = admin.does(&check("good.zip"), json!({}));
+    assert_eq!(
+        (&answer["bytes"], &answer["is_iso"]),
+        (&json!(1 << 20), &json!(false))
+    );
+    admin
+        .change(&check("bad.zip"), json!({}))
+        .refused(400, "disk.img is a zip archive without a boot disk");
+}
+
 #[test]
 fn deleting_an_old_backup_leaves_a_newer_one_with_the_same_bytes() {
     let site = Site::start();

@@ -36,7 +36,7 @@ pub struct ImageGuestRequest {
     pub template: Option<String>,
     /// An installer, as a file or URL.
     pub iso: Option<String>,
-    /// The SHA-256 of whichever of the two is a URL.
+    /// The checksum of whichever of the two is a URL: a SHA-256 or SHA-512 digest, or the URL of a checksum list.
     pub sha256: Option<String>,
     /// Take the files byte for byte, even if they seem to be compressed or truncated.
     #[serde(default)]
@@ -190,8 +190,8 @@ impl TableBuilder<'_> {
         let urls = locations.filter(|it| ImageSource::is_url(it)).count();
         if urls != usize::from(request.sha256.is_some()) {
             return Err(Code::InvalidRequest.error(match urls {
-                0 => "--sha256 is only for a URL. Leave it out",
-                1 => "a URL needs a checksum. Add --sha256 DIGEST",
+                0 => "a checksum is only for a URL. Leave it out",
+                1 => "a URL needs a checksum. Add --checksum with its digest, or the URL of a checksum list",
                 _ => "only one of --image and --iso can be a URL. Download the other first",
             }));
         }
@@ -234,7 +234,14 @@ impl TableBuilder<'_> {
     fn set_source(&self, table: &mut Table, key: &str, location: &str) -> Result<()> {
         if ImageSource::is_url(location) {
             table[key] = value(location);
-            set(table, "sha256", self.request.sha256.as_ref());
+            let checksum = self.request.sha256.as_deref();
+            // Earlier releases know only this key, and only SHA-256.
+            let key =
+                match ImageSource::new(Path::new(location), checksum).code(Code::InvalidRequest)? {
+                    ImageSource::Url(it) if !it.sha256().is_empty() => "sha256",
+                    _ => "checksum",
+                };
+            set(table, key, checksum);
         } else {
             table[key] = value(self.path_text(Path::new(location))?);
         }

@@ -311,6 +311,7 @@ pub fn read_machine(
         let owner = Owner {
             guest: name.as_ref().unwrap_or(&nobody),
             role,
+            has_firmware,
             board,
             replicas: &replica_boards(shared.boards, board, allowed.unwrap_or(0)),
             folder: shared.folder,

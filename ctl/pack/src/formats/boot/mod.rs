@@ -12,7 +12,7 @@ mod tests;
 mod variables;
 
 use crate::Size;
-use crate::formats::content::{Packaging, Unusable};
+use crate::formats::content::{NotADisk, Unusable};
 use crate::formats::disk_image::DiskImage;
 use fat::{Directory, Fat};
 use layout::Layout;
@@ -51,7 +51,7 @@ pub struct Inspection {
     pub loader: Loader,
     /// How many bytes of its partitions lie beyond its end.
     missing_bytes: u64,
-    packaging: Option<Packaging>,
+    packaging: Option<NotADisk>,
 }
 
 /// An image's boot loader.

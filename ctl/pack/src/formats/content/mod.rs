@@ -21,7 +21,7 @@ use std::path::Path;
 
 use magic::Disguise;
 pub use magic::START_BYTES;
-pub(crate) use packaging::Packaging;
+pub(crate) use packaging::{NotADisk, Obstacle, Packaging};
 use qcow2::Qcow2;
 
 /// How long a kernel may be when it is unpacked, bytes.

@@ -18,6 +18,62 @@ pub enum Packaging {
     ExportedStream,
 }
 
+/// Why no disk is taken out of an archive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    NoDisk,
+    SeveralDisks,
+    OtherFiles,
+    Unsupported,
+    Damaged,
+    MayBeExport,
+}
+
+/// A file that is taken as it is, though a disk image was expected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NotADisk {
+    pub packaging: Packaging,
+    /// Set if it is an archive that has been searched for a disk.
+    pub obstacle: Option<Obstacle>,
+}
+
+impl NotADisk {
+    /// The error where a disk image is required.
+    pub fn refusal(self) -> Unusable {
+        Unusable::new(format!("is {self}, not a disk image"), self.help())
+    }
+
+    /// The warning for a volume that gets the file `name` unchanged.
+    pub fn note(self, name: impl fmt::Display) -> String {
+        format!(
+            "{name} is {self}, and is stored as it is. If you meant a disk image, {}",
+            self.help()
+        )
+    }
+
+    fn help(self) -> &'static str {
+        match self.obstacle {
+            Some(Obstacle::Damaged) => "download it again",
+            _ => self.packaging.help(),
+        }
+    }
+}
+
+impl fmt::Display for NotADisk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.packaging.fmt(f)?;
+        f.write_str(match self.obstacle {
+            None => "",
+            Some(Obstacle::NoDisk) => " without a boot disk",
+            Some(Obstacle::SeveralDisks) => " with several disks",
+            Some(Obstacle::OtherFiles) => " with too much in it that is not a boot disk",
+            Some(Obstacle::Unsupported) => " that is encrypted or packed in an unusual way",
+            Some(Obstacle::Damaged) => " that is damaged or cut short",
+            Some(Obstacle::MayBeExport) => " of whole MiB, like an exported volume",
+        })
+    }
+}
+
 impl Packaging {
     pub fn of(start: &[u8]) -> Option<Self> {
         if start.get(257..262) == Some(b"ustar") {
@@ -45,17 +101,14 @@ impl Packaging {
             .then_some(Self::WebPage)
     }
 
-    /// The error where a disk image is required.
-    pub fn refusal(self) -> Unusable {
-        Unusable::new(format!("is {self}, not a disk image"), self.help())
-    }
-
-    /// The warning for a volume that gets the file `name` unchanged.
-    pub fn note(self, name: impl fmt::Display) -> String {
-        format!(
-            "{name} is {self}, and is stored as it is. If you meant a disk image, {}",
-            self.help()
-        )
+    /// The name of its format, if it is an archive that a disk can be taken out of.
+    pub fn archive_format(self) -> Option<&'static str> {
+        match self {
+            Self::Tar => Some("tar"),
+            Self::Zip => Some("zip"),
+            Self::Ova => Some("ova"),
+            Self::SevenZip | Self::WebPage | Self::ExportedStream => None,
+        }
     }
 
     fn help(self) -> &'static str {

@@ -1,4 +1,4 @@
-//! Converts VMDK, VHDX and VDI images with `qemu-img`.
+//! Converts VMDK, VHD, VHDX and VDI images with `qemu-img`.
 //!
 //! An image may name other files, which `qemu-img` would copy into the guest's disk. Even `qemu-img info` opens a
 //! VMDK's extents, so a VMDK that has any never reaches it. Parents are refused after `info`, which does not open them.
@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 use super::scratch::Scratch;
 use super::task::{ImageError, Task};
-use crate::formats::content::{Unusable, conversion_help};
+use crate::formats::content::{Unusable, conversion_help, read_start};
 use crate::formats::helper::{Helper, Outcome, path_of, read_output};
 
 /// Limits `qemu-img` to 96 MiB, since it allocates whatever tables a header declares. Thread stacks count too.
@@ -21,10 +21,14 @@ const LIMITED_QEMU_IMG: &str =
 const NOT_FOUND: i32 = 127;
 /// The capacity in a sparse VMDK's header. If it is zero, the file is only a descriptor of other files.
 const VMDK_CAPACITY: std::ops::Range<usize> = 12..20;
+/// The type in a VHD's footer, of which all but a fixed one have a copy at their start.
+const VHD_TYPE: std::ops::Range<usize> = 60..64;
+const VHD_DYNAMIC: [u8; 4] = [0, 0, 0, 3];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ForeignFormat {
     Vmdk,
+    Vhd,
     Vhdx,
     Vdi,
 }
@@ -34,6 +38,8 @@ impl ForeignFormat {
     pub fn of(start: &[u8]) -> Option<Self> {
         if start.starts_with(b"KDMV") {
             (start.get(VMDK_CAPACITY)? != [0; 8]).then_some(Self::Vmdk)
+        } else if start.starts_with(b"conectix") {
+            Some(Self::Vhd)
         } else if start.starts_with(b"vhdxfile") {
             Some(Self::Vhdx)
         } else {
@@ -44,9 +50,18 @@ impl ForeignFormat {
         }
     }
 
-    pub fn driver(self) -> &'static str {
+    /// What `qemu-img` calls it.
+    fn driver(self) -> &'static str {
+        match self {
+            Self::Vhd => "vpc",
+            other => other.name(),
+        }
+    }
+
+    pub fn name(self) -> &'static str {
         match self {
             Self::Vmdk => "vmdk",
+            Self::Vhd => "vhd",
             Self::Vhdx => "vhdx",
             Self::Vdi => "vdi",
         }
@@ -67,7 +82,15 @@ pub fn to_raw(
     format: ForeignFormat,
     task: &Task<'_>,
 ) -> Result<File, ImageError> {
-    let (input, name) = (path_of(file)?, format.driver().to_uppercase());
+    let (input, name) = (path_of(file)?, format.name().to_uppercase());
+    // `qemu-img` would ignore the parent of a differencing VHD, and put zeros in the place of its blocks.
+    if format == ForeignFormat::Vhd && read_start(file)?.get(VHD_TYPE) != Some(&VHD_DYNAMIC) {
+        return Err(Unusable::new(
+            "is a VHD disk over another file, or a damaged one",
+            "export the whole disk from its hypervisor, or download it again",
+        )
+        .into());
+    }
     let qemu_img = |verb| {
         let mut command = Command::new("sh");
         command.args(["-c", LIMITED_QEMU_IMG, "sh", verb, "-f", format.driver()]);

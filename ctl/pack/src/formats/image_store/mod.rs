@@ -1,13 +1,22 @@
 //! Turns a disk image as it was downloaded into one that can be read at any offset.
 //!
-//! A raw or qcow2 file is read in place. Any other passes through up to three steps, each streamed in bounded memory:
-//! [`download`] fetches a URL into the cache, [`unpack`] decompresses with a [`decoder`], and [`convert`] runs
-//! `qemu-img`. The last two write [`scratch`] files. [`detect`] tells images from data that must stay as they are.
+//! A raw or qcow2 file is read in place. Any other passes through up to four steps, each streamed in bounded memory:
+//! [`download`] fetches a URL into the cache, [`archive`] takes the disk out of a tar or zip archive, [`unpack`]
+//! decompresses with a [`decoder`], and [`convert`] runs `qemu-img`. The last three write [`scratch`] files. [`detect`]
+//! tells images from data that must stay as they are.
+//!
+//! A download has [`curl`] complete a [`partial`] file, which must then have its [`checksum`].
 
+mod archive;
+mod checksum;
 mod convert;
+mod curl;
 mod decoder;
 mod detect;
 mod download;
+#[cfg(test)]
+mod download_tests;
+mod partial;
 mod scratch;
 mod source;
 mod task;
@@ -22,12 +31,12 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::formats::content::{Content, Unusable, Use, read_start};
+use crate::formats::content::{Content, NotADisk, Unusable, Use, read_start};
 use crate::formats::disk_image::DiskImage;
 use crate::progress::Observer;
 use convert::ForeignFormat;
 use decoder::Compression;
-pub use detect::{holds_known_disk, needs_unpacking};
+pub use detect::{holds_known_disk, is_archive, needs_unpacking};
 pub use scratch::scratch_folder;
 pub use source::{Download, ImageSource};
 pub use task::ImageError;
@@ -71,7 +80,7 @@ impl FileVersion {
     }
 }
 
-/// An open raw or qcow2 file.
+/// An open raw or qcow2 file, or one that is not a disk image.
 #[derive(Clone, Debug)]
 pub struct PreparedImage {
     file: Arc<File>,
@@ -79,9 +88,20 @@ pub struct PreparedImage {
     is_converted: bool,
     /// The formats that were removed, outermost first.
     wrapping: Vec<&'static str>,
+    /// Set if the file is taken as it is.
+    pub not_a_disk: Option<NotADisk>,
 }
 
 impl PreparedImage {
+    fn as_it_is(file: File, not_a_disk: NotADisk) -> Self {
+        Self {
+            file: Arc::new(file),
+            is_converted: false,
+            wrapping: Vec::new(),
+            not_a_disk: Some(not_a_disk),
+        }
+    }
+
     /// `path` is the original file, for messages.
     pub fn content(&self, path: &Path) -> Result<Content, Unusable> {
         let file = self.file.try_clone()?;
@@ -114,15 +134,15 @@ impl ImageStore {
         observer: &dyn Observer,
     ) -> Result<DiskImage, ImageError> {
         let path = self.fetch(source, observer)?;
-        if let ImageSource::Raw(_) = source {
+        if source.is_raw() {
             return Ok(DiskImage::new(Content::raw(&path)?, &path, None)?);
         }
-        let packaging = detect::packaging(&File::open(&path)?)?;
-        let content = match packaging {
-            Some(packaging) => Content::raw(&path)?.with_note(packaging.note(source)),
-            None => self.prepare(&path, max_bytes, observer)?.content(&path)?,
+        let image = self.prepare(&path, max_bytes, observer)?;
+        let content = match image.not_a_disk {
+            Some(data) => Content::raw(&path)?.with_note(data.note(source)),
+            None => image.content(&path)?,
         };
-        Ok(DiskImage::new(content, &path, packaging)?)
+        Ok(DiskImage::new(content, &path, image.not_a_disk)?)
     }
 
     /// The file that holds `source`. A URL is downloaded unless the cache has it intact.
@@ -158,14 +178,14 @@ impl ImageStore {
         Ok(path)
     }
 
-    /// Decompresses and converts the file at `path` as far as it needs.
+    /// Unpacks and converts the file at `path` as far as it needs.
     pub(crate) fn prepare(
         &self,
         path: &Path,
         max_bytes: Option<u64>,
         observer: &dyn Observer,
     ) -> Result<PreparedImage, ImageError> {
-        let mut file = File::open(path)?;
+        let file = File::open(path)?;
         let version = FileVersion::of(&file)?;
         if let Some(known) = self.done().unpacked.get(&version) {
             return Ok(known.clone());
@@ -180,22 +200,9 @@ impl ImageStore {
             folder: self.folder.as_deref(),
             observer,
         };
-        let mut wrapping = Vec::new();
-        if let Some(compression) = Compression::of(&read_start(&file)?) {
-            file = unpack::unpack(&file, compression, &task)?;
-            wrapping.push(compression.name());
-        }
-        let format = ForeignFormat::of(&read_start(&file)?);
-        if let Some(format) = format {
-            file = convert::to_raw(&file, path, format, &task)?;
-            wrapping.push(format.driver());
-        }
-        let image = PreparedImage {
-            file: Arc::new(file),
-            is_converted: format.is_some(),
-            wrapping,
-        };
-        if !image.wrapping.is_empty() {
+        let image = prepare(file, path, &task)?;
+        let was_searched = image.not_a_disk.is_some_and(|it| it.obstacle.is_some());
+        if was_searched || !image.wrapping.is_empty() {
             self.done().unpacked.insert(version, image.clone());
         }
         Ok(image)
@@ -204,4 +211,44 @@ impl ImageStore {
     fn done(&self) -> MutexGuard<'_, Done> {
         self.done.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Takes `file` through the steps that it needs. `path` is its name, for messages.
+fn prepare(mut file: File, path: &Path, task: &Task<'_>) -> Result<PreparedImage, ImageError> {
+    let mut wrapping = Vec::new();
+    if let Some(packaging) = detect::packaging(&file)? {
+        let not_a_disk = |obstacle| NotADisk {
+            packaging,
+            obstacle,
+        };
+        let Some(format) = packaging.archive_format() else {
+            return Ok(PreparedImage::as_it_is(file, not_a_disk(None)));
+        };
+        wrapping.extend(Compression::of(&read_start(&file)?).map(Compression::name));
+        wrapping.push(format);
+        file = match archive::extract(&file, packaging, task)? {
+            Ok(disk) => disk,
+            Err(obstacle) => return Ok(PreparedImage::as_it_is(file, not_a_disk(Some(obstacle)))),
+        };
+        task.observer.note(&format!(
+            "{} is {packaging}, and the disk in it is used; {}",
+            task.name,
+            unpack::RAW_HELP
+        ));
+    }
+    if let Some(compression) = Compression::of(&read_start(&file)?) {
+        file = unpack::unpack(&file, compression, task)?;
+        wrapping.push(compression.name());
+    }
+    let format = ForeignFormat::of(&read_start(&file)?);
+    if let Some(format) = format {
+        file = convert::to_raw(&file, path, format, task)?;
+        wrapping.push(format.name());
+    }
+    Ok(PreparedImage {
+        file: Arc::new(file),
+        is_converted: format.is_some(),
+        wrapping,
+        not_a_disk: None,
+    })
 }

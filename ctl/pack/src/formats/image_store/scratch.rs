@@ -62,13 +62,15 @@ impl Scratch {
                 HELP,
             )
         };
-        Self::with_help(folder.ok_or_else(no_folder)?, HELP)
+        let folder = folder.ok_or_else(no_folder)?;
+        let file = fs::create_dir_all(&folder).and_then(|()| tempfile::tempfile_in(&folder));
+        let file = file.map_err(|error| write_error(&folder, &error, HELP))?;
+        Ok(Self::of(file, folder, HELP))
     }
 
-    pub fn with_help(folder: PathBuf, help: &'static str) -> Result<Self, Unusable> {
-        let file = fs::create_dir_all(&folder).and_then(|()| tempfile::tempfile_in(&folder));
-        let file = file.map_err(|error| write_error(&folder, &error, help))?;
-        Ok(Self { file, folder, help })
+    /// Watches the space for a file that is in `folder` already.
+    pub fn of(file: File, folder: PathBuf, help: &'static str) -> Self {
+        Self { file, folder, help }
     }
 
     /// Fails unless the file can grow by `bytes`.

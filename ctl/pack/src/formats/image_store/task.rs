@@ -65,6 +65,10 @@ impl Task<'_> {
                 .observer
                 .status(format_args!("{activity} {name}: {size} so far")),
         }
+        self.check_cancelled()
+    }
+
+    pub fn check_cancelled(&self) -> Result<(), ImageError> {
         match self.observer.is_cancelled() {
             true => Err(ImageError::Cancelled),
             false => Ok(()),

@@ -11,16 +11,16 @@ use super::*;
 const DISK_BYTES: usize = 3 << 20;
 
 /// A folder with the raw image `disk`.
-struct Rig {
-    folder: tempfile::TempDir,
-    disk: Vec<u8>,
+pub struct Rig {
+    pub folder: tempfile::TempDir,
+    pub disk: Vec<u8>,
 }
 
 /// Counts progress reports, and cancels after `limit` of them.
 #[derive(Default)]
-struct Counter {
-    reports: AtomicUsize,
-    limit: Option<usize>,
+pub struct Counter {
+    pub reports: AtomicUsize,
+    pub limit: Option<usize>,
 }
 
 impl Observer for Counter {
@@ -37,7 +37,7 @@ impl Observer for Counter {
 }
 
 impl Rig {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let mut disk = vec![0; DISK_BYTES];
         for at in (0..20_000).chain(2_090_000..2_100_000) {
             disk[at] = (at * at / 77) as u8;
@@ -47,18 +47,18 @@ impl Rig {
         Self { folder, disk }
     }
 
-    fn store(&self) -> ImageStore {
+    pub fn store(&self) -> ImageStore {
         ImageStore::in_folder(&self.folder.path().join("store"))
     }
 
-    fn stored_files(&self) -> usize {
+    pub fn stored_files(&self) -> usize {
         fs::read_dir(self.folder.path().join("store"))
             .unwrap()
             .count()
     }
 
     /// The file `out` that a shell script writes.
-    fn make(&self, script: &str) -> ImageSource {
+    pub fn make(&self, script: &str) -> ImageSource {
         let output = Command::new("sh")
             .args(["-ec", script])
             .current_dir(&self.folder)
@@ -68,7 +68,7 @@ impl Rig {
         ImageSource::File(self.folder.path().join("out"))
     }
 
-    fn read(&self, source: &ImageSource) -> Result<Vec<u8>, String> {
+    pub fn read(&self, source: &ImageSource) -> Result<Vec<u8>, String> {
         let mut image = self
             .store()
             .open(source, Some(DISK_BYTES as u64), &())
@@ -78,7 +78,7 @@ impl Rig {
         Ok(bytes)
     }
 
-    fn assert_refused(&self, source: &ImageSource, expected: &str) {
+    pub fn assert_refused(&self, source: &ImageSource, expected: &str) {
         let refusal = self.read(source).map(|it| it.len()).expect_err(expected);
         assert!(refusal.contains(expected), "{expected}: {refusal}");
     }
@@ -96,6 +96,7 @@ fn every_format_yields_the_same_disk() {
         "qcow2 -c -o compression_type=zstd",
         "vmdk",
         "vmdk -o subformat=streamOptimized",
+        "vpc -o force_size",
         "vhdx",
         "vdi",
     ];
@@ -194,6 +195,10 @@ fn an_image_cannot_pull_in_other_files() {
         ),
         (
             "qemu-img create -f qcow2 -F raw -b $PWD/disk top; xz <top >out",
+            "over another file",
+        ),
+        (
+            r"qemu-img convert -O vpc disk out; printf '\4' | dd of=out bs=1 seek=63 conv=notrunc",
             "over another file",
         ),
         (

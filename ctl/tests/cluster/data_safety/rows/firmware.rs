@@ -40,6 +40,17 @@ pub const ROWS: &[Row] = &[
         changes: &[],
     },
     Row {
+        title: "the URL of a volume's image gets other checksums, and nothing is fetched",
+        covers: "guest.disk.sha512, guest.disk.checksum",
+        steps: &[
+            Edit("image = 'seed.img'", "image = 'http://127.0.0.1:0/seed.img'\nchecksum = 'http://127.0.0.1:0/SUMS'"),
+            SAME,
+            Edit("checksum =", "sha512 ="),
+            SAME,
+        ],
+        changes: &[],
+    },
+    Row {
         title: "a group starts by firmware",
         covers: "group.firmware, group.acpi, group.virtio, group.on_poweroff, group.agent, group.cloud",
         steps: &[

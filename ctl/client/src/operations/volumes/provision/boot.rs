@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use cluster_proto::state::types::BootMethod;
-use hearth_pack::ImageSource;
 use hearth_pack::boot::{self, Loader};
 
 use super::missing::Origin;
@@ -31,10 +30,7 @@ impl Survey<'_> {
                 Some(Origin::Zeros) => {}
                 Some(Origin::Image(source)) => {
                     let inspection = boot::inspect(&mut self.client.open_image(source, None)?);
-                    if let Some(why) = inspection
-                        .truncation()
-                        .filter(|_| !matches!(source, ImageSource::Raw(_)))
-                    {
+                    if let Some(why) = inspection.truncation().filter(|_| !source.is_raw()) {
                         let why = Error::from(why.into_failure(Path::new(&source.to_string())));
                         return Err(refusal(Code::InvalidRequest, why));
                     }

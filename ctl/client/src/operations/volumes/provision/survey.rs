@@ -331,8 +331,12 @@ impl Survey<'_> {
             None => "Put the disk back".into(),
         };
         let source = match volume.origin() {
-            Some(Origin::Image(ImageSource::Url(it))) => {
-                Some(format!(" --from '{}' --sha256 {}", it.url(), it.sha256()))
+            Some(Origin::Image(ref image @ ImageSource::Url(ref it))) => {
+                let raw = if image.is_raw() { " --raw" } else { "" };
+                Some(format!(
+                    " --from '{image}' --checksum '{}'{raw}",
+                    it.checksum()
+                ))
             }
             Some(Origin::Image(image @ ImageSource::Raw(_))) => {
                 Some(format!(" --from {image} --raw"))

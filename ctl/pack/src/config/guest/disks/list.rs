@@ -12,7 +12,7 @@ use crate::config::guest::disks::replica_rules::DeclaredRules;
 use crate::config::guest::disks::volume_options::check_disposable;
 use crate::config::guest::disks::{Owner, PlannedDisk, Volumes, read_disk};
 use crate::config::guest::role::Role;
-use crate::config::images::Images;
+use crate::config::images::{CHECKSUM_KEYS, Images};
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 use crate::config::syntax::values::limit;
@@ -84,7 +84,7 @@ pub fn read_disks(
             .map_or(Some(REPLICAS as u8), PlannedDisk::copies);
         declared.read(&mut keys, copies.unwrap_or(1));
         // A disk with a mistake may not have been read as far as its image's keys.
-        for key in ["sha256", "raw"] {
+        for key in CHECKSUM_KEYS.into_iter().chain(["raw"]) {
             if disk.is_err() && keys.has(key) {
                 keys.skip(key);
             }

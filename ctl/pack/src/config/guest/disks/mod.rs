@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::manifest::{
-    Backing, BoardNumber, Disk, DiskSize, MemoryMib, Name, ReplicaRules,
+    Backing, BoardNumber, Disk, DiskSize, ImageNumber, MemoryMib, Name, ReplicaRules,
 };
 use hearth_common::source::resolve;
 use hearth_common::units::Unit;
@@ -73,6 +73,8 @@ pub struct Owner<'o> {
     pub guest: &'o Name,
     /// Whether that is a group's template.
     pub role: Role,
+    /// Whether it boots from a disk.
+    pub has_firmware: bool,
     /// Where it starts.
     pub board: BoardNumber,
     /// The boards that can have its replicated volumes, in the order in which they get them; fewer than [`REPLICAS`] if
@@ -112,6 +114,7 @@ pub fn read_disk(
     volumes: &mut Volumes,
     names: &mut HashSet<String>,
 ) -> Checked<PlannedDisk> {
+    let is_first = names.is_empty();
     let given = keys.optional_text("name", "name = \"root\"");
     let image = keys.optional_text("image", EXAMPLE_IMAGE);
     let volume = keys.optional_text("volume", EXAMPLE_VOLUME);
@@ -133,8 +136,12 @@ pub fn read_disk(
                     "remove it; a disk over an image is made again wherever the guest starts";
                 keys.table_problem(message, help);
             }
+            let image = match owner.has_firmware && is_first {
+                true => images.add_boot_disk(keys, owner.folder, source)?,
+                false => images.add(keys, owner.folder, (source, Use::Disk))?,
+            };
             (
-                read_image(keys, owner, images, source, (size, overlay, read_only))?,
+                read_image(keys, images, (source, image), (size, overlay, read_only))?,
                 None,
             )
         }
@@ -217,12 +224,10 @@ fn holding(keys: &mut Keys<'_, '_, '_>, length: u64, size: Option<Located<u32>>)
 
 fn read_image(
     keys: &mut Keys<'_, '_, '_>,
-    owner: &Owner<'_>,
-    images: &mut Images,
-    path: &Located<&str>,
+    images: &Images,
+    (path, image): (&Located<&str>, ImageNumber),
     (size, overlay, read_only): (Option<Located<u32>>, Option<Located<MemoryMib>>, bool),
 ) -> Checked<Backing> {
-    let image = images.add(keys, owner.folder, (path, Use::Disk))?;
     let length = u64::from(images.image(image).length);
     let size = holding(keys, length, size)?;
     let whole = || {

@@ -60,14 +60,15 @@ pub fn variables_name(first: &str) -> Option<Name> {
 }
 
 /// The volume for an ISO. It has the file's whole name and the start of a download's digest, so that another
-/// release gets another volume. A file's contents cannot count, because it may be deleted.
+/// release gets another volume. A file's contents cannot count, because it may be deleted, and nor can a checksum
+/// list's, because reading the configuration fetches nothing for a volume.
 pub fn iso_name(owner: &Name, path: &str, download: Option<&Download>) -> Option<Name> {
     let file = Path::new(path)
         .file_name()?
         .to_string_lossy()
         .replace('.', "-");
     let mut suffix = label(&file).trim_matches('-').to_string();
-    suffix.extend(download.map(|it| format!("-{:.*}", 2 * DIGEST_BYTES, it.sha256())));
+    suffix.extend(download.map(|it| format!("-{:.*}", 2 * DIGEST_BYTES, it.identity())));
     volume_name(owner.as_str(), &suffix)
 }
 
