@@ -225,6 +225,14 @@ impl PoolLabel {
             .count()
     }
 
+    /// True if the disk has become larger than its pool, and all that is missing is the third copy at its new end.
+    pub fn lacks_only_new_tail(&self, device: &mut dyn Device, checksum: Checksum) -> bool {
+        let [(tail, _), at_start @ ..] = self.copies(device.bytes(), checksum);
+        tail >= self.layout.geometry.bytes + CHUNK_BYTES as u64
+            && Self::find_tail(device, checksum).is_none_or(|it| it.id != self.id)
+            && (at_start.iter()).all(|(offset, bytes)| holds(device, *offset, bytes))
+    }
+
     /// Rewrites the bad copies, and returns true if there were any. This also finishes an interrupted takeover, and
     /// moves the third copy to the end of a disk that has become larger.
     ///

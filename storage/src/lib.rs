@@ -14,6 +14,7 @@
 //! - [`dataset_info`]: how boards and tools name datasets, and what their metadata holds.
 //! - [`requests`]: the queue through which clients read and write sectors.
 //! - [`label`]: how a board's disk with a pool is recognised. [`takeover`]: a pool around existing volumes.
+//! - [`growth`]: a pool takes the space of a larger disk.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -25,6 +26,7 @@ mod checkpoint;
 mod codec;
 pub mod dataset_info;
 mod error;
+pub mod growth;
 mod io;
 mod journal;
 pub mod label;

@@ -136,7 +136,7 @@ fn claim_space(label: &PoolLabel, volumes: &[OldVolume]) -> Result<Space> {
     Ok(space)
 }
 
-fn copy_journal(device: &mut dyn Device, from: Range<u64>, to: u64) -> Result<()> {
+pub(crate) fn copy_journal(device: &mut dyn Device, from: Range<u64>, to: u64) -> Result<()> {
     let (mut buffer, length) = (vec![0; CHUNK_BYTES], from.end - from.start);
     for at in (0..length).step_by(CHUNK_BYTES) {
         let part = &mut buffer[..CHUNK_BYTES.min((length - at) as usize)];
@@ -155,6 +155,28 @@ fn copy_journal(device: &mut dyn Device, from: Range<u64>, to: u64) -> Result<()
     }
     // This ends a journal that has filled its old area.
     write_checked(device, to + length, &[0; SECTOR_BYTES])
+}
+
+/// Writes the first version of a new pool's table page, and enters it in the superblock. An empty page is left out.
+pub(crate) fn write_first_page(
+    device: &mut dyn Device,
+    superblock: &mut Superblock,
+    page: usize,
+    encode: &dyn Fn(&mut Writer<'_>),
+    checksum: Checksum,
+) -> Result<()> {
+    let mut bytes = vec![0; BLOCK_BYTES];
+    encode(&mut Writer(&mut bytes));
+    if bytes.iter().any(|it| *it != 0) {
+        superblock.pages[page] = Some(PageRef {
+            slot: 0,
+            checksum: checksum(&bytes),
+        });
+        for offset in superblock.layout.page(page, 0) {
+            write_checked(device, offset, &bytes)?;
+        }
+    }
+    Ok(())
 }
 
 struct Builder<'a> {
@@ -258,18 +280,11 @@ impl Builder<'_> {
         superblock.start.lsn = FIRST_LSN + 1;
         let pages = self.space.dirty.iter().chain(&catalog.dirty).enumerate();
         for (page, _) in pages.filter(|(_, is_dirty)| **is_dirty) {
-            let mut bytes = vec![0; BLOCK_BYTES];
-            match page.checked_sub(layout.space_pages()) {
-                None => self.space.encode_page(page, &mut Writer(&mut bytes)),
-                Some(page) => catalog.encode_page(page, &mut Writer(&mut bytes)),
-            }
-            superblock.pages[page] = Some(PageRef {
-                slot: 0,
-                checksum: (self.checksum)(&bytes),
-            });
-            for offset in layout.page(page, 0) {
-                write_checked(self.device, offset, &bytes)?;
-            }
+            let encode = |to: &mut Writer<'_>| match page.checked_sub(layout.space_pages()) {
+                None => self.space.encode_page(page, to),
+                Some(page) => catalog.encode_page(page, to),
+            };
+            write_first_page(self.device, &mut superblock, page, &encode, self.checksum)?;
         }
         Ok(superblock)
     }

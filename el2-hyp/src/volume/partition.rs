@@ -7,6 +7,7 @@
 //! Source: the UEFI Specification 2.10, section 5.2.1 (the legacy MBR).
 
 use core::fmt;
+use core::ops::Range;
 
 use super::table::MIN_DISK_SECTORS;
 use super::{Extent, SECTOR_BYTES, Sector};
@@ -26,6 +27,17 @@ const FIRST: usize = 8;
 const SECTORS: usize = 12;
 /// The last two bytes.
 const SIGNATURE: [u8; 2] = [0x55, 0xaa];
+
+/// An entry's last cylinder, head and sector, and their value for what lies beyond their reach.
+const LAST_CHS: Range<usize> = 5..8;
+const NO_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
+/// The type of the entry that stands for a GPT, which has a second table at the disk's end.
+const GPT_TYPE: u8 = 0xee;
+/// An enlarged partition ends on an erase block of 4 MiB.
+const ERASE_SECTORS: u64 = (4 << 20) / SECTOR_BYTES;
+/// A first sector that starts with this, in the place of boot code, asks a board to take all of the disk for volumes.
+/// [`enlarge`] removes it.
+pub const GROWTH_MARK: [u8; 8] = *b"HEARTHGR";
 
 /// The bytes of a disk's first sector.
 pub type FirstSector = [u8; SECTOR_BYTES as usize];
@@ -81,6 +93,33 @@ pub fn find(first: &FirstSector, sectors: u64) -> Result<Extent, PartitionError>
         .ok_or(PartitionError::Unfit)
 }
 
+/// The first sector with which the partition for volumes reaches the end of a disk of `sectors`, as far as the table
+/// can express that. Returns `None` if the partition cannot get larger, or if another one lies behind it.
+pub fn enlarge(first: &FirstSector, sectors: u64) -> Option<FirstSector> {
+    let old = find(first, sectors)
+        .ok()
+        .filter(|_| has_partitions(first))?;
+    let index = entries(first).position(|entry| entry[TYPE] == PARTITION_TYPE)?;
+    let is_out_of_the_way = |(at, entry): (usize, &[u8])| match entry[TYPE] {
+        0 => true,
+        GPT_TYPE => false,
+        _ => at == index || extent(entry, old.first().0).is_some(),
+    };
+    let end = sectors.min(u32::MAX.into()) / ERASE_SECTORS * ERASE_SECTORS;
+    let length = end.saturating_sub(old.first().0);
+    if length <= old.sectors() || !entries(first).enumerate().all(is_out_of_the_way) {
+        return None;
+    }
+    let mut enlarged = *first;
+    if first.starts_with(&GROWTH_MARK) {
+        enlarged[..GROWTH_MARK.len()].fill(0);
+    }
+    let entry = &mut enlarged[TABLE + index * ENTRY_BYTES..][..ENTRY_BYTES];
+    entry[LAST_CHS].copy_from_slice(&NO_CHS);
+    entry[SECTORS..].copy_from_slice(&(length as u32).to_le_bytes());
+    Some(enlarged)
+}
+
 /// The type of an entry's partition; 0 if there is none.
 pub(super) fn kind(entry: &[u8]) -> u8 {
     entry[TYPE]
@@ -116,6 +155,21 @@ mod tests {
         }
         sector[510..].copy_from_slice(&SIGNATURE);
         sector
+    }
+
+    #[test]
+    fn only_the_last_partition_is_enlarged_and_only_as_far_as_the_table_reaches() {
+        const VOLUMES: (u8, u32, u32) = (PARTITION_TYPE, 8192, 65536);
+        let enlarged = |partitions: &[_], sectors| {
+            let first = enlarge(&record(partitions), sectors)?;
+            Some(find(&first, sectors).unwrap().sectors())
+        };
+        assert_eq!(enlarged(&[VOLUMES, (0x0c, 1, 8191)], 100_000), Some(90_112));
+        assert_eq!(enlarged(&[VOLUMES], 1 << 40), Some((1 << 32) - 2 * 8192));
+        assert_eq!(enlarged(&[VOLUMES], 81_919), None);
+        assert_eq!(enlarged(&[VOLUMES, (0x83, 80_000, 1)], 100_000), None);
+        assert_eq!(enlarged(&[(GPT_TYPE, 1, 33), VOLUMES], 100_000), None);
+        assert_eq!(enlarged(&[], 100_000), None);
     }
 
     #[test]

@@ -205,8 +205,10 @@ impl Pool {
             return Ok(());
         }
         self.apply(self.end());
-        let is_settled =
-            self.applied() == self.end() && self.checkpoint.is_idle() && !self.can_reap;
-        Err(if is_settled { Error::Full } else { Error::Busy })
+        Err(if self.is_settled() {
+            Error::Full
+        } else {
+            Error::Busy
+        })
     }
 }

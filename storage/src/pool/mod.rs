@@ -23,8 +23,9 @@ pub use write::Write;
 
 use crate::catalog::Catalog;
 use crate::checkpoint::{Checkpoint, Outcome};
+use crate::codec::Writer;
 use crate::error::Error;
-use crate::io::{DiskError, Purpose, Queue, Tag};
+use crate::io::{Checksum, DiskError, Purpose, Queue, Tag};
 use crate::journal::Journal;
 use crate::layout::offset_of;
 use crate::log::Log;
@@ -233,6 +234,23 @@ impl Pool {
     /// Lets [`Self::applied`] advance to `lsn`.
     pub fn apply(&mut self, lsn: Lsn) {
         self.wanted_applied = self.wanted_applied.max(lsn.0);
+    }
+
+    /// True if the log is empty, and no checkpoint has anything left to do.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.applied() == self.end() && self.checkpoint.is_idle() && !self.can_reap
+    }
+
+    /// Encodes a table page of a [settled](Self::is_settled) pool.
+    pub(crate) fn encode_table_page(&self, page: usize, to: &mut Writer<'_>) {
+        match page.checked_sub(self.store.layout.space_pages()) {
+            None => self.store.space.encode_page(page, to),
+            Some(page) => self.checkpoint.catalog.encode_page(page, to),
+        }
+    }
+
+    pub(crate) fn checksum(&self) -> Checksum {
+        self.store.checksum
     }
 
     /// What has gone wrong. After a failure no operation becomes durable any more.

@@ -6,15 +6,18 @@
 //! - `plan`: whether a disk can be converted, and the conversion.
 //! - `trust`: which of the old checksums are carried over.
 //! - `request`: the sector that has a board convert its disk at the next boot.
+//! - `growth`: a pool and its partition take the rest of their disk.
 #![no_std]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 
+mod growth;
 mod plan;
 mod request;
 mod trust;
 
+pub use growth::DiskGrowth;
 pub use plan::{Plan, erase_stale_label, needed_bytes};
 pub use request::Request;
 pub use trust::VolumeUses;

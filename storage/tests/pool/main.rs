@@ -7,6 +7,7 @@ mod dataset_info;
 mod disk;
 mod forgery;
 mod golden;
+mod growth;
 mod histories;
 mod host;
 mod hostile;
