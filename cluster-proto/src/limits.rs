@@ -36,7 +36,7 @@ pub const IMAGES_PER_GUEST: usize = 2 + MAX_DISKS;
 pub const IMAGES: usize = IMAGES_PER_GUEST * BASE_GUESTS;
 /// Boards that are to hold each image that a guest needs.
 pub const IMAGE_COPIES: usize = 2;
-/// The largest image of a guest with firmware that boards keep in their pools.
+/// The largest image that boards of protocol version 7 keep in their pools, and only for a guest with firmware.
 pub const ARCHIVED_IMAGE_BYTES: u32 = 4 << 20;
 /// The largest image that holds the configuration's text, in bytes.
 pub const CONFIGURATION_BYTES: u32 = 1 << 20;

@@ -565,4 +565,16 @@ fn small_disks_follow_the_configuration_as_it_is_now() {
     disks.iter().for_each(|it| fs::remove_file(it).unwrap());
     configure("64M", true);
     assert_eq!((notes_on_extents(), have_pools()), (0, [true; 2]));
+
+    // Disks with pools follow a larger size, and a restart can enlarge one of them.
+    configure("128M", true);
+    labs.good("a", &words);
+    let restart = |size| ["restart", "alpha", "--disk-size", size];
+    labs.good("a", &restart("256M"));
+    assert!(labs.bad("a", &restart("64M")).contains("cannot shrink"));
+    labs.good("a", &["down"]);
+    let mib = disks
+        .each_ref()
+        .map(|it| it.metadata().unwrap().len() >> 20);
+    assert_eq!((mib, have_pools()), ([256, 128], [true; 2]));
 }

@@ -13,11 +13,7 @@ use platform::disk::{Flush, Operation};
 use storage::label::tail_offset;
 use takeover::{Plan, Request, VolumeUses};
 
-use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult, pool_heap_mib};
-use crate::memory;
-
-/// A pool may take at most this fraction of a board's memory.
-const MEMORY_PER_POOL: usize = 2;
+use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult, fits_in_memory};
 
 #[derive(Default)]
 enum Step {
@@ -119,8 +115,7 @@ fn check(disk: &BoardDisk<impl DiskDriver>, table: &Table) -> Result<(), Convert
         .partition()
         .filter(|_| !disk.is_read_only() && !disk.has_failed());
     let plan = Plan::new(table, partition.ok_or(ConvertObstacle::Unwritable)?)?;
-    let frames = pool_heap_mib(plan.label()) * memory::FRAMES_PER_MIB;
-    match MEMORY_PER_POOL * frames <= memory::total_frames() {
+    match fits_in_memory(plan.label()) {
         true => Ok(()),
         false => Err(ConvertObstacle::NoMemory),
     }

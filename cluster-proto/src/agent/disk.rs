@@ -33,6 +33,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     &mut buffer,
                 ),
             },
+            ServiceMessage::AskPool {} => ServiceMessage::Pool {
+                report: encode_optional(Some(&host.pool_report()), &mut buffer),
+            },
             ServiceMessage::AskDatasets { from } => ServiceMessage::Datasets {
                 from,
                 page: encode_optional(Some(&host.datasets(from)), &mut buffer),

@@ -19,7 +19,7 @@ use crate::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses
 use crate::service::checkpoints::BoardCheckpoints;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::damage::{DamageLog, DamagePage};
-use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport};
+use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
 use crate::service::fetch::Store;
 use crate::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use crate::service::guest_health::GuestHealthList;
@@ -220,6 +220,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         DiskReport::new(DiskFormat::None)
     }
 
+    /// Whether the board's pool can grow, and has room for its images.
+    fn pool_report(&self) -> PoolReport {
+        PoolReport::default()
+    }
+
     /// One page of the volumes, snapshots and templates in the board's pool.
     fn datasets(&self, _from: u16) -> DatasetPage {
         DatasetPage::default()
@@ -383,6 +388,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
 
     /// True if the image is complete and takes guest memory, rather than being part of the board's package.
     fn is_fetched(&self, digest: &Digest) -> bool;
+
+    /// True if the board's disk has the image, and the host loads it by itself for a guest that waits here.
+    fn can_load_image(&self, _: &Digest) -> bool {
+        false
+    }
 
     /// Allocates memory for an image that is about to be received. Returns false if there is not enough.
     fn begin_image(&mut self, digest: &Digest, length: u32) -> bool;

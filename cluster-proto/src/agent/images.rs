@@ -187,7 +187,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Err(ImageRefusal::Silent) => since,
             Err(_) => return None,
         };
-        let since = since.max(self.outages.ran_at());
+        // Reading a large image from an SD card takes longer than a start may.
+        let since = match host.can_load_image(digest) {
+            true => self.now,
+            false => since.max(self.outages.ran_at()),
+        };
         (self.now.since(since) < super::START_TIMEOUT).then_some(since)
     }
 

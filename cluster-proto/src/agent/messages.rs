@@ -58,6 +58,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             ) => self.on_console_request(from, &request, host),
             Ok(
                 request @ (ServiceMessage::AskDisk {}
+                | ServiceMessage::AskPool {}
                 | ServiceMessage::AskDatasets { .. }
                 | ServiceMessage::Job { .. }
                 | ServiceMessage::CancelJob { .. }),
@@ -264,6 +265,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::Volumes { .. }
                 | ServiceMessage::VolumeIs { .. }
                 | ServiceMessage::Disk { .. }
+                | ServiceMessage::Pool { .. }
                 | ServiceMessage::Datasets { .. }
                 | ServiceMessage::JobIs { .. }
                 | ServiceMessage::Renewals { .. }

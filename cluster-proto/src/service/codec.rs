@@ -359,6 +359,11 @@ impl<'a> ServiceMessage<'a> {
                 81u8.put(to)?;
                 to.put(report)
             }
+            Self::AskPool {} => 96u8.put(to),
+            Self::Pool { report } => {
+                97u8.put(to)?;
+                to.put(report)
+            }
             Self::AskDatasets { from } => {
                 82u8.put(to)?;
                 from.put(to)
@@ -643,6 +648,10 @@ impl<'a> ServiceMessage<'a> {
             },
             80 => Self::AskDisk {},
             81 => Self::Disk {
+                report: from.rest(),
+            },
+            96 => Self::AskPool {},
+            97 => Self::Pool {
                 report: from.rest(),
             },
             82 => Self::AskDatasets {

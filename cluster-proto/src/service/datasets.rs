@@ -9,6 +9,8 @@ use crate::wire::codec::{choice, record};
 /// The first protocol version whose boards answer these queries and take [jobs](super::jobs). Earlier boards stay
 /// silent, so a tool looks at the version first.
 pub const POOLS_SINCE: u8 = 7;
+/// The first protocol version whose boards send a [`PoolReport`], grow their pools, and keep all images there.
+pub const GROWTH_SINCE: u8 = 8;
 /// The most entries of a [`DatasetPage`].
 pub const PAGE_ENTRIES: usize = 6;
 /// The most guests that a report names as waiting for space.
@@ -116,6 +118,19 @@ impl DiskReport {
             scrub: ScrubReport::default(),
             waiting: Vec::new(),
         }
+    }
+}
+
+record! {
+    /// What a board reports about its pool beyond the [`DiskReport`], which earlier tools read and which cannot grow.
+    #[derive(Copy, Default)]
+    PoolReport {
+        /// The capacity that the pool would gain by taking the unused space of its disk.
+        growth_bytes: u64,
+        /// The board has too little memory for the tables of that larger pool.
+        growth_lacks_memory: bool,
+        /// The size of the images that it should keep, and has no room for.
+        unkept_image_bytes: u64,
     }
 }
 

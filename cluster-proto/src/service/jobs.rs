@@ -188,6 +188,8 @@ tagged! {
             /// As for an import.
             cluster: u32,
         },
+        /// Restarts the board, whose pool takes the unused space of its disk meanwhile.
+        13 => GrowPool {},
     }
 }
 

@@ -563,6 +563,13 @@ pub enum ServiceMessage<'a> {
         /// A [`DiskReport`](datasets::DiskReport), encoded.
         report: &'a [u8],
     },
+    /// From a tool: can the board's pool grow, and has it room for its images?
+    AskPool {},
+    /// Answers [`AskPool`](Self::AskPool).
+    Pool {
+        /// A [`PoolReport`](datasets::PoolReport), encoded.
+        report: &'a [u8],
+    },
     /// From a tool: which volumes, snapshots and templates does the board's pool have?
     AskDatasets {
         /// Where the page starts: 0, or what the previous page has named.

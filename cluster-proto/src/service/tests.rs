@@ -115,6 +115,8 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         ServiceMessage::Full { disks: &[0, 0] },
         ServiceMessage::AskDisk {},
         ServiceMessage::Disk { report: &[1] },
+        ServiceMessage::AskPool {},
+        ServiceMessage::Pool { report: &[1] },
         ServiceMessage::AskDatasets { from: 300 },
         ServiceMessage::Datasets {
             from: 300,
@@ -462,6 +464,7 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | ServiceMessage::Volumes { .. }
                 | ServiceMessage::Volume { .. }
                 | ServiceMessage::Disk { .. }
+                | ServiceMessage::Pool { .. }
                 | ServiceMessage::Datasets { .. }
                 | ServiceMessage::Job { .. }
                 | ServiceMessage::Renewals { .. }

@@ -242,7 +242,11 @@ fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
         LabCommand::Resume(Board { board }) => done(Request::Resume {
             board: board.clone(),
         }),
-        LabCommand::Restart(command) => done(command.request()?),
+        LabCommand::Restart(command) => {
+            let restart = command.request()?;
+            command.enlargement().map(done).transpose()?;
+            done(restart)
+        }
         LabCommand::Events => super::events(lab, 0).map(Answer::from),
         LabCommand::Links => links(Request::Links),
         LabCommand::Faults(faults) => links(faults.request()?),

@@ -1,13 +1,61 @@
-//! Chooses the format of the disks that a lab creates, and tells the operator if it is extents.
+//! Chooses the format of the disks that a lab creates, tells the operator if it is extents, and enlarges disks.
 
+use std::fs::OpenOptions;
 use std::path::Path;
 
 use cluster_proto::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES};
 use hearth_common::report::Failure;
 use hearth_common::source::Source;
+use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use hearth_pack::{DiskFormat, Size};
 
 use super::resume::PackageInfo;
+
+/// A disk's size is a multiple of this.
+const SECTOR_BYTES: u64 = 512;
+
+/// Makes a disk file `bytes` long, as if its contents had been copied to a larger SD card. Its pool stays as it is.
+///
+/// # Errors
+/// It is larger already, or is not a file that can be written.
+pub fn enlarge(path: &Path, bytes: u64) -> Result<(), String> {
+    let failed = |error| format!("cannot enlarge {}: {error}", path.display());
+    let file = OpenOptions::new().write(true).open(path).map_err(failed)?;
+    let (length, bytes) = (
+        file.metadata().map_err(failed)?.len(),
+        bytes - bytes % SECTOR_BYTES,
+    );
+    if bytes < length {
+        return Err(format!(
+            "{} has {} already, and a disk cannot shrink",
+            path.display(),
+            Size(length)
+        ));
+    }
+    file.set_len(bytes).map_err(failed)
+}
+
+/// Enlarges the disk of `board` if it is a file with a pool and has less than `bytes`. Returns a note if it does.
+///
+/// # Errors
+/// It cannot be written.
+pub fn follow_size(board: &str, path: &Path, bytes: u64) -> Result<Option<String>, Failure> {
+    let is_smaller =
+        (path.metadata()).is_ok_and(|it| it.is_file() && it.len() + SECTOR_BYTES <= bytes);
+    // A disk that another lab uses cannot be opened for writing.
+    let has_pool = || {
+        Disk::open(path, Access::Write, VolumeRegion::Found)
+            .is_ok_and(|it| it.pool_label().is_some())
+    };
+    if !is_smaller || !has_pool() {
+        return Ok(None);
+    }
+    enlarge(path, bytes).map_err(Failure::Trouble)?;
+    Ok(Some(format!(
+        "the disk of {board} has {} now: `hearth board grow {board}` adds the new space to its pool",
+        Size(bytes)
+    )))
+}
 
 /// What a new disk is for.
 pub struct NewDisk<'a> {
@@ -112,6 +160,29 @@ board = [{ name = 'alpha', address = '10.7.0.1/24' }, { name = 'beta', address =
             Failure::Trouble(why) => why,
             other => panic!("{other:?}"),
         })
+    }
+
+    #[test]
+    fn only_a_smaller_disk_with_a_pool_follows_the_configured_size() {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, format, mib) in [
+            ("pool", DiskFormat::Pool, 128),
+            ("extents", DiskFormat::Extents, 64),
+        ] {
+            let path = folder.path().join(name);
+            Disk::make(&path, 64 * MIB)
+                .unwrap()
+                .initialise(format)
+                .unwrap();
+            let notes = [32, 128, 128].map(|it| follow_size("alpha", &path, it * MIB).unwrap());
+            assert_eq!(notes.map(|it| it.is_some()), [false, mib == 128, false]);
+            assert!(
+                enlarge(&path, 32 * MIB)
+                    .unwrap_err()
+                    .contains("cannot shrink")
+            );
+            assert_eq!(path.metadata().unwrap().len(), mib * MIB);
+        }
     }
 
     #[test]

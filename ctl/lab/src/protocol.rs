@@ -67,6 +67,13 @@ pub enum Request {
         #[serde(default)]
         package: Option<PathBuf>,
     },
+    /// Enlarge a board's disk. The board sees that from its next start on.
+    EnlargeDisk {
+        /// Its name.
+        board: String,
+        /// The disk's new size.
+        bytes: u64,
+    },
     /// Start a board again from other files, and from those that it had if it is not kept in time.
     Try {
         /// Its name.

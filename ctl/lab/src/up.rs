@@ -21,7 +21,7 @@ use super::address::{network, parse_mac};
 use super::configuration::{
     BoardTable, Cluster, ClusterBoard, FORMAT, LabTable, describe, read_cluster, tables,
 };
-use super::disks::NewDisk;
+use super::disks::{NewDisk, follow_size};
 use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
@@ -82,7 +82,7 @@ pub struct Arguments {
     #[arg(long, value_name = "FILE")]
     disk: Option<String>,
     /// Create missing disks with this size, ready for volumes; without --disk they are `{board}.img` beside
-    /// the configuration.
+    /// the configuration. Smaller disks with a pool are enlarged.
     #[arg(long, value_name = "SIZE", value_parser = Size::parse)]
     disk_size: Option<u64>,
     /// QEMU's disk cache mode: writeback, writethrough, none, directsync or unsafe.
@@ -122,9 +122,21 @@ pub struct Restart {
     /// Its boot package from now on; by default it keeps the present one.
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
+    /// Give it a disk of this size with the same contents, like a copy on a larger SD card. `hearth board grow` then
+    /// adds the new space to its pool.
+    #[arg(long, value_name = "SIZE", value_parser = Size::parse)]
+    disk_size: Option<u64>,
 }
 
 impl Restart {
+    /// What the lab is asked for first, if the board gets a larger disk.
+    pub fn enlargement(&self) -> Option<Request> {
+        self.disk_size.map(|bytes| Request::EnlargeDisk {
+            board: self.board.clone(),
+            bytes,
+        })
+    }
+
     /// What the lab is asked for.
     ///
     /// # Errors
@@ -440,6 +452,7 @@ impl Making<'_> {
             Disk::make(&path, size)?.initialise(format)?;
             self.disk_note = note.or(self.disk_note.take());
         }
+        pack::print_notes(follow_size(name, &path, size)?);
         Ok(Some(path))
     }
 

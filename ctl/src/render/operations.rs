@@ -9,7 +9,7 @@ use hearth_client::ids::ManagerId;
 use hearth_client::migrate::MigrationReport;
 use hearth_client::restore::Restored;
 use hearth_client::save::SaveReport;
-use hearth_client::upgrade::{Converted, Upgraded};
+use hearth_client::upgrade::{Converted, PoolGrown, Upgraded};
 
 use super::{Render, write_lines};
 
@@ -29,6 +29,12 @@ impl Render for Applied {
 }
 
 impl Render for Converted {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)
+    }
+}
+
+impl Render for PoolGrown {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.done)
     }

@@ -36,6 +36,8 @@ pub enum Done {
     Exported(VolumeReport),
     /// Extents have become a pool.
     Converted(VolumeList),
+    /// A pool has grown.
+    Grown(VolumeList),
     /// A whole disk was read.
     Checked(CheckReport),
 }
@@ -130,6 +132,15 @@ pub fn size_of_dataset(dataset: &DatasetInfo<'_>) -> u64 {
     u64::from(dataset.properties.blocks) * BLOCK_BYTES as u64
 }
 
+/// The damaged copies of a pool's label. A disk that has become larger has none at its new end, which is no damage.
+pub fn bad_labels(disk: &Disk, label: &PoolLabel) -> usize {
+    let device = &mut disk.device();
+    match label.lacks_only_new_tail(device, takeover::checksum) {
+        true => 0,
+        false => label.bad_copies(device, takeover::checksum),
+    }
+}
+
 /// What is neither used nor reserved.
 pub fn free_bytes(pool: &Pool) -> u64 {
     let usage = pool.usage();
@@ -221,6 +232,18 @@ impl VolumeList {
         }
     }
 
+    /// Each volume and template with its size. A disk may hold any names, so those are escaped.
+    pub fn summaries(&self) -> Vec<String> {
+        let volumes = self.volumes.iter().map(|it| ("volume", &it.name, it.bytes));
+        let templates = self
+            .images
+            .iter()
+            .map(|it| ("template", &it.name, it.bytes));
+        let all = volumes.chain(templates);
+        all.map(|(kind, name, bytes)| format!("{kind} {} ({})", name.escape_debug(), Size(bytes)))
+            .collect()
+    }
+
     /// A pool that has not been formatted yet.
     pub fn of_blank_pool(disk: &Disk, label: &PoolLabel) -> Self {
         Self {
@@ -239,9 +262,7 @@ impl VolumeList {
     pub fn of_pool(disk: &Disk, label: &PoolLabel, pool: &Pool) -> Self {
         let mut list = Self::of_blank_pool(disk, label);
         list.free_bytes = free_bytes(pool);
-        list.whole_copies -= label
-            .bad_copies(&mut disk.device(), takeover::checksum)
-            .min(1);
+        list.whole_copies -= bad_labels(disk, label).min(1);
         for dataset in pool.datasets() {
             match dataset.role() {
                 Some(Role::Volume(name) | Role::IncompleteVolume(name)) => list
@@ -315,6 +336,7 @@ impl fmt::Display for Done {
         match self {
             Self::Init(disk) => write!(f, "ready for volumes: {disk}"),
             Self::Converted(disk) => write!(f, "converted {disk}"),
+            Self::Grown(disk) => write!(f, "enlarged the pool of {disk}"),
             Self::Checked(report) => report.fmt(f),
             Self::List(disk) => disk.fmt(f),
             Self::Created(shown) => write!(f, "made {shown}"),

@@ -1,11 +1,13 @@
 //! Volumes on the disk of a board that is off, or on an image of such a disk.
 //!
 //! Each command here opens the disk, and passes it to [`extents`] or [`pool`], which use the boards' own code for those
-//! formats. [`prepare`] initialises and converts disks, and [`bytes`] copies volumes' contents.
+//! formats. [`prepare`] initialises and converts disks, [`growth`] enlarges pools, and [`bytes`] copies volumes'
+//! contents.
 
 mod answer;
 mod bytes;
 mod extents;
+mod growth;
 mod inputs;
 mod pool;
 mod pool_disk;
@@ -19,9 +21,10 @@ use hearth_common::whole::refuse_existing;
 use hearth_pack::disk::Access;
 
 pub use answer::Done;
+pub use growth::PoolGrowth;
 use inputs::open_disk;
 pub use inputs::{ExportOptions, NewVolume};
-pub use prepare::{Conversion, init};
+pub use prepare::{Conversion, init, list as list_of};
 
 pub fn create(path: &Path, new: &NewVolume<'_>) -> Result<Done> {
     let disk = open_disk(path, Access::Write)?;

@@ -11,10 +11,10 @@ use hearth_pack::{DiskFormat, DiskImage, Size, secret};
 use storage::dataset_info::{self, IMPORT_POSITION, Metadata, Role};
 use storage::label::PoolLabel;
 use storage::{BLOCK_BYTES, DatasetId, DatasetInfo, Kind, MAX_POOL_BYTES, OpenMode, Reclaimable};
-use takeover::checksum;
 
 use super::answer::{
-    CheckReport, Done, VolumeInfo, VolumeList, VolumeReport, free_bytes, size_of_dataset,
+    CheckReport, Done, VolumeInfo, VolumeList, VolumeReport, bad_labels, free_bytes,
+    size_of_dataset,
 };
 use super::bytes::{self, OnDamage, for_each_data_chunk};
 use super::inputs::{ExportOptions, NewVolume, name_taken, no_volume, open_image_for};
@@ -294,8 +294,7 @@ pub fn check(disk: &Disk, label: &PoolLabel) -> Result<CheckReport> {
             report.problems.push(format!("{what}: {count}"));
         }
     };
-    let bad_labels = label.bad_copies(&mut disk.device(), checksum) as u32;
-    note(bad_labels, "bad copies of the label");
+    note(bad_labels(disk, label) as u32, "bad copies of the label");
     note(
         u32::try_from(open.pool().lost_copies()).unwrap_or(u32::MAX),
         "bad copies of the pool's tables and journal, which the next boot repairs",

@@ -31,7 +31,7 @@ pub struct PoolDisk<'a> {
 }
 
 /// Words an error of the pool on the disk at `path`.
-fn explain(path: &Path, device: &mut PoolDevice<'_>, error: storage::Error) -> Error {
+pub fn explain(path: &Path, device: &mut PoolDevice<'_>, error: storage::Error) -> Error {
     let disk = path.display();
     match error {
         storage::Error::DiskFailed => device.failure(error).into(),

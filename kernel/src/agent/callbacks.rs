@@ -17,7 +17,7 @@ use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedA
 use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
-use cluster_proto::service::datasets::{DatasetPage, DiskReport};
+use cluster_proto::service::datasets::{DatasetPage, DiskReport, PoolReport};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use cluster_proto::service::guest_health::GuestHealthList;
@@ -37,7 +37,7 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
 
 use super::addresses::nic_counts;
-use super::conversion::convert_disk;
+use super::conversion::{convert_disk, grow_pool};
 use super::copy::{PendingMigration, PendingStandby};
 use super::host::{BoardInfo as _, MemberHost};
 use super::turn::Turn;
@@ -195,6 +195,10 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.state.images.is_fetched(digest)
     }
 
+    fn can_load_image(&self, digest: &Digest) -> bool {
+        self.state.archived.loadable.contains(digest)
+    }
+
     fn begin_image(&mut self, digest: &Digest, length: u32) -> bool {
         self.state.images.begin(digest, length)
     }
@@ -223,13 +227,23 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         report
     }
 
+    fn pool_report(&self) -> PoolReport {
+        let growth = self.host.board_disk().map(|it| it.growth());
+        PoolReport {
+            unkept_image_bytes: self.state.archived.unkept_bytes,
+            ..growth.unwrap_or_default()
+        }
+    }
+
     fn datasets(&self, from: u16) -> DatasetPage {
         self.host.volumes().datasets(from)
     }
 
     fn run_job(&mut self, request: &JobRequest, tool: Destination) -> JobStatus {
-        if let JobTask::Convert {} = request.task {
-            return convert_disk(self.host);
+        match request.task {
+            JobTask::Convert {} => return convert_disk(self.host),
+            JobTask::GrowPool {} => return grow_pool(self.host),
+            _ => {}
         }
         match tool {
             Destination::One(tool) => {

@@ -1,4 +1,4 @@
-//! Decides whether the board may restart to [convert](crate::convert) its disk.
+//! Decides whether the board may restart to [convert](crate::convert) its disk, or to grow its pool.
 
 use cluster_proto::service::jobs::{JobError, JobStatus};
 
@@ -14,13 +14,8 @@ pub fn convert_disk(host: &impl MemberHost) -> JobStatus {
     if disk.has_large_journal() {
         return JobStatus::Done {};
     }
-    let has_guests = host
-        .guests()
-        .all()
-        .any(|slot| host.guests().is_running(slot.guest.id));
     // A pool would inherit stale checksums, and turn good blocks into errors.
-    let is_disk_busy = !host.volumes().is_idle() || host.volumes().has_stale_checksums();
-    if has_guests || is_disk_busy || host.upgrade().is_on_trial() {
+    if !can_restart(host) || host.volumes().has_stale_checksums() {
         return JobError::Busy.into();
     }
     match host
@@ -30,4 +25,35 @@ pub fn convert_disk(host: &impl MemberHost) -> JobStatus {
         Ok(()) => JobStatus::Running { done: 0 },
         Err(error) => error.into(),
     }
+}
+
+/// Answers the tool's request to grow the pool. The board restarts while it is `Running`.
+#[cold]
+#[inline(never)]
+pub fn grow_pool(host: &impl MemberHost) -> JobStatus {
+    let Some(disk) = host.board_disk() else {
+        return JobError::NoDisk.into();
+    };
+    match disk.growth() {
+        _ if !host.pool().is_present() => JobError::NeedsPool.into(),
+        growth if growth.growth_bytes == 0 => JobStatus::Done {},
+        growth if growth.growth_lacks_memory => JobError::Invalid.into(),
+        _ if !can_restart(host) => JobError::Busy.into(),
+        _ => match host.pool().request_growth() {
+            Ok(()) => {
+                host.upgrade().restart();
+                JobStatus::Running { done: 0 }
+            }
+            Err(storage::Error::Busy) => JobError::Busy.into(),
+            Err(_) => JobError::DiskFailed.into(),
+        },
+    }
+}
+
+/// True if a restart would interrupt no guest and no job, and would bring back this image.
+fn can_restart(host: &impl MemberHost) -> bool {
+    let guests = host.guests();
+    !guests.all().any(|slot| guests.is_running(slot.guest.id))
+        && host.volumes().is_idle()
+        && !host.upgrade().is_on_trial()
 }

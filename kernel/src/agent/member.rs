@@ -344,6 +344,7 @@ fn poll_archive(
         board,
         cluster: is_current.then_some(cluster),
         images: &mut turn.state.images,
+        summary: &mut turn.state.archived,
         pool: turn.host.pool(),
         damage: turn.host.damage(),
     });

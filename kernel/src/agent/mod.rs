@@ -44,7 +44,7 @@ mod state;
 mod status;
 mod turn;
 
-pub use conversion::convert_disk;
+pub use conversion::{convert_disk, grow_pool};
 pub use host::{BoardInfo, MemberHost};
 pub use join::is_for_member;
 pub use member::Member;

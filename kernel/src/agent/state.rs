@@ -16,6 +16,7 @@ use el2_hyp::record::intake::GuestState;
 
 use super::copy::GuestCopy;
 use super::source;
+use crate::image_archive::ArchiveSummary;
 use crate::images::{GuestSource, ImageStore};
 use crate::limits::{BoardClusterState, MAX_BOARD_GUESTS};
 
@@ -28,6 +29,8 @@ pub struct AgentState {
     pub package: Option<Package<'static>>,
     /// The images that guests can be started from.
     pub images: ImageStore,
+    /// The images in the pool, as of the archive's last step.
+    pub archived: ArchiveSummary,
     /// For each slot, the guest that this board owns there.
     pub copies: [Option<GuestCopy>; MAX_BOARD_GUESTS],
     /// For each slot, a guest that the cluster has handed to this board and that is about to resume.
@@ -59,6 +62,7 @@ impl AgentState {
         Self {
             package: None,
             images: ImageStore::new(),
+            archived: ArchiveSummary::EMPTY,
             copies: [None; MAX_BOARD_GUESTS],
             arrived: [const { None }; MAX_BOARD_GUESTS],
             era: Era::BLANK,

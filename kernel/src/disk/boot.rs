@@ -4,10 +4,12 @@
 //! a [`BootError`] it may still have the request, so the buffer is leaked and the caller gives up.
 
 mod extents;
+mod growth;
 
 use alloc::boxed::Box;
 use core::fmt;
 
+use cluster_proto::service::datasets::PoolReport;
 use el2_hyp::volume::metadata::MetadataTable;
 use el2_hyp::volume::partition::{self, FirstSector, PartitionError};
 use el2_hyp::volume::table::Table;
@@ -24,6 +26,7 @@ use super::queue::submit;
 use super::tags::BoardIo;
 use super::{DiskDriver, DiskHooks, IoResult};
 use crate::{cores, info, time};
+use growth::FoundPool;
 
 /// How long one request may take. The SD driver tries a bad sector three times, for up to 5 s each.
 const TIMEOUT_US: u64 = 20_000_000;
@@ -81,6 +84,7 @@ pub struct DiskContents {
     pool: Option<Box<Pool>>,
     /// Where a disk with a pool has the journal's areas.
     pub(super) large_journal: Option<[Sector; 2]>,
+    pub(super) growth: PoolReport,
 }
 
 impl DiskContents {
@@ -96,6 +100,7 @@ impl DiskContents {
             metadata: MetadataTable::NONE,
             pool: None,
             large_journal: None,
+            growth: PoolReport::default(),
         };
         if let Err(error) = contents.load_partition(&mut io) {
             info!("disk: {} MiB, no volumes: {error}", io.mib());
@@ -112,13 +117,13 @@ impl DiskContents {
         &mut self,
         io: &mut BlockingIo<'_, impl DiskDriver>,
     ) -> Result<(), BootError> {
-        let (mib, damage) = (io.mib(), io.hooks.damage);
         let mut first = [0; SECTOR_BYTES as usize];
         // Without partitions this sector belongs to the first copy of the table or label, and another may be good.
         let is_readable = io.read_or_zero(Sector(0), &mut first)?.is_ok();
-        let partition = partition::find(&first, io.sectors()).map_err(BootError::Partition)?;
+        let mut partition = partition::find(&first, io.sectors()).map_err(BootError::Partition)?;
         let label = match io.find_label(partition)? {
             Some(label) if label.is_blank() => {
+                partition = io.claim_new_card(partition, &label)?;
                 let formatted = io.with_device(partition, |it| pool_boot::format(it, partition))?;
                 Some(formatted.ok_or(BootError::Unwritable)?).filter(pool_boot::grow_heap)
             }
@@ -131,17 +136,23 @@ impl DiskContents {
         let Some(label) = label else {
             return Ok(());
         };
-        // This shows whether the disk has a write cache. If it fails, so will the pool's own flush.
-        let _ = io.with_device(partition, |it| it.flush())?;
-        let pool = io.with_device(partition, |it| {
-            pool_boot::open(&label, it, damage).map(Box::new)
-        })?;
         // Nothing is written to a disk whose pool does not open: its label may be a leftover among other people's data.
-        if let Some(pool) = pool {
+        if let Some(found) = io.open_pool(partition, label)?
+            && let Some(FoundPool {
+                partition,
+                label,
+                pool,
+            }) = io.grow_on_request(found)?
+        {
             let volumes = pool
                 .datasets()
                 .filter(|it| matches!(it.role(), Some(Role::Volume(_))));
-            info!("disk: {mib} MiB, {} volumes in a pool", volumes.count());
+            info!(
+                "disk: {} MiB, {} volumes in a pool",
+                io.mib(),
+                volumes.count()
+            );
+            self.growth = io.describe_growth(&label);
             self.large_journal = Some(label.journal_offsets().map(|it| Sector(it / SECTOR_BYTES)));
             (self.partition, self.pool) = (Some(partition), Some(pool));
         }
@@ -235,6 +246,26 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
 
     fn find_label(&mut self, partition: Extent) -> Result<Option<PoolLabel>, BootError> {
         self.with_device(partition, |it| PoolLabel::find(it, checksum))
+    }
+
+    /// Opens the pool of a label for which the heap has been grown.
+    #[inline(never)]
+    fn open_pool(
+        &mut self,
+        partition: Extent,
+        label: PoolLabel,
+    ) -> Result<Option<FoundPool>, BootError> {
+        let damage = self.hooks.damage;
+        // This shows whether the disk has a write cache. If it fails, so will the pool's own flush.
+        let _ = self.with_device(partition, |it| it.flush())?;
+        let pool = self.with_device(partition, |it| {
+            pool_boot::open(&label, it, damage).map(Box::new)
+        })?;
+        Ok(pool.map(|pool| FoundPool {
+            partition,
+            label,
+            pool,
+        }))
     }
 
     /// Lends a partition to `body`, whose result is void if the disk has stopped answering.

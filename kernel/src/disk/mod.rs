@@ -32,6 +32,7 @@ mod tests;
 use core::fmt;
 use core::sync::atomic::{AtomicBool, Ordering};
 
+use cluster_proto::service::datasets::PoolReport;
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::lock::{Mutex, MutexGuard};
 use el2_hyp::volume::metadata::{self, MetadataTable, PAYLOAD_BYTES};
@@ -48,7 +49,7 @@ pub use boot::{BootError, DiskContents};
 pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
-pub(crate) use pool_boot::pool_heap_mib;
+pub(crate) use pool_boot::fits_in_memory;
 pub use queue::{Completion, DiskBatch, DiskStats};
 use queue::{Counters, MAX_DEFERRED_FLUSHES};
 pub use reports::BlockReports;
@@ -101,6 +102,7 @@ pub struct BoardDisk<D> {
     partition: Option<Extent>,
     conversion_has_failed: bool,
     large_journal: Option<[Sector; 2]>,
+    growth: PoolReport,
     table: Mutex<Option<Table>>,
     holders: Mutex<Holders>,
     metadata: Mutex<MetadataTable>,
@@ -168,6 +170,7 @@ impl<D: DiskDriver> BoardDisk<D> {
             partition: contents.partition,
             conversion_has_failed: contents.conversion_has_failed,
             large_journal: contents.large_journal,
+            growth: contents.growth,
             table: Mutex::new(contents.table),
             holders: Mutex::new(Holders::new(hooks.on_direct_access)),
             metadata: Mutex::new(contents.metadata),
@@ -284,6 +287,11 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// Returns true if this boot has tried in vain to convert the disk to a pool.
     pub fn conversion_has_failed(&self) -> bool {
         self.conversion_has_failed
+    }
+
+    /// The part of the pool's report that says whether it can grow.
+    pub fn growth(&self) -> PoolReport {
+        self.growth
     }
 
     /// Where the journal's two areas start.

@@ -14,6 +14,8 @@ use crate::{alert, info, memory, random, warn};
 
 /// A conversion logs its progress after so many GiB of volumes.
 const PROGRESS_GIB: u64 = 16;
+/// A conversion or growth lets a pool take at most this fraction of a board's memory.
+const MEMORY_PER_POOL: usize = 2;
 
 /// The sizes of the blocks that the heap, a buddy allocator, needs for a pool's tables.
 fn heap_blocks(label: &PoolLabel) -> impl Iterator<Item = usize> {
@@ -22,8 +24,13 @@ fn heap_blocks(label: &PoolLabel) -> impl Iterator<Item = usize> {
 }
 
 /// The memory by which the heap grows for a pool.
-pub fn pool_heap_mib(label: &PoolLabel) -> usize {
+fn pool_heap_mib(label: &PoolLabel) -> usize {
     heap_blocks(label).sum::<usize>().div_ceil(1 << 20)
+}
+
+/// True if the board can afford to get such a pool.
+pub fn fits_in_memory(label: &PoolLabel) -> bool {
+    MEMORY_PER_POOL * pool_heap_mib(label) * memory::FRAMES_PER_MIB <= memory::total_frames()
 }
 
 /// Adds the memory for a pool to the heap. Returns false, with an alert, if the board has too little.
@@ -118,8 +125,10 @@ pub(super) fn open(
         }
         (_, Some(_)) => damage.metadata_damaged(Subject::TableCopy),
     }
+    let is_enlarged = label.lacks_only_new_tail(device, checksum);
     match label.repair(device, checksum) {
         Ok(false) => {}
+        Ok(true) if is_enlarged => {}
         Ok(true) => {
             warn!("disk: a copy of its label was damaged or missing, and is repaired");
             damage.metadata_repaired(Subject::TableCopy);

@@ -1,18 +1,20 @@
-//! Keeps guests' firmware and seeds, and the configuration's text, in the board's pool, so that they outlast a power
+//! Keeps the images that guests need, and the configuration's text, in the board's pool, so that they outlast a power
 //! cut of all boards.
 //!
-//! This file decides what to load, store and delete, and `transfer` does that for one image at a time.
-//! `docs/internals/firmware.md` has the rules.
+//! This file decides what to load, store and delete, and `transfer` does that for one image at a time. `wanted` says
+//! which images belong on this board. `docs/internals/firmware.md` has the rules.
 
 mod transfer;
+mod wanted;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::task::Poll;
 
 use cluster_proto::ids::{BoardId, Index, Micros, Span};
-use cluster_proto::limits::ARCHIVED_IMAGE_BYTES;
-use cluster_proto::state::types::{Digest, VolumeKind};
+use cluster_proto::state::types::Digest;
+use el2_hyp::addr::PAGE_SIZE;
+use storage::Error;
 use storage::dataset_info::Role;
 
 use crate::damage::{DamageReports, listed_name};
@@ -20,7 +22,7 @@ use crate::images::ImageStore;
 use crate::limits::BoardClusterState;
 use crate::pool::BoardPool;
 use crate::time::now_micros;
-use crate::warn;
+use crate::{memory, warn};
 use transfer::{Action, Failure, Transfer, stored_length};
 
 /// The pause between two steps of a transfer, in which the core's vCPUs run.
@@ -29,8 +31,24 @@ const STEP_PAUSE: Span = Span::millis(1);
 const SURVEY_PAUSE: Span = Span::millis(250);
 /// How long after its failure an action is tried again.
 const RETRY_PAUSE: Span = Span::millis(30_000);
+/// An image is loaded before it is needed only if that leaves this fraction of the board's memory free.
+const MEMORY_PER_RESERVE: usize = 2;
 
-const _: () = assert!(el2_hyp::machine::FIRMWARE_BYTES <= ARCHIVED_IMAGE_BYTES as u64);
+/// What the rest of the board has to know about the archive.
+pub struct ArchiveSummary {
+    /// The images that the pool can supply, as far as is known.
+    pub loadable: Vec<Digest>,
+    /// The size of those that it should keep, and has no room for.
+    pub unkept_bytes: u64,
+}
+
+impl ArchiveSummary {
+    /// That of a board without a pool.
+    pub const EMPTY: Self = Self {
+        loadable: Vec::new(),
+        unkept_bytes: 0,
+    };
+}
 
 /// What the archive works with.
 pub struct ArchiveContext<'a> {
@@ -40,6 +58,8 @@ pub struct ArchiveContext<'a> {
     pub cluster: Option<&'a BoardClusterState>,
     /// The images in RAM.
     pub images: &'a mut ImageStore,
+    /// Where the archive leaves its summary.
+    pub summary: &'a mut ArchiveSummary,
     /// The board's pool.
     pub pool: &'a BoardPool,
     /// What scrubs have found in it.
@@ -62,8 +82,10 @@ enum Condition {
 struct Entry {
     digest: Digest,
     condition: Condition,
+    /// Its length in bytes, or 0 until it has been seen in the pool or in RAM.
+    length: u32,
     /// The last action if it has failed, and when to repeat it.
-    failed: Option<Action>,
+    failed: Option<(Action, Failure)>,
     retry_at: Micros,
 }
 
@@ -79,10 +101,44 @@ impl Entry {
             Condition::Missing | Condition::Damaged if is_in_ram => Some(Action::Store),
             _ if is_in_ram => None,
             Condition::Missing => None,
-            Condition::Unread | Condition::Damaged => Some(Action::Load),
-            // It has made room for a guest, and returns only when it is needed.
-            Condition::Good => (!cluster?.is_spare(digest, context.board)).then_some(Action::Load),
+            // After a power cut, this saves guests the time that the cluster takes to form.
+            Condition::Unread | Condition::Damaged if self.is_affordable() => Some(Action::Load),
+            // Any other takes memory only when a guest here needs it, or no other board holds it.
+            _ => (!cluster?.is_spare(digest, context.board)).then_some(Action::Load),
         }
+    }
+
+    /// True if a guest on this board waits for the image to be loaded.
+    fn is_awaited(&self, context: &ArchiveContext<'_>) -> bool {
+        self.is_loadable()
+            && context.images.find(&self.digest).is_none()
+            && context.cluster.is_some_and(|cluster| {
+                let mut guests = cluster.bound_to(context.board);
+                guests.any(|(guest, ..)| cluster.images_of(guest).any(|it| *it == self.digest))
+            })
+    }
+
+    fn is_affordable(&self) -> bool {
+        let frames = self.length as usize / PAGE_SIZE as usize;
+        memory::free_frames() >= frames + memory::total_frames() / MEMORY_PER_RESERVE
+    }
+
+    fn is_loadable(&self) -> bool {
+        matches!(self.condition, Condition::Unread | Condition::Good) && self.failed.is_none()
+    }
+
+    fn lacks_room(&self) -> bool {
+        matches!(
+            self.failed,
+            Some((
+                Action::Store,
+                Failure::Pool(Error::Full | Error::TooManyDatasets)
+            ))
+        )
+    }
+
+    fn has_failed_at(&self, action: Action) -> bool {
+        self.failed.is_some_and(|it| it.0 == action)
     }
 
     /// True if the image takes memory here, and the cluster does not know that.
@@ -150,7 +206,11 @@ impl ImageArchive {
         }
         let requests = match self.transfer {
             Some(_) => Vec::new(),
-            None => self.survey(context),
+            None => {
+                let requests = self.survey(context);
+                *context.summary = self.summary();
+                requests
+            }
         };
         self.paused_until = now_micros().after(match self.transfer {
             Some(_) => STEP_PAUSE,
@@ -159,17 +219,32 @@ impl ImageArchive {
         requests
     }
 
+    fn summary(&self) -> ArchiveSummary {
+        let entries = || self.entries.iter().flatten();
+        let unkept = entries().filter(|it| it.lacks_room());
+        ArchiveSummary {
+            loadable: Vec::from_iter(entries().filter(|it| it.is_loadable()).map(|it| it.digest)),
+            unkept_bytes: unkept.map(|it| u64::from(it.length)).sum(),
+        }
+    }
+
     /// Starts the next transfer, or else returns what is left for the agent.
     fn survey(&mut self, context: &ArchiveContext<'_>) -> Vec<Digest> {
         let entries = self.entries.get_or_insert_default();
-        add_wanted(entries, context);
+        wanted::for_each(context, &mut |digest| add(entries, *digest, None));
         note_damage(entries, context.damage);
+        if let Some(at) = entries.iter().position(|it| it.is_awaited(context)) {
+            entries.swap(0, at);
+        }
         self.settled_at = context.cluster.map(|it| it.index);
         let mut requests = Vec::new();
         for entry in entries {
+            if let Some(stored) = context.images.find(&entry.digest) {
+                entry.length = stored.image.length;
+            }
             if let Some(action) = entry.next_action(context) {
                 self.settled_at = None;
-                if entry.failed != Some(action) || entry.retry_at <= now_micros() {
+                if !entry.has_failed_at(action) || entry.retry_at <= now_micros() {
                     self.transfer = Some(Box::new(Transfer::new(action, entry.digest)));
                     return Vec::new();
                 }
@@ -186,11 +261,13 @@ impl ImageArchive {
     }
 }
 
-fn add(entries: &mut Vec<Entry>, digest: Digest, condition: Condition) {
+/// Adds an entry unless there is one. `stored_length` is that of a complete dataset.
+fn add(entries: &mut Vec<Entry>, digest: Digest, stored_length: Option<u32>) {
     if entries.iter().all(|it| it.digest != digest) {
         entries.push(Entry {
             digest,
-            condition,
+            condition: stored_length.map_or(Condition::Missing, |_| Condition::Unread),
+            length: stored_length.unwrap_or(0),
             failed: None,
             retry_at: Micros(0),
         });
@@ -201,40 +278,10 @@ fn read_catalog(pool: &BoardPool) -> Vec<Entry> {
     let (mut entries, queue) = (Vec::new(), pool.lock());
     for dataset in queue.iter().flat_map(|it| it.pool().datasets()) {
         if let Some(Role::BootImage(digest)) = dataset.role() {
-            let condition =
-                stored_length(&dataset).map_or(Condition::Missing, |_| Condition::Unread);
-            add(&mut entries, digest, condition);
+            add(&mut entries, digest, stored_length(&dataset));
         }
     }
     entries
-}
-
-/// Adds the configuration, and the guests' images that this board has fetched, or lacks although it has a copy of their
-/// guest's volumes.
-fn add_wanted(entries: &mut Vec<Entry>, context: &ArchiveContext<'_>) {
-    let Some(cluster) = context.cluster else {
-        return;
-    };
-    if let Some(digest) = cluster.configuration() {
-        add(entries, *digest, Condition::Missing);
-    }
-    for (guest, ..) in cluster.guests() {
-        let has_volumes = || {
-            cluster
-                .replicas(guest)
-                .is_some_and(|it| it.boards.has(context.board))
-                || cluster
-                    .volumes_of(guest)
-                    .any(|it| it.kind == VolumeKind::Local && it.board == context.board)
-        };
-        for digest in cluster.archived_images(guest) {
-            if context.images.is_fetched(digest)
-                || context.images.find(digest).is_none() && has_volumes()
-            {
-                add(entries, *digest, Condition::Missing);
-            }
-        }
-    }
 }
 
 fn note_damage(entries: &mut [Entry], damage: &DamageReports) {
@@ -273,10 +320,11 @@ fn record(entries: &mut Vec<Entry>, transfer: &Transfer, result: Result<(), Fail
         Ok(()) if action == Action::Delete => _ = entries.swap_remove(at),
         Ok(()) => (entry.condition, entry.failed) = (Condition::Good, None),
         Err(failure) => {
-            if entry.failed.replace(action) != Some(action) {
+            if !entry.has_failed_at(action) {
                 let name = Role::BootImage(entry.digest).name();
                 warn!("disk: cannot {} {name}: {failure}", action.verb());
             }
+            entry.failed = Some((action, failure));
             entry.retry_at = now_micros().after(RETRY_PAUSE);
             if action == Action::Load && failure != Failure::NoMemory {
                 entry.condition = Condition::Damaged;

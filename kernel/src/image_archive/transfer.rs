@@ -7,6 +7,7 @@ use core::fmt;
 use core::task::Poll;
 
 use cluster_proto::limits::ARCHIVED_IMAGE_BYTES;
+use cluster_proto::service::IMAGE_MAX;
 use cluster_proto::service::fetch::{Fetch, State};
 use cluster_proto::state::types::Digest;
 use storage::dataset_info::{IMPORT_POSITION, Metadata, Role, find};
@@ -16,11 +17,14 @@ use storage::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, DatasetId, DatasetInfo, Er
 use crate::images::{ImageStore, StoredImage};
 use crate::pool::{BoardPool, checksum};
 use crate::time::now_micros;
-use crate::volumes::delete_dataset;
+use crate::volumes::{delete_dataset, free_bytes};
 
 /// The blocks that one step reads and hashes.
 const READ_BLOCKS: u32 = 4;
 const _: () = assert!(CHUNK_BLOCKS.is_multiple_of(READ_BLOCKS));
+/// A large image leaves this fraction of the pool free.
+const CAPACITY_PER_RESERVE: u64 = 16;
+const _: () = assert!(el2_hyp::machine::FIRMWARE_BYTES <= ARCHIVED_IMAGE_BYTES as u64);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Action {
@@ -64,9 +68,16 @@ impl fmt::Display for Failure {
 /// The length in bytes of the image in a dataset; `None` if it is incomplete.
 pub fn stored_length(dataset: &DatasetInfo<'_>) -> Option<u32> {
     let length = u32::try_from(dataset.metadata().id).ok()?;
-    (1..=ARCHIVED_IMAGE_BYTES)
-        .contains(&length)
-        .then_some(length)
+    (1..=IMAGE_MAX).contains(&length).then_some(length)
+}
+
+/// True if a pool can spare the space for an image. It would evict backups' snapshots otherwise, and leave nothing to
+/// thin volumes. Firmware, seeds and the configuration are small, and worth that.
+fn has_room(pool: &Pool, role: Role<'_>, length: u32) -> bool {
+    let replaced = find(pool, role).map_or(0, |it| it.properties.blocks);
+    let available = free_bytes(pool) + u64::from(replaced) * BLOCK_BYTES as u64;
+    length <= ARCHIVED_IMAGE_BYTES
+        || available >= u64::from(length) + pool.usage().capacity / CAPACITY_PER_RESERVE
 }
 
 /// An image on its way into RAM.
@@ -166,6 +177,9 @@ impl Transfer {
         let (role, length) = (Role::BootImage(self.digest), image.image.length);
         let chunks = length.div_ceil(CHUNK_BYTES as u32);
         let Some(chunk) = self.completed.checked_sub(1) else {
+            if !has_room(queue.pool(), role, length) {
+                return Poll::Ready(Err(Error::Full.into()));
+            }
             let create: Change = Box::new(move |pool| {
                 delete_dataset(pool, role)?;
                 let properties =

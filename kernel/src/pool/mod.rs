@@ -6,7 +6,7 @@
 //! - `commands`: the way to the disk and back.
 //! - `housekeeping`: completions for guests, timers, and the last sync.
 //! - `scrub`: when the pool is verified. `findings`: what becomes of bad blocks.
-//! - `eviction`: what is deleted when the pool is full.
+//! - `eviction`: what is deleted when the pool is full. `growth`: the request for a larger pool.
 //! - `memory`: copying and summing.
 //!
 //! **Cores.** Any core submits. The housekeeping core takes the completions and does the background work.
@@ -17,6 +17,7 @@ mod commands;
 mod device;
 mod eviction;
 mod findings;
+mod growth;
 mod housekeeping;
 mod local;
 mod memory;
@@ -41,6 +42,7 @@ pub use device::LocalDevice;
 pub(crate) use eviction::{add_tombstone, backed_up_volume};
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
+pub(crate) use growth::take_growth_request;
 use local::LocalVolume;
 pub use plugs::{Plug, Plugs};
 use scrub::Scrubber;

@@ -14,6 +14,7 @@ use storage::dataset_info::Role;
 use storage::requests::Requests;
 use storage::{Error, Name, POOL_METADATA_BYTES, Properties, ScrubCursor, ScrubScope, Scrubbed};
 
+use super::growth::save_beside_request;
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::{alert, info};
 
@@ -65,7 +66,7 @@ impl Pass {
 }
 
 /// What the pool's metadata holds: `since` 4, whether a pass ended then 1, whether one is running 1, `has_damage` 1,
-/// unused 1, that pass's checked bytes 8, bad blocks 8 and cursor 24, and `uptime_hours` 4.
+/// the request to grow 1, that pass's checked bytes 8, bad blocks 8 and cursor 24, and `uptime_hours` 4.
 struct Saved {
     /// When the last whole pass ended, or the pool was first seen, in seconds since 1970; 0 for a new pool.
     since: u32,
@@ -280,7 +281,7 @@ impl Scrubber {
 
     #[cold]
     fn save(&mut self, queue: &mut Requests) {
-        let saved = queue.with_pool(|pool, _| pool.set_pool_metadata(&self.saved.encode()));
+        let saved = queue.with_pool(|pool, _| save_beside_request(pool, self.saved.encode()));
         self.must_save = saved == Err(Error::Busy);
     }
 

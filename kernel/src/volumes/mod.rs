@@ -53,7 +53,7 @@ use board_host::{BatchLink, BoardHost};
 use context::Context;
 pub use jobs::{Effect, Jobs};
 pub use pool::{JobHost, PoolJobs, PoolRunner, RollbackTarget, VolumeUser, take_snapshot};
-pub(crate) use pool::{MAX_JOBS, delete_dataset};
+pub(crate) use pool::{MAX_JOBS, delete_dataset, free_bytes};
 pub use transfers::{ToolLink, Transfers};
 
 const NO_DISK: VolumeState = VolumeState::refused(VolumeError::NoDisk);

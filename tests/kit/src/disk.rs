@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
-use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
+use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport, PoolReport};
 use cluster_proto::service::jobs::JobTask;
 use cluster_proto::service::volumes::{
     DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeError, VolumeRequest, VolumeState, VolumeTask,
@@ -91,6 +91,12 @@ pub struct Disk {
     pub convert_obstacle: Option<ConvertObstacle>,
     /// The tool has asked for a conversion. The restart, and its outcome, are up to the test.
     pub wants_conversion: bool,
+    /// What it says about growth and images.
+    pub pool_report: PoolReport,
+    /// The tool has asked the pool to grow. The restart, and its outcome, are up to the test.
+    pub wants_growth: bool,
+    /// What the pool reports as its size beyond the usual.
+    pub grown_bytes: u64,
     /// The volumes that the board's running guests have open.
     pub(crate) open: BTreeMap<GuestId, Vec<String>>,
     /// While this is set, no volume gets ready to be filled and no job of a pool ends, so the tool has to wait.

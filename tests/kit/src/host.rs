@@ -12,7 +12,7 @@ use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedA
 use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
-use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
+use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use cluster_proto::service::guest_health::{GuestHealth, GuestHealthList};
@@ -420,6 +420,11 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
             .disk
             .as_ref()
             .map_or(DiskReport::new(DiskFormat::None), Disk::report)
+    }
+
+    fn pool_report(&self) -> PoolReport {
+        let disk = self.board.disk.as_ref();
+        disk.map(|it| it.pool_report).unwrap_or_default()
     }
 
     fn datasets(&self, from: u16) -> DatasetPage {

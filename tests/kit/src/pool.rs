@@ -72,7 +72,7 @@ impl Disk {
             };
         };
         let mut report = DiskReport {
-            bytes: (DISK_MIB * MIB) as u64,
+            bytes: (DISK_MIB * MIB) as u64 + self.grown_bytes,
             ..pool.report.clone()
         };
         for volume in self.volumes.values() {
@@ -135,6 +135,10 @@ impl Disk {
     pub(crate) fn run_job(&mut self, request: &JobRequest) -> JobStatus {
         if let JobTask::Convert {} = request.task {
             self.wants_conversion = true;
+            return JobStatus::Running { done: 0 };
+        }
+        if let JobTask::GrowPool {} = request.task {
+            self.wants_growth = true;
             return JobStatus::Running { done: 0 };
         }
         if self.finished.contains(&request.id) {

@@ -4,12 +4,14 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hearth_pack::Size;
 use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::super::board::Board;
+use super::super::disks;
 use super::super::pcap::CaptureState;
-use super::super::plan::LAB_LINK;
+use super::super::plan::{BoardKind, Emulated, LAB_LINK};
 use super::super::protocol::{
     Condition, ConsoleLog, DirectionState, KILLED, LinkState, LinksState, PAUSED, Request,
 };
@@ -50,6 +52,7 @@ impl Supervisor<'_> {
                 image,
                 package,
             } => self.restart(&board, image, package),
+            Request::EnlargeDisk { board, bytes } => self.enlarge_disk(&board, bytes),
             Request::Try {
                 board,
                 image,
@@ -193,6 +196,22 @@ impl Supervisor<'_> {
         let taken = self.boards[board].plan.what.take(image, package);
         taken.map_err(|why| format!("{name} {why}"))?;
         self.start_again(board)
+    }
+
+    fn enlarge_disk(&mut self, name: &str, bytes: u64) -> Result<Reply, String> {
+        let board = self.board(name)?;
+        let BoardKind::Emulated(Emulated {
+            disk: Some(disk), ..
+        }) = &self.boards[board].plan.what
+        else {
+            return Err(format!(
+                "{name} has no disk; `disk_size` under [lab] gives each board one"
+            ));
+        };
+        disks::enlarge(disk, bytes)?;
+        let text = format!("the disk of board {name} has {}", Size(bytes));
+        self.note(&text);
+        Ok(Reply::Now(done(text)))
     }
 
     fn type_text(&mut self, name: &str, text: &str) -> Result<Reply, String> {

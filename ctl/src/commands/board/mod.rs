@@ -1,6 +1,7 @@
 //! `hearth board`.
 
 mod change;
+mod grow;
 mod log;
 
 use hearth_client::Result;
@@ -19,6 +20,7 @@ enum Command {
     Add(change::Add),
     Remove(change::Remove),
     Log(log::Arguments),
+    Grow(grow::Arguments),
     /// Give a board's name to new hardware
     ///
     /// The old board has to be off, and stays outside if it comes back. The new one gets a number of its own, its
@@ -38,6 +40,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
         Command::Add(arguments) => change::add(arguments),
         Command::Remove(arguments) => change::remove(arguments),
         Command::Log(arguments) => log::run(arguments, json),
+        Command::Grow(arguments) => grow::run(arguments),
         Command::Replace { name, target } => super::apply::replace_board(name, target),
     }
 }

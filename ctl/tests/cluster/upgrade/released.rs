@@ -99,6 +99,23 @@ fn its_pools_are_intact() {
 }
 
 #[test]
+fn its_pools_grow() {
+    let site = unpacked();
+    let before = answer(&site, "volume list alpha.img");
+    let disk = fs::File::options()
+        .write(true)
+        .open(site.path().join("alpha.img"));
+    disk.unwrap().set_len(4 << 30).unwrap();
+    answer(&site, "volume check alpha.img");
+    let after = answer(&site, "board grow --disk alpha.img --size 8G --yes");
+    assert!(after["free_bytes"].as_u64().unwrap() > 7 << 30, "{after}");
+    assert_eq!(after["images"], before["images"]);
+    answer(&site, "volume check alpha.img");
+    answer(&site, "volume export alpha.img twin-data twin.img --force");
+    assert_checksum(&site, "twin.img");
+}
+
+#[test]
 fn its_backups_are_restored() {
     let site = unpacked();
     for number in [1, 2] {

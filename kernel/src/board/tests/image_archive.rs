@@ -1,13 +1,16 @@
-//! A guest whose firmware is in no board's package.
+//! Guests whose firmware or kernel is in no board's package.
+
+use std::cell::Cell;
 
 use cluster_proto::client::Reply;
 use cluster_proto::guest_from_manifest::{device_spec_of, guest_spec, guest_volume};
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::manifest::Guest;
+use cluster_proto::manifest::{Guest, MemoryMib};
+use cluster_proto::service::datasets::PoolReport;
 use cluster_proto::service::{PIECE, ServiceMessage, WINDOW};
-use cluster_proto::state::types::{Digest, Operation, Wanted};
-use cluster_proto::wire::codec::Writer;
-use storage::dataset_info::Role;
+use cluster_proto::state::types::{Digest, Manager, Operation, Wanted};
+use cluster_proto::wire::codec::{Writer, whole};
+use storage::dataset_info::{Role, find};
 use storage::{CHUNK_BLOCKS, Error, Kind, Properties};
 
 use super::cluster::{Cluster, TOOL, sender};
@@ -16,11 +19,16 @@ use super::streams::WEB;
 use crate::net::datagram::{self, FRAME_BYTES, PORT};
 use crate::testing::flash_program::{CONFIRMED, FIRMWARE};
 use crate::testing::package::{firmware_guest, guest, replicated};
+use crate::testing::program::COUNTER;
 use crate::testing::{FakeDisk, advance_us};
 use crate::time::now_micros;
 
 /// Most of the image consists of this byte.
 const FILLER: u8 = 0x5a;
+/// A kernel that is larger than any firmware.
+const KERNEL_BYTES: usize = 5 << 20;
+const KERNEL_DATASET: &str =
+    "boot-image=45761320e562f8df829ccd0cb25134297d88258f9b8486c23134b8f0af2e5dad";
 const DATASET: &str = "boot-image=a0e57120d77ebddedef81f7ed51443e7c0fefd5e1f87141f513ea766b5c0b67c";
 
 fn digest() -> Digest {
@@ -64,8 +72,15 @@ fn send(lab: &mut Cluster, message: &ServiceMessage<'_>) {
 
 /// Gives the image to board 0.
 fn upload(lab: &mut Cluster) {
-    let image = [FIRMWARE, &[0; 504], &vec![FILLER; 70_000]].concat();
-    let (digest, length) = (digest(), image.len() as u32);
+    upload_bytes(
+        lab,
+        digest(),
+        &[FIRMWARE, &[0; 504], &vec![FILLER; 70_000]].concat(),
+    );
+}
+
+fn upload_bytes(lab: &mut Cluster, digest: Digest, image: &[u8]) {
+    let length = image.len() as u32;
     for _ in 0..1_000 {
         send(lab, &ServiceMessage::Offer { digest, length });
         lab.run_ms(5);
@@ -93,7 +108,7 @@ fn upload(lab: &mut Cluster) {
                 }
             }
         }
-        if holders(lab, 0).has(BoardId(0)) {
+        if lab.state(0, |it| it.copies(&digest)).has(BoardId(0)) {
             return;
         }
     }
@@ -260,13 +275,125 @@ fn a_full_pool_gets_the_image_when_it_has_space() {
     wait_until_stored(&mut lab, &[0]);
 }
 
+fn is_stored(lab: &Cluster, board: usize, digest: Digest) -> bool {
+    let queue = lab.boards[board].parts.pool.lock();
+    queue.is_some_and(|queue| {
+        find(queue.pool(), Role::BootImage(digest)).is_some_and(|it| it.metadata().id > 0)
+    })
+}
+
+/// Creates a running guest on board 0, and returns the digest of its large kernel.
+fn create_with_kernel(lab: &mut Cluster) -> Digest {
+    let Some(Role::BootImage(digest)) = Role::parse(KERNEL_DATASET) else {
+        panic!("the name has a digest");
+    };
+    let (mut image, mut guest) = (COUNTER.to_vec(), guest("web"));
+    image.resize(KERNEL_BYTES, 0);
+    upload_bytes(lab, digest, &image);
+    guest.memory = MemoryMib::new(16).unwrap();
+    let mut spec = guest_spec(&guest, &|_| Some(digest)).unwrap();
+    (spec.wanted, spec.allowed) = (Wanted::Stopped, BoardSet(0b1));
+    lab.execute(Operation::create_guest(spec, guest.machine));
+    let (gear, wanted) = (device_spec_of(&guest), Wanted::Running);
+    lab.execute(Operation::Equip { guest: WEB, gear });
+    lab.execute(Operation::Want { guest: WEB, wanted });
+    lab.run_until("the guest runs", |lab| lab.boards[0].runs("web"));
+    digest
+}
+
+fn pool_report(lab: &mut Cluster) -> PoolReport {
+    lab.to_tool.clear();
+    send(lab, &ServiceMessage::AskPool {});
+    lab.run_ms(5);
+    let report = lab.to_tool.iter().find_map(|frame| {
+        let (_, bytes) = datagram::read(frame, TOOL, PORT)?;
+        let reply = lab.tool.receive(now_micros(), bytes, &mut |_, _: &[u8]| {});
+        match reply? {
+            Reply::Parcel(_, reply) => match ServiceMessage::get(reply) {
+                Ok(ServiceMessage::Pool { report }) => whole(report).ok(),
+                _ => None,
+            },
+            _ => None,
+        }
+    });
+    report.expect("board 0 answers")
+}
+
 #[test]
-fn a_kernel_is_not_stored() {
+fn a_large_kernel_outlasts_a_power_cut_however_slowly_it_is_read() {
     let mut lab = boards();
-    create(&mut lab, &guest("web"));
-    lab.run_until("there is a spare copy", |lab| holders(lab, 0).len() == 2);
+    let digest = create_with_kernel(&mut lab);
+    lab.run_until("it is stored", |lab| is_stored(lab, 0, digest));
+    lab.run_ms(50);
+    (0..3).for_each(|board| lab.reboot(board));
+    let began = now_micros();
+    while !lab.boards[0].runs("web") {
+        for (is_hung, milliseconds) in [(true, 90), (false, 1)] {
+            let disks = lab.boards.iter().flat_map(|it| &it.disk);
+            disks.for_each(|it| it.state().is_hung = is_hung);
+            lab.run_ms(milliseconds);
+        }
+        assert!(now_micros().since(began).0 < 60_000_000);
+        assert_eq!(
+            lab.state(0, |it| it.guest(WEB).map_or(0, |it| it.failures)),
+            0
+        );
+    }
+    // That is far longer than a start waits for an image from another board.
+    let waited = now_micros().since(began);
+    assert!(waited.0 > 8_000_000, "{waited:?}");
+}
+
+#[test]
+fn a_board_with_a_pool_keeps_what_only_boards_without_one_hold() {
+    let number = Cell::new(0);
+    let disk = || (number.replace(number.get() + 1) == 2).then(FakeDisk::with_pool);
+    let mut lab = Cluster::start_with(3, &[], disk);
+    let digest = create_with_kernel(&mut lab);
+    lab.run_until("it is stored", |lab| is_stored(lab, 2, digest));
+}
+
+#[test]
+fn a_large_image_leaves_a_pool_some_space_and_the_board_says_so() {
+    let mut lab = boards();
+    change(&mut lab, |pool| {
+        let (old, capacity) = (pool.find("data").unwrap(), pool.usage().capacity);
+        let grown = Properties {
+            kind: Kind::Reserved,
+            blocks: ((capacity - KERNEL_BYTES as u64 - (1 << 20)) / 4096) as u32,
+            ..old.properties.clone()
+        };
+        pool.update(old.id, grown)
+    });
+    let digest = create_with_kernel(&mut lab);
+    lab.run_ms(1_000);
+    assert_eq!(
+        pool_report(&mut lab).unkept_image_bytes,
+        KERNEL_BYTES as u64
+    );
+
+    change(&mut lab, |pool| pool.delete(pool.find("data").unwrap().id));
+    advance_us(30_000_000);
+    lab.run_until("it is stored", |lab| is_stored(lab, 0, digest));
+    lab.run_ms(1_000);
+    assert_eq!(pool_report(&mut lab).unkept_image_bytes, 0);
+}
+
+#[test]
+fn a_packaged_kernel_is_stored_only_for_a_guest_that_the_next_package_will_lack() {
+    let mut lab = Cluster::start_with(3, &[guest("web")], || Some(FakeDisk::with_pool()));
+    lab.run_until("the guest runs", |lab| lab.owner("web").is_some());
+    let digest = lab.state(0, |it| it.guest(WEB).unwrap().spec.kernel);
     lab.run_ms(600);
-    assert!((0..3).all(|board| dataset(&lab, board).is_none()));
+    assert!((0..3).all(|board| !is_stored(&lab, board, digest)));
+    let manager = Manager::Command;
+    lab.execute(Operation::SetManager {
+        guest: WEB,
+        manager,
+    });
+    lab.run_until("it is stored", |lab| {
+        (0..3).all(|board| is_stored(lab, board, digest))
+    });
 }
 
 #[test]

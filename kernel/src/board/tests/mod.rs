@@ -5,6 +5,7 @@ mod conversion;
 mod dead_guests;
 mod failover;
 mod flash;
+mod growth;
 mod guest_agent;
 mod guest_clock;
 mod image_archive;

@@ -181,7 +181,7 @@ impl Planner<'_> {
                 Ok(Work::Nothing)
             }
             JobTask::Measure {} => Ok(Work::Measure(Measure::new(self.host.queue()))),
-            JobTask::Convert {} => Ok(Work::Nothing),
+            JobTask::Convert {} | JobTask::GrowPool {} => Ok(Work::Nothing),
             JobTask::Import {
                 name, mib, target, ..
             } => self.import(Destination {

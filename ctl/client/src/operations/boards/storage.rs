@@ -1,13 +1,13 @@
 //! The space and health of boards' disks.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::datasets::{DiskFormat, DiskReport};
+use cluster_proto::service::datasets::{DiskFormat, DiskReport, PoolReport};
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::FormatId;
-use crate::operations::volumes::catalog::disk_report;
+use crate::operations::volumes::catalog::{disk_report, pool_report};
 use crate::operations::volumes::convert::obstacle_text;
 use crate::{Client, ClusterView, Result};
 
@@ -44,10 +44,16 @@ pub struct BoardStorage {
     pub waiting: Vec<String>,
     /// Why a disk with extents cannot be converted to a pool.
     pub not_convertible: Option<String>,
+    /// What the pool would gain by taking the unused space of its disk.
+    #[serde(default)]
+    pub growth_bytes: u64,
+    /// The size of the guests' images that the pool should keep, and has no room for.
+    #[serde(default)]
+    pub unkept_image_bytes: u64,
 }
 
 impl BoardStorage {
-    fn new(view: &ClusterView, report: &DiskReport) -> Self {
+    fn new(view: &ClusterView, report: &DiskReport, pool: PoolReport) -> Self {
         let scrub = &report.scrub;
         let mut storage = Self {
             format: report.format.into(),
@@ -68,6 +74,8 @@ impl BoardStorage {
                 .map(|it| view.guest_name(*it))
                 .collect(),
             not_convertible: obstacle_text(report),
+            growth_bytes: pool.growth_bytes,
+            unkept_image_bytes: pool.unkept_image_bytes,
         };
         storage.nearly_full =
             storage.format == FormatId::Pool && storage.full_percent() >= NEARLY_FULL_PERCENT;
@@ -109,7 +117,20 @@ impl BoardStorage {
                 Size(self.unverified_bytes)
             )
         });
-        full.into_iter().chain(unverified).collect()
+        let unused = (self.growth_bytes > 0).then(|| {
+            format!(
+                "the disk of {board} has {} of unused space: `hearth board grow {board}` adds it to the pool",
+                Size(self.growth_bytes)
+            )
+        });
+        let unkept = (self.unkept_image_bytes > 0).then(|| {
+            format!(
+                "the pool of {board} has no room for {} of guests' images, which a power cut of all boards may \
+                 lose: {FREE_SPACE_ADVICE}",
+                Size(self.unkept_image_bytes)
+            )
+        });
+        Vec::from_iter([full, unverified, unused, unkept].into_iter().flatten())
     }
 }
 
@@ -130,5 +151,9 @@ pub(crate) fn ask(
     board: BoardId,
 ) -> Result<Option<BoardStorage>> {
     let report = disk_report(client, view, board)?.filter(|it| it.format != DiskFormat::None);
-    Ok(report.map(|it| BoardStorage::new(view, &it)))
+    let pool = match &report {
+        Some(it) if it.format == DiskFormat::Pool => pool_report(client, view, board)?,
+        _ => None,
+    };
+    Ok(report.map(|it| BoardStorage::new(view, &it, pool.unwrap_or_default())))
 }

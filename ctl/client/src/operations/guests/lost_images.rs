@@ -1,8 +1,12 @@
-//! Images that no board holds. Most uploaded ones are only in boards' memory, so the cluster state can outlive them.
+//! Which images outlast a power cut, and what to say about one that no board holds any more.
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::service::datasets::GROWTH_SINCE;
 use cluster_proto::state::types::{Digest, Manager, Phase};
 use hearth_pack::FullClusterState;
+
+use crate::operations::volumes::catalog::pool_report;
+use crate::{Client, ClusterView, Result};
 
 /// Whether any board holds an image.
 pub(crate) fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
@@ -12,13 +16,52 @@ pub(crate) fn is_held(state: &FullClusterState, digest: &Digest) -> bool {
         .any(|it| it.digest == *digest && !it.holders().is_empty())
 }
 
-/// Whether a board keeps an image in its pool, or is about to, because it holds the image or its guest's replica.
-pub(crate) fn is_archived(state: &FullClusterState, digest: &Digest) -> bool {
-    state.guests().any(|(id, ..)| {
+/// Whether an image outlasts a power cut of all boards, provided that their pools have room for it.
+pub(crate) fn is_durable(view: &ClusterView, digest: &Digest) -> bool {
+    is_durable_without(view, digest, BoardSet(0))
+}
+
+/// The same if the pools of the boards in `full` do not count.
+pub(crate) fn is_durable_without(view: &ClusterView, digest: &Digest, full: BoardSet) -> bool {
+    let record = view.state.images.iter().find(|it| it.digest == *digest);
+    let is_packaged = record.is_some_and(|image| {
+        let mut holders = image.holders().iter();
+        holders.any(|board| image.memory_mib(board) == 0)
+    });
+    is_packaged || !(keepers(view, digest) - full).is_empty()
+}
+
+/// The boards that keep an uploaded image in their pools, or are about to.
+fn keepers(view: &ClusterView, digest: &Digest) -> BoardSet {
+    let (state, pools) = (&view.state, view.state.disks.pools);
+    let keep_all: BoardSet = (pools.iter().filter(|it| view.supports(*it, GROWTH_SINCE))).collect();
+    let record = state.images.iter().find(|it| it.digest == *digest);
+    let holders = record.map_or(BoardSet(0), |it| it.holders());
+    let mut keepers = BoardSet(0);
+    for (id, ..) in state.guests() {
         let replicas = state.replicas(id).map_or(0, |it| it.boards.0);
-        state.archived_images(id).any(|it| it == digest)
-            && (state.copies(digest).0 | replicas) & state.disks.pools.0 != 0
-    })
+        if state.archived_images(id).any(|it| it == digest) {
+            keepers.0 |= (holders.0 | replicas) & pools.0;
+        }
+        if !holders.is_empty() && state.images_of(id).any(|it| it == digest) {
+            // If no holder has a pool, the boards that have one fetch it.
+            keepers.0 |= match (holders & pools).is_empty() {
+                true => keep_all.0,
+                false => (holders.0 | replicas) & keep_all.0,
+            };
+        }
+    }
+    keepers
+}
+
+/// Asks which boards' pools have no room for some of their images.
+pub(crate) fn pools_without_room(client: &mut Client, view: &ClusterView) -> Result<BoardSet> {
+    let mut full = BoardSet(0);
+    for board in view.state.disks.pools.iter() {
+        let report = pool_report(client, view, board)?;
+        full.set(board, report.is_some_and(|it| it.unkept_image_bytes > 0));
+    }
+    Ok(full)
 }
 
 /// The cause and the remedy, if a guest cannot start for lack of an image.
@@ -33,9 +76,9 @@ pub(crate) fn trouble(state: &FullClusterState, id: GuestId) -> Option<String> {
         None if state.machine_options(id).has_firmware() => "`hearth apply` uploads it again",
         None => "`hearth apply` uploads it again if cluster.toml names it",
     };
-    let cause = match state.machine_options(id).has_firmware() {
-        true => "no intact copy has been found in a pool so far",
-        false => "a power cut loses uploaded images",
+    let cause = match state.disks.pools.is_empty() {
+        true => "without pools, a power cut loses uploaded images",
+        false => "no intact copy has been found in a pool so far",
     };
     Some(format!(
         "it needs an image that no board has ({cause}): {remedy}"

@@ -21,6 +21,7 @@ use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
 use crate::cluster::words::duration_text;
+use crate::operations::guests::lost_images::pools_without_room;
 use crate::plan::executor::{Effects, Request, impl_plan};
 use crate::{Client, ClusterView, Code, Done, Planned, Result, Wait};
 use watch::Watch;
@@ -81,7 +82,8 @@ pub fn plan_shutdown(
             "the cluster has no leader, so it cannot shut down, and its guests are paused: see `hearth status`",
         ));
     }
-    let effects = preview::of(&view, force_after_s, wake_after_s);
+    let full = pools_without_room(client, &view)?;
+    let effects = preview::of(&view, full, force_after_s, wake_after_s);
     Ok(ClusterShutdownPlan(effects.into_plan(request.clone())))
 }
 

@@ -1,17 +1,21 @@
 //! What a shutdown of the cluster would do, and what would not come back.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestSet};
-use cluster_proto::state::types::Digest;
-use hearth_pack::FullClusterState;
 
 use super::{order, return_text};
 use crate::cluster::words::duration_text;
-use crate::operations::guests::lost_images::is_archived;
+use crate::operations::guests::lost_images::is_durable_without;
 use crate::operations::replicas::board_names;
 use crate::plan::executor::Effects;
 use crate::{ClusterView, Loss, LossKind};
 
-pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u32>) -> Effects {
+/// `full` are the boards whose pools have no room for their images.
+pub(super) fn of(
+    view: &ClusterView,
+    full: BoardSet,
+    force_after_s: u16,
+    wake_after_s: Option<u32>,
+) -> Effects {
     let state = &view.state;
     let mut steps = Vec::from_iter(order::shutdown_waves(state).into_iter().map(|wave| {
         format!(
@@ -46,7 +50,7 @@ pub(super) fn of(view: &ClusterView, force_after_s: u16, wake_after_s: Option<u3
             order::names(state, waiting)
         ));
     }
-    let losses = losses(view).into_iter();
+    let losses = losses(view, full).into_iter();
     Effects::steps(steps).losing(losses.map(|it| Loss::new(LossKind::Memory, "the cluster", it)))
 }
 
@@ -59,7 +63,7 @@ pub(super) fn boards(view: &ClusterView) -> (BoardSet, BoardSet) {
 }
 
 /// What is only in the boards' memory.
-fn losses(view: &ClusterView) -> Vec<String> {
+fn losses(view: &ClusterView, full: BoardSet) -> Vec<String> {
     let state = &view.state;
     let has_disk = |board: BoardId| {
         let disk = view.report(board).and_then(|it| it.disk());
@@ -75,7 +79,11 @@ fn losses(view: &ClusterView) -> Vec<String> {
     }
     let guests = state.guests().map(|it| it.0);
     let lacking: GuestSet = guests
-        .filter(|id| state.images_of(*id).any(|it| !is_durable(state, it)))
+        .filter(|id| {
+            state
+                .images_of(*id)
+                .any(|it| !is_durable_without(view, it, full))
+        })
         .collect();
     Vec::from_iter((!lacking.is_empty()).then(|| {
         format!(
@@ -84,14 +92,4 @@ fn losses(view: &ClusterView) -> Vec<String> {
             order::names(state, lacking)
         )
     }))
-}
-
-/// True if an image is in a boot package or in a pool.
-pub(crate) fn is_durable(state: &FullClusterState, digest: &Digest) -> bool {
-    let record = state.images.iter().find(|it| it.digest == *digest);
-    let is_packaged = record.is_some_and(|image| {
-        let mut holders = image.holders().iter();
-        holders.any(|board| image.memory_mib(board) == 0)
-    });
-    is_packaged || is_archived(state, digest)
 }

@@ -6,10 +6,10 @@ use hearth_pack::{FoundImage, FullClusterState};
 
 use super::step::{Change, Step};
 use crate::operations::firmware::pins;
-use crate::operations::guests::lost_images::{is_archived, is_held};
+use crate::operations::guests::lost_images::{is_durable, is_held};
 use crate::operations::load::load_configuration;
 use crate::workflows::create::images::upload_again;
-use crate::{Client, Result};
+use crate::{Client, ClusterView, Result};
 
 /// The images that the cluster state needs, that no board holds, and that this machine has.
 fn replacements(client: &Client, now: &FullClusterState, plan: &pack::Plan) -> Vec<FoundImage> {
@@ -50,12 +50,14 @@ pub fn upload_lost(client: &mut Client) -> Result<()> {
 }
 
 /// What to do about images that have been uploaded since `before` and are in no package or pool, if there are any.
-pub fn unpackaged(before: &FullClusterState, now: &FullClusterState) -> Option<String> {
+pub fn unpackaged(before: &FullClusterState, now: &ClusterView) -> Option<String> {
     const ADVICE: &str = "the uploaded images are only in the boards' memory: `hearth upgrade` makes \
         them survive a power cut";
-    let is_packaged = |image: &Image| image.holders().iter().any(|it| image.memory_mib(it) == 0);
     let is_uploaded = |it: &Image| !it.holders().is_empty() && !is_held(before, &it.digest);
-    let is_at_risk =
-        |it: &Image| is_uploaded(it) && !is_packaged(it) && !is_archived(now, &it.digest);
-    now.images.iter().any(is_at_risk).then(|| ADVICE.into())
+    let is_at_risk = |it: &Image| is_uploaded(it) && !is_durable(now, &it.digest);
+    now.state
+        .images
+        .iter()
+        .any(is_at_risk)
+        .then(|| ADVICE.into())
 }

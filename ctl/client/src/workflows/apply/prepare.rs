@@ -252,7 +252,7 @@ impl<'a> Prepared<'a> {
         let (next, after) = (&mut self.report.next, client.view()?);
         next.extend(manual_steps(&self.changes, &path, request.restart));
         next.extend(misplaced(&after));
-        next.extend(images::unpackaged(&self.view.state, &after.state));
+        next.extend(images::unpackaged(&self.view.state, &after));
         if self.changes.iter().any(|it| it.step.concerns_packages()) {
             next.extend(outdated_packages(client, &self.view, &self.wanted));
         }

@@ -20,7 +20,7 @@ use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::listed;
 use crate::operations::firmware::pins;
-use crate::operations::guests::lost_images::is_archived;
+use crate::operations::guests::lost_images::is_durable;
 use crate::operations::load::{check_configuration, load_guest};
 use crate::operations::policy::{DefaultDelay, Policy};
 use crate::operations::replicas::board_names;
@@ -299,7 +299,7 @@ impl Prepared {
         }
         let (name, path) = (&self.files.guest.name, path.display());
         let mut images = view.state.images_of(guest);
-        let is_durable = images.all(|it| is_archived(&view.state, it));
+        let is_durable = images.all(|it| is_durable(&view, it));
         client.note(match save {
             true if is_durable => format!("{name} is added to {path}"),
             false if is_durable => format!("{name} is not in {path} (--save adds a new guest)"),

@@ -213,12 +213,16 @@ pub(super) fn refuse_downgrade(
     Ok(())
 }
 
-fn report_of(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<DiskReport> {
+pub(super) fn report_of(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+) -> Result<DiskReport> {
     disk_report(client, view, board)?.ok_or_else(|| unresponsive(client, board))
 }
 
 /// A conversion ends the way back to an earlier release, so all boards that answer must be past that.
-fn check_images(client: &mut Client, view: &ClusterView) -> Result<()> {
+pub(super) fn check_images(client: &mut Client, view: &ClusterView) -> Result<()> {
     let answers = |it: &BoardId| view.report(*it).is_some();
     for board in hosts(view).into_iter().filter(answers) {
         require_release(client, view, board)?;
@@ -317,13 +321,36 @@ fn restart_timeout(disk: &DiskReport) -> Duration {
     RESTART_TIMEOUT + TIMEOUT_PER_GIB * u32::try_from(disk.used_bytes >> 30).unwrap_or(u32::MAX)
 }
 
-/// Has a drained board record the request and restart, and waits until it is back.
 fn convert(rollout: &mut Rollout<'_>, board: &OutdatedBoard) -> Result<End> {
+    let (name, view) = (&board.name, rollout.client.view()?);
+    let timeout = restart_timeout(&report_of(rollout.client, &view, board.id())?);
+    let (task, work) = (JobTask::Convert {}, "converts its disk");
+    if let End::Stopped(why) = restart_for(rollout, board, task, work, timeout)? {
+        return Ok(End::Stopped(why));
+    }
+    let view = rollout.client.view()?;
+    let report = report_of(rollout.client, &view, board.id())?;
+    if report.format == DiskFormat::Pool {
+        rollout.client.step(format!("{name}: has a pool"));
+        return Ok(End::Done);
+    }
+    let why = obstacle_text(&report).unwrap_or("look at its log, and try again".into());
+    Ok(End::Stopped(format!(
+        "{name} came back without a pool: {why}"
+    )))
+}
+
+/// Has a drained board record a task for its next boot and restart, and waits until it is back. `work` words the task.
+pub(super) fn restart_for(
+    rollout: &mut Rollout<'_>,
+    board: &OutdatedBoard,
+    task: JobTask,
+    work: &str,
+    timeout: Duration,
+) -> Result<End> {
     let (name, id, client) = (&board.name, board.id(), &mut *rollout.client);
-    let view = client.view()?;
-    let before = view.state.board(id).map(|it| it.incarnation);
-    let timeout = restart_timeout(&report_of(client, &view, id)?);
-    let job = BoardJob::new(id, JobTask::Convert {})?;
+    let before = client.view()?.state.board(id).map(|it| it.incarnation);
+    let job = BoardJob::new(id, task)?;
     let deadline = client.deadline(BUSY_TIMEOUT);
     loop {
         if client.is_cancelled() {
@@ -340,21 +367,12 @@ fn convert(rollout: &mut Rollout<'_>, board: &OutdatedBoard) -> Result<End> {
             Ok(_) | Err(_) => break,
         }
     }
-    client.step(format!("{name}: restarts and converts its disk"));
+    client.step(format!("{name}: restarts and {work}"));
     let waited = rollout.wait_until_back(timeout, name, |view| has_rejoined(view, id, before))?;
     let why = match waited {
         Waited::Cancelled(_) => format!("interrupted: {name} finishes by itself"),
         Waited::TimedOut(_) => format!("{name} is not back yet: look at its console"),
-        Waited::Complete => {
-            let view = rollout.client.view()?;
-            let report = report_of(rollout.client, &view, id)?;
-            if report.format == DiskFormat::Pool {
-                rollout.client.step(format!("{name}: has a pool"));
-                return Ok(End::Done);
-            }
-            let why = obstacle_text(&report).unwrap_or("look at its log, and try again".into());
-            format!("{name} came back without a pool: {why}")
-        }
+        Waited::Complete => return Ok(End::Done),
     };
     Ok(End::Stopped(why))
 }

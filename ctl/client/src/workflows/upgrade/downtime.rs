@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::outdated::OutdatedBoard;
 use super::readiness::{is_indispensable, resync_targets};
 use crate::base::ids::identifiers;
-use crate::operations::power::preview::is_durable;
+use crate::operations::guests::lost_images::is_durable;
 use crate::{ClusterView, Preview};
 
 identifiers! {
@@ -134,7 +134,7 @@ pub(super) fn predict(
             );
             add(DowntimeKind::DiskPause, Some(id), text);
         }
-        if has_image_only_on(state, id, board) {
+        if has_image_only_on(view, id, board) {
             let text = format!(
                 "an image of guest {} is only in the memory of {name}: unless the boot package has it, it must be \
                  uploaded again (`hearth apply`)",
@@ -194,10 +194,11 @@ fn has_journal(view: &ClusterView, board: BoardId) -> bool {
         || view.state.board(board).is_some_and(|it| it.witness)
 }
 
-fn has_image_only_on(state: &FullClusterState, guest: GuestId, board: BoardId) -> bool {
+fn has_image_only_on(view: &ClusterView, guest: GuestId, board: BoardId) -> bool {
+    let state = &view.state;
     state.images_of(guest).any(|digest| {
         let image = state.images.iter().find(|it| it.digest == *digest);
-        image.is_some_and(|it| it.holders().iter().eq([board])) && !is_durable(state, digest)
+        image.is_some_and(|it| it.holders().iter().eq([board])) && !is_durable(view, digest)
     })
 }
 

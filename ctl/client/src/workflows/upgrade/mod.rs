@@ -3,12 +3,13 @@
 //! `outdated` finds the boards that need it, `downtime` says what their restarts cost, and `readiness` when they are
 //! safe. `claim` keeps other clients from upgrading at the same time. `rollout` takes each board through its restart.
 //! A `loader` boots a board on trial; `sd_card` is the one for real boards. `convert` uses the same rolling restart to
-//! give boards' disks a pool. `install` replaces a package without any restart.
+//! give boards' disks a pool, and `grow` to enlarge one. `install` replaces a package without any restart.
 
 mod claim;
 mod convert;
 mod downtime;
 mod founding;
+mod grow;
 mod install;
 mod loader;
 mod outdated;
@@ -36,6 +37,7 @@ use sd_card::check_package;
 
 pub use convert::{ConvertPlan, ConvertRequest, Converted, ExtentDisk, plan_convert};
 pub use downtime::{Downtime, DowntimeKind};
+pub use grow::{GrowPoolPlan, GrowPoolRequest, PoolGrown, plan_grow_pool};
 pub(crate) use install::Installer;
 pub use loader::{Loader, UpgradeHost};
 pub use outdated::{OutdatedBoard, UpgradeReason};

@@ -26,7 +26,7 @@ const PAGE_BYTES: u64 = 4096;
 const SEGMENT_BYTES: usize = 1 << 20;
 /// What to do with a board that cannot be upgraded over the network.
 pub const BY_HAND: &str =
-    "drain it, rewrite its SD card (`hearth flash --help`), and start it from that";
+    "drain it, update its SD card (`hearth flash --help`, see --update), and start it from that";
 
 pub struct SdCardLoader<'a> {
     host: &'a dyn UpgradeHost,
@@ -260,7 +260,8 @@ fn refused(board: &OutdatedBoard, trouble: Trouble) -> Error {
         Trouble::NotHere => (Code::Failed, "it no longer has the upload: try again"),
         Trouble::Unfit => (
             Code::NoSpace,
-            "the image is larger than its partition: rewrite the SD card (`hearth flash`)",
+            "the image is larger than its partition: put large disks on volumes, or export the volumes and \
+             write the SD card whole (`hearth flash`)",
         ),
         Trouble::OnTrial => (
             Code::Busy,

@@ -131,6 +131,15 @@ fn the_plan_refuses_bad_times_and_names_what_would_be_lost() {
         let plan = plan_shutdown(client, request!()).unwrap();
         plan.preview().destroys.concat()
     };
+    assert_eq!(losses(&mut client), "");
+    for board in [ALPHA, BETA, GAMMA] {
+        rig.disk(board, |it| it.pool_report.unkept_image_bytes = 5_000);
+    }
+    let notes = hearth_client::status::query(&mut client).unwrap().notes;
+    assert!(
+        notes.concat().contains("the pool of alpha has no room for"),
+        "{notes:?}"
+    );
     assert!(losses(&mut client).starts_with("uploaded images of late are only in"));
     let diskless = crate::fake::Fake::example();
     assert!(losses(&mut diskless.connect()).starts_with("no voter has a disk"));

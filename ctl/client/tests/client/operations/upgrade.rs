@@ -15,7 +15,7 @@ use hearth_client::create::plan_create;
 use hearth_client::ids::TroubleId;
 use hearth_client::upgrade::{
     DowntimeKind, Loader, OutdatedBoard, UpgradeHost, UpgradePlan, UpgradeReason, plan_convert,
-    plan_upgrade,
+    plan_grow_pool, plan_upgrade,
 };
 use hearth_client::{Client, Code, Plan as _, Result, status};
 use test_kit::BoardSpec;
@@ -198,6 +198,61 @@ fn a_second_upgrade_is_told_of_the_first_and_not_of_its_missing_board() {
     plan.execute(&mut first, &hanging).unwrap();
     let error = receiver.try_recv().unwrap().unwrap_err();
     assert!(error.message.starts_with("somebody else"), "{error}");
+}
+
+#[test]
+fn a_pool_grows_while_its_drained_board_restarts() {
+    const ADVICE: &str = "`hearth board grow gamma`";
+    let rig = Arc::new(Rig::with_pools());
+    let (client, request) = (&mut rig.connect(), request!("board": "gamma"));
+    let is_advised = |client: &mut Client| {
+        let notes = status::query(client).unwrap().notes;
+        notes.iter().any(|it| it.contains(ADVICE))
+    };
+    let nothing_to_do = stored(plan_grow_pool(client, request));
+    assert!(nothing_to_do.report.complete && !is_advised(client));
+    rig.disk(GAMMA, |it| it.pool_report.growth_bytes = 1 << 30);
+    assert!(is_advised(client));
+    assert_fails(nothing_to_do.execute(client), Code::StalePlan);
+    let losses = stored(plan_grow_pool(client, request)).preview().destroys;
+    assert!(losses[0].starts_with("guest files"), "{losses:?}");
+    rig.want(FILES, Wanted::Stopped);
+
+    for succeeds in [false, true] {
+        let shared = rig.clone();
+        rig.at("gamma is not in the cluster yet", move |_| {
+            let mut cluster = shared.fake.cluster.lock();
+            assert!(cluster.state().boards().any(|it| it.1.drained));
+            let disk = cluster.boards[GAMMA].disk.as_mut().unwrap();
+            assert!(std::mem::take(&mut disk.wants_growth));
+            if succeeds {
+                disk.grown_bytes = std::mem::take(&mut disk.pool_report.growth_bytes);
+            }
+            cluster.boot(GAMMA);
+        });
+        let report = stored(stored(plan_grow_pool(client, request)).execute(client));
+        assert_eq!(
+            (report.complete, report.bytes > 1 << 30),
+            (succeeds, succeeds),
+            "{report:?}"
+        );
+        assert_eq!(is_advised(client), !succeeds);
+        assert!(
+            rig.fake
+                .cluster
+                .lock()
+                .state()
+                .boards()
+                .all(|it| !it.1.drained)
+        );
+    }
+
+    rig.disk(GAMMA, |it| it.pool = None);
+    assert_fails(plan_grow_pool(client, request), Code::Unsupported);
+    assert_fails(
+        plan_grow_pool(client, request!("board": "delta")),
+        Code::NotFound,
+    );
 }
 
 #[test]

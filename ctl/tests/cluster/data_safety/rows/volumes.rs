@@ -19,6 +19,21 @@ pub const ROWS: &[Row] = &[
         changes: &[],
     },
     Row {
+        title: "pools grow",
+        covers: "board grow",
+        steps: &[
+            Run("board grow gamma", "its disk has no unused space"),
+            Offline("volume init card.img --size 64M --format pool", 0, ""),
+            Offline("volume create card.img kept --size 1M", 0, "kept"),
+            Offline("board grow --disk card.img --size 32M --yes", 3, "no pool shrinks"),
+            Offline("board grow --disk card.img --size 256M", 3, "--yes grows it"),
+            Offline("board grow --disk card.img --size 256M --yes", 0, "kept"),
+            Offline("board grow --disk card.img", 0, "has no unused space"),
+            SAME,
+        ],
+        changes: &[],
+    },
+    Row {
         title: "volumes are removed",
         covers: "volume remove",
         steps: &[

@@ -1,0 +1,51 @@
+//! Which images belong in this board's pool.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::{Digest, Manager, VolumeKind};
+
+use super::ArchiveContext;
+use crate::limits::BoardClusterState;
+
+/// Calls `each` for the configuration and the wanted images, some of them repeatedly. Groups' templates and pending
+/// successors are guests of the cluster state too.
+pub fn for_each(context: &ArchiveContext<'_>, each: &mut dyn FnMut(&Digest)) {
+    let Some(cluster) = context.cluster else {
+        return;
+    };
+    cluster.configuration().into_iter().for_each(&mut *each);
+    for (guest, ..) in cluster.guests() {
+        for digest in cluster.images_of(guest) {
+            let is_wanted = match context.images.find(digest) {
+                _ if context.images.is_fetched(digest) => true,
+                // The next package has only what the configuration names by then.
+                Some(_) => !is_configured(cluster, guest),
+                None => has_volumes(context, cluster, guest) || is_in_no_pool(cluster, digest),
+            };
+            if is_wanted {
+                each(digest);
+            }
+        }
+    }
+}
+
+/// True if the configuration file describes a guest, or its group.
+fn is_configured(cluster: &BoardClusterState, guest: GuestId) -> bool {
+    let mut groups = cluster.groups().map(|it| it.1);
+    let group = groups.find(|it| it.template == guest || it.members.has(guest));
+    group.map_or(cluster.manager(guest), |it| it.spec.manager) == Manager::File
+}
+
+/// A board with a copy of a guest's volumes may be the only one that can run it after a power cut.
+fn has_volumes(context: &ArchiveContext<'_>, cluster: &BoardClusterState, guest: GuestId) -> bool {
+    let mut volumes = cluster.volumes_of(guest);
+    cluster
+        .replicas(guest)
+        .is_some_and(|it| it.boards.has(context.board))
+        || volumes.any(|it| it.kind == VolumeKind::Local && it.board == context.board)
+}
+
+/// True if only boards without a pool hold an image.
+fn is_in_no_pool(cluster: &BoardClusterState, digest: &Digest) -> bool {
+    let holders = cluster.copies(digest);
+    !holders.is_empty() && holders.0 & cluster.disks.pools.0 == 0
+}
