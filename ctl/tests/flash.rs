@@ -5,6 +5,7 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::{Command, Output};
 
+use el2_hyp::volume::partition::GROWTH_MARK;
 use el2_hyp::volume::slots::{BootChoice, BootSlots};
 use el2_hyp::volume::table::{Copies, Table};
 use serde_json::Value;
@@ -206,4 +207,172 @@ fn a_card_gets_a_pool_only_with_an_image_that_reads_it() {
             "{output:?}"
         );
     }
+}
+
+/// The same folder with an image that reads pools.
+fn cluster_with_pools() -> tempfile::TempDir {
+    let folder = cluster();
+    let image = File::options()
+        .write(true)
+        .open(folder.path().join("hearth.img"));
+    image.unwrap().write_all_at(b"POOL", 72).unwrap();
+    folder
+}
+
+/// Runs another command, and returns what it prints.
+#[track_caller]
+fn run(folder: &Path, line: &str) -> String {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_hearth"));
+    let output = command
+        .args(line.split(' '))
+        .current_dir(folder)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn open_card(folder: &Path) -> File {
+    let mut options = File::options();
+    options
+        .read(true)
+        .write(true)
+        .open(folder.join("card.img"))
+        .unwrap()
+}
+
+fn read(card: &File, sector: u64, length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    card.read_exact_at(&mut bytes, sector * 512).unwrap();
+    bytes
+}
+
+#[test]
+fn only_an_image_without_a_size_asks_for_all_of_its_card() {
+    let folder = cluster_with_pools();
+    for (option, grows) in [
+        (["--size", "4G"], false),
+        (["--format", "extents"], false),
+        (["--format", "pool"], true),
+    ] {
+        let arguments = [
+            &["--board", "alpha", "-o", "card.img", "--force"][..],
+            &option,
+        ]
+        .concat();
+        assert_eq!(done(folder.path(), &arguments)["cards"][0]["grows"], grows);
+        assert_eq!(read(&open_card(folder.path()), 0, 8) == GROWTH_MARK, grows);
+    }
+}
+
+#[test]
+fn a_card_that_was_copied_to_a_larger_one_grows_with_its_partition() {
+    let folder = cluster_with_pools();
+    let folder = folder.path();
+    done(
+        folder,
+        &["--board", "alpha", "-o", "card.img", "--size", "3G"],
+    );
+    run(folder, "board grow --disk card.img --size 4G --yes");
+    run(
+        folder,
+        "volume create card.img data --from kernel --size 2500M",
+    );
+    open_card(folder).set_len(16 << 30).unwrap();
+    run(folder, "board grow --disk card.img --dry-run");
+    assert!(run(folder, "board grow --disk card.img --yes").contains("data"));
+    run(folder, "volume create card.img more --size 11G");
+    assert!(run(folder, "volume check card.img").contains("data: ok"));
+    done(folder, &["--board", "alpha", "-o", "card.img", "--update"]);
+}
+
+#[test]
+fn an_update_replaces_what_boots_and_touches_nothing_else() {
+    let folder = cluster_with_pools();
+    let folder = folder.path();
+    let update = ["--board", "alpha", "-o", "card.img", "--update"];
+    refused(folder, &update, 3, "leave --update out");
+    let answer = done(folder, &update[..4]);
+    run(folder, "volume create card.img data --from kernel");
+    let [start, boot, spare, volumes] = [0, 1, 2, 3].map(|it| {
+        answer["cards"][0]["partitions"][it]["first_sector"]
+            .as_u64()
+            .unwrap()
+    });
+    let card = open_card(folder);
+    let kept = || (read(&card, 0, 512), read(&card, volumes, 64 << 20));
+    let before = kept();
+
+    // An upgrade has moved to the second partition, and then an update was interrupted.
+    card.write_all_at(&read(&card, boot, 4 << 20), spare * 512)
+        .unwrap();
+    let slots = BootSlots::find(&before.0[..].try_into().unwrap(), (4 << 30) / 512).unwrap();
+    let choice = slots
+        .choice(&read(&card, start, 512).try_into().unwrap())
+        .unwrap()
+        .0;
+    card.write_all_at(&BootChoice::Usual(1).sector(), choice * 512)
+        .unwrap();
+    card.write_all_at(&[0; 512], boot * 512).unwrap();
+    fs::write(folder.join("kernel"), [2; 64]).unwrap();
+    let answer = done(folder, &update);
+    assert_eq!(answer["cards"][0]["kept"][0], "volume data (1 MiB)");
+    assert!(kept() == before);
+
+    // Up to the end of their root folders and files, the file systems are those of a new card.
+    done(folder, &["--board", "alpha", "-o", "new.img"]);
+    let new = File::open(folder.join("new.img")).unwrap();
+    for (first, length) in [(start, 2 << 20), (boot, 4 << 20), (spare, 1 << 20)] {
+        assert!(
+            read(&card, first, length) == read(&new, first, length),
+            "{first}"
+        );
+    }
+    let has_package = |first| {
+        read(&card, first, 4 << 20)
+            .windows(8)
+            .any(|it| it == b"BOOT~1  ")
+    };
+    assert_eq!([boot, spare].map(has_package), [true, false]);
+}
+
+#[test]
+fn volumes_are_erased_or_given_to_another_board_only_by_name() {
+    let folder = cluster_with_pools();
+    let folder = folder.path();
+    let [alpha, beta] = ["alpha", "beta"].map(|it| ["--board", it, "-o", "card.img", "--update"]);
+    refused(
+        folder,
+        &["--board", "alpha", "-o", "kernel", "--update"],
+        3,
+        "cannot be updated",
+    );
+    done(folder, &beta[..4]);
+    // Nothing has used the card yet.
+    done(folder, &alpha);
+    run(folder, "volume create card.img data --size 2M");
+    refused(
+        folder,
+        &beta,
+        3,
+        "written for board alpha, and has volume data (2 MiB)",
+    );
+    done(folder, &[&beta[..], &["--adopt"]].concat());
+    done(folder, &beta);
+    refused(
+        folder,
+        &beta[..4],
+        3,
+        "would be erased: volume data (2 MiB). --update keeps",
+    );
+
+    let image = fs::read(folder.join("hearth.img")).unwrap();
+    fs::write(
+        folder.join("hearth.img"),
+        [&image[..72], &image[76..]].concat(),
+    )
+    .unwrap();
+    refused(folder, &beta, 3, "cannot read its pool");
+    let answer = done(folder, &[&beta[..4], &["--force"]].concat());
+    assert_eq!(answer["cards"][0]["erased"][0], "volume data (2 MiB)");
 }

@@ -11,6 +11,9 @@ use serde::Serialize;
 use super::firmware;
 use super::layout::Layout;
 
+/// The purpose of the last partition.
+const VOLUMES: &str = "volumes";
+
 /// What was made.
 #[derive(Debug, Serialize)]
 pub struct Flashed {
@@ -29,6 +32,16 @@ pub struct SdCard {
     path: PathBuf,
     bytes: u64,
     partitions: [Partition; 4],
+    /// True if only what boots was rewritten.
+    pub(super) updated: bool,
+    /// The volumes and templates that an update has kept, each with its size.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) kept: Vec<String>,
+    /// Those that were erased.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) erased: Vec<String>,
+    /// True if the volumes get all of the card that this image is written to, at its first boot.
+    pub(super) grows: bool,
     /// What the operator should know of the cluster's files, and of the firmware's.
     remarks: Vec<String>,
 }
@@ -70,8 +83,12 @@ impl SdCard {
                 partition("start", layout.start, CHOICE_BYTES as u64),
                 partition("boot", first, content),
                 partition("upgrades", second, 0),
-                partition("volumes", layout.volumes, 0),
+                partition(VOLUMES, layout.volumes, 0),
             ],
+            updated: false,
+            kept: Vec::new(),
+            erased: Vec::new(),
+            grows: false,
             remarks,
         }
     }
@@ -106,8 +123,17 @@ impl fmt::Display for SdCard {
             let (purpose, mib) = (partition.purpose, (partition.sectors * SECTOR_BYTES) >> 20);
             write!(f, "  {number}  {purpose:8}  {mib:>7} MiB")?;
             match partition.used_bytes {
+                0 if purpose == VOLUMES && self.updated => writeln!(f, ", kept")?,
+                0 if purpose == VOLUMES && self.grows => {
+                    writeln!(f, ", and the rest of the SD card from its first boot")?
+                }
                 0 => writeln!(f, ", empty")?,
                 used => writeln!(f, ", {} of it used", Size(used))?,
+            }
+        }
+        for (what, volumes) in [("kept", &self.kept), ("erased", &self.erased)] {
+            if !volumes.is_empty() {
+                writeln!(f, "  {what}: {}", volumes.join(", "))?;
             }
         }
         Ok(())

@@ -10,8 +10,7 @@ use rustix::fs::{Advice, fadvise};
 
 /// How much is written before it is made safe: progress is then what the card has taken, and Ctrl-C is heard soon.
 const CHUNK: usize = 4 << 20;
-/// The sector with the partition table. A loader finds nothing on a card without it.
-const TABLE: Range<u64> = 0..SECTOR_BYTES;
+const NOTHING: [u8; SECTOR_BYTES as usize] = [0; _];
 
 /// Why a card is not written.
 #[derive(Debug)]
@@ -27,44 +26,46 @@ pub enum WriteError {
 /// Who wants to know how far it is: what is done, bytes of how many. Whether to go on.
 pub type OnProgress<'a> = dyn FnMut(&'static str, u64, u64) -> bool + 'a;
 
-/// Writes these ranges of `image` to the same places of `card`. The partition table, in the first range's first sector,
-/// is taken away first and written last.
+/// Writes these ranges of `image` to the same places of `card`. The first sector of each of the first `guarded` ranges
+/// is taken away first and written last. Those are the partition table, or the file systems' headers: a loader finds
+/// nothing without them.
 ///
 /// # Errors
-/// [`WriteError`]; the card has no partition table then, unless that itself could not be written.
+/// [`WriteError`]; the card lacks those sectors then, unless they could not be written at all.
 pub fn burn(
     image: &File,
-    ranges: &[Range<u64>],
+    (ranges, guarded): (&[Range<u64>], usize),
     card: &File,
     on_progress: &mut OnProgress<'_>,
 ) -> Result<(), WriteError> {
-    let write = |error| WriteError::System("writing", error);
-    let nothing = [0; SECTOR_BYTES as usize];
-    card.write_all_at(&nothing, TABLE.start).map_err(write)?;
-    card.sync_data().map_err(write)?;
+    let write = |at, bytes: &[u8]| {
+        let written = card.write_all_at(bytes, at).and_then(|()| card.sync_data());
+        written.map_err(|error| WriteError::System("writing", error))
+    };
+    let guards = &Vec::from_iter(ranges[..guarded].iter().map(|it| it.start));
+    let remove_guards = || guards.iter().try_for_each(|at| write(*at, &NOTHING));
+    remove_guards()?;
 
-    for_each_chunk(image, ranges, "writing", on_progress, |at, bytes| {
-        card.write_all_at(bytes, at).map_err(write)?;
-        card.sync_data().map_err(write)
-    })?;
-
+    for_each_chunk(image, ranges, guards, "writing", on_progress, write)?;
     drop_cache(card)?;
     let mut back = vec![0; CHUNK];
-    for_each_chunk(image, ranges, "checking", on_progress, |at, bytes| {
-        compare(card, at, bytes, &mut back)
-    })?;
+    for_each_chunk(
+        image,
+        ranges,
+        guards,
+        "checking",
+        on_progress,
+        |at, bytes| compare(card, at, bytes, &mut back),
+    )?;
 
-    let mut bytes = nothing;
-    let table = read(image, &TABLE, &mut bytes)?;
-    let written = card
-        .write_all_at(table, TABLE.start)
-        .and_then(|()| card.sync_all());
-    let checked = written.map_err(write).and_then(|()| {
+    let checked = guards.iter().rev().try_for_each(|&at| {
+        let mut bytes = NOTHING;
+        write(at, read(image, &(at..at + SECTOR_BYTES), &mut bytes)?)?;
         drop_cache(card)?;
-        compare(card, TABLE.start, table, &mut back)
+        compare(card, at, &bytes, &mut back)
     });
     // A card that fails here fails with this, too; what is told is why.
-    checked.inspect_err(|_| drop(card.write_all_at(&nothing, TABLE.start)))
+    checked.inspect_err(|_| drop(remove_guards()))
 }
 
 /// Has this system read the card itself from now on, and not what it remembers of it.
@@ -73,10 +74,11 @@ fn drop_cache(card: &File) -> Result<(), WriteError> {
     forgotten.map_err(|error| WriteError::System("reading", error.into()))
 }
 
-/// Calls `each` with the offset and the bytes of every [`CHUNK`] of these ranges, with zeros for the partition table.
+/// Calls `each` with the offset and the bytes of every [`CHUNK`] of these ranges, with zeros at the `guards`.
 fn for_each_chunk(
     image: &File,
     ranges: &[Range<u64>],
+    guards: &[u64],
     activity: &'static str,
     on_progress: &mut OnProgress<'_>,
     mut each: impl FnMut(u64, &[u8]) -> Result<(), WriteError>,
@@ -90,7 +92,7 @@ fn for_each_chunk(
             }
             let end = range.end.min(start + CHUNK as u64);
             let bytes = read(image, &(start..end), &mut buffer)?;
-            if start == TABLE.start {
+            if guards.contains(&start) {
                 bytes[..SECTOR_BYTES as usize].fill(0);
             }
             each(start, bytes)?;
@@ -149,7 +151,7 @@ mod tests {
     fn what_has_a_meaning_is_copied_and_nothing_else() {
         let (image, card) = (full(1), full(2));
         let mut seen = Vec::new();
-        burn(&image, &ranges(), &card, &mut |what, done, total| {
+        burn(&image, (&ranges(), 1), &card, &mut |what, done, total| {
             seen.push((what, done, total));
             true
         })
@@ -173,7 +175,7 @@ mod tests {
         for steps in 0.. {
             card.write_all_at(&[2; 512], 0).unwrap();
             let mut left = steps;
-            let done = burn(&image, &ranges(), &card, &mut |_, _, _| {
+            let done = burn(&image, (&ranges(), 1), &card, &mut |_, _, _| {
                 left -= 1;
                 left >= 0
             });
@@ -188,10 +190,27 @@ mod tests {
     }
 
     #[test]
+    fn whenever_an_update_is_stopped_the_card_has_its_partition_table_and_no_file_system() {
+        let (image, card, [_, systems @ ..]) = (full(1), full(2), ranges());
+        for steps in 0.. {
+            let mut left = steps;
+            let done = burn(&image, (&systems, 2), &card, &mut |_, _, _| {
+                left -= 1;
+                left >= 0
+            });
+            let headers = systems.each_ref().map(|it| byte(&card, it.start + 511));
+            assert_eq!((byte(&card, 511), headers), (2, [done.is_ok().into(); 2]));
+            if done.is_ok() {
+                return assert!(steps > 6);
+            }
+        }
+    }
+
+    #[test]
     fn a_card_that_forgets_is_found_out() {
         let (image, card) = (full(1), full(2));
         let worn = 5 * MIB + 7;
-        let done = burn(&image, &ranges(), &card, &mut |what, _, _| {
+        let done = burn(&image, (&ranges(), 1), &card, &mut |what, _, _| {
             if what == "checking" {
                 card.write_all_at(&[9], worn).unwrap();
             }

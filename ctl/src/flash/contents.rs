@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use el2_hyp::volume::partition::GROWTH_MARK;
 use el2_hyp::volume::slots::{BootChoice, CHOICE_BYTES};
 use el2_hyp::volume::table::{DATA_START, Table};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
@@ -62,7 +63,7 @@ impl Contents<'_> {
     }
 
     /// Fills an image that is empty; what of it was written. The first sector, without which the card is none, is in
-    /// the first range.
+    /// the first range. With `grows`, a pool takes all of the card that the image is written to.
     ///
     /// # Errors
     /// What the system says.
@@ -71,25 +72,39 @@ impl Contents<'_> {
         image: &File,
         layout: &Layout,
         format: Option<DiskFormat>,
+        grows: bool,
     ) -> io::Result<Vec<Range<u64>>> {
+        let volume_bytes = layout.volumes.sectors() * SECTOR_BYTES;
+        let format = format.unwrap_or(DiskFormat::default_for(volume_bytes));
+        let mut written = self.write_file_systems(image, layout)?;
+        written.insert(0, 0..WIPED_BYTES);
+        written.push(range(
+            layout.volumes,
+            init_volumes(image, layout.volumes, format)?,
+        ));
+        image.write_all_at(&layout.record(self.id), 0)?;
+        if grows && format == DiskFormat::Pool {
+            image.write_all_at(&GROWTH_MARK, 0)?;
+        }
+        Ok(written)
+    }
+
+    /// Writes the first three partitions to an image that is empty, and returns a range for each. The one for upgrades
+    /// has no files, so a card keeps no earlier package that it could boot.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn write_file_systems(&self, image: &File, layout: &Layout) -> io::Result<Vec<Range<u64>>> {
         image.set_len(layout.bytes)?;
         let [first, second] = layout.boot;
-        let range = |extent: Extent, length: u64| {
-            let start = extent.first().0 * SECTOR_BYTES;
-            start..start + length
-        };
         let choice = BootChoice::Usual(0).sector();
         let choice: Entry<'_> = ("autoboot.txt", Box::new(&choice[..CHOICE_BYTES]));
         let start = fat::make(image, layout.start, "START", self.id ^ 1, [choice])?;
-        let written = vec![
-            0..WIPED_BYTES,
+        Ok(vec![
             range(layout.start, start),
             range(first, self.write_boot(image, first)?),
             range(second, fat::make(image, second, "UPGRADES", !self.id, [])?),
-            range(layout.volumes, init_volumes(image, layout.volumes, format)?),
-        ];
-        image.write_all_at(&layout.record(self.id), 0)?;
-        Ok(written)
+        ])
     }
 
     /// Writes what a board boots into a partition that is empty; how many bytes from its start on have a meaning then.
@@ -107,15 +122,21 @@ impl Contents<'_> {
     }
 }
 
+/// The first `length` bytes of a partition.
+fn range(extent: Extent, length: u64) -> Range<u64> {
+    let start = extent.first().0 * SECTOR_BYTES;
+    start..start + length
+}
+
 /// Writes an empty table of volumes, or the blank label of a pool that the board formats when it first boots. Returns
 /// how many bytes of the partition have a meaning then.
-fn init_volumes(image: &File, extent: Extent, format: Option<DiskFormat>) -> io::Result<u64> {
+fn init_volumes(image: &File, extent: Extent, format: DiskFormat) -> io::Result<u64> {
     let no_space = || io::Error::other("the SD card has no space for volumes");
     let (start, bytes) = (
         extent.first().0 * SECTOR_BYTES,
         extent.sectors() * SECTOR_BYTES,
     );
-    match format.unwrap_or(DiskFormat::default_for(bytes)) {
+    match format {
         DiskFormat::Pool => {
             let label = PoolLabel::blank(bytes, start).ok_or_else(no_space)?;
             // A blank label at the end could outlive its pool's on a partition that is enlarged.

@@ -1,7 +1,7 @@
 //! Where on a card everything is.
 
-use el2_hyp::volume::partition::PARTITION_TYPE;
-use el2_hyp::volume::slots::BOOT_TYPE;
+use el2_hyp::volume::partition::{self, FirstSector, PARTITION_TYPE};
+use el2_hyp::volume::slots::{BOOT_TYPE, BootSlots};
 use el2_hyp::volume::table::{MIN_DISK_SECTORS, UNIT_SECTORS};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 
@@ -23,6 +23,14 @@ const ENTRY_BYTES: usize = 16;
 const SIGNATURE: [u8; 2] = [0x55, 0xaa];
 /// Cylinder, head and sector of what lies beyond their reach.
 const NO_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
+
+/// FAT32 takes less than this fraction of a partition to boot from.
+const BOOT_PER_OVERHEAD: u64 = 256;
+
+/// The number of a board's card. It tells whose card it is, even while its files are half written.
+pub fn disk_id(cluster: &str, board: &str) -> u32 {
+    hearth_pack::crc32c(format!("{cluster}/{board}").as_bytes())
+}
 
 /// A card's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,10 +75,39 @@ impl Layout {
         made.ok_or(least)
     }
 
+    /// The partitions of an existing card of `bytes`, unless they are not those that [`Self::new`] makes.
+    pub fn read(first: &FirstSector, bytes: u64) -> Option<Self> {
+        let BootSlots { boot, start } = BootSlots::find(first, bytes / SECTOR_BYTES)?;
+        let has = |extent: Extent, least: u64| extent.sectors() * SECTOR_BYTES >= least;
+        let layout = Self {
+            bytes,
+            start,
+            boot,
+            volumes: partition::find(first, bytes / SECTOR_BYTES).ok()?,
+        };
+        (has(start, START_BYTES) && boot.iter().all(|it| has(*it, BOOT_MIN))).then_some(layout)
+    }
+
+    /// The most bytes that the files of the first partition to boot from can have.
+    pub fn boot_capacity(&self) -> u64 {
+        let bytes = self.boot[0].sectors() * SECTOR_BYTES;
+        bytes - bytes / BOOT_PER_OVERHEAD
+    }
+
+    /// The [number](disk_id) in a card's first sector.
+    pub fn id(first: &FirstSector) -> u32 {
+        u32::from_le_bytes([0, 1, 2, 3].map(|at| first[DISK_ID + at]))
+    }
+
+    /// Changes that number.
+    pub fn set_id(first: &mut FirstSector, id: u32) {
+        first[DISK_ID..DISK_ID + 4].copy_from_slice(&id.to_le_bytes());
+    }
+
     /// The card's first sector, with the partitions and a number for the disk.
     pub fn record(&self, id: u32) -> [u8; SECTOR_BYTES as usize] {
         let mut sector = [0; SECTOR_BYTES as usize];
-        sector[DISK_ID..DISK_ID + 4].copy_from_slice(&id.to_le_bytes());
+        Self::set_id(&mut sector, id);
         let [first, second] = self.boot;
         let partitions = [
             (BOOT_TYPE, self.start),

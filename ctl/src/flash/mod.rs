@@ -2,12 +2,13 @@
 //!
 //! [`layout`] says where on the card everything is, [`contents`] what: files in a [`fat`] file system, among them the
 //! maker's [`firmware`], and an empty volume partition. An image of the card is always made first. [`target`] is where
-//! it goes: to a file, or to a [`disk`] that may be overwritten, by [`burn`].
+//! it goes: to a file, or to a [`disk`] that may be overwritten, by [`burn`]. [`existing`] reads what is there already.
 
 mod answer;
 mod burn;
 mod contents;
 mod disk;
+mod existing;
 mod fat;
 mod firmware;
 mod layout;
@@ -23,13 +24,15 @@ use hearth_client::{Code, Error};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
 use hearth_pack::{self as pack, DiskFormat, Packed, Size};
+use tempfile::TempDir;
 
 use crate::always_waits::AlwaysWaits;
 use crate::image::BoardImage;
 use answer::{Flashed, SdCard};
 use contents::Contents;
+use existing::Volumes;
 pub use firmware::Firmware;
-use layout::Layout;
+use layout::{Layout, disk_id};
 use target::Target;
 
 /// Of an image, unless told: the smallest that QEMU takes for an SDHC card.
@@ -55,13 +58,19 @@ pub struct Arguments {
     /// Replace images that exist. Volumes in them are lost.
     #[arg(long, conflicts_with = "to")]
     force: bool,
-    /// The image's size, as 16G or 4096M; 4G by default.
+    /// Rewrite only what an existing SD card or image boots. Its volumes and its journal are kept.
+    #[arg(long, conflicts_with_all = ["force", "size", "format"])]
+    update: bool,
+    /// Update it even if it was written for another board or cluster.
+    #[arg(long, requires = "update", conflicts_with_all = ["force", "size", "format"])]
+    adopt: bool,
+    /// The image's size, as 16G or 4096M. By default it has 4G, and its pool fills the SD card at the first boot.
     #[arg(long, value_parser = Size::parse, conflicts_with = "to")]
     size: Option<u64>,
     /// How the SD card keeps volumes; by default as for `hearth volume init`.
     #[arg(long)]
     format: Option<DiskFormat>,
-    /// Write to the SD card in this device, /dev/sdX or the like. Everything on it is lost.
+    /// Write to the SD card in this device, /dev/sdX or the like. Without --update, everything on it is lost.
     #[arg(long, value_name = "DISK", conflicts_with = "output")]
     to: Option<PathBuf>,
     /// Do not ask before the SD card is written.
@@ -115,7 +124,8 @@ const EXAMPLES: &str = "\
 Examples:
   hearth flash cluster.toml --board alpha -o alpha.img
   hearth flash cluster.toml --all -o cards
-  sudo hearth flash cluster.toml --board alpha --to /dev/sdX      (lsblk lists the disks)";
+  sudo hearth flash cluster.toml --board alpha --to /dev/sdX      (lsblk lists the disks)
+  sudo hearth flash cluster.toml --board alpha --to /dev/sdX --update";
 
 /// Makes cards.
 ///
@@ -123,7 +133,10 @@ Examples:
 /// Mistakes in the configuration, no place for the card, or one that may not be overwritten.
 pub fn run(arguments: &Arguments) -> Result<Flashed, Error> {
     let bytes = arguments.size.unwrap_or(IMAGE_BYTES);
-    let image_at = |path: &Path| Target::image(path, bytes, arguments.force);
+    let image_at = |path: &Path| match arguments.update {
+        true => Target::existing_image(path),
+        false => Target::image(path, bytes, arguments.force),
+    };
     // What can be refused is, before anything is made.
     let mut targets = Vec::new();
     match (&arguments.to, &arguments.output) {
@@ -133,7 +146,9 @@ pub fn run(arguments: &Arguments) -> Result<Flashed, Error> {
         }
         (_, Some(folder)) if arguments.all => {
             let boards = all_boards(&arguments.cluster)?;
-            fs::create_dir_all(folder).map_err(|error| Error::file("make", folder, error))?;
+            if !arguments.update {
+                fs::create_dir_all(folder).map_err(|error| Error::file("make", folder, error))?;
+            }
             for board in boards {
                 let image = image_at(&folder.join(format!("{board}.img")))?;
                 targets.push((Some(board), image));
@@ -237,18 +252,74 @@ fn make(
     check_package(package.metadata().map_err(trouble)?.len())?;
     let contents = Contents {
         board,
-        id: pack::crc32c(format!("{}/{board}", packed.cluster).as_bytes()),
+        id: disk_id(&packed.cluster, board),
         image,
         firmware,
         package: &package,
     };
     let content = contents.length().map_err(trouble)?;
+    let (volumes, remark) = (Volumes::of(target.path()), firmware.remark());
+    if arguments.update {
+        let (path, layout) = update(
+            arguments,
+            target,
+            &scratch,
+            &packed,
+            (&contents, content),
+            &volumes,
+        )?;
+        let mut card = SdCard::new(path, &packed, &layout, content, remark);
+        (card.updated, card.kept) = (true, volumes.names);
+        return Ok(card);
+    }
     let layout = Layout::new(target.bytes(), content).map_err(|least| target.too_small(least))?;
-    let path = target.fill(&scratch, board, |file| {
-        contents.write(file, &layout, format)
+    let grows =
+        arguments.to.is_none() && arguments.size.is_none() && format != Some(DiskFormat::Extents);
+    let path = target.fill(&scratch, (board, &volumes), |file| {
+        contents.write(file, &layout, format, grows)
     })?;
-    let remark = firmware.remark();
-    Ok(SdCard::new(path, &packed, &layout, content, remark))
+    let mut card = SdCard::new(path, &packed, &layout, content, remark);
+    (card.grows, card.erased) = (grows, volumes.names);
+    Ok(card)
+}
+
+/// Replaces what an existing card boots by `contents`, which have so many bytes. Returns its path and partitions.
+fn update(
+    arguments: &Arguments,
+    target: Target,
+    scratch: &TempDir,
+    packed: &Packed,
+    (contents, bytes): (&Contents<'_>, u64),
+    volumes: &Volumes,
+) -> Result<(PathBuf, Layout), Error> {
+    let card = target.written_card()?;
+    let refusal =
+        |code: Code, why: String| code.error(format!("{}: {why}", target.path().display()));
+    if !arguments.adopt {
+        let boards = all_boards(&arguments.cluster)?;
+        card.check_owner((&packed.cluster, &packed.board), &boards, volumes)
+            .map_err(|why| refusal(Code::Conflict, why))?;
+    }
+    if volumes.has_pool && !DiskFormat::Pool.is_read_by(contents.image) {
+        let why =
+            "this image cannot read its pool, so the board would lose its volumes; use a later one";
+        return Err(refusal(Code::Unsupported, why.into()));
+    }
+    if bytes > card.layout.boot_capacity() {
+        let why = format!(
+            "the files have {}, and its boot partition takes {}: put large disks on volumes (docs/how-to/volumes.md)",
+            Size(bytes),
+            Size(card.layout.boot_capacity())
+        );
+        return Err(refusal(Code::NoSpace, why));
+    }
+    let mut first_sector = card.first_sector;
+    Layout::set_id(&mut first_sector, contents.id);
+    let adopted = (first_sector != card.first_sector).then_some(&first_sector[..]);
+    let path = target.update(scratch, &packed.board, adopted, |file| {
+        contents.write_file_systems(file, &card.layout)
+    })?;
+    Ok((path, card.layout))
 }
 
 /// Gives a key that `sudo hearth flash` has just made to whom the configuration belongs: he is to use it without

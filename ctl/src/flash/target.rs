@@ -3,7 +3,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead, ErrorKind, IsTerminal as _, Write as _, stderr, stdin};
 use std::ops::Range;
-use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, FileTypeExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,10 +13,15 @@ use hearth_common::progress::Bar;
 use hearth_pack::Size;
 use nix::libc::O_EXCL;
 use nix::sys::stat::{major, minor};
+use rustix::fs::{FlockOperation, fcntl_lock};
 use tempfile::TempDir;
 
 use super::burn::{WriteError, burn};
 use super::disk::{Disk, System};
+use super::existing::{Volumes, WrittenCard};
+
+/// The image in the scratch folder.
+const IMAGE_NAME: &str = "card.img";
 
 /// Where the card goes.
 pub enum Target {
@@ -68,16 +73,35 @@ impl Target {
                 "it is a folder: give the image a name, or --all for all boards' images in that folder",
             ),
             Ok(it) if !it.is_file() => (Code::File, "-o makes image files; --to writes to a disk"),
-            Ok(_) if !replace => (
-                Code::AlreadyExists,
-                "it exists; --force replaces it, and volumes in it are lost",
-            ),
+            Ok(_) if !replace => {
+                let why = match Volumes::of(path).loss() {
+                    Some(loss) => format!("it exists; --force replaces it. {loss}"),
+                    None => "it exists; --force replaces it, and --update rewrites only what boots"
+                        .into(),
+                };
+                return Err(path_error(Code::AlreadyExists, path, &why));
+            }
             _ => {
                 let path = path.to_path_buf();
                 return Ok(Self::Image { path, bytes });
             }
         };
         Err(path_error(code, path, why))
+    }
+
+    /// An image file that is to be updated.
+    ///
+    /// # Errors
+    /// There is none.
+    pub fn existing_image(path: &Path) -> Result<Self, Error> {
+        match fs::metadata(path) {
+            Ok(it) => Self::image(path, it.len(), true),
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let why = "there is no such image; leave --update out to make it";
+                Err(path_error(Code::NotFound, path, why))
+            }
+            Err(error) => Err(Error::file("find", path, error)),
+        }
     }
 
     /// The card in a disk.
@@ -124,6 +148,22 @@ impl Target {
             disk,
             yes,
         })
+    }
+
+    /// The file or disk.
+    pub fn path(&self) -> &Path {
+        let (Self::Image { path, .. } | Self::Disk { path, .. }) = self;
+        path
+    }
+
+    /// Reads the partitions of a card that is to be updated.
+    ///
+    /// # Errors
+    /// It is not a board's card.
+    pub fn written_card(&self) -> Result<WrittenCard, Error> {
+        let path = self.path();
+        let file = File::open(path).map_err(|error| Error::file("open", path, error))?;
+        WrittenCard::read(path, &file, self.bytes())
     }
 
     /// How large the card is.
@@ -173,16 +213,11 @@ impl Target {
     pub fn fill(
         self,
         scratch: &TempDir,
-        board: &str,
+        (board, volumes): (&str, &Volumes),
         write: impl FnOnce(&File) -> io::Result<Vec<Range<u64>>>,
     ) -> Result<PathBuf, Error> {
-        let made = scratch.path().join("card.img");
-        let mut options = OpenOptions::new();
-        // It has the cluster's key.
-        let options = options.read(true).write(true).create_new(true).mode(0o600);
-        let failed = |error| Error::file("write", &made, error);
-        let image = options.open(&made).map_err(failed)?;
-        let ranges = write(&image).map_err(failed)?;
+        let made = scratch.path().join(IMAGE_NAME);
+        let (image, ranges) = make_image(&made, write)?;
         match self {
             Self::Image { path, .. } => {
                 let named = image.sync_all().and_then(|()| fs::rename(&made, &path));
@@ -195,55 +230,128 @@ impl Target {
                 disk,
                 yes,
             } => {
-                match yes {
-                    // Nobody may be reading.
-                    true => _ = writeln!(stderr(), "{}", losses(&path, &disk)),
-                    false => ask(&path, &disk, board)?,
-                }
-                write_sd_card(&image, &ranges, &file).map_err(|why| {
-                    let code = match why {
-                        WriteError::Cancelled => Code::Cancelled,
-                        WriteError::System(..) => Code::File,
-                        WriteError::Mismatch(_) => Code::Damaged,
-                    };
-                    path_error(code, &path, &describe(&why))
-                })?;
+                let question = format!("Write the SD card of board {board} to it?");
+                ask(&path, &disk, &losses(&path, &disk, volumes), &question, yes)?;
+                write_sd_card(&image, (&ranges, 1), &file)
+                    .map_err(|why| failure(&path, &why, &describe(&why)))?;
                 Ok(path)
             }
         }
     }
+
+    /// Has `write` make the file systems in an image, and copies those alone. `first_sector` replaces the card's, if
+    /// it gets another owner.
+    ///
+    /// # Errors
+    /// As [`Self::fill`], or a board is using the image file.
+    pub fn update(
+        self,
+        scratch: &TempDir,
+        board: &str,
+        first_sector: Option<&[u8]>,
+        write: impl FnOnce(&File) -> io::Result<Vec<Range<u64>>>,
+    ) -> Result<PathBuf, Error> {
+        let (image, ranges) = make_image(&scratch.path().join(IMAGE_NAME), write)?;
+        let (path, card) = match self {
+            Self::Image { path, .. } => {
+                let file = OpenOptions::new().read(true).write(true).open(&path);
+                let file = file.map_err(|error| Error::file("open", &path, error))?;
+                if fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive).is_err() {
+                    let why = "it is in use; stop the board, or whatever has it, first";
+                    return Err(path_error(Code::Conflict, &path, why));
+                }
+                (path, file)
+            }
+            Self::Disk {
+                path,
+                file,
+                disk,
+                yes,
+            } => {
+                let plan = format!(
+                    "{}: {disk}\nWhat it boots will be replaced. Its volumes and its journal are kept.",
+                    path.display()
+                );
+                ask(
+                    &path,
+                    &disk,
+                    &plan,
+                    &format!("Update it for board {board}?"),
+                    yes,
+                )?;
+                (path, file)
+            }
+        };
+        // The owner comes last. Until then, only a repetition with --adopt takes the card.
+        let written = write_sd_card(&image, (&ranges, ranges.len()), &card).and_then(|()| {
+            let renamed = first_sector.map_or(Ok(()), |it| card.write_all_at(it, 0));
+            let synced = renamed.and_then(|()| card.sync_all());
+            synced.map_err(|error| WriteError::System("writing", error))
+        });
+        written.map_err(|why| {
+            let text = format!("{}. Its volumes were not touched", describe(&why));
+            failure(&path, &why, &text)
+        })?;
+        Ok(path)
+    }
 }
 
-/// Shows what will be lost, and waits for a yes.
-fn ask(path: &Path, disk: &Disk, board: &str) -> Result<(), Error> {
+/// Creates an image, and returns it with the ranges that `write` has filled.
+fn make_image(
+    path: &Path,
+    write: impl FnOnce(&File) -> io::Result<Vec<Range<u64>>>,
+) -> Result<(File, Vec<Range<u64>>), Error> {
+    let mut options = OpenOptions::new();
+    // It has the cluster's key.
+    let options = options.read(true).write(true).create_new(true).mode(0o600);
+    let failed = |error| Error::file("write", path, error);
+    let image = options.open(path).map_err(failed)?;
+    let ranges = write(&image).map_err(failed)?;
+    Ok((image, ranges))
+}
+
+fn failure(path: &Path, why: &WriteError, text: &str) -> Error {
+    let code = match why {
+        WriteError::Cancelled => Code::Cancelled,
+        WriteError::System(..) => Code::File,
+        WriteError::Mismatch(_) => Code::Damaged,
+    };
+    path_error(code, path, text)
+}
+
+/// Shows what will happen, and waits for a yes unless the operator has given that already.
+fn ask(path: &Path, disk: &Disk, plan: &str, question: &str, yes: bool) -> Result<(), Error> {
+    // Nobody may be reading.
+    let _ = writeln!(stderr(), "{plan}");
+    if yes {
+        return Ok(());
+    }
     if !stdin().is_terminal() {
         let why =
             format!("nobody is there to be asked whether {disk} may be overwritten: --yes says so");
         return Err(path_error(Code::ConfirmationRequired, path, &why));
     }
-    if !is_yes(&question(path, disk, board), &mut stdin().lock()) {
+    if !is_yes(&format!("{question} Type yes: "), &mut stdin().lock()) {
         let why = "it was left as it is, since you did not say yes";
         return Err(path_error(Code::Cancelled, path, why));
     }
     Ok(())
 }
 
-fn question(path: &Path, disk: &Disk, board: &str) -> String {
-    losses(path, disk) + &format!(" Write the SD card of board {board} to it? Type yes: ")
-}
-
 /// What is on a disk, and that it will be lost.
-fn losses(path: &Path, disk: &Disk) -> String {
+fn losses(path: &Path, disk: &Disk, volumes: &Volumes) -> String {
     let mut text = format!("{}: {disk}\n", path.display());
     for partition in &disk.partitions {
         text += &format!("  {partition}\n");
     }
-    let what = if disk.partitions.is_empty() {
-        "It has no partitions."
-    } else {
-        "All of that will be lost."
+    text += match disk.partitions.is_empty() {
+        true => "It has no partitions.",
+        false => "All of that will be lost.",
     };
-    text + what
+    match volumes.loss() {
+        Some(loss) => format!("{text} {loss}"),
+        None => text,
+    }
 }
 
 fn is_yes(question: &str, answers: &mut impl BufRead) -> bool {
@@ -254,7 +362,11 @@ fn is_yes(question: &str, answers: &mut impl BufRead) -> bool {
 }
 
 /// Writes the card, with a line that says how far it is, and listens to Ctrl-C meanwhile.
-fn write_sd_card(image: &File, ranges: &[Range<u64>], card: &File) -> Result<(), WriteError> {
+fn write_sd_card(
+    image: &File,
+    ranges: (&[Range<u64>], usize),
+    card: &File,
+) -> Result<(), WriteError> {
     let interrupt = Interrupt::catch_all()
         .map_err(|error| WriteError::System("preparing", io::Error::other(error)))?;
     let (mut doing, mut bar) = ("", None);
@@ -272,7 +384,7 @@ fn write_sd_card(image: &File, ranges: &[Range<u64>], card: &File) -> Result<(),
 /// Why there is no card, and what to do.
 fn describe(why: &WriteError) -> String {
     let (what, advice) = match why {
-        WriteError::Cancelled => ("stopped".into(), "run this again to write it whole"),
+        WriteError::Cancelled => ("stopped".into(), "run this again"),
         WriteError::System(doing, error) => (
             format!("{doing} failed ({error})"),
             "reinsert it and try again, or take another SD card",

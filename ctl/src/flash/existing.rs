@@ -1,0 +1,110 @@
+//! What a card or image holds already: the volumes that writing it would erase, and the partitions to update.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+
+use el2_hyp::volume::SECTOR_BYTES;
+use hearth_client::{Code, Error};
+use hearth_pack::disk::{Access, Disk, VolumeRegion};
+
+use super::layout::{Layout, disk_id};
+use crate::volume;
+
+/// The volumes on a card.
+#[derive(Default)]
+pub struct Volumes {
+    /// Each with its size, and the templates likewise.
+    pub names: Vec<String>,
+    pub has_pool: bool,
+    /// No board has booted from the card, and it has no volumes.
+    is_unused: bool,
+}
+
+impl Volumes {
+    /// Reads them. Anything that is not a board's disk has none.
+    pub fn of(path: &Path) -> Self {
+        let Ok(disk) = Disk::open(path, Access::Read, VolumeRegion::Found) else {
+            return Self::default();
+        };
+        let label = disk.pool_label();
+        let names = match volume::list_of(&disk) {
+            Ok(list) => list.summaries(),
+            Err(_) => Vec::from_iter(label.iter().map(|_| "a pool that cannot be read".into())),
+        };
+        Self {
+            names,
+            has_pool: label.is_some(),
+            is_unused: label.is_some_and(|it| it.is_blank()),
+        }
+    }
+
+    /// A sentence for a card that is about to be written whole, if it has volumes.
+    pub fn loss(&self) -> Option<String> {
+        (!self.names.is_empty()).then(|| {
+            format!(
+                "Its volumes would be erased: {}. --update keeps them.",
+                self.names.join(", ")
+            )
+        })
+    }
+}
+
+/// A card that `hearth flash` has written.
+pub struct WrittenCard {
+    pub layout: Layout,
+    pub first_sector: [u8; SECTOR_BYTES as usize],
+}
+
+impl WrittenCard {
+    /// Reads the partition table of a card of `bytes`.
+    ///
+    /// # Errors
+    /// It is another kind of disk.
+    pub fn read(path: &Path, card: &File, bytes: u64) -> Result<Self, Error> {
+        let mut first_sector = [0; SECTOR_BYTES as usize];
+        if bytes >= SECTOR_BYTES {
+            let read = card.read_exact_at(&mut first_sector, 0);
+            read.map_err(|error| Error::file("read", path, error))?;
+        }
+        let layout = Layout::read(&first_sector, bytes).ok_or_else(|| {
+            Code::Conflict.error(format!(
+                "{}: it lacks the partitions of an SD card by `hearth flash`, so it cannot be updated. Without \
+                 --update it is written whole, and everything on it is lost",
+                path.display()
+            ))
+        })?;
+        Ok(Self {
+            layout,
+            first_sector,
+        })
+    }
+
+    /// Checks that the card was written for this board, or has nothing of another. `boards` are all of the cluster's.
+    ///
+    /// # Errors
+    /// Whose card it is, and what to do.
+    pub fn check_owner(
+        &self,
+        (cluster, board): (&str, &str),
+        boards: &[String],
+        volumes: &Volumes,
+    ) -> Result<(), String> {
+        let is_of = |board: &str| Layout::id(&self.first_sector) == disk_id(cluster, board);
+        if is_of(board) || volumes.is_unused {
+            return Ok(());
+        }
+        let owner = match boards.iter().find(|it| is_of(it)) {
+            Some(other) => format!("board {other}"),
+            None => "another board or cluster".into(),
+        };
+        let contents = match &volumes.names[..] {
+            [] => String::new(),
+            names => format!(", and has {}", names.join(", ")),
+        };
+        Err(format!(
+            "this SD card was written for {owner}{contents}. Take that of {board}, or give --adopt to make this one \
+             the card of {board}, with its volumes"
+        ))
+    }
+}
