@@ -5,7 +5,7 @@
 //! it meets the larger cluster.
 
 use super::Node;
-use crate::ids::{BoardId, BoardSet, Era, Index, Micros, Term};
+use crate::ids::{BoardSet, Era, Index, Micros, Term};
 use crate::limits::{LINK_WAIT, SOLE_VOTER_WAIT};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Role, Status};

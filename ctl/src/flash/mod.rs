@@ -107,6 +107,8 @@ impl Arguments {
             all: false,
             output: Some(output.into()),
             force: false,
+            update: false,
+            adopt: false,
             size: None,
             format: None,
             to: None,
