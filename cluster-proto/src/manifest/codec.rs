@@ -37,7 +37,7 @@ const WITH_PROTECTION: u32 = 7;
 /// The version of one with an [`Extension`], which takes the place of the sets. Only it can have more than
 /// [`BASE_GUESTS`] guests.
 const WITH_SERVICES: u32 = 8;
-/// The version of one with [`Policies`] behind that extension.
+/// The version of one with [`Policies`] behind that extension. Only it can have guests that skip PCI device numbers.
 const WITH_POLICIES: u32 = 9;
 /// Bytes before the records: magic, then version, length and CRC-32C of the records as little-endian words.
 pub const HEAD_BYTES: usize = 20;
@@ -203,7 +203,8 @@ pub fn encode_with_policies<'b>(
     policies: Policies<'_>,
     buffer: &'b mut [u8],
 ) -> Result<&'b [u8], EncodeError> {
-    let has_policies = !policies.is_default();
+    let skips_pci_numbers = |it: &Guest| it.machine.bus.vacant() != 0;
+    let has_policies = !policies.is_default() || workload.guests.iter().any(skips_pci_numbers);
     let (guests, is_extended) = (workload.guests, has_policies || workload.needs_extension());
     let count = |length: usize, most: usize| {
         u16::try_from(length)

@@ -1,6 +1,7 @@
 //! How a guest boots, and which optional parts its machine has (docs/internals/firmware.md).
 
-use crate::wire::codec::{choice, record};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
+use crate::wire::frame::{SERVICES_SINCE, VERSION_8};
 
 /// The serial number that marks the disk behind a guest's UEFI variables. The guest sees it as flash, not as a disk.
 pub const VARIABLES_SERIAL: &str = "hearth-efivars";
@@ -23,13 +24,82 @@ choice! {
     }
 }
 
-choice! {
-    /// The bus of a guest's virtio devices.
-    VirtioBus {
-        /// The virtio-mmio slots.
-        Mmio = 0,
-        /// PCI Express.
-        Pci = 1,
+/// The bus of a guest's virtio devices.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum VirtioBus {
+    /// The virtio-mmio slots.
+    Mmio,
+    /// PCI Express.
+    Pci,
+    /// PCI Express on which some device numbers are skipped, so that devices keep their addresses when one before them
+    /// is removed. Known since version 8, and made by [`VirtioBus::pci`].
+    SparsePci {
+        /// Bit *n* is set if device number *n* is skipped. At least one is.
+        vacant: u16,
+    },
+}
+
+impl VirtioBus {
+    /// PCI Express without the device numbers whose bits are set in `vacant`.
+    #[must_use]
+    pub const fn pci(vacant: u16) -> Self {
+        match vacant {
+            0 => Self::Pci,
+            _ => Self::SparsePci { vacant },
+        }
+    }
+
+    /// Whether it is PCI Express.
+    #[must_use]
+    pub const fn is_pci(self) -> bool {
+        !matches!(self, Self::Mmio)
+    }
+
+    /// A bit for each PCI device number that is skipped.
+    #[must_use]
+    pub const fn vacant(self) -> u16 {
+        match self {
+            Self::SparsePci { vacant } => vacant,
+            Self::Mmio | Self::Pci => 0,
+        }
+    }
+
+    /// The oldest protocol version that knows it.
+    pub(crate) const fn version(self) -> u8 {
+        match self {
+            Self::SparsePci { .. } => VERSION_8,
+            Self::Mmio | Self::Pci => SERVICES_SINCE,
+        }
+    }
+
+    /// What tools of that version are told.
+    pub(super) const fn for_version(self, version: u8) -> Self {
+        match self {
+            Self::SparsePci { .. } if version < VERSION_8 => Self::Pci,
+            known => known,
+        }
+    }
+}
+
+impl Wire for VirtioBus {
+    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        match self {
+            Self::Mmio => 0_u8.put(to),
+            Self::Pci => 1_u8.put(to),
+            Self::SparsePci { vacant } => 2_u8.put(to).and_then(|()| vacant.put(to)),
+        }
+    }
+
+    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        match u8::get(from)? {
+            0 => Ok(Self::Mmio),
+            1 => Ok(Self::Pci),
+            2 => match u16::get(from)? {
+                0 => Err(Malformed::Range),
+                vacant => Ok(Self::SparsePci { vacant }),
+            },
+            _ => Err(Malformed::Range),
+        }
     }
 }
 
@@ -112,5 +182,26 @@ impl MachineOptions {
 impl Default for MachineOptions {
     fn default() -> Self {
         Self::KERNEL
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_bus_that_skips_numbers_is_new_in_version_8() {
+        for (bus, bytes, version) in [
+            (VirtioBus::Mmio, &[0][..], SERVICES_SINCE),
+            (VirtioBus::pci(0), &[1], SERVICES_SINCE),
+            (VirtioBus::pci(0x0102), &[2, 2, 1], VERSION_8),
+        ] {
+            let mut buffer = [0; 3];
+            bus.put(&mut Writer::new(&mut buffer)).unwrap();
+            assert_eq!((&buffer[..bytes.len()], bus.version()), (bytes, version));
+            assert_eq!(VirtioBus::get(&mut Reader::new(bytes)), Ok(bus));
+            assert_eq!(bus.for_version(SERVICES_SINCE).version(), SERVICES_SINCE);
+        }
+        assert!(VirtioBus::get(&mut Reader::new(&[2, 0, 0])).is_err());
     }
 }

@@ -451,6 +451,7 @@ impl Operation {
     pub fn version(&self) -> u8 {
         match self {
             Self::Equip { gear, .. } if gear.disks.len() > MAX_DISKS => SERVICES_SINCE,
+            Self::CreateMachine { machine, .. } => machine.bus.version(),
             Self::Admit { .. }
             | Self::Dismiss { .. }
             | Self::Revise { .. }
@@ -480,7 +481,6 @@ impl Operation {
             | Self::DeleteGroup { .. }
             | Self::SetVolumeOptions { .. }
             | Self::PlaceReplicas { .. }
-            | Self::CreateMachine { .. }
             | Self::SetPowerOffAction { .. }
             | Self::Shutdown { .. }
             | Self::RecordBackup { .. }

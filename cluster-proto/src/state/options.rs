@@ -106,6 +106,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let id = GuestId(self.create_guest(spec)?);
         if *machine != MachineOptions::KERNEL {
             self.options_mut(id)?.machine = *machine;
+            self.terms.version = self.terms.version.max(machine.bus.version());
         }
         Ok(id.0)
     }

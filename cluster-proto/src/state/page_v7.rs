@@ -81,6 +81,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 if let Some(shutdown) = options.as_mut().and_then(|it| it.shutdown.as_mut()) {
                     shutdown.reason = shutdown.reason.for_version(version);
                 }
+                if let Some(options) = &mut options {
+                    options.machine.bus = options.machine.bus.for_version(version);
+                }
                 put_unless(options.as_ref(), &GuestOptions::NONE, to)
             }
         }

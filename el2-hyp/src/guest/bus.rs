@@ -82,7 +82,13 @@ impl Guest {
             self.is_on_bus(slot)
                 .then(|| self.devices[slot].role_and_signals().0)
         };
-        pci::number_devices((0..self.slots().into()).map(role_in))
+        pci::number_devices_skipping(self.vacant_pci, (0..self.slots().into()).map(role_in))
+    }
+
+    /// Has a new guest's PCI devices skip the numbers whose bits are set in `vacant`.
+    pub fn skip_pci_numbers(&mut self, vacant: u16) {
+        self.vacant_pci = vacant;
+        self.connect_devices();
     }
 
     /// Puts a new guest's devices on their bus. Call it whenever the profile or the variables' slot has changed.

@@ -181,6 +181,8 @@ pub struct Guest {
     /// The version of the guest machine that it was started with.
     machine: AtomicU16,
     profile: machine::Profile,
+    /// A bit for each PCI device number that its devices skip.
+    vacant_pci: u16,
     /// What a guest machine of version 2 shows of the processor, and one of version 3.
     id_registers: Box<[IdRegisters; 2]>,
     /// VTTBR_EL2: the VMID and the root of its stage 2.
@@ -243,6 +245,7 @@ impl Guest {
             vcpus: (0..vcpus).map(|_| Vcpu::new()).collect(),
             machine: AtomicU16::new(machine::Version::LATEST as u16),
             profile: machine::Profile::default(),
+            vacant_pci: 0,
             id_registers: Box::new(
                 [machine::Version::V2, machine::Version::V3].map(|it| hardware.identity(it).id),
             ),

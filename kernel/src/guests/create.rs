@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 use core::fmt;
 use core::sync::atomic::AtomicU32;
 
-use cluster_proto::state::types::{BootMethod, MachineOptions, VirtioBus};
+use cluster_proto::state::types::{BootMethod, MachineOptions};
 use el2_hyp::addr::Ipa;
 use el2_hyp::arch::maintenance::zero_to_coherency;
 use el2_hyp::guest::Guest;
@@ -78,7 +78,7 @@ fn profile(options: &MachineOptions) -> Profile {
     Profile {
         has_firmware: options.has_firmware(),
         has_acpi: options.boot == BootMethod::UefiAcpi,
-        has_pci: options.bus == VirtioBus::Pci,
+        has_pci: options.bus.is_pci(),
     }
 }
 
@@ -172,6 +172,7 @@ impl Guests {
         ) {
             Ok(mut guest) => {
                 guest.set_profile(profile(&config.machine));
+                guest.skip_pci_numbers(config.machine.bus.vacant());
                 if let Some(flash) = &flash {
                     flash.attach(&mut guest, variables);
                 }

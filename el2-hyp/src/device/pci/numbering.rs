@@ -71,10 +71,22 @@ impl BusDevice {
 pub fn number_devices(
     roles: impl Iterator<Item = Option<Role>>,
 ) -> impl Iterator<Item = BusDevice> {
+    number_devices_skipping(0, roles)
+}
+
+/// Like [`number_devices`], but skips the numbers whose bits are set in `vacant` as long as there are others.
+///
+/// # Panics
+/// In the same cases.
+pub fn number_devices_skipping(
+    vacant: u16,
+    roles: impl Iterator<Item = Option<Role>>,
+) -> impl Iterator<Item = BusDevice> {
     let mut taken = 0_u32;
     (0..).zip(roles).filter_map(move |(slot, role)| {
         let role = role?;
-        let free = role.pci_numbers().find(|number| taken >> number & 1 == 0);
+        let first_outside = |set: u32| role.pci_numbers().find(|number| set >> number & 1 == 0);
+        let free = first_outside(taken | u32::from(vacant)).or(first_outside(taken));
         let pci_number = free.expect("a guest has fewer devices of one role");
         taken |= 1 << pci_number;
         Some(BusDevice {

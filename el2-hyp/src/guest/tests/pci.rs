@@ -6,7 +6,7 @@ use std::vec::Vec;
 use super::generation::parts;
 use super::{ENTRY, Scene};
 use crate::addr::Ipa;
-use crate::device::pci::{BusState, Role, number_devices};
+use crate::device::pci::{BusState, Role, number_devices, number_devices_skipping};
 use crate::device::virtio::entropy::Generator;
 use crate::device::virtio::testing::Driver;
 use crate::exit::Width::{self, Byte, Double, Half, Word};
@@ -126,6 +126,17 @@ impl Machine {
             .lock()
             .line(Intid::shared(machine::VIRTIO_SPI + 1), VcpuId::ANY)
     }
+}
+
+#[test]
+fn vacant_numbers_are_skipped_as_long_as_there_are_others() {
+    let numbers = |vacant| -> Vec<_> {
+        let roles = [Role::Disk, Role::Disk, Role::Nic, Role::Nic].map(Some);
+        let devices = number_devices_skipping(vacant, roles.into_iter());
+        devices.map(|it| it.pci_number).collect()
+    };
+    assert_eq!(numbers(1 << 8 | 1 << 2), [9, 10, 1, 3]);
+    assert_eq!(numbers(u16::MAX), [16, 17, 1, 2]);
 }
 
 #[test]
