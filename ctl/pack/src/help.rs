@@ -44,6 +44,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   firmware = "QEMU_EFI.fd"   # instead of these three: boots its disk by UEFI; default Debian's EDK2, and memory 1G
   acpi = false               # firmware gives it a device tree instead of ACPI; default true
   uuid = "5f0c1c9e-8f4b-4a53-9d52-0b1f6e0a7c11"   # with firmware; default derived, and kept from then on
+  variables = "nas-efivars"  # with firmware: the volume of its UEFI variables; default after its first volume
   virtio = "pci"             # or "mmio"; default "pci" with firmware, otherwise "mmio"
   on_poweroff = "stop"       # or "restart"; default "stop" with firmware, otherwise "restart"
   agent = true               # a port for qemu-guest-agent; default only with firmware
@@ -69,6 +70,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   ssh_keys = ["~/.ssh/id_ed25519.pub"]   # public keys, as files or text
   packages = ["qemu-guest-agent"]
   user_data = "nas.yaml"     # instead of these two: a whole file
+  seed = "seed.img"          # instead of all these: a finished seed, as `hearth guest show` names it
 
   [[guest.nic]]              # up to 4
   mac = "02:00:5e:10:20:31"  # optional; otherwise made from cluster, guest and position
@@ -78,6 +80,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   xdp = true                 # its driver can attach XDP programs; default false
   vlan = 20                  # the VLAN that it is in, 1 to 4094; default none
   trunk = true               # or it is in all VLANs, and sees their tags; default false
+  pci = 2                    # its PCI device number, 1 to 7; default the next
 
   [[guest.disk]]             # up to 4
   image = "root.ext4"        # a disk image, fresh at every start of the guest, or:
@@ -93,6 +96,8 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   overlay = 256              # MiB that can be written over an image; default all of it
   read_only = true           # default false
   name = "root"              # default from the file or volume; makes the serial web-root
+  serial = "web-root"        # up to 20 characters; default from the names of guest and disk
+  pci = 9                    # its PCI device number, 8 to 15; default the next
 
   [[group]]                  # up to 8: copies of one guest, called app-1, app-2 and so on
   name = "app"               # and a guest's other keys, [[group.nic]], and [[group.disk]] with an image or template

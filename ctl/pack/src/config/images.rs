@@ -63,6 +63,8 @@ enum Format {
     Unpacked(PreparedImage),
     /// It has no file.
     Made(Arc<[u8]>),
+    /// Only the cluster has it.
+    Held,
 }
 
 impl Format {
@@ -71,6 +73,7 @@ impl Format {
             Self::File(used) => Content::open(path, *used),
             Self::Made(bytes) => Ok(Content::made(bytes.to_vec())),
             Self::Firmware => uefi::open(path),
+            Self::Held => Err(io::Error::from(io::ErrorKind::NotFound).into()),
             Self::Unpacked(image) => image.content(path),
         }
     }
@@ -107,6 +110,11 @@ impl FoundImage {
             head: bytes.iter().copied().take(HEAD_BYTES).collect(),
             format: Format::Made(bytes.into()),
         }
+    }
+
+    /// True if only the cluster has its bytes. See [`load_held`](crate::load_held).
+    pub fn is_held(&self) -> bool {
+        matches!(self.format, Format::Held)
     }
 
     /// Its bytes, once more.
@@ -149,6 +157,8 @@ pub struct Images {
     /// Looked for only once, since a failing download is slow.
     default_firmware: Option<Result<PathBuf, String>>,
     store: ImageStore,
+    /// The images that a running cluster has.
+    pub(crate) held: Vec<Image>,
     notes: Vec<String>,
     /// The images of volumes that are not there. That matters only if the volume does not exist either.
     pub(crate) missing: BTreeSet<String>,
@@ -168,6 +178,22 @@ impl Images {
         }
     }
 
+    /// The cluster's image that the file at `path` stands for, if that is named after the digest of one.
+    pub(crate) fn held(&self, path: &Path) -> Option<FoundImage> {
+        let name = path.file_name()?.to_str()?;
+        Some(FoundImage {
+            image: *self.held.iter().find(|it| it.digest.to_string() == name)?,
+            path: path.into(),
+            format: Format::Held,
+            head: Vec::new(),
+        })
+    }
+
+    /// True if only the cluster has the bytes of an image that [`Self::add`] gave.
+    pub(crate) fn is_held(&self, number: ImageNumber) -> bool {
+        self.list[usize::from(number.0)].is_held()
+    }
+
     /// Reads the file at `path`, which is relative to `folder`, unless it has been read. Notes why not.
     pub fn add(
         &mut self,
@@ -179,6 +205,12 @@ impl Images {
             Use::Disk => read_source(keys, folder, path)?,
             _ => ImageSource::File(resolve(folder, path.value)),
         };
+        if let Some(number) = self
+            .held(Path::new(path.value))
+            .and_then(|it| self.insert(it))
+        {
+            return Ok(number);
+        }
         let added = self.add_source(&source, used);
         added.map_err(|why| note_unusable(keys, path, &source, why))
     }
@@ -252,8 +284,9 @@ impl Images {
                     .map_err(|error| keys.error(span.clone(), &error))?
             }
         };
-        if let Some(number) = self.firmware.get(&path) {
-            return Ok((*number, path));
+        let held = self.held(&path).and_then(|it| self.insert(it));
+        if let Some(number) = held.or(self.firmware.get(&path).copied()) {
+            return Ok((number, path));
         }
         let text = path.to_string_lossy();
         let name = Located {

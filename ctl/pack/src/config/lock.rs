@@ -26,6 +26,8 @@ const ABOUT: &str = "\
 /// The table with the digests of guests' cloud-init seeds. It is kept in [`Lock::later`], where earlier releases
 /// preserve it too, since a new field would break that struct's users.
 const SEEDS: &str = "seeds";
+/// The table with the names that renamed guests have left, and what stands for each in the addresses of its next guest.
+const VACATED: &str = "vacated";
 
 /// What is kept.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -301,7 +303,39 @@ impl Lock {
 
     /// For which name a guest's addresses are made.
     pub fn seed<'a>(&'a self, guest: &'a str) -> &'a str {
-        self.names.get(guest).map_or(guest, String::as_str)
+        let vacated = || self.later.get(VACATED)?.get(guest)?.as_str();
+        let first = self.names.get(guest).map(String::as_str);
+        first.or_else(vacated).unwrap_or(guest)
+    }
+
+    /// Records that a guest gets another name, and that its table spells out its addresses and UUID from now on. The
+    /// next guest with the `old` name gets others.
+    ///
+    /// # Errors
+    /// The system has no random numbers.
+    pub fn rename_guest(&mut self, old: &str, new: &str) -> Result<(), String> {
+        for name in [old, new] {
+            self.names.remove(name);
+            self.addresses.remove(name);
+        }
+        self.machines.remove(new);
+        if let Some(pin) = self.machines.remove(old) {
+            self.machines.insert(new.into(), pin);
+        }
+        if let Some(mut seeds) = self.cloud_seeds() {
+            seeds.remove(new);
+            if let Some(digests) = seeds.remove(old) {
+                seeds.insert(new.into(), digests);
+            }
+            self.later.insert(SEEDS.into(), seeds.into());
+        }
+        let vacated = self.later.get(VACATED).and_then(toml::Value::as_table);
+        let mut vacated = vacated.cloned().unwrap_or_default();
+        // No guest's name has a dot.
+        let substitute = format!("{old}.{:016x}", secret::random_number()?);
+        vacated.insert(old.into(), substitute.into());
+        self.later.insert(VACATED.into(), vacated.into());
+        Ok(())
     }
 
     /// What boards that were packed from the newest edition say of their package, if that is known.

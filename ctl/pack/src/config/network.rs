@@ -191,6 +191,8 @@ pub fn read_nics(
         let mut keys = Keys::of(table, role.nic_heading(), problems);
         if role != Role::Guest {
             keys.refuse("mac", "remove it; the cluster gives each member its own");
+        } else {
+            keys.skip("pci");
         }
         let given = read_mac(&mut keys);
         let mac = keys.optional("mac", given).and_then(|given| {

@@ -57,9 +57,18 @@ pub fn plan(
     lock: &Lock,
     progress: Progress,
 ) -> Result<Plan, Vec<Problem>> {
+    plan_with_images(source, board, lock, Images::new(progress))
+}
+
+/// Like [`plan`], and adds the files that it reads to `images`.
+pub fn plan_with_images(
+    source: &Source,
+    board: Option<&str>,
+    lock: &Lock,
+    images: Images,
+) -> Result<Plan, Vec<Problem>> {
     let document = parse(source)?;
     let mut problems = Vec::new();
-    let images = Images::new(progress);
     let plan = read(&document, &source.path, lock, board, images, &mut problems);
     problems.sort_by_key(|problem| problem.span.as_ref().map(|span| span.start));
     conclude(plan, problems)

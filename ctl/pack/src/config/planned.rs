@@ -110,8 +110,10 @@ impl GuestFiles {
             .into_iter()
             .chain([self.guest.kernel])
             .filter(|_| self.guest.machine.has_firmware());
-        let mut images = numbers.filter_map(|it| self.images.get(usize::from(it.0)));
-        images.try_for_each(|it| FirmwareStore::beside(configuration).keep(it))
+        let images = numbers.filter_map(|it| self.images.get(usize::from(it.0)));
+        images
+            .filter(|it| !it.is_held())
+            .try_for_each(|it| FirmwareStore::beside(configuration).keep(it))
     }
 
     /// Its images, each once.

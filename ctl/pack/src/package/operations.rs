@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cluster_proto::manifest::Image;
 use hearth_common::report::Failure;
 use hearth_common::source::{Source, resolve};
 
+use crate::config::images::Images;
 use crate::config::lock::Lock;
 use crate::config::plan;
 use crate::config::planned::Plan;
@@ -109,13 +111,29 @@ pub fn load(configuration: &Path, observer: &Arc<dyn Observer>) -> Result<(Plan,
 /// All mistakes in the configuration.
 pub fn load_source(source: &Source, observer: &Arc<dyn Observer>) -> Result<(Plan, Lock), Failure> {
     let lock = Lock::read(&source.path)?.unwrap_or_default();
+    Ok((load_held(source, &lock, &[], observer)?, lock))
+}
+
+/// As [`load_source`], with this lock, for a running cluster that has the images in `held`. A file that is named after
+/// the SHA-256 of one of these stands for it, and need not exist. A plan with such an image cannot be packed.
+///
+/// # Errors
+/// All mistakes in the configuration.
+pub fn load_held(
+    source: &Source,
+    lock: &Lock,
+    held: &[Image],
+    observer: &Arc<dyn Observer>,
+) -> Result<Plan, Failure> {
     let mistakes = |problems| Failure::Mistakes(source.clone(), problems);
     let outline = plan::outline(source).map_err(mistakes)?;
     let first = outline.used().next().map(|board| board.name.to_string());
-    let plan = plan::plan(source, first.as_deref(), &lock, Progress::new(observer));
+    let mut images = Images::new(Progress::new(observer));
+    images.held = held.to_vec();
+    let plan = plan::plan_with_images(source, first.as_deref(), lock, images);
     let plan = plan.map_err(mistakes)?;
     plan.images.notes().iter().for_each(|it| observer.note(it));
-    Ok((plan, lock))
+    Ok(plan)
 }
 
 /// The cluster's key file: the one `given` by the caller, else the one `named` in `configuration`, else the default.

@@ -47,7 +47,7 @@ impl From<MachineOptions> for MachineKeys {
 fn bus_name(bus: VirtioBus) -> &'static str {
     match bus {
         VirtioBus::Mmio => "mmio",
-        VirtioBus::Pci => "pci",
+        VirtioBus::Pci | VirtioBus::SparsePci { .. } => "pci",
     }
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod disks;
 pub(crate) mod machine;
 pub(crate) mod nic;
 pub(crate) mod nic_address;
+pub mod pci;
 pub mod policy;
 pub mod protect;
 pub(crate) mod role;
@@ -272,7 +273,10 @@ pub fn read_machine(
         let start = read_kernel(&mut keys, shared, memory.as_ref().ok());
         (start, MachineOptions::KERNEL)
     };
-    let machine = read_options(&mut keys, defaults);
+    let mut machine = read_options(&mut keys, defaults);
+    let variables = (has_firmware && role == Role::Guest)
+        .then(|| firmware::read_variables(&mut keys))
+        .flatten();
     let cloud = keys.table("cloud", role.cloud_heading());
     let virtio_console = keys.is_true("virtio_console", false);
     let entropy = keys.is_true("entropy", true);
@@ -288,6 +292,9 @@ pub fn read_machine(
     let policy = policy::read(&mut keys, &context);
     let span = keys.span.clone();
     let problems = keys.finish();
+    if role == Role::Guest {
+        machine.bus = pci::read_bus(machine.bus, &nic_tables, &disk_tables, problems);
+    }
 
     let shown = name.as_ref().map_or("", Name::as_str);
     let nics = read_nics(&nic_tables, shown, role, &seed, shared, problems);
@@ -323,7 +330,11 @@ pub fn read_machine(
             &mut Volumes::new()
         };
         let extras = Extras {
-            seed: cloud.and_then(|it| read_seed(&it, role, shared.folder, &pinned_seeds, problems)),
+            seed: cloud.and_then(|it| {
+                let files = (shared.folder, &shared.images);
+                read_seed(&it, role, files, &pinned_seeds, problems)
+            }),
+            variables,
             pinned_variables: pin.and_then(|it| it.variables.as_deref()),
             span,
         };

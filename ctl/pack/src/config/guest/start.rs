@@ -14,7 +14,7 @@ use crate::formats::content::Use;
 const EXAMPLE_KERNEL: &str = "kernel = \"Image\"";
 const EXAMPLE_INITRD: &str = "initrd = \"initramfs.cpio.gz\"";
 /// The least memory in which Debian's firmware starts, in MiB.
-const MIN_EDK2_MEMORY_MIB: u32 = 128;
+pub const MIN_EDK2_MEMORY_MIB: u32 = 128;
 
 /// What a guest starts from.
 pub struct Start {
@@ -41,17 +41,27 @@ pub fn read_kernel(
 
     let (kernel, kernel_text) = (kernel?, kernel_text?);
     let length = |number| u64::from(images.image(number).length);
-    let view = Kernel::new(images.head(kernel), length(kernel))
+    let view = (!images.is_held(kernel)).then(|| Kernel::new(images.head(kernel), length(kernel)));
+    let view = view
+        .transpose()
         .map_err(|error| note_kernel(keys, &kernel_text, &error))?;
     let (initrd, initrd_text) = (initrd?, initrd_text?);
     if let Some(memory) = memory {
-        let layout = view.layout(memory.value.bytes(), initrd.map(length));
-        if let Err(error) = layout {
-            let help = "give the guest more memory";
-            return Err(keys.problem(memory.span.clone(), error.to_string(), help));
+        let (bytes, initrd_bytes) = (memory.value.bytes(), initrd.map(length));
+        let obstacle = match &view {
+            Some(view) => view
+                .layout(bytes, initrd_bytes)
+                .err()
+                .map(|it| it.to_string()),
+            // Without the kernel's header, only the sizes can be compared.
+            None => (length(kernel) + initrd_bytes.unwrap_or(0) >= bytes)
+                .then(|| "its kernel and initrd do not fit into its memory".into()),
+        };
+        if let Some(message) = obstacle {
+            return Err(keys.problem(memory.span.clone(), message, "give the guest more memory"));
         }
     }
-    if view.pages() == Some(Pages::Kib16) {
+    if view.as_ref().and_then(|it| it.pages()) == Some(Pages::Kib16) {
         images.note(&format!(
             "{} wants pages of 16 KiB: a board whose cores have none, such as the \
              Raspberry Pi 4's Cortex-A72, does not start it",
@@ -61,7 +71,7 @@ pub fn read_kernel(
     let path = |text: Located<&str>| resolve(folder, text.value);
     Ok(Start {
         kernel,
-        kind: view.kind(),
+        kind: view.map_or(KernelKind::Flat, |it| it.kind()),
         kernel_path: path(kernel_text),
         initrd,
         initrd_path: initrd_text.map(path),

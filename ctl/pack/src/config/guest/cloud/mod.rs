@@ -16,6 +16,7 @@ use hearth_common::source::{Problem, resolve};
 use toml::de::DeTable;
 
 use crate::config::guest::role::Role;
+use crate::config::images::{FoundImage, Images};
 use crate::config::pins::PinnedSeeds;
 use crate::config::syntax::keys::{Keys, Located};
 use user_data::Settings;
@@ -35,11 +36,21 @@ const MAX_FILE_BYTES: u64 = DISK_BYTES / 2;
 pub(crate) fn read_seed(
     table: &Located<&DeTable<'_>>,
     role: Role,
-    folder: &Path,
+    (folder, images): (&Path, &Images),
     pinned: &PinnedSeeds,
     problems: &mut Vec<Problem>,
-) -> Option<Vec<u8>> {
+) -> Option<FoundImage> {
     let mut keys = Keys::of(table, role.cloud_heading(), problems);
+    if let Some(file) = keys.text("seed", "seed = \"seed.img\"") {
+        for key in ["user", "ssh_keys", "packages", "user_data"] {
+            keys.refuse(key, "a `seed` is used as it is: remove one of the two");
+        }
+        let path = resolve(folder, file.value);
+        let read = || read_file(&path, DISK_BYTES).map(|it| FoundImage::made(SEED_NAME, it));
+        let seed = keys.checked(file.span, images.held(&path).map_or_else(read, Ok));
+        keys.finish();
+        return seed;
+    }
     let mut user = keys
         .parsed("user", "user = \"anna\"", parse_user)
         .map(|it| it.value);
@@ -67,7 +78,7 @@ pub(crate) fn read_seed(
         )
     });
     keys.finish();
-    seed
+    seed.map(|it| FoundImage::made(SEED_NAME, it))
 }
 
 /// The user data for a table without a file: the first text if that gives the very seed that the guest has, so that a
@@ -121,7 +132,7 @@ fn parse_user(text: &str) -> Result<String, String> {
 
 /// User data need not be cloud-init's (Talos takes its own format), and may hold host keys on purpose.
 fn read_user_data(path: &Path) -> Result<Vec<u8>, String> {
-    let bytes = read_file(path)?;
+    let bytes = read_file(path, MAX_FILE_BYTES)?;
     match String::from_utf8_lossy(&bytes)
         .trim_start()
         .lines()
@@ -136,13 +147,13 @@ fn read_user_data(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-fn read_file(path: &Path) -> Result<Vec<u8>, String> {
+fn read_file(path: &Path, max_bytes: u64) -> Result<Vec<u8>, String> {
     let (shown, mut bytes) = (path.display(), Vec::new());
-    match File::open(path).and_then(|it| it.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)) {
+    match File::open(path).and_then(|it| it.take(max_bytes + 1).read_to_end(&mut bytes)) {
         Err(error) => Err(format!("cannot read {shown} ({error}): check the path")),
-        Ok(length) if length as u64 > MAX_FILE_BYTES => Err(format!(
+        Ok(length) if length as u64 > max_bytes => Err(format!(
             "{shown} has more than {} KiB: name a smaller file",
-            MAX_FILE_BYTES >> 10
+            max_bytes >> 10
         )),
         Ok(_) => Ok(bytes),
     }

@@ -18,7 +18,7 @@ pub fn public_keys(entry: &str, folder: &Path) -> Result<Vec<String>, String> {
         let path = resolve(folder, entry);
         (
             path.display().to_string(),
-            String::from_utf8_lossy(&super::read_file(&path)?).into_owned(),
+            String::from_utf8_lossy(&super::read_file(&path, super::MAX_FILE_BYTES)?).into_owned(),
         )
     };
     if is_private(&text) {

@@ -9,18 +9,27 @@ use hearth_common::source::Problem;
 use crate::config::guest::cloud::{DISK_BYTES, SEED_NAME};
 use crate::config::guest::disks::names::variables_name;
 use crate::config::guest::disks::new_volume::{NewVolume, VolumeOrigin};
-use crate::config::guest::disks::{Owner, PlannedDisk, Volumes};
+use crate::config::guest::disks::{Owner, PlannedDisk, Volumes, volume_name};
 use crate::config::guest::role::Role;
 use crate::config::images::{FoundImage, Images};
+use crate::config::syntax::keys::Keys;
 
 /// What those disks are made from.
 pub struct Extras<'a> {
     /// The seed's image.
-    pub seed: Option<Vec<u8>>,
+    pub seed: Option<FoundImage>,
+    /// The volume that the guest's table names for its variables.
+    pub variables: Option<Name>,
     /// The volume that has held the variables so far.
     pub pinned_variables: Option<&'a str>,
     /// Where the guest's table is.
     pub span: Range<usize>,
+}
+
+/// The `variables` of a guest, if it has a valid one.
+pub fn read_variables(keys: &mut Keys<'_, '_, '_>) -> Option<Name> {
+    let text = keys.text("variables", "variables = \"web-root-efivars\"")?;
+    Some(volume_name(keys, &text).ok()?.value)
 }
 
 /// Appends the seed, if there is one, and the variables, if the guest writes to any volume.
@@ -48,7 +57,9 @@ pub fn append(
         };
         disks.push(seed_disk(seed, images).ok_or_else(too_many)?);
     }
-    if let Some(variables) = variables_disk(disks, extras.pinned_variables, owner.role) {
+    if let Some(variables) =
+        variables_disk(disks, extras.variables, extras.pinned_variables, owner.role)
+    {
         if let Some((name, copies)) = variables.written_volume().zip(variables.copies())
             && !owner.claim(volumes, name, copies.into(), false)
         {
@@ -64,9 +75,9 @@ pub fn append(
     Ok(())
 }
 
-fn seed_disk(seed: Vec<u8>, images: &mut Images) -> Option<PlannedDisk> {
+fn seed_disk(seed: FoundImage, images: &mut Images) -> Option<PlannedDisk> {
     let backing = Backing::Ephemeral {
-        image: images.insert(FoundImage::made(SEED_NAME, seed))?,
+        image: images.insert(seed)?,
         size: DiskSize::holding(DISK_BYTES).ok()?,
         overlay: None,
     };
@@ -81,12 +92,19 @@ fn seed_disk(seed: Vec<u8>, images: &mut Images) -> Option<PlannedDisk> {
     })
 }
 
-/// The variables are named after the first writable volume, and stay with that one when the disks are reordered.
-fn variables_disk(disks: &[PlannedDisk], pinned: Option<&str>, role: Role) -> Option<PlannedDisk> {
+/// Unless they are `named`, the variables are called after the first writable volume, and stay with that one when the
+/// disks are reordered.
+fn variables_disk(
+    disks: &[PlannedDisk],
+    named: Option<Name>,
+    pinned: Option<&str>,
+    role: Role,
+) -> Option<PlannedDisk> {
     let candidates = disks
         .iter()
         .filter_map(|it| Some((it, variables_name(it.written_volume()?.as_str())?)));
     let (model, name): (_, Name) = candidates.min_by_key(|it| Some(it.1.as_str()) != pinned)?;
+    let name = named.unwrap_or(name);
     let volume = name.clone();
     let backing = match model.disk.backing {
         Backing::Replicated { rules, .. } => Backing::Replicated { volume, rules },

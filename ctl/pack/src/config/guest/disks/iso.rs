@@ -37,7 +37,7 @@ pub fn read_iso(
     let copies = keys.number("copies", 1..=REPLICAS as u32, EXAMPLE_COPIES);
     let path = keys.required_text("iso", EXAMPLE_ISO)?;
     let image = images.volume_image(keys, owner.folder, &path)?;
-    let serial = disk_serial(keys, owner.guest, given?, path.value, names)?;
+    let serial = disk_serial(keys, owner, given?, path.value, names)?;
 
     let derived = iso_name(
         model

@@ -63,6 +63,10 @@ pub fn read_disks(
                 );
             }
         }
+        if owner.role == Role::Guest {
+            keys.skip("pci");
+            keys.skip("serial");
+        }
         if let Role::Template { scales, .. } = owner.role {
             check_disposable(&mut keys, scales);
             keys.refuse("iso", "install in a [[guest]], and give the group a `template` that is made from its volume");
@@ -99,7 +103,25 @@ pub fn read_disks(
         }
     }
     check_copies(tables, &disks, problems);
+    check_serials(tables, &disks, problems);
     Ok(disks)
+}
+
+/// Notes a disk that has the serial of an earlier one.
+fn check_serials(
+    tables: &[Located<&DeTable<'_>>],
+    disks: &[PlannedDisk],
+    problems: &mut Vec<Problem>,
+) {
+    let mut serials = HashSet::new();
+    for (table, planned) in tables.iter().zip(disks) {
+        let serial = planned.disk.serial.as_str();
+        if !serials.insert(serial) {
+            let message = format!("this guest has another disk with the serial {serial}");
+            let help = "give one of them another `name` or `serial`";
+            problems.push(Problem::at(table.span.clone(), message, help));
+        }
+    }
 }
 
 /// Notes a volume on fewer boards than another: it would keep the guest on those, and the other's further copies would

@@ -127,7 +127,7 @@ pub fn read_disk(
     let Some(source) = image.as_ref().or(volume.as_ref()) else {
         return Err(no_source(keys, owner.role));
     };
-    let serial = given.and_then(|given| disk_serial(keys, owner.guest, given, source.value, names));
+    let serial = given.and_then(|given| disk_serial(keys, owner, given, source.value, names));
     let (backing, new_volume) = match &volume {
         None => {
             if keys.has("copies") {

@@ -5,6 +5,8 @@ use std::path::Path;
 
 use cluster_proto::manifest::{Name, Serial};
 
+use crate::config::guest::disks::Owner;
+use crate::config::guest::role::Role;
 use crate::config::images::digest;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
@@ -14,10 +16,11 @@ use crate::formats::image_store::Download;
 /// How much of its digest ends a name that is too long.
 const DIGEST_BYTES: usize = 4;
 
-/// The serial of a disk of `guest`. The disk is called as `given`, or else after `source`, its file or volume.
+/// A disk's `serial`, or else the one that its name gives. It is called as `given`, or else after `source`, its file or
+/// volume.
 pub fn disk_serial(
     keys: &mut Keys<'_, '_, '_>,
-    guest: &Name,
+    owner: &Owner<'_>,
     given: Option<Located<&str>>,
     source: &str,
     names: &mut HashSet<String>,
@@ -28,7 +31,15 @@ pub fn disk_serial(
     };
     let span = given.map_or(keys.span.clone(), |given| given.span);
     if names.insert(name.clone()) {
-        return serial(guest, &name).ok_or_else(|| {
+        if owner.role == Role::Guest
+            && let Some(text) = keys.optional_text("serial", "serial = \"web-root\"")?
+        {
+            let message = format!("\"{}\" cannot be a serial", text.value);
+            return Ok(keys
+                .accept(text.span, Serial::new(text.value), message)?
+                .value);
+        }
+        return derived_serial(owner.guest.as_str(), &name).ok_or_else(|| {
             keys.problem(
                 span,
                 format!("\"{name}\" makes no serial"),
@@ -50,7 +61,7 @@ fn label(path: &str) -> String {
 }
 
 /// `GUEST-DISK`, or as much of it as leaves room for a hyphen and eight digits of its SHA-256.
-fn serial(guest: &Name, disk: &str) -> Option<Serial> {
+pub fn derived_serial(guest: &str, disk: &str) -> Option<Serial> {
     Serial::new(&shortened(&format!("{guest}-{disk}"), Serial::MAX_BYTES)?).ok()
 }
 
@@ -93,10 +104,7 @@ mod tests {
 
     #[test]
     fn serials_are_short_and_tell_disks_apart() {
-        let of = |guest, disk| {
-            let guest = Name::new(guest).unwrap();
-            serial(&guest, disk).unwrap().as_str().to_string()
-        };
+        let of = |guest, disk| derived_serial(guest, disk).unwrap().as_str().to_string();
         assert_eq!(of("web", "root"), "web-root");
         let long = [
             of("a-rather-long-name", "root"),
