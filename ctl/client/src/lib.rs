@@ -53,8 +53,9 @@
 //! | … on load balancing | [`services`], [`groups`] |
 //! | … on any of these | [`why`] |
 //! | `queries` | [`status`], [`metrics`], [`inventory`] |
-//! | `workflows` for a guest | [`create`], [`clone`], [`save`], [`restore`] |
+//! | `workflows` for a guest | [`create`], [`edit`], [`clone`], [`save`], [`restore`] |
 //! | … for the cluster | [`startup`], [`apply`], [`upgrade`], [`backup`], [`kept_config`], [`settings`], [`managed`] |
+//! | … for its boards | [`membership`], [`renumber`] |
 
 // The integration tests share `fake`, so it calls this crate by its name.
 #[cfg(test)]
@@ -112,6 +113,7 @@ pub use workflows::apply;
 pub use workflows::backup;
 pub use workflows::clone;
 pub use workflows::create;
+pub use workflows::edit;
 pub use workflows::kept_config;
 pub use workflows::managed;
 pub use workflows::membership;

@@ -142,7 +142,7 @@ struct ImageOptions {
     no_save: bool,
 }
 
-fn mib(text: &str) -> Result<u32, String> {
+pub(super) fn mib(text: &str) -> Result<u32, String> {
     Unit::MIB.parse_option(text)
 }
 

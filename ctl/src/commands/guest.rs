@@ -1,13 +1,15 @@
 //! `hearth guest`.
 
 use clap::{Args, Subcommand};
+use hearth_client::edit::{Edit, show};
 use hearth_client::guests::lifecycle::{self, PowerAction, PowerRequest};
 use hearth_client::guests::shutdown::{ShutdownRequest, plan_shutdown};
 use hearth_client::{Plan as _, Result, Wait, managed, status};
 use hearth_common::report::EXIT_CODES;
 
+use super::execute::confirm_and_run;
 use super::{Output, Target, WaitOptions, console, execute};
-use super::{clone, create, policy, restore, save, snapshot, ssh};
+use super::{clone, create, edit, restore, save, snapshot, ssh};
 
 /// The limit of `--wait` without `--timeout`.
 const DEFAULT_TIMEOUT: Wait = Wait::Seconds(60);
@@ -18,7 +20,7 @@ const POWER_BUTTON: &str = "\
 The guest needs a program that handles the button, such as systemd-logind or acpid. The cluster repeats the press for \
 15 minutes, or until --force-after, even if this command has ended. `hearth guest start` withdraws the request.";
 
-/// Create, start, stop, snapshot and log in to guests.
+/// Create, change, start, stop, snapshot and log in to guests.
 #[derive(Args)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -31,6 +33,9 @@ enum Command {
     /// Show all guests.
     #[command(after_long_help = EXIT_CODES)]
     List(List),
+    /// Print a guest's table for cluster.toml, and its pending changes.
+    #[command(after_long_help = EXIT_CODES)]
+    Show(OneGuest),
     /// Start a guest.
     #[command(after_long_help = EXIT_CODES)]
     Start(Power),
@@ -49,16 +54,25 @@ enum Command {
     /// Wake a guest that has suspended itself (`systemctl suspend`).
     #[command(after_long_help = EXIT_CODES)]
     Wake(OneGuest),
-    /// Delete a stopped guest. Its volumes stay on the boards' disks until `hearth volume remove`.
+    /// Delete a stopped guest. Without --volumes, those stay on the boards' disks until `hearth volume remove`.
     #[command(after_long_help = EXIT_CODES)]
-    Delete(OneGuest),
+    Delete(Delete),
     /// Take a guest from Kubernetes, and leave it as it is. `hearth apply` can then take it over, or use its name.
     #[command(after_long_help = EXIT_CODES)]
     Release(OneGuest),
     Console(console::Arguments),
     Ssh(ssh::Arguments),
     Create(Box<create::Arguments>),
-    Set(policy::Arguments),
+    Set(Box<edit::Set>),
+    #[command(subcommand)]
+    Disk(edit::Disk),
+    #[command(subcommand)]
+    Nic(edit::Nic),
+    Eject(edit::Eject),
+    Rename(edit::Rename),
+    /// Drop the changes that wait for a guest's next start.
+    #[command(after_long_help = edit::long_help())]
+    Revert(OneGuest),
     Clone(clone::Arguments),
     Snapshot(snapshot::Snapshot),
     Rollback(snapshot::Rollback),
@@ -106,10 +120,25 @@ struct OneGuest {
     target: Target,
 }
 
+#[derive(Args)]
+struct Delete {
+    /// The guest.
+    guest: String,
+    /// Delete its volumes and their snapshots too, except those that another guest has. Its backups stay.
+    #[arg(long)]
+    volumes: bool,
+    /// Do not ask before that.
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    target: Target,
+}
+
 /// Runs a subcommand.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     match &arguments.command {
         Command::List(list) => list.target.query(status::guests),
+        Command::Show(OneGuest { guest, target }) => target.query(|client| show(client, guest)),
         Command::Start(options) => power(options, PowerAction::Start),
         Command::Shutdown(options) => press_button(options, false),
         Command::Reboot(options) => press_button(options, true),
@@ -118,23 +147,44 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
         Command::Wake(OneGuest { guest, target }) => {
             target.change(|client| Ok(Output::done(&lifecycle::wake(client, guest)?)))
         }
-        Command::Delete(OneGuest { guest, target }) => target.change(|client| {
-            let plan = lifecycle::plan_delete(client, guest)?;
-            Ok(Output::done(&plan.execute(client)?))
-        }),
+        Command::Delete(options) => delete(options),
         Command::Release(OneGuest { guest, target }) => {
             target.change(|client| Ok(Output::done(&managed::release(client, guest)?)))
         }
         Command::Ssh(arguments) => ssh::run(arguments),
         Command::Console(arguments) => console::run(arguments, json),
         Command::Create(arguments) => create::run(arguments),
-        Command::Set(arguments) => policy::run(arguments),
+        Command::Set(arguments) => arguments.run(),
+        Command::Disk(command) => command.run(),
+        Command::Nic(command) => command.run(),
+        Command::Eject(arguments) => arguments.run(),
+        Command::Rename(arguments) => arguments.run(),
+        Command::Revert(OneGuest { guest, target }) => {
+            edit::without_restart(target, guest, Edit::Revert)
+        }
         Command::Clone(arguments) => clone::run(arguments),
         Command::Snapshot(arguments) => arguments.run(),
         Command::Rollback(arguments) => arguments.run(),
         Command::Save(arguments) => save::run(arguments),
         Command::Restore(arguments) => restore::run(arguments),
     }
+}
+
+fn delete(options: &Delete) -> Result<Output> {
+    options.target.change(|client| {
+        if !options.volumes {
+            let plan = lifecycle::plan_delete(client, &options.guest)?;
+            return Ok(Output::done(&plan.execute(client)?));
+        }
+        let plan = lifecycle::plan_delete_with_volumes(client, &options.guest)?;
+        confirm_and_run(
+            client,
+            plan,
+            "Delete the guest and its data?",
+            options.yes,
+            Output::done,
+        )
+    })
 }
 
 fn press_button(options: &PowerButton, reboot: bool) -> Result<Output> {

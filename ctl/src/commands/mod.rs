@@ -13,6 +13,7 @@ pub mod config;
 mod confirm;
 mod console;
 mod create;
+mod edit;
 pub mod events;
 mod execute;
 pub mod group;

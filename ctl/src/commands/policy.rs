@@ -1,28 +1,7 @@
-//! `hearth guest set`, and the options that it shares with `hearth guest create`.
+//! The options that `hearth guest set` and `hearth guest create` share.
 
-use hearth_client::policy::{NO_CHECK, Policy, SetPolicyRequest, plan_set_policy};
-use hearth_client::{Plan as _, Result};
-use hearth_common::report::EXIT_CODES;
+use hearth_client::policy::{NO_CHECK, Policy};
 use hearth_common::units::Unit;
-
-use super::{Output, Target};
-
-const ABOUT: &str = "\
-What you leave out stays as it is. If the guest is in cluster.toml, change it there too, or the next `hearth apply` \
-undoes this.";
-
-/// Change a guest's failover delay or check, without a restart.
-#[derive(clap::Args)]
-#[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
-pub struct Arguments {
-    /// The guest, or a group. A member stands for its whole group.
-    #[arg(requires = "PolicyOptions")]
-    guest: String,
-    #[command(flatten)]
-    target: Target,
-    #[command(flatten)]
-    policy: PolicyOptions,
-}
 
 /// The options that say how the cluster reacts to a guest's trouble.
 #[derive(clap::Args)]
@@ -75,16 +54,4 @@ fn milliseconds(text: &str) -> Result<u32, String> {
         Ok(_) => Unit::MILLISECONDS.parse_option(&format!("{text}s")),
         Err(_) => Unit::MILLISECONDS.parse_option(text),
     }
-}
-
-pub fn run(arguments: &Arguments) -> Result<Output> {
-    let request = SetPolicyRequest {
-        guest: arguments.guest.clone(),
-        policy: arguments.policy.given(),
-    };
-    arguments.target.change(|client| {
-        Ok(Output::done(
-            &plan_set_policy(client, &request)?.execute(client)?,
-        ))
-    })
 }

@@ -12,7 +12,7 @@ Another board, the standby, keeps a copy of the guest. If the guest's board is l
 of rebooting. Without an option, the command shows the guest's protection.
 --on and --snapshot wait until the standby is ready. If there can be none, they say why, and the exit code is 1. The \
 setting stays in effect then, as it does after Ctrl-C: the guest gets a standby as soon as it can.
-Also write `protect = \"memory\"` or `\"snapshot\"` under its [[guest]] in cluster.toml, or the next `hearth apply` \
+For a guest of cluster.toml, `hearth guest set GUEST --protect memory` also changes the file. Otherwise `hearth apply` \
 undoes this.";
 
 /// Let a guest survive the loss of its board without a reboot.

@@ -4,6 +4,7 @@ use std::fmt;
 
 use hearth_client::Done;
 use hearth_client::boards::log::LogExcerpt;
+use hearth_client::edit::{Edited, GuestSettings};
 use hearth_client::guests::console::ConsoleOutput;
 use hearth_client::metrics::Metrics;
 use hearth_client::protection::ProtectionReport;
@@ -15,6 +16,23 @@ impl Render for Done {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.done)?;
         write_lines(f, "  ", &self.waits_for)
+    }
+}
+
+impl Render for Edited {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", self.done)
+    }
+}
+
+/// All of it is TOML, so that it can be appended to a configuration.
+impl Render for GuestSettings {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.pending.is_empty() {
+            writeln!(f, "# Pending until its next start:")?;
+            write_lines(f, "#   ", &self.pending)?;
+        }
+        write!(f, "{}", self.table)
     }
 }
 

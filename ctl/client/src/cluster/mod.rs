@@ -2,6 +2,7 @@
 
 pub(crate) mod bulk;
 pub mod connection;
+pub(crate) mod devices;
 pub(crate) mod standalone;
 pub mod submit;
 pub(crate) mod upload;

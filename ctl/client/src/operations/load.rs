@@ -4,22 +4,32 @@ use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-use cluster_proto::state::types::GuestPolicy;
+use cluster_proto::manifest::{Digest, Image};
+use cluster_proto::state::types::{self, GuestPolicy};
 use hearth_common::source::Source;
 use hearth_pack as pack;
-use hearth_pack::{GuestFiles, Lock};
+use hearth_pack::{FullClusterState, GuestFiles, Lock};
+use toml_edit::{ArrayOfTables, DocumentMut, Table};
 
 use crate::operations::firmware::pins;
-use crate::{CancelToken, Client, Error, Meter, Result};
+use crate::plan::executor::refusal;
+use crate::{CancelToken, Client, Code, Error, Meter, Result};
+
+/// The tables of `cluster.toml` that a guest's own depends on.
+const CLUSTER_TABLES: [&str; 3] = ["cluster", "board", "witness"];
 
 /// Reads the client's configuration file. Remarks on its images are left in the result, because an operation reads it
 /// for the plan and again for the execution, and should report them once.
 ///
 /// Guests keep the firmware and UUID that they have in the cluster, unless the file names others.
 pub fn load_configuration(client: &mut Client) -> Result<(pack::Plan, Lock)> {
-    let pinned = client.view().and_then(|view| pins::record(client, &view));
+    let source = Source::read(&client.config().path)?;
+    let pinned = client.view().and_then(|view| {
+        pins::record(client, &view)?;
+        pins::fetch_named(client, &view, &source.text)
+    });
     // The file's mistakes are reported even if no board answers.
-    let loaded = check_configuration(client, &Source::read(&client.config().path)?)?;
+    let loaded = check_configuration(client, &source)?;
     pinned.map(|()| loaded)
 }
 
@@ -27,6 +37,52 @@ pub fn load_configuration(client: &mut Client) -> Result<(pack::Plan, Lock)> {
 pub fn check_configuration(client: &Client, source: &Source) -> Result<(pack::Plan, Lock)> {
     let observer: Arc<dyn pack::Observer> = Collector::new(client);
     Ok(pack::load_source(source, &observer)?)
+}
+
+/// The same with this lock. A file that is named after the digest of an image in `state` stands for that image.
+pub fn check_held(
+    client: &Client,
+    source: &Source,
+    lock: &Lock,
+    state: &FullClusterState,
+) -> Result<pack::Plan> {
+    let image = |it: &types::Image| Image {
+        digest: Digest(it.digest),
+        length: u32::try_from(it.size).unwrap_or(u32::MAX),
+        // Only a package needs it.
+        crc32c: 0,
+    };
+    let held = Vec::from_iter(state.images.iter().map(image));
+    let observer: Arc<dyn pack::Observer> = Collector::new(client);
+    Ok(pack::load_held(source, lock, &held, &observer)?)
+}
+
+/// A configuration as a document that can be edited.
+pub fn document_of(source: &Source) -> Result<DocumentMut> {
+    let mistakes = |_| Code::Configuration.error(format!("{} has mistakes", source.path.display()));
+    source.text.parse().map_err(mistakes)
+}
+
+/// A configuration that has the client's cluster and boards, and this guest.
+pub fn with_only_guest(client: &Client, guest: Table) -> Result<Source> {
+    let source = Source::read(&client.config().path)?;
+    let mut document = document_of(&source)?;
+    document.retain(|key, _| CLUSTER_TABLES.contains(&key));
+    document["guest"] = ArrayOfTables::from_iter([guest]).into();
+    Ok(Source {
+        text: document.to_string(),
+        ..source
+    })
+}
+
+/// The lines of a configuration that nobody has written would only confuse.
+pub fn without_lines(error: Error) -> Error {
+    if error.problems.is_empty() {
+        return error;
+    }
+    let problems = error.problems.iter();
+    let texts = problems.map(|it| format!("{}: {}", it.message, it.help));
+    refusal(Code::InvalidRequest, Vec::from_iter(texts).join("; "))
 }
 
 /// Reads a single `[[guest]]` table. Also returns the remarks on its images.

@@ -1,10 +1,6 @@
 //! Tells a plan's guests, groups and services from others that have taken their names since.
 //!
-//! They have no unique identifiers, but the cluster records an event whenever one is created. A plan keeps the log
-//! index at which it was made, in [`Loss::last_start`].
-
-use cluster_proto::limits::EVENTS;
-use cluster_proto::state::types::EventKind;
+//! A plan keeps the log index at which it was made in [`Loss::last_start`], to compare with [`ClusterView::named_at`].
 
 use super::loss::{Loss, LossKind};
 use crate::{Client, ClusterView, Code, Result};
@@ -13,21 +9,12 @@ use crate::{Client, ClusterView, Code, Result};
 pub(super) struct Identity {
     /// The view's log index.
     seen_at: u64,
-    /// The latest log index at which one of them may have been created, and its name.
+    /// The latest log index at which one of them may have got its name, and that name.
     newest: Option<(u64, String)>,
 }
 
 impl Identity {
     pub fn of(view: &ClusterView, losses: &[Loss]) -> Self {
-        let events = || view.state.events.iter();
-        // A full list may have dropped any earlier creation.
-        let oldest = events()
-            .nth(EVENTS - 1)
-            .and(events().map(|it| it.index.0).min());
-        let created_at = |name: &str| {
-            let creations = events().filter(|it| is_creation(it.what) && it.name == name);
-            creations.map(|it| it.index.0).max().or(oldest)
-        };
         let names = losses
             .iter()
             .filter(|it| is_known_by_name(it))
@@ -35,7 +22,7 @@ impl Identity {
         Self {
             seen_at: view.state.index.0,
             newest: names
-                .filter_map(|it| Some((created_at(it)?, it.clone())))
+                .filter_map(|it| Some((view.named_at(it)?, it.clone())))
                 .max(),
         }
     }
@@ -70,16 +57,6 @@ impl Client {
             ))),
         }
     }
-}
-
-fn is_creation(event: EventKind) -> bool {
-    matches!(
-        event,
-        EventKind::Created
-            | EventKind::MemberAdded
-            | EventKind::GroupCreated
-            | EventKind::ServiceCreated
-    )
 }
 
 /// False for what has an ID or a fingerprint of its own, or is not in the cluster.

@@ -4,6 +4,7 @@ pub mod apply;
 pub mod backup;
 pub mod clone;
 pub mod create;
+pub mod edit;
 pub mod kept_config;
 pub mod managed;
 pub mod membership;

@@ -58,18 +58,23 @@ function Volumes({ guest, list }) {
     <td>${isOperator() && html`<div class="buttons">
       <${Action} kind="small" label="Check ${name}"
         onClick=${() => perform("POST", path`/volumes/${name}/check`)}>Check<//>
-      ${!read_only && !name.endsWith("-efivars") && html`<${Prompt} kind="small" label="Grow" title="Grow ${name}"
-        onSubmit=${(/** @type {Fields} */ { gib }) =>
-          perform("POST", path`/volumes/${name}/grow`, { bytes: Math.ceil(Number(gib) * GIB) })}>
-        <${Input} label="New size in GiB" name="gib" type="number" step="any" min=${bytes / GIB} required
-          hint="It has ${size(bytes)} now, and can never shrink. Grow the file system inside the guest afterwards." />
-      <//>`}
+      ${!read_only && !name.endsWith("-efivars") && html`<${GrowVolume} name=${name} bytes=${bytes} />`}
     </div>`}</td>
   </tr>`;
   return html`
     ${list.without.length > 0 && html`<${Problem} tone="warn"
       text="The copy on ${listed(list.without)} is out of reach." />`}
     <${Table} label="Volumes" columns=${["Name", "Size", "Used", "Copies", ""]}>${[...volumes.values()].map(row)}<//>`;
+}
+
+/** @param {{ name: string, bytes: number }} props */
+export function GrowVolume({ name, bytes }) {
+  const grow = (/** @type {Fields} */ { gib }) =>
+    perform("POST", path`/volumes/${name}/grow`, { bytes: Math.ceil(Number(gib) * GIB) });
+  return html`<${Prompt} kind="small" label="Grow" title="Grow ${name}" onSubmit=${grow}>
+    <${Input} label="New size in GiB" name="gib" type="number" step="any" min=${bytes / GIB} required
+      hint="It has ${size(bytes)} now, and can never shrink. Grow the file system inside the guest afterwards." />
+  <//>`;
 }
 
 /** @param {{ guest: Guest }} props */

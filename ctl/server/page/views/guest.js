@@ -9,9 +9,10 @@ import {
   Action, Badge, Empty, Heading, Input, NAME_INPUT, Problem, Progress, Select, boardLink,
 } from "../parts/basics.js";
 import { Dialog, Menu, Prompt } from "../parts/dialog.js";
-import { isOperator, operatesCluster } from "../store.js";
+import { isAdmin, isOperator, operatesCluster } from "../store.js";
 import { GuestBackups } from "./guest-backups.js";
 import { GuestConsole } from "./guest-console.js";
+import { GuestSettings } from "./guest-settings.js";
 import { GuestStorage } from "./guest-storage.js";
 import { GuestSummary } from "./guest-summary.js";
 
@@ -31,6 +32,7 @@ export function GuestView({ status, name, tab = "" }) {
     ...(isOperator() ? [{ id: "console", label: "Console", view: GuestConsole }] : []),
     { id: "storage", label: "Storage", view: GuestStorage },
     { id: "backups", label: "Backups", view: GuestBackups },
+    ...(isOperator() ? [{ id: "settings", label: "Settings", view: GuestSettings }] : []),
   ];
   const shown = tabs.find((it) => it.id === tab) ?? tabs[0];
   const subtitle = html`<${Badge} ...${guestCondition(guest)} />
@@ -75,6 +77,7 @@ function Migration({ guest }) {
 /** @param {{ guest: Guest, status: ClusterStatus }} props */
 function GuestActions({ guest, status }) {
   const [isCloning, setCloning] = useState(false);
+  const [isDeleting, setDeleting] = useState(false);
   const base = path`/guests/${guest.name}`;
   const act = (/** @type {string} */ verb) => () => perform("POST", `${base}/${verb}`);
   const isRunning = guest.phase_id === "running";
@@ -88,8 +91,10 @@ function GuestActions({ guest, status }) {
     setCloning(false);
     await perform("POST", `${base}/clone`, { name });
   };
-  const remove = async () => {
-    if ((await perform("DELETE", base)) && location.hash.startsWith(`#${base}`)) location.hash = "#/guests";
+  const remove = async (/** @type {Fields} */ { volumes }) => {
+    setDeleting(false);
+    const isDone = await perform("DELETE", base, { volumes: !!volumes });
+    if (isDone && location.hash.startsWith(`#${base}`)) location.hash = "#/guests";
   };
   return html`
     ${guest.wanted === "stopped" && html`<${Action} kind="primary" icon="play" onClick=${act("start")}>Start<//>`}
@@ -109,10 +114,16 @@ function GuestActions({ guest, status }) {
       ${operatesCluster() && html`<${Action} onClick=${() => setCloning(true)}>Clone<//>`}
       <${Action} kind="risky" disabled=${isStopped} onClick=${act("restart")}>Force restart<//>
       <${Action} kind="risky" disabled=${isStopped} onClick=${act("stop")}>Force stop<//>
-      ${operatesCluster() && html`<${Action} kind="risky" disabled=${!isStopped} onClick=${remove}>
+      ${operatesCluster() && html`<${Action} kind="risky" disabled=${!isStopped}
+        onClick=${() => (isAdmin() ? setDeleting(true) : remove({}))}>
         ${isStopped ? "Delete" : "Delete (stop it first)"}
       <//>`}
     <//>
+    ${isDeleting && html`<${Dialog} title="Delete ${guest.name}?" verb="Delete" kind="risky"
+      onSubmit=${remove} onCancel=${() => setDeleting(false)}>
+      <p>Its backups stay. Its volumes stay too, with their snapshots, unless you choose otherwise.</p>
+      <label class="check"><input type="checkbox" name="volumes" /><span>Delete its volumes too</span></label>
+    <//>`}
     ${isCloning && html`<${Dialog} title="Clone ${guest.name}" verb="Clone"
       onSubmit=${clone} onCancel=${() => setCloning(false)}>
       <p>The clone gets its own addresses, and starts from the present contents of the volumes. No data is copied.</p>

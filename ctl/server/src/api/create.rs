@@ -319,7 +319,7 @@ fn without_nulls(mut table: Value) -> Value {
     table
 }
 
-fn path_text(path: Option<PathBuf>) -> Option<String> {
+pub fn path_text(path: Option<PathBuf>) -> Option<String> {
     path.map(|it| it.display().to_string())
 }
 

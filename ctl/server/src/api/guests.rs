@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::images::Produced;
 use super::{LONG_WAIT, SHORT_WAIT};
 use crate::access::Access::{Cluster, Guest};
-use crate::access::Role::{Operator, Viewer};
+use crate::access::Role::{Admin, Operator, Viewer};
 use crate::error::ApiResult;
 use crate::http::{Route, route};
 use crate::images::ImageDigest;
@@ -23,6 +23,15 @@ use crate::tasks::Job;
 #[serde(deny_unknown_fields)]
 struct OneGuest {
     guest: String,
+}
+
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct DeleteGuest {
+    guest: String,
+    /// Delete its volumes and their snapshots too, which needs an admin.
+    #[serde(default)]
+    volumes: bool,
 }
 
 /// Asks to resume a guest from a saved one.
@@ -76,7 +85,9 @@ fn power_routes() -> Vec<Route> {
         route("delete_guest", "DELETE /guests/{guest}")
             .task(Cluster(Operator), delete)
             .summary("Delete guest {guest}")
-            .description("It must be stopped. Its volumes stay."),
+            .description(
+                "It must be stopped. Its volumes stay, unless the request says `volumes`.",
+            ),
     ]
 }
 
@@ -155,7 +166,12 @@ fn press_button(job: &mut Job, request: ShutdownRequest) -> ApiResult<Done> {
     job.run(plan)
 }
 
-fn delete(job: &mut Job, OneGuest { guest }: OneGuest) -> ApiResult<Done> {
+fn delete(job: &mut Job, DeleteGuest { guest, volumes }: DeleteGuest) -> ApiResult<Done> {
+    if volumes {
+        job.who.require(Admin, "deleting volumes")?;
+        let plan = lifecycle::plan_delete_with_volumes(&mut job.client, &guest)?;
+        return job.run(plan);
+    }
     let plan = lifecycle::plan_delete(&mut job.client, &guest)?;
     // The cluster would refuse too, but only after the confirmation.
     let view = job.client.view()?;

@@ -44,6 +44,7 @@ pub fn routes() -> Vec<Route> {
         tasks::routes,
         guests::routes,
         create::routes,
+        settings::routes,
         console::routes,
         boards::routes,
         volumes::routes,

@@ -29,7 +29,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "confirm_task cancel_task start_guest stop_guest restart_guest shut_down_guest reboot_guest wake_guest \
          migrate_guest cancel_migration protect_guest take_snapshot delete_snapshot roll_back save_guest console \
          console_output export_volume diff_volume check_volume grow_volume set_copies move_copy list_images \
-         download_image delete_image back_up_guest try_restore restore_backup",
+         download_image delete_image back_up_guest try_restore restore_backup get_settings",
     ),
     (
         "operator",
@@ -37,6 +37,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "delete_guest scale_guest restore_guest create_guest create_kernel_guest clone_guest drain_board undrain_board \
          arm disarm set_balance rebalance lab_kill lab_restart lab_cut lab_heal create_volume copy_volume upload_image \
          add_template delete_template create_service delete_service set_group delete_group set_guest_policy \
+         change_settings add_disk remove_disk eject_iso add_nic remove_nic rename_guest revert_guest \
          check_image",
     ),
     (
@@ -255,6 +256,31 @@ fn trunks_and_volumes_that_are_not_new_need_an_admin() {
         json!([{ "volume": "new", "size_mib": 1 }]),
     );
     operator.does("POST /kernel-guests", own);
+    operator.does("POST /guests/own/disks", json!({ "size_mib": 1 }));
+    for (request, body, why) in [
+        (
+            "POST /guests/own/disks",
+            json!({ "volume": "orphan" }),
+            "a disk's volume",
+        ),
+        (
+            "POST /guests/own/nics",
+            json!({ "nic": { "trunk": true } }),
+            "a trunk",
+        ),
+        (
+            "DELETE /guests/own",
+            json!({ "volumes": true }),
+            "deleting volumes",
+        ),
+        (
+            "POST /guests/db/rename",
+            json!({ "name": "sql" }),
+            "a guest of cluster.toml",
+        ),
+    ] {
+        operator.change(request, body).refused(403, why);
+    }
     admin.does(
         "POST /kernel-guests",
         guest(&admin, "router", "nics", json!([{ "trunk": true }])),

@@ -1,5 +1,6 @@
 //! The web page in Chromium, and the API under a fuzzer. The scripts are in `tests/page`.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -50,6 +51,11 @@ fn obey(site: &mut Site, order: &[&str]) -> String {
     match *order {
         ["token", ref words @ ..] => return site.tokens(words).trim().into(),
         ["typed"] => return json!(String::from_utf8(site.boards.typed()).unwrap()).to_string(),
+        ["configuration"] => {
+            let text = std::fs::read_to_string(site.boards.path("cluster.toml"));
+            return json!(text.unwrap()).to_string();
+        }
+        ["volumes"] => return volume_names(site),
         ["off", "all"] => NAMES.iter().for_each(|it| site.boards.off(it)),
         ["on", "all"] => NAMES.iter().for_each(|it| site.boards.on(it)),
         ["off", board] => site.boards.off(board),
@@ -61,6 +67,14 @@ fn obey(site: &mut Site, order: &[&str]) -> String {
         _ => panic!("unknown order {order:?}"),
     }
     "done".into()
+}
+
+/// The names of the volumes on all boards, in alphabetical order.
+fn volume_names(site: &Site) -> String {
+    let cluster = site.boards.lock();
+    let disks = cluster.boards.iter().filter_map(|it| it.disk.as_ref());
+    let names = BTreeSet::from_iter(disks.flat_map(|it| it.volumes.keys().cloned()));
+    Vec::from_iter(names).join(" ")
 }
 
 /// Has guests say [`MARKUP`] on their consoles and by their agents, and boards in their logs and errors.
@@ -144,6 +158,12 @@ fn backups_and_notifications_are_set_up_and_what_a_guest_has_left_is_cleared_awa
         }
         _ => panic!("unknown order {order:?}"),
     });
+}
+
+#[test]
+fn a_guest_is_changed_renamed_and_deleted_with_its_volumes() {
+    let mut site = Site::start();
+    drive(&mut site, "change-guest.js");
 }
 
 #[test]

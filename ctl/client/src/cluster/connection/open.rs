@@ -51,6 +51,12 @@ impl Client {
         Ok(())
     }
 
+    /// Reads again what the configuration and its lock say of guests. The boards must be the same.
+    pub(crate) fn reload_outline(&mut self) -> Result<()> {
+        self.outline = self.config.source.outline()?;
+        Ok(())
+    }
+
     /// Reads the cluster state without `cluster.lock`, which holds the boards' numbers. A board answers only to its
     /// own number, so one address after another is greeted under all of them.
     ///

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use cluster_proto::client::{Question, gather};
-use cluster_proto::guest_from_state::guest_definition;
 use cluster_proto::ids::{BoardId, BoardSet, Era, GuestId, GuestSet};
+use cluster_proto::limits::EVENTS;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
 use cluster_proto::state::page::Cursor;
@@ -17,6 +17,7 @@ use hearth_pack::FullClusterState;
 
 use super::release::QUERIES_SINCE;
 use super::{Response, TIMEOUT};
+use crate::cluster::devices::{devices_of, ram_mib};
 use crate::{Client, Code, Result};
 
 /// How often a read of the cluster state starts over because the state has changed between its pages.
@@ -155,27 +156,44 @@ impl ClusterView {
     /// Whether the guest of this name may be another than in an `earlier` view, or has got a board since then.
     pub fn has_new_instance(&self, name: &str, earlier: &Self) -> bool {
         let is_owned = |view: &Self| view.guest_named(name).is_ok_and(|id| view.is_owned(id));
-        let mut later = self
-            .state
-            .events
-            .iter()
-            .filter(|it| it.index > earlier.state.index);
-        // If all events are later ones, some of them may have been dropped.
-        let is_complete = self
-            .state
-            .events
-            .iter()
-            .any(|it| it.index <= earlier.state.index);
         self.era != earlier.era
-            || !is_complete
-            || later.any(|it| it.what == EventKind::Created && it.name == name)
+            || self.named_at(name) > Some(earlier.state.index.0)
             || is_owned(self) && !is_owned(earlier)
+    }
+
+    /// The latest log index at which a guest, group or service may have got this name, by its creation or a rename.
+    /// They have no unique identifiers, so this is what tells one from an earlier one of its name.
+    pub(crate) fn named_at(&self, name: &str) -> Option<u64> {
+        let events = Vec::from_iter(self.state.events.iter());
+        let is_naming = |at: &usize| match events[*at].what {
+            _ if events[*at].name != name => false,
+            EventKind::Created
+            | EventKind::MemberAdded
+            | EventKind::GroupCreated
+            | EventKind::ServiceCreated => true,
+            EventKind::Revised => {
+                let previous = events[..*at]
+                    .iter()
+                    .rfind(|it| it.guest == events[*at].guest);
+                previous.is_none_or(|it| it.name != name)
+            }
+            _ => false,
+        };
+        // A full list may have dropped any earlier event.
+        let oldest = (events.len() == EVENTS).then_some(0);
+        let at = (0..events.len()).rfind(is_naming).or(oldest)?;
+        Some(events[at].index.0)
     }
 
     /// The memory that a guest sees, without its flash and overlays. It is 0 if there is no such guest.
     pub(crate) fn ram_mib(&self, guest: GuestId) -> u32 {
-        let total = self.state.guest(guest).map_or(0, |it| it.spec.memory_mib);
-        guest_definition(&self.state, guest).map_or(total, |it| it.guest.memory.get())
+        let (machine, devices) = (
+            self.state.machine_options(guest),
+            devices_of(&self.state, guest),
+        );
+        self.state
+            .guest(guest)
+            .map_or(0, |it| ram_mib(&it.spec, machine, &devices))
     }
 
     /// Whether a guest's group is about to delete it.

@@ -6,12 +6,13 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
 use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Lock, Pin, Uuid};
 
-use super::download::download;
+use super::download::{download, download_to};
 use super::{FIRMWARE_NAME, digests, seed_of};
 use crate::cluster::standalone::{find_guest, is_standalone};
 use crate::operations::guests::lost_images::is_held;
 use crate::operations::lock;
-use crate::{Client, ClusterView, Code, Result};
+use crate::operations::partial_file::{Access, PartialFile};
+use crate::{Client, ClusterView, Code, Error, Result};
 
 /// Records what the cluster has, so that a configuration which leaves it open asks for no change.
 pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
@@ -58,6 +59,24 @@ pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
     record_seeds(&mut lock, view);
     if lock != before {
         lock.write(&path)?;
+    }
+    Ok(())
+}
+
+/// Fetches the images that the text of a configuration names in the store, as `hearth guest show` writes them.
+pub fn fetch_named(client: &mut Client, view: &ClusterView, text: &str) -> Result<()> {
+    let store = FirmwareStore::beside(&client.config().path);
+    for image in view.state.images.iter() {
+        let sha256 = Digest(image.digest).to_string();
+        let path = store.path(&sha256);
+        if !text.contains(&format!(".firmware/{sha256}")) || path.exists() {
+            continue;
+        }
+        let folder = path.with_file_name("");
+        std::fs::create_dir_all(&folder).map_err(|error| Error::file("create", &folder, error))?;
+        let mut file = PartialFile::create(&path, Access::Owner)?;
+        download_to(client, view, &image.digest, file.file()?)?;
+        file.finish()?;
     }
     Ok(())
 }

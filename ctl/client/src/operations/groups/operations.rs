@@ -16,6 +16,7 @@ use crate::cluster::connection::{parse_name, require_services, template_name};
 use crate::cluster::submit::rehearse;
 use crate::cluster::words;
 use crate::operations::guests::addresses::LearnedAddressTable;
+use crate::operations::guests::addresses::kernel_address;
 use crate::plan::batch::Batch;
 use crate::{ClusterView, Code, Loss, LossKind, Result, Wait, WithCode as _};
 
@@ -146,9 +147,11 @@ impl Planner<'_> {
             summary += "\nthey do not inherit its address: they need --addresses, or your network's DHCP server";
         }
         let command_line = view.state.guest(guest).map(|it| &it.spec.command_line);
-        if let Some(word) = command_line.and_then(|it| fixed_address(it)) {
+        if let Some(fixed) = command_line.and_then(|it| kernel_address(it)) {
+            let address = std::net::Ipv4Addr::from(fixed.address);
             summary += &format!(
-                "\nthey all inherit `{word}` from its command line, and so share one address: copy a guest without that"
+                "\nthey all inherit `ip={address}` from its command line, and so share one address: \
+                 copy a guest without it"
             );
         }
         let template = Template::Copy { guest };
@@ -324,13 +327,6 @@ impl Planner<'_> {
 fn subnet(nic: &NicAddress) -> (u64, u8) {
     let address = u64::from(u32::from_be_bytes(nic.address));
     (address << nic.prefix >> u32::BITS, nic.prefix)
-}
-
-/// The word with which a command line gives its guest a static address, if it does.
-pub(super) fn fixed_address(command_line: &str) -> Option<&str> {
-    let is_address = |value: &str| value.starts_with(|it: char| it.is_ascii_digit());
-    let mut words = command_line.split_whitespace();
-    words.find(|it| it.strip_prefix("ip=").is_some_and(is_address))
 }
 
 /// A group's size and addresses in words.

@@ -100,13 +100,17 @@ fn up_and_upgrade_wait_only_for_back_ends_that_should_come_back() {
 
 #[test]
 fn only_a_static_address_on_a_command_line_is_warned_of() {
-    use super::operations::fixed_address;
+    use crate::operations::guests::addresses::kernel_address;
 
-    assert_eq!(
-        fixed_address("quiet ip=10.7.0.11/24"),
-        Some("ip=10.7.0.11/24")
-    );
+    for (line, prefix) in [
+        ("quiet ip=10.7.0.11/16", 16),
+        ("ip=10.7.0.11:::255.0.0.0", 8),
+        ("ip=10.7.0.11", 24),
+    ] {
+        let found = kernel_address(line).map(|it| (it.address, it.prefix));
+        assert_eq!(found, Some(([10, 7, 0, 11], prefix)), "{line}");
+    }
     for harmless in ["", "ip=dhcp", "ip=:::::eth0:dhcp", "skip=1"] {
-        assert_eq!(fixed_address(harmless), None, "{harmless}");
+        assert_eq!(kernel_address(harmless), None, "{harmless}");
     }
 }

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::ops::RangeInclusive;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
+use cluster_proto::manifest::NicAddress;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::balancing::LearnedAddresses;
 use cluster_proto::wire::codec::whole;
@@ -16,6 +17,29 @@ use crate::{Client, ClusterView, Result};
 
 /// How often a board is asked. A missing answer would let a clash of addresses pass unnoticed.
 const ATTEMPTS: usize = 5;
+/// The prefix length that is assumed for an `ip=` without one.
+const DEFAULT_PREFIX: u8 = 24;
+
+/// The static address on a kernel's command line: Linux's `ip=ADDRESS:SERVER:GATEWAY:NETMASK:…`, or `ip=ADDRESS/24`.
+pub(crate) fn kernel_address(command_line: &str) -> Option<NicAddress> {
+    let mut words = command_line.split_whitespace();
+    let fields = Vec::from_iter(words.find_map(|it| it.strip_prefix("ip="))?.split(':'));
+    let field = |index: usize| fields.get(index)?.parse::<Ipv4Addr>().ok();
+    let (address, prefix) = match fields[0].split_once('/') {
+        Some((address, prefix)) => (address, Some(prefix.parse().ok()?)),
+        None => (
+            fields[0],
+            field(3).map(|mask| mask.to_bits().leading_ones() as u8),
+        ),
+    };
+    let settings = NicAddress {
+        address: address.parse::<Ipv4Addr>().ok()?.octets(),
+        prefix: prefix.filter(|it| *it > 0).unwrap_or(DEFAULT_PREFIX),
+        gateway: field(2).map(|it| it.octets()),
+        dns: Default::default(),
+    };
+    settings.is_valid().then_some(settings)
+}
 
 /// How an address is known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

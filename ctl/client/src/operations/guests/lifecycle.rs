@@ -5,10 +5,11 @@ use std::time::Duration;
 use cluster_proto::ids::GuestId;
 use cluster_proto::placement::fits_elsewhere;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::state::types::{Operation, Phase, Wanted};
+use cluster_proto::state::types::{Manager, Operation, Phase, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::own_volumes::OwnVolumes;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::listed;
@@ -161,7 +162,7 @@ impl Request for Power {
     }
 }
 
-/// The deletion of a stopped guest. Its volumes stay on the boards' disks.
+/// The deletion of a stopped guest. Its volumes stay on the boards' disks, unless it was planned with them.
 #[derive(Debug)]
 pub struct DeleteGuestPlan(Planned<DeleteGuest>);
 
@@ -170,6 +171,7 @@ struct DeleteGuest {
     name: String,
     /// Whether it was stopped when the plan was made.
     was_stopped: bool,
+    with_volumes: bool,
 }
 
 /// Plans to delete a guest.
@@ -177,9 +179,22 @@ struct DeleteGuest {
 /// # Errors
 /// There is no such guest, it is a running member of a group, or no board answers.
 pub fn plan_delete(client: &mut Client, name: &str) -> Result<DeleteGuestPlan> {
+    plan_deletion(client, name, false)
+}
+
+/// Plans to delete a guest, and those of its volumes that no other guest has, with their snapshots. Backups stay.
+///
+/// # Errors
+/// There is no such guest, it runs, a group or Kubernetes manages it, or no board answers.
+pub fn plan_delete_with_volumes(client: &mut Client, name: &str) -> Result<DeleteGuestPlan> {
+    plan_deletion(client, name, true)
+}
+
+fn plan_deletion(client: &mut Client, name: &str, with_volumes: bool) -> Result<DeleteGuestPlan> {
     let deletion = DeleteGuest {
         name: name.into(),
         was_stopped: false,
+        with_volumes,
     };
     executor::plan(client, deletion).map(DeleteGuestPlan)
 }
@@ -187,7 +202,7 @@ pub fn plan_delete(client: &mut Client, name: &str) -> Result<DeleteGuestPlan> {
 impl_plan!(DeleteGuestPlan => Done);
 
 impl Request for DeleteGuest {
-    type Found = (ClusterView, GuestId);
+    type Found = (ClusterView, GuestId, Option<OwnVolumes>);
     type Output = Done;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
@@ -202,51 +217,79 @@ impl Request for DeleteGuest {
             return Err(stale_plan(format!("{name} has been started")));
         }
         let text = format!("the cluster forgets the configuration of {name}");
-        let effects = Effects::step(format!("delete guest {name}, and keep its volumes"));
+        let mut losses = vec![Loss::new(LossKind::Guest, name, text)];
+        let volumes = self
+            .with_volumes
+            .then(|| OwnVolumes::check(client, &view, guest));
+        let volumes = volumes.transpose()?;
+        let mut steps = vec![format!("delete guest {name}, and keep its volumes")];
+        if let Some(volumes) = &volumes {
+            steps = [
+                &[format!("delete guest {name} and its volumes")],
+                &volumes.remarks[..],
+            ]
+            .concat();
+            losses.extend(volumes.losses.clone());
+        }
         Ok((
-            effects.losing_in(&view, [Loss::new(LossKind::Guest, name, text)]),
-            (view, guest),
+            Effects::steps(steps).losing_in(&view, losses),
+            (view, guest, volumes),
         ))
     }
 
-    fn pin(&mut self, _: &Client, (view, guest): &Self::Found) {
+    fn pin(&mut self, _: &Client, (view, guest, _): &Self::Found) {
         self.was_stopped = is_stopped(view, *guest);
     }
 
-    fn run(&self, client: &mut Client, (view, guest): Self::Found, _: &Effects) -> Result<Done> {
+    fn run(
+        &self,
+        client: &mut Client,
+        (view, guest, volumes): Self::Found,
+        _: &Effects,
+    ) -> Result<Done> {
         let name = &self.name;
         submit(client, Operation::DeleteGuest { guest })?;
-        Ok(Done::new(format!(
-            "deleted guest {name}{}",
-            consequences(&view, guest)
-        )))
+        if let Some(hint) = shrink_hint(&view, guest) {
+            return Ok(Done::new(format!(
+                "deleted guest {name}; its group makes a new member ({hint})"
+            )));
+        }
+        let state = &view.state;
+        let mut done = format!("deleted guest {name}");
+        for (_, service) in state
+            .services()
+            .filter(|it| state.backends(it.0).has(guest))
+        {
+            done += &format!("; removed it from service {}", service.spec.name);
+        }
+        let Some(volumes) = volumes else {
+            return Ok(Done::new(done + &kept_volumes(&view, guest)));
+        };
+        let removed = client.uncancellable(|client| volumes.remove(client));
+        done += &removed.map_err(|error| {
+            error.map_message(|why| {
+                format!("{done}, but {why}. `hearth volume list` shows the volumes that are left")
+            })
+        })?;
+        done.extend(volumes.remarks.iter().map(|it| format!("\n{it}")));
+        if state.manager(guest) == Manager::File {
+            done += "\nif cluster.toml has its table, remove that, or the next `hearth apply` creates it again";
+        }
+        Ok(Done::new(done))
     }
 }
 
-/// What a guest's deletion means for its group, services and volumes, as clauses to append.
-fn consequences(view: &ClusterView, guest: GuestId) -> String {
-    if let Some(hint) = shrink_hint(view, guest) {
-        return format!("; its group makes a new member ({hint})");
-    }
-    let state = &view.state;
-    let services = state
-        .services()
-        .filter(|it| state.backends(it.0).has(guest));
-    let services: String = services
-        .map(|it| format!("; removed it from service {}", it.1.spec.name))
-        .collect();
-    let volumes: Vec<_> = names_of(state, guest)
-        .iter()
-        .map(ToString::to_string)
-        .collect();
-    let boards = board_names(view, boards_of(state, guest));
+/// A clause that says where a deleted guest's volumes are.
+fn kept_volumes(view: &ClusterView, guest: GuestId) -> String {
+    let volumes = Vec::from_iter(names_of(&view.state, guest).iter().map(ToString::to_string));
+    let boards = board_names(view, boards_of(&view.state, guest));
     match &volumes[..] {
-        [] => services,
-        [one] => format!(
-            "{services}; kept its volume {one} on {boards} (`hearth volume remove {one}` removes it)"
-        ),
+        [] => String::new(),
+        [one] => {
+            format!("; kept its volume {one} on {boards} (`hearth volume remove {one}` removes it)")
+        }
         all => format!(
-            "{services}; kept its volumes {} on {boards} (`hearth volume remove` removes them)",
+            "; kept its volumes {} on {boards} (`hearth volume remove` removes them)",
             listed(all, "and")
         ),
     }

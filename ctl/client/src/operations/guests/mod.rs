@@ -10,6 +10,7 @@ pub mod lifecycle;
 pub(crate) mod lost_images;
 pub mod nics;
 pub mod overlays;
+mod own_volumes;
 pub mod shutdown;
 pub(crate) mod silent;
 pub(crate) mod stopping;

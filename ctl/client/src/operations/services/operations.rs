@@ -209,7 +209,7 @@ fn check_nic(view: &ClusterView, guest: GuestId, subject: &str, vlan: Option<u16
         return Ok(());
     }
     let help = match view.state.nics(guest).next().map(|nic| nic.vlan) {
-        None => "give it one in cluster.toml".into(),
+        None => "`hearth guest nic add` gives a guest one".into(),
         Some(None) => "leave out --vlan, or set `vlan` on its NIC".into(),
         Some(Some(other)) => format!("its NIC needs --vlan {other}"),
     };

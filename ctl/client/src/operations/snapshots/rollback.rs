@@ -189,7 +189,8 @@ impl Rollback {
             .is_some_and(|next| !volumes_of(next).eq(volumes_of(guest.guest)))
         {
             let why = format!(
-                "{} gets other volumes when it stops: run `hearth apply --restart` first",
+                "{0} gets other volumes when it stops: run `hearth guest reboot {0}` or \
+                 `hearth guest revert {0}` first",
                 guest.name
             );
             return Err(refusal(Code::Conflict, why));

@@ -191,7 +191,7 @@ fn owner(view: &ClusterView, id: GuestId) -> Result<BoardId> {
     if view.state.successor(id).is_some() {
         return Err(Code::Conflict.error(format!(
             "a change of {name} waits for its next start, and counts on its volumes as \
-             they are: run `hearth apply --restart` first"
+             they are: run `hearth guest reboot {name}` or `hearth guest revert {name}` first"
         )));
     }
     let guest = view.state.guest(id).filter(|it| it.phase == Phase::Running);

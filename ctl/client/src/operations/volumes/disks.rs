@@ -208,6 +208,15 @@ pub fn volume_name(text: &str) -> Result<Label> {
     })
 }
 
+/// `wanted` if that is not taken, or else the first free one of `wanted-2`, `wanted-3` and so on.
+pub fn unused_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
+    let numbered = (2_u32..).map(|number| format!("{wanted}-{number}"));
+    let mut names = [wanted.to_string()].into_iter().chain(numbered);
+    names
+        .find(|it| !is_taken(it))
+        .expect("only so many names are taken")
+}
+
 /// Resolves board names.
 pub fn board_ids(client: &Client, names: &[String]) -> Result<Vec<BoardId>> {
     names.iter().map(|name| client.board(name)).collect()

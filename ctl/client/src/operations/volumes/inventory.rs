@@ -269,8 +269,8 @@ impl Disk {
                 "{board} is still creating the volume {name}: if that command has ended, try again in a few seconds"
             ))),
             Some(it) if it.used => Err(Code::Conflict.error(format!(
-                "the volume {name} of {board} belongs to a guest. First remove that guest or disk from cluster.toml \
-                 and run `hearth apply`, or use `hearth guest delete` if a command made the guest"
+                "the volume {name} of {board} belongs to a guest. `hearth guest disk remove` takes it from the guest, \
+                 and `hearth guest delete --volumes` deletes both"
             ))),
             Some(it) => Ok(it),
         }

@@ -220,7 +220,7 @@ fn refuse_until_restart(view: &ClusterView, name: &Label, board: BoardId) -> Res
     match here.map(|it| it.guest).collect::<Vec<_>>()[..] {
         // A successor that kept the volume would be a second user.
         [guest] if view.state.successor(guest).is_some() => Err(Code::Conflict.error(format!(
-            "the volume {name} belongs to a guest until that restarts: `hearth apply --restart` restarts {}",
+            "the volume {name} belongs to a guest until that restarts: run `hearth guest reboot {}`",
             view.guest_name(guest)
         ))),
         _ => Ok(()),

@@ -8,6 +8,7 @@ use cluster_proto::state::types::{
 };
 use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
 
+use crate::cluster::devices::{devices_of, ram_mib};
 use crate::cluster::standalone::find_guest;
 use crate::operations::firmware::{is_seed, seed_of};
 use crate::operations::power::order;
@@ -102,8 +103,8 @@ impl<'a> Machine<'a> {
         let (old, new) = (self.spec, wanted.spec);
         let (old_devices, devices) = (self.device_spec, wanted.device_spec);
         let mib = |it: &Self| {
-            let flash_mib = it.state.machine_options(it.id).flash_mib();
-            format!("{} MiB", it.spec.memory_mib.saturating_sub(flash_mib))
+            let machine = it.state.machine_options(it.id);
+            format!("{} MiB", ram_mib(it.spec, machine, it.device_spec))
         };
         let (old_keys, keys) = (self.keys(), wanted.keys());
         let seed = |it: &Self| seed_of(it.state, it.id);
@@ -116,7 +117,11 @@ impl<'a> Machine<'a> {
             let all = spec.disks.iter().map(|it| it.serial.to_string());
             Vec::from_iter(all.filter(|it| ![SEED_SERIAL, VARIABLES_SERIAL].contains(&it.as_str())))
         };
-        let macs = replaced("address", self.macs(), wanted.macs());
+        let vacant = |it: &Self| it.state.machine_options(it.id).bus.vacant();
+        let macs = match self.state.is_template(self.id) {
+            true => String::new(),
+            false => replaced("address", self.macs(), wanted.macs()),
+        };
         let serials = replaced("serial", serials(old_devices), serials(devices));
         let kernel = another(old.kernel != new.kernel, &format!("another {}", keys.boot));
         let uuids = old_keys.uuid.zip(keys.uuid);
@@ -141,6 +146,10 @@ impl<'a> Machine<'a> {
                 "other rules for its NICs",
             ),
             another(disks, &format!("other disks{serials}")),
+            another(
+                vacant(self) != vacant(wanted) && !nics && !disks,
+                "other PCI addresses",
+            ),
             difference(
                 "virtio console",
                 old_devices.virtio_console,
@@ -192,6 +201,22 @@ impl<'a> Machine<'a> {
             .map(comparable)
             .collect()
     }
+}
+
+/// How a guest will differ at its next start.
+pub fn pending_changes(state: &FullClusterState, guest: GuestId) -> Vec<String> {
+    let differences = |next| {
+        let [old, new] = [guest, next].map(|it| devices_of(state, it));
+        let (present, next) = (
+            Machine::of(state, guest, &old)?,
+            Machine::of(state, next, &new)?,
+        );
+        Some(present.device_differences(&next, &|board| state.current_home(guest, board)))
+    };
+    state
+        .successor(guest)
+        .and_then(differences)
+        .unwrap_or_default()
 }
 
 /// The options that the guest at `slot` of `goal` has for the present volumes of `guest`, if any of them differ.
@@ -247,8 +272,20 @@ pub fn rule_differences(old: ReplicaRules, new: ReplicaRules) -> Vec<String> {
     differences.into_iter().flatten().collect()
 }
 
-/// Returns " (what a -> b)" for each position at which the two lists differ.
+/// Returns " (what a -> b)" for each position at which two lists of one length differ. For others it says what comes
+/// and what goes.
 fn replaced(what: &str, now: Vec<String>, wanted: Vec<String>) -> String {
+    if now.len() != wanted.len() {
+        let gone = now
+            .iter()
+            .filter(|it| !wanted.contains(it))
+            .map(|it| format!(" (without {it})"));
+        let new = wanted
+            .iter()
+            .filter(|it| !now.contains(it))
+            .map(|it| format!(" (with {it})"));
+        return gone.chain(new).collect();
+    }
     let pairs = now.into_iter().zip(wanted);
     let differences = pairs.filter_map(|(now, wanted)| difference(what, now, wanted));
     differences.map(|it| format!(" ({it})")).collect()

@@ -5,7 +5,7 @@
 //! objects belong to the file. `rehearsal` orders the steps, and `checks` and `capacity` refuse what would fail
 //! halfway. `runner` runs the steps, with `rollout` for groups and services and `starting` for restarts, and `report`
 //! describes the result. `replace_board` applies only what follows from new hardware, and `one_guest` only what
-//! Kubernetes asks of a guest. `policies` compares failover delays, checks and the rejoin grace.
+//! Kubernetes or an edit asks of a guest. `policies` compares failover delays, checks and the rejoin grace.
 
 mod capacity;
 mod changes;
@@ -42,6 +42,7 @@ use prepare::Prepared;
 
 pub(crate) use checks::can_take_copy;
 pub(crate) use images::upload_lost;
+pub(crate) use machine::pending_changes;
 pub use managers::Unmanaged;
 pub(crate) use one_guest::GuestChanges;
 pub use replace_board::{ReplaceBoardRequest, plan_replace_board};

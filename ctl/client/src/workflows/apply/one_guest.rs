@@ -1,27 +1,39 @@
-//! Applies the definition of one guest that Kubernetes manages. Everything else in the cluster stays as it is.
+//! Applies the definition of one guest, for Kubernetes or after an edit. Everything else in the cluster stays as it is.
 
 use std::time::Duration;
 
-use cluster_proto::state::types::Manager;
+use cluster_proto::ids::{GuestId, GuestSet};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::state::types::{GuestSpec, Image, Manager, Operation};
+use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
 
 use super::capacity::check_capacity;
-use super::checks::{check_data, check_volumes};
+use super::checks::{check_data, check_protection, check_volumes};
 use super::images;
 use super::prepare::{compare, configured};
 use super::rehearsal::rehearsed;
-use super::runner::Executor;
+use super::report;
+use super::runner::{Executor, RESUMABLE};
 use super::step::{Change, ObjectKind, Step};
-use super::types::ApplyRequest;
-use crate::operations::replicas::names_of;
+use super::types::{ApplyRequest, PlannedChange};
+use crate::cluster::connection::successor_name;
+use crate::cluster::submit::rehearse;
+use crate::operations::replicas::{board_names, names_of};
+use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::{
     Provision, Scope, create_missing, place_replicas, survey,
 };
-use crate::plan::executor::refusal;
-use crate::{Client, ClusterView, Code, Result, WithCode as _};
+use crate::plan::executor::{refusal, refuse_if_cancelled};
+use crate::workflows::create::begun::BegunVolumes;
+use crate::workflows::create::entry::view_without_leftover;
+use crate::workflows::create::images::upload_images;
+use crate::{Client, ClusterView, Code, Loss, Result, WithCode as _};
 
 const MANAGER: Manager = Manager::Kubernetes;
+/// The guest's slot in the state that its plan begins with.
+const ONLY_GUEST: GuestId = GuestId(0);
 
 /// The changes of one guest, which have passed all checks and destroy no data.
 pub struct GuestChanges {
@@ -29,6 +41,9 @@ pub struct GuestChanges {
     wanted: Box<FullClusterState>,
     changes: Vec<Change>,
     volumes: Provision,
+    /// Who manages the guest afterwards.
+    manager: Manager,
+    restart: bool,
 }
 
 impl GuestChanges {
@@ -37,10 +52,7 @@ impl GuestChanges {
         let view = client.view()?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         refuse_exchange(&view, &wanted)?;
-        let mut changes = compare(client, &view, &plan, &wanted, MANAGER)?;
-        changes.retain(|it| {
-            it.step.kind() == ObjectKind::Guest && !matches!(it.step, Step::Delete { .. })
-        });
+        let changes = guest_changes(client, &view, &plan, &wanted, MANAGER)?;
         let configured = configured(&view, &plan, &wanted, MANAGER);
         let volumes = match configured.is_empty() {
             true => Provision::default(),
@@ -64,7 +76,114 @@ impl GuestChanges {
             wanted,
             changes,
             volumes,
+            manager: MANAGER,
+            restart: true,
         })
+    }
+
+    /// Compares `guest` with the only guest of `plan`, which is its edited table. It keeps its manager, and the guests
+    /// that it starts after.
+    pub fn of_edit(
+        client: &mut Client,
+        view: &ClusterView,
+        plan: pack::Plan,
+        guest: GuestId,
+        restart: bool,
+    ) -> Result<Self> {
+        let manager = view.state.manager(guest);
+        let mut wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
+        if wanted.machine_options(ONLY_GUEST).bus.vacant() != 0 {
+            view.require_version(VERSION_8, "gaps between a guest's PCI addresses")?;
+        }
+        keep_dependencies(&view.state, guest, &mut wanted)?;
+        let mut changes = guest_changes(client, view, &plan, &wanted, manager)?;
+        changes.retain(|it| restart || !matches!(it.step, Step::Replace { by: Some(_), .. }));
+        let volumes = further_volumes(client, view, &plan, &wanted, guest)?;
+        let changes = rehearsed(view, &plan, &wanted, changes, restart)?;
+        check_capacity(view, &wanted, &changes, restart)?;
+        check_data(view, &wanted, &changes)?;
+        if !restart {
+            check_protection(view, &changes)?;
+        }
+        Ok(Self {
+            plan,
+            wanted,
+            changes,
+            volumes,
+            manager,
+            restart,
+        })
+    }
+
+    /// The guest that a change restarts, or would with `restart`.
+    fn replaced(&self, view: &ClusterView) -> Option<GuestId> {
+        self.changes.iter().find_map(|it| match it.step {
+            Step::Replace { guest, .. } if is_to_run(view, guest) => Some(guest),
+            _ => None,
+        })
+    }
+
+    /// The plan.
+    pub fn lines(&self, view: &ClusterView) -> Vec<PlannedChange> {
+        let is_at_once = self.restart || self.replaced(view).is_none();
+        report::lines(view, &self.volumes, &self.changes, is_at_once)
+    }
+
+    /// What running the changes destroys.
+    pub fn losses(&self, view: &ClusterView) -> Option<Loss> {
+        let restarted = self.replaced(view).filter(|_| self.restart);
+        restarted.map(|it| Loss::memory(view, it))
+    }
+
+    /// Makes the changes of an edit. If that fails, it removes the volumes that it has created for nothing.
+    pub fn run_edit(mut self, client: &mut Client) -> Result<()> {
+        let name = String::from_iter(self.plan.guests.iter().map(|it| it.guest.name.as_str()));
+        let mut begun = BegunVolumes::default();
+        let created = begun.create(client, std::mem::take(&mut self.volumes.new));
+        let changed = created
+            .and_then(|()| self.provide_images(client))
+            .and_then(|()| match self.restart {
+                true => self.run(client),
+                // The rest takes a moment, and what is pending would be lost in the middle of it.
+                false => client.uncancellable(|client| self.run(client)),
+            });
+        changed.map_err(|error| {
+            if let Err(why) = client.uncancellable(|client| view_without_leftover(client, &name)) {
+                client.note(format!(
+                    "a hidden guest {} may be left: {why}",
+                    successor_name(&name)
+                ));
+            }
+            begun.remove_unused(client);
+            error.map_message(|why| {
+                why.replace(RESUMABLE, "`hearth guest show` says what was changed")
+            })
+        })
+    }
+
+    /// Uploads the guest's new images, and has the boards keep its others for a moment. One that only its successor has
+    /// would otherwise be dropped while that is replaced, and this machine has no file of it.
+    fn provide_images(&self, client: &mut Client) -> Result<()> {
+        let view = client.view()?;
+        let new = Vec::from_iter(self.plan.images.iter().filter(|it| !it.is_held()));
+        if let Some(guest) = self.wanted.guest(ONLY_GUEST).filter(|_| !new.is_empty()) {
+            upload_images(client, &view, &guest.spec, &new)?;
+        }
+        let is_needed = |it: &&Image| self.wanted.names_image(&it.digest);
+        for image in view.state.images.iter().filter(is_needed) {
+            // An offer of length 0 starts no upload.
+            let offer = ServiceMessage::Offer {
+                digest: image.digest,
+                length: 0,
+            };
+            let mut holders = image.holders().iter();
+            if let Some(board) = holders.find(|it| view.report(*it).is_some()) {
+                client.query(board, &offer, |it| {
+                    matches!(it, ServiceMessage::Have { .. }).then_some(())
+                })?;
+            }
+        }
+        refuse_if_cancelled(client)
     }
 
     /// Makes the changes, and restarts the guest if they need that.
@@ -78,15 +197,106 @@ impl GuestChanges {
             client,
             plan: &self.plan,
             wanted: &self.wanted,
-            manager: MANAGER,
+            manager: self.manager,
             edition: 0,
-            restart: true,
+            restart: self.restart,
             changes: &self.changes,
             placements: &self.volumes.placements,
             timeout: Duration::from_secs(ApplyRequest::DEFAULT_TIMEOUT_S),
         };
         executor.run(&self.volumes.small)
     }
+}
+
+/// The differences that concern the guest of `plan`.
+fn guest_changes(
+    client: &mut Client,
+    view: &ClusterView,
+    plan: &pack::Plan,
+    wanted: &FullClusterState,
+    manager: Manager,
+) -> Result<Vec<Change>> {
+    let mut changes = compare(client, view, plan, wanted, manager)?;
+    changes.retain(|it| {
+        it.step.kind() == ObjectKind::Guest && !matches!(it.step, Step::Delete { .. })
+    });
+    Ok(changes)
+}
+
+/// Adds the guests that `guest` starts after to `wanted`. Only their names count, since its plan does not have them.
+fn keep_dependencies(
+    now: &FullClusterState,
+    guest: GuestId,
+    wanted: &mut FullClusterState,
+) -> Result<()> {
+    let mut after = GuestSet::EMPTY;
+    for other in now
+        .dependencies(guest)
+        .iter()
+        .filter_map(|it| now.guest(it))
+    {
+        let spec = GuestSpec::new(other.spec.name.clone(), other.spec.memory_mib);
+        after = after | GuestSet::of(GuestId(rehearse(wanted, Operation::CreateGuest { spec })?));
+    }
+    if !after.is_empty() {
+        let guest = ONLY_GUEST;
+        rehearse(wanted, Operation::StartAfter { guest, after })?;
+    }
+    Ok(())
+}
+
+/// What it takes to give `guest` the volumes that neither it nor its successor has. Its others are left as they are.
+fn further_volumes(
+    client: &mut Client,
+    view: &ClusterView,
+    plan: &pack::Plan,
+    wanted: &FullClusterState,
+    guest: GuestId,
+) -> Result<Provision> {
+    let state = &view.state;
+    let (present, pending) = (
+        names_of(state, guest),
+        state.successor(guest).map(|it| names_of(state, it)),
+    );
+    let is_present = |name: &str| present.iter().any(|it| it.as_str() == name);
+    let is_new =
+        |name: &str| !is_present(name) && !pending.iter().flatten().any(|it| it.as_str() == name);
+    let mut configured = configured(view, plan, wanted, state.manager(guest));
+    // The present volumes tell the survey that the guest has something to boot.
+    configured.retain(|it| is_present(it.name()) || is_new(it.name()));
+    if !configured.iter().any(|it| is_new(it.name())) {
+        return Ok(Provision::default());
+    }
+    let mut found = survey(client, view, &configured, Scope::Listed, &[])?;
+    if let Some(loss) = found.losses.first() {
+        let why = format!(
+            "the guest's copies are changing ({loss}): try again when `hearth status` says that all is well"
+        );
+        return Err(refusal(Code::Busy, why));
+    }
+    if let Some(absent) = found.absent.iter().find(|it| is_new(it.name.as_str())) {
+        let name = &absent.name;
+        return Err(match absent.silent.is_empty() {
+            true => refusal(
+                Code::NotFound,
+                format!(
+                    "the guest's boards have no volume {name}: give the disk a size or an image"
+                ),
+            ),
+            false => refusal(
+                Code::Unreachable,
+                format!(
+                    "the volume {name} would be on {}, which does not answer or has no disk: see `hearth volume list`",
+                    board_names(view, absent.silent)
+                ),
+            ),
+        });
+    }
+    found.new.retain(|it| is_new(it.name()));
+    found.effects.retain(|it| is_new(&it.name));
+    found.small.retain(|it| is_new(it.name.as_str()));
+    found.notes.clear();
+    Ok(found)
 }
 
 /// Refuses to take one volume from a guest and give it another. That is what a renamed disk looks like, or an adoption

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::state::types::{Manager, Operation, ReplicaRules, Wanted};
+use cluster_proto::state::types::{GuestSpec, Manager, Operation, ReplicaRules, Wanted};
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
 
@@ -25,7 +25,7 @@ use crate::workflows::create::entry::{GuestEntry, Purpose};
 use crate::workflows::create::images::upload_images;
 use crate::{Client, ClusterView, Code, Error, Result, Wait, Waited};
 
-const RESUMABLE: &str = "what was changed stays so, and `hearth apply` does the rest";
+pub(super) const RESUMABLE: &str = "what was changed stays so, and `hearth apply` does the rest";
 
 /// The state of an `apply` in flight.
 pub struct Executor<'a> {
@@ -222,7 +222,17 @@ impl Executor<'_> {
         let (slot, configured) =
             find_guest(self.wanted, name).ok_or_else(|| not_configured(name))?;
         let stay = self.wanted.is_to_stay(slot);
-        self.submit(Operation::revise(guest, configured.spec.clone(), stay))
+        self.submit(Operation::revise(guest, configured.spec.clone(), stay))?;
+        // A pending successor would bring the old placement back, and has to follow a new name.
+        let Some(successor) = now.successor(guest) else {
+            return Ok(());
+        };
+        let spec = GuestSpec {
+            name: successor_name(name).as_str().try_into().unwrap_or_default(),
+            wanted: Wanted::Stopped,
+            ..configured.spec.clone()
+        };
+        self.submit(Operation::revise(successor, spec, stay))
     }
 
     fn replace(&mut self, guest: GuestId, by: Option<GuestId>, name: &str) -> Result<()> {

@@ -8,6 +8,7 @@
 //! - `stored` reads a backup back and checks it. `restore` and `trial` build on that.
 //! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories.
 //! - `damage` finds what is wrong with a repository, `salvage` saves what is sound in it, and `repair` cures it.
+//! - `rename` lets a guest's backups follow it to another name.
 //! - [`schedule`] and `retention` decide what is due and what stays. They are pure.
 
 mod catalog;
@@ -16,6 +17,7 @@ mod damage;
 mod job;
 mod prune;
 mod record;
+pub(crate) mod rename;
 mod repair;
 mod repository;
 mod restic;
@@ -46,6 +48,7 @@ pub use restore::{
     WrittenFiles, plan_restore, plan_restore_site,
 };
 pub use run::{BackedUp, BackupRequest, plan_backup};
+pub(crate) use scratch::exclude_others;
 pub use store::{BackupList, Store, list};
 pub use trial::{TrialRequest, TrialResult, Tried};
 pub use verify::{Verified, VerifyRequest};

@@ -157,7 +157,9 @@ impl Store {
         let series =
             all.filter(|it| (it.series, &it.repository) == (backup.series, &backup.repository));
         let series = series.cloned().collect();
-        Stored::open(self.restic(&backup.repository)?, backup, series)
+        let mut stored = Stored::open(self.restic(&backup.repository)?, backup, series)?;
+        stored.follow_renames(catalog);
+        Ok(stored)
     }
 
     /// Like [`Self::find`], and records in the client's cluster if the backup is too damaged to be opened.

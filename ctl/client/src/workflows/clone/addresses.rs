@@ -6,13 +6,11 @@ use cluster_proto::ids::GuestSet;
 use cluster_proto::manifest::{CommandLine, Guest, Mac, NicAddress};
 use hearth_pack::{AddressMap, Claim, secret};
 
-use crate::operations::guests::addresses::LearnedAddressTable;
+use crate::operations::guests::addresses::{LearnedAddressTable, kernel_address};
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// The first byte of a unicast, locally administered Ethernet address.
 const LOCAL_UNICAST: u8 = 0x02;
-/// The prefix length that is assumed for an `ip=` without a netmask.
-const DEFAULT_PREFIX: u8 = 24;
 
 /// Replaces the addresses of `guest` with those `wanted`, and then with free ones. Returns its new IPv4 addresses.
 pub fn replace(
@@ -121,24 +119,6 @@ impl Allocator<'_> {
             .check_unused(self.view, new..=new, vlan, GuestSet::EMPTY)
             .code(Code::AlreadyExists)
     }
-}
-
-/// The static address in Linux's `ip=ADDRESS:SERVER:GATEWAY:NETMASK:…`, if a command line has one.
-fn kernel_address(command_line: &str) -> Option<NicAddress> {
-    let value = command_line
-        .split_whitespace()
-        .find_map(|it| it.strip_prefix("ip="))?;
-    let field = |index| value.split(':').nth(index)?.parse::<Ipv4Addr>().ok();
-    Some(NicAddress {
-        address: field(0)?.octets(),
-        prefix: field(3)
-            .map(|mask| mask.to_bits().leading_ones() as u8)
-            .filter(|it| *it > 0)
-            .unwrap_or(DEFAULT_PREFIX),
-        gateway: field(2).map(|it| it.octets()),
-        dns: Default::default(),
-    })
-    .filter(NicAddress::is_valid)
 }
 
 pub fn random_mac() -> Result<Mac> {

@@ -1,11 +1,11 @@
-//! Adds a guest to `cluster.toml`, and leaves the rest of its text as it is.
+//! Adds a guest to `cluster.toml` or finds things there, and leaves the rest of its text as it is.
 
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::Path;
 
 use hearth_common::source::Source;
-use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, Value};
+use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value};
 
 use crate::plan::executor::refusal;
 use crate::{Code, Error, Result};
@@ -58,6 +58,27 @@ pub fn write(source: &Source) -> Result<()> {
         Ok(file.persist(&path).map(drop)?)
     };
     write().map_err(|error| Error::file("write", &source.path, error))
+}
+
+/// The tables of a list, however that is written.
+pub fn tables(item: Option<&mut Item>) -> Vec<&mut dyn TableLike> {
+    match item {
+        Some(Item::ArrayOfTables(list)) => list.iter_mut().map(|it| it as _).collect(),
+        Some(Item::Value(Value::Array(list))) => list
+            .iter_mut()
+            .filter_map(Value::as_inline_table_mut)
+            .map(|it| it as _)
+            .collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// One value, or those of a list.
+pub fn values(item: Option<&mut Item>) -> Vec<&mut Value> {
+    match item.and_then(Item::as_value_mut) {
+        Some(Value::Array(list)) => list.iter_mut().collect(),
+        value => value.into_iter().collect(),
+    }
 }
 
 #[cfg(test)]

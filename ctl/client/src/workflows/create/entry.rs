@@ -12,9 +12,9 @@ use cluster_proto::state::types::{
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_name};
 
 use crate::cluster::connection::successor_name;
-use crate::cluster::submit::rehearse;
+use crate::cluster::submit::{rehearse, submit};
 use crate::plan::executor::refusal;
-use crate::{Code, Result};
+use crate::{Client, ClusterView, Code, Result};
 
 /// The keys of a guest that boards of earlier releases do not support.
 pub const GUEST_KEYS: &str = "guests' addresses and `prefer_apart`";
@@ -73,6 +73,18 @@ pub fn check_new_name(state: &FullClusterState, name: &str) -> Result<()> {
         )));
     }
     Ok(())
+}
+
+/// Deletes the half-made guest that an interrupted creation of `name` has left, and returns a view without it.
+pub fn view_without_leftover(client: &mut Client, name: &str) -> Result<ClusterView> {
+    let view = client.view()?;
+    match view.guest_named(&successor_name(name)) {
+        Ok(guest) if !view.state.is_successor(guest) => {
+            submit(client, Operation::DeleteGuest { guest })?;
+            client.view()
+        }
+        _ => Ok(view),
+    }
 }
 
 /// Creates a guest in a private copy of the cluster state.

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{GuestPolicy, Manager, Operation};
-use el2_hyp::volume::Label;
 use hearth_common::source::Source;
 use hearth_pack::{GuestFiles, boot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::Table;
 
+use super::begun::BegunVolumes;
 use super::configuration::{self, with_guest};
 use super::entry::{GuestEntry, Purpose, check_new_name, spec_of};
 use super::image_table::{ImageGuestRequest, TableBuilder};
@@ -24,9 +24,8 @@ use crate::operations::guests::lost_images::is_durable;
 use crate::operations::load::{check_configuration, load_guest};
 use crate::operations::policy::{DefaultDelay, Policy};
 use crate::operations::replicas::board_names;
-use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_name};
-use crate::operations::volumes::provision::{Provision, create_missing};
+use crate::operations::volumes::provision::Provision;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
@@ -150,10 +149,10 @@ impl Request for ImageGuestWithPolicy {
         let (request, name) = (&self.guest, &self.guest.name);
         DefaultDelay::confirm(&approved.steps, prepared.delay_step.as_deref())?;
         client.notes(&prepared.volumes.notes);
-        let mut begun = Vec::new();
+        let mut begun = BegunVolumes::default();
         let guest = prepared
             .create(client, &mut begun)
-            .inspect_err(|_| remove_unused(client, &begun))?;
+            .inspect_err(|_| begun.remove_unused(client))?;
         client
             .uncancellable(|client| prepared.finish(client, guest, request.save))
             .map_err(|error| {
@@ -166,12 +165,6 @@ impl Request for ImageGuestWithPolicy {
             saved: request.save,
         })
     }
-}
-
-/// A volume that this request has begun to create.
-struct BegunVolume {
-    name: Label,
-    boards: BoardSet,
 }
 
 /// A request that has passed all checks.
@@ -254,21 +247,10 @@ impl Prepared {
     }
 
     /// Creates the volumes and the stopped guest.
-    fn create(&mut self, client: &mut Client, begun: &mut Vec<BegunVolume>) -> Result<GuestId> {
+    fn create(&mut self, client: &mut Client, begun: &mut BegunVolumes) -> Result<GuestId> {
         let files = &self.files;
         files.keep_boot_images(&client.config().path)?;
-        for missing in self.volumes.new.drain(..) {
-            let volume = BegunVolume {
-                name: volume_name(missing.name())?,
-                boards: missing.boards(),
-            };
-            let created = create_missing(client, vec![missing]);
-            // If the name was taken meanwhile, the volume is somebody else's.
-            if !matches!(&created, Err(it) if matches!(it.code, Code::AlreadyExists | Code::Busy)) {
-                begun.push(volume);
-            }
-            created?;
-        }
+        begun.create(client, std::mem::take(&mut self.volumes.new))?;
         let view = client.view()?;
         upload_images(client, &view, &spec_of(files)?, &files.all())?;
         let placements = &self.volumes.placements;
@@ -356,21 +338,4 @@ fn refuse_existing(
             ),
         )),
     }
-}
-
-/// Removes the volumes of a request that has failed. After a timeout the guest may exist, and then it keeps them.
-fn remove_unused(client: &mut Client, begun: &[BegunVolume]) {
-    client.uncancellable(|client| {
-        let view = client.view();
-        for BegunVolume { name, boards } in begun {
-            match &view {
-                Ok(view) if expected_boards(&view.state, name.as_str()).is_empty() => {
-                    boards.iter().for_each(|board| {
-                        clean_up(client, view, std::slice::from_ref(name), board)
-                    });
-                }
-                _ => client.note(format!("volume {name} is left: see `hearth volume list`")),
-            }
-        }
-    });
 }

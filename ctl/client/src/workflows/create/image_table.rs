@@ -14,11 +14,13 @@ use toml_edit::{Array, ArrayOfTables, Table, value};
 
 use crate::operations::policy::Policy;
 use crate::operations::policy::set;
-use crate::operations::volumes::disks::{Disk, hosts, optional_board};
+use crate::operations::volumes::disks::{
+    Disk, expected_boards, hosts, optional_board, unused_name,
+};
 use crate::{Client, ClusterView, Code, Error, Result, Wait, WithCode as _};
 
 /// The copies of the volumes, where the cluster has as many disks.
-const DEFAULT_COPIES: usize = 2;
+pub(crate) const DEFAULT_COPIES: usize = 2;
 /// The size of an empty disk for an installer, in MiB.
 const DEFAULT_EMPTY_MIB: u32 = 16 << 10;
 /// What a board needs for its copies of firmware and seed, in MiB.
@@ -195,8 +197,10 @@ impl TableBuilder<'_> {
                 _ => "only one of --image and --iso can be a URL. Download the other first",
             }));
         }
-        let mut root =
-            Table::from_iter([("name", "root".into()), ("volume", format!("{name}-root"))]);
+        // A guest that was renamed keeps its volumes.
+        let is_taken = |volume: &str| !expected_boards(&self.view.state, volume).is_empty();
+        let volume = unused_name(&format!("{name}-root"), is_taken);
+        let mut root = Table::from_iter([("name", "root".into()), ("volume", volume)]);
         match (image, template) {
             (Some(_), Some(_)) => {
                 return Err(Code::InvalidRequest.error("give an image or a template, not both"));
@@ -243,7 +247,7 @@ impl TableBuilder<'_> {
                 };
             set(table, key, checksum);
         } else {
-            table[key] = value(self.path_text(Path::new(location))?);
+            table[key] = value(path_text(self.client, Path::new(location))?);
         }
         set(table, "raw", self.request.raw.then_some(true));
         Ok(())
@@ -251,28 +255,27 @@ impl TableBuilder<'_> {
 
     fn set_path(&self, table: &mut Table, key: &str, file: &Option<PathBuf>) -> Result<()> {
         if let Some(file) = file {
-            table[key] = value(self.path_text(file)?);
+            table[key] = value(path_text(self.client, file)?);
         }
         Ok(())
     }
+}
 
-    /// The path of an existing file: relative if it is in the configuration's folder, and otherwise absolute.
-    fn path_text(&self, file: &Path) -> Result<String> {
-        if !file.exists() {
-            return Err(Code::NotFound.error(format!("there is no file {}", file.display())));
-        }
-        if file.is_dir() {
-            return Err(
-                Code::InvalidRequest.error(format!("{} is a folder: name a file", file.display()))
-            );
-        }
-        let absolute =
-            |it: &Path| path::absolute(it).map_err(|error| Error::file("find", it, error));
-        let file = absolute(file)?;
-        let folder = absolute(&self.client.config().path)?.with_file_name("");
-        let shortest = file.strip_prefix(folder).unwrap_or(&file);
-        Ok(shortest.display().to_string())
+/// The path of an existing file: relative if it is in the configuration's folder, and otherwise absolute.
+pub(crate) fn path_text(client: &Client, file: &Path) -> Result<String> {
+    if !file.exists() {
+        return Err(Code::NotFound.error(format!("there is no file {}", file.display())));
     }
+    if file.is_dir() {
+        return Err(
+            Code::InvalidRequest.error(format!("{} is a folder: name a file", file.display()))
+        );
+    }
+    let absolute = |it: &Path| path::absolute(it).map_err(|error| Error::file("find", it, error));
+    let file = absolute(file)?;
+    let folder = absolute(&client.config().path)?.with_file_name("");
+    let shortest = file.strip_prefix(folder).unwrap_or(&file);
+    Ok(shortest.display().to_string())
 }
 
 /// The value of a key that is left out if it lists nothing.
@@ -280,7 +283,7 @@ pub fn list(items: &[impl ToString]) -> Option<Array> {
     (!items.is_empty()).then(|| items.iter().map(ToString::to_string).collect())
 }
 
-fn size_text(mib: u32) -> String {
+pub(crate) fn size_text(mib: u32) -> String {
     match mib % 1024 {
         0 => format!("{}G", mib / 1024),
         _ => format!("{mib}M"),

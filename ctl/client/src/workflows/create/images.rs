@@ -22,6 +22,8 @@ pub fn upload_images(
     spec: &GuestSpec,
     images: &[&FoundImage],
 ) -> Result<()> {
+    // Boards fetch from each other what the cluster has.
+    let images = &Vec::from_iter(images.iter().copied().filter(|it| !it.is_held()));
     let board = upload_target(view, spec, images)?;
     for found in images {
         // A board that already has the image says so at once, and keeps it for the coming guest.

@@ -1,8 +1,9 @@
 //! Creates a guest in a running cluster. `images` uploads its files, and `entry` adds it to the cluster state.
 //!
 //! For a disk image, `image_table` writes the guest's table, `from_image` carries it out, and `configuration` adds it
-//! to `cluster.toml`.
+//! to `cluster.toml`. `begun` removes the volumes of a request that fails.
 
+pub(crate) mod begun;
 pub(crate) mod configuration;
 pub(crate) mod entry;
 mod from_image;

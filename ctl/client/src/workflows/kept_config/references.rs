@@ -1,7 +1,9 @@
 //! Finds the values of a configuration that are paths of files which it cannot be read without.
 
 use hearth_pack::cloud::is_inline_key;
-use toml_edit::{DocumentMut, Item, TableLike, Value};
+use toml_edit::{DocumentMut, Item, Value};
+
+use crate::workflows::create::configuration::{tables, values};
 
 /// What a file is to its guest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,25 +54,4 @@ fn is_path(value: &Value) -> bool {
     value
         .as_str()
         .is_some_and(|it| !is_url(it) && !is_inline_key(it))
-}
-
-/// The tables of a list, however that is written.
-fn tables(item: Option<&mut Item>) -> Vec<&mut dyn TableLike> {
-    match item {
-        Some(Item::ArrayOfTables(list)) => list.iter_mut().map(|it| it as _).collect(),
-        Some(Item::Value(Value::Array(list))) => list
-            .iter_mut()
-            .filter_map(Value::as_inline_table_mut)
-            .map(|it| it as _)
-            .collect(),
-        _ => Vec::new(),
-    }
-}
-
-/// One value, or those of a list.
-fn values(item: Option<&mut Item>) -> Vec<&mut Value> {
-    match item.and_then(Item::as_value_mut) {
-        Some(Value::Array(list)) => list.iter_mut().collect(),
-        value => value.into_iter().collect(),
-    }
 }

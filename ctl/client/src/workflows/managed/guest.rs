@@ -8,18 +8,17 @@ use super::claim::managed_guest;
 use super::report::VolumeCopies;
 use super::table::configuration;
 use super::template::GuestTemplate;
-use crate::cluster::connection::successor_name;
 use crate::cluster::standalone::is_standalone;
 use crate::cluster::submit::submit;
 use crate::operations::firmware::pins;
-use crate::operations::load::check_configuration;
+use crate::operations::load::{check_configuration, without_lines};
 use crate::operations::replicas::names_of;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, disks, expected_boards, no_disk, volume_name};
-use crate::plan::executor::refusal;
 use crate::workflows::apply::GuestChanges;
-use crate::{Client, ClusterView, Code, Error, Result};
+use crate::workflows::create::entry::view_without_leftover;
+use crate::{Client, ClusterView, Code, Result};
 
 /// Has Kubernetes manage a guest that somebody else has made.
 ///
@@ -129,28 +128,6 @@ fn with_plan(
     // A controller's client lives for months, and must not keep every image that it has unpacked.
     client.images = Default::default();
     result
-}
-
-/// The lines of a configuration that nobody has written would only confuse.
-fn without_lines(error: Error) -> Error {
-    if error.problems.is_empty() {
-        return error;
-    }
-    let problems = error.problems.iter();
-    let texts = problems.map(|it| format!("{}: {}", it.message, it.help));
-    refusal(Code::InvalidRequest, Vec::from_iter(texts).join("; "))
-}
-
-/// Deletes the half-made guest that an interrupted creation of `name` has left, and returns a view without it.
-pub(super) fn view_without_leftover(client: &mut Client, name: &str) -> Result<ClusterView> {
-    let view = client.view()?;
-    match view.guest_named(&successor_name(name)) {
-        Ok(guest) if !view.state.is_successor(guest) => {
-            submit(client, Operation::DeleteGuest { guest })?;
-            client.view()
-        }
-        _ => Ok(view),
-    }
 }
 
 /// Has a guest run, and does not wait for that.

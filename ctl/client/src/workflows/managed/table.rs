@@ -15,11 +15,12 @@ use el2_hyp::volume::Label;
 use hearth_common::source::Source;
 use hearth_pack::{ImageSource, cloud, written};
 use tempfile::NamedTempFile;
-use toml_edit::{ArrayOfTables, DocumentMut, Table, value};
+use toml_edit::{ArrayOfTables, Table, value};
 
 use super::template::{
     CloudInit, DiskTemplate, GuestTemplate, Image, NicTemplate, PowerOffPolicy, Protect, VirtioBus,
 };
+use crate::operations::load::with_only_guest;
 use crate::operations::lock;
 use crate::operations::policy::set;
 use crate::operations::replicas::names_of;
@@ -27,9 +28,6 @@ use crate::operations::volumes::disks::{disks, volume_name};
 use crate::plan::executor::refusal;
 use crate::workflows::create::image_table::list;
 use crate::{Client, ClusterView, Code, Error, Result, WithCode as _};
-
-/// The tables of `cluster.toml` that a guest's own depends on.
-const CLUSTER_TABLES: [&str; 3] = ["cluster", "board", "witness"];
 
 /// A configuration, and the temporary file that it names.
 pub struct Configuration {
@@ -67,15 +65,8 @@ pub fn configuration(
         guest["cloud"] = cloud_table(cloud, user_data.as_ref().map(NamedTempFile::path))?.into();
     }
 
-    let Source { path, text } = Source::read(&client.config().path)?;
-    let mut document: DocumentMut = text
-        .parse()
-        .map_err(|_| Code::Configuration.error(format!("{} has mistakes", path.display())))?;
-    document.retain(|key, _| CLUSTER_TABLES.contains(&key));
-    document["guest"] = ArrayOfTables::from_iter([guest]).into();
-    let text = document.to_string();
     Ok(Configuration {
-        source: Source { path, text },
+        source: with_only_guest(client, guest)?,
         _user_data: user_data,
     })
 }

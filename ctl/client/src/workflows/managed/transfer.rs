@@ -3,8 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::guest::view_without_leftover;
 use crate::workflows::backup::{self, Arrival, BackupRequest, RestoreRequest, Selection};
+use crate::workflows::create::entry::view_without_leftover;
 use crate::{Client, Code, Plan as _, Planned, Result};
 
 /// Names one backup of a guest.

@@ -18,7 +18,7 @@ use super::rig::*;
 use super::snapshots::take;
 
 /// A cluster, and a request for a guest from its template `debian`.
-fn prepared() -> (Rig, Client, ImageGuestRequest) {
+pub fn prepared() -> (Rig, Client, ImageGuestRequest) {
     let rig = Rig::with_pools();
     let mut client = rig.connect();
     fs::write(rig.path("efi.fd"), [1; 40_000]).unwrap();
@@ -34,7 +34,7 @@ fn prepared() -> (Rig, Client, ImageGuestRequest) {
     (rig, client, request.clone())
 }
 
-fn create(client: &mut Client, request: &ImageGuestRequest) -> Result<CreatedFromImage> {
+pub fn create(client: &mut Client, request: &ImageGuestRequest) -> Result<CreatedFromImage> {
     stored(Ok(plan_from_image(client, request)?)).execute(client)
 }
 
@@ -361,7 +361,7 @@ fn a_removed_iso_is_free_after_a_restart() {
     let remove = request!("name": "nas-root-seed-img");
     let error = plan_remove(client, remove).unwrap_err();
     assert!(
-        error.message.ends_with("--restart` restarts nas"),
+        error.message.ends_with("`hearth guest reboot nas`"),
         "{error}"
     );
     applied(client);

@@ -4,6 +4,7 @@ mod absent_boards;
 mod backups;
 mod clones;
 mod cluster;
+mod edits;
 mod encryption;
 mod firmware;
 mod founding;

@@ -6,6 +6,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
 use hearth_client::boards::{drain, key};
+use hearth_client::edit::plan_edit;
 use hearth_client::guests::{lifecycle, shutdown};
 use hearth_client::upgrade::{UpgradePlan, Upgraded, plan_upgrade};
 use hearth_client::{
@@ -50,6 +51,13 @@ fn replace_db(rig: &Rig, client: &mut Client) {
         rig.want(DB, Wanted::Stopped);
     }
     assert_eq!(client.view().unwrap().owner(DB), owner);
+}
+
+/// Gives the name `db` to the other guest.
+fn rename_files_to_db(_: &Rig, client: &mut Client) {
+    for (old, new) in [("db", "sql"), ("files", "db")] {
+        super::edits::edit(client, old, serde_json::json!({ "rename": new })).unwrap();
+    }
 }
 
 fn start_db(rig: &Rig, _: &mut Client) {
@@ -227,6 +235,16 @@ table! {
         |_, it| shutdown::plan_shutdown(it, request!("guest": "db", "force_after_s": 1)), replace_db;
     deletion_of_a_replaced_guest: [stop_db], |_, it| lifecycle::plan_delete(it, "db"), replace_db;
     deletion_of_a_started_guest: [stop_db], |_, it| lifecycle::plan_delete(it, "db"), start_db;
+    deletion_of_a_guest_that_has_taken_the_name: [stop_db, stop_files],
+        |_, it| lifecycle::plan_delete(it, "db"), rename_files_to_db;
+    deletion_with_volumes_of_a_replaced_guest: [stop_db],
+        |_, it| lifecycle::plan_delete_with_volumes(it, "db"), replace_db;
+    deletion_with_volumes_that_have_a_new_snapshot: [stop_db],
+        |_, it| lifecycle::plan_delete_with_volumes(it, "db"), snapshot_db;
+    edit_that_restarts_a_replaced_guest: [],
+        |_, it| plan_edit(it, request!("guest": "db", "edit": { "add_nic": {} }, "restart": true)), replace_db;
+    edit_that_restarts_a_started_guest: [stop_db],
+        |_, it| plan_edit(it, request!("guest": "db", "edit": { "add_nic": {} }, "restart": true)), start_db;
     restore_of_a_replaced_guest: [],
         |rig, it| restore::plan_restore(it, request!("guest": "db", "file": rig.path("db.hearth"), "force": true)),
         replace_db;

@@ -24,6 +24,22 @@ pub const ROWS: &[Row] = &[
         changes: &["gamma/store-efivars: '', 1 MiB", "gamma/store-seed-img: 'seed', 4 MiB"],
     },
     Row {
+        title: "what is derived for a guest is spelled out",
+        covers: "guest.variables, guest.cloud.seed, guest.nic.pci, guest.disk.pci, guest.disk.serial",
+        steps: &[
+            Scripted,
+            Edit("kernel = 'kernel'", "firmware = 'kernel'\ncloud.seed = 'kernel'\nvariables = 'nvram'"),
+            Asks("apply --restart", 0, "volume nvram: new on gamma"),
+            Edit("# end", "serial = 'files-seed'\npci = 8\n# end"),
+            SAME,
+            Edit("'gamma'\n[[guest.nic]]", "'gamma'\n[[guest.nic]]\npci = 3"),
+            Asks("apply --restart", 0, "other PCI addresses"),
+            Edit("pci = 3", "pci = 3\n[[guest.nic]]\npci = 2"),
+            Refused("apply", 1, "in the order of their numbers"),
+        ],
+        changes: &["files: runs, address 2, store, nvram", "gamma/nvram: '', 1 MiB"],
+    },
+    Row {
         title: "the image of a volume becomes raw",
         covers: "guest.disk.raw",
         steps: &[Edit("image = 'seed.img'", "image = 'seed.img'\nraw = true"), SAME],

@@ -35,6 +35,54 @@ pub const ROWS: &[Row] = &[
         changes: &["gamma/store: gone", "alpha/store: 'letters', 4 MiB"],
     },
     Row {
+        title: "a guest is edited by commands",
+        covers: "guest set, guest disk add, guest disk remove, guest nic add, guest nic remove, guest eject, \
+                 guest rename, guest revert",
+        steps: &[
+            Run("guest disk remove db data", "volume data is kept"),
+            Run("guest nic remove db 1", "(at its next start)"),
+            Run("guest show db", "#   other disks (without db-seed)"),
+            Run("guest revert db", "cluster.toml has the same change"),
+            SAME,
+            Run("guest rename db sql", "is called sql"),
+            Run("guest disk add files --iso seed.img", "volume files-iso: new on gamma"),
+            Run("guest eject files", "`hearth volume remove files-iso`"),
+            Run("guest nic add sql --vlan 20", "other NICs"),
+            Asks("guest set sql --memory 24M --allowed alpha,beta --restart", 0, "its memory is lost (16 MiB)"),
+            Run("guest set sql --allowed", "-> everywhere"),
+            SAME,
+        ],
+        changes: &["db: gone", "sql: runs, address 1, data", "gamma/files-iso: 'seed', 4 MiB"],
+    },
+    Row {
+        title: "guests get further disks by command, also after a volume has moved",
+        covers: "guest set, guest disk add",
+        steps: &[
+            Run("migrate files --to alpha --follow", ""),
+            Asks("guest set files --memory 40 --restart", 0, "memory 32 MiB -> 40 MiB"),
+            SAME,
+            Asks("guest disk add files more --size 1 --restart", 0, "volume files-more: new on alpha"),
+            Asks("guest disk add db more --size 1 --restart", 0, "volume db-more: new on alpha and beta"),
+            Well,
+            SAME,
+        ],
+        changes: &[
+            "db: runs, address 1, data, db-more", "alpha/db-more: '', 1 MiB", "beta/db-more: '', 1 MiB",
+            "files: runs, address 2, store, files-more", "alpha/files-more: '', 1 MiB",
+            "gamma/store: gone", "alpha/store: 'letters', 4 MiB",
+        ],
+    },
+    Row {
+        title: "a guest is deleted with its volumes",
+        covers: "guest delete",
+        steps: &[
+            Refused("guest delete db --volumes --yes", 3, "`hearth guest shutdown db`"),
+            Run("guest stop db --wait", ""),
+            Asks("guest delete db --volumes", 0, "whatever is on volume data of beta is lost (4 MiB)"),
+        ],
+        changes: &["db: gone", "alpha/data: gone", "beta/data: gone"],
+    },
+    Row {
         title: "a guest is removed, and put back",
         covers: "guest",
         steps: &[
@@ -201,7 +249,7 @@ pub const ROWS: &[Row] = &[
             SAME,
             Run("guest set app-1 --check none", "group app: check http:80/ -> none"),
             Run("guest set db --check-failures 2", "guest db: check_failures 5 -> 2"),
-            Refused("guest set db --check agent", 3, "has no port for a guest agent"),
+            Refused("guest set db --check agent", 3, "needs a port for the guest agent"),
         ],
         changes: &["group app: 2 members"],
     },

@@ -20,7 +20,7 @@ use super::Step::{self, *};
 pub const NO_ROW: [&str; 5] = [
     // They change nothing.
     "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
-     image list, inventory, notify, volume list, why",
+     guest show, image list, inventory, notify, volume list, why",
     // They pass keys or votes on, and store nothing of a guest.
     "guest console, guest ssh, witness",
     // The server runs the same plans as the commands, and has tests of its own.

@@ -20,7 +20,7 @@ use crate::{Client, ClusterView, Result};
 use survey::Survey;
 use types::volume_of;
 
-pub use missing::{Growth, create_missing, grow_to_size, place_replicas};
+pub use missing::{Growth, Missing, create_missing, grow_to_size, place_replicas};
 pub use types::{Absent, Compared, Configured, Provision, Scope};
 
 /// Works out what it takes to give the guests these volumes. The copies in `compared` are not read again.

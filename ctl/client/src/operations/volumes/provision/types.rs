@@ -75,6 +75,10 @@ impl Configured {
         sources.iter().filter_map(configured).collect()
     }
 
+    pub fn name(&self) -> &str {
+        self.name.as_str()
+    }
+
     /// What the volume is first made of, if the configuration says so.
     pub(super) fn origin(&self) -> Option<Origin> {
         match &self.source.origin {

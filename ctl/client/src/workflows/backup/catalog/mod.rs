@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::rename::{self, FormerName};
 use super::restic::Restic;
 use crate::cluster::words::listed;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
@@ -57,6 +58,9 @@ pub struct Backup {
     /// The guest's retention, if it had settings of its own. It still counts when its table is gone.
     #[serde(skip)]
     pub(super) keep: Option<Retention>,
+    /// The names that the guest has given up since, the one in the backup's files first.
+    #[serde(skip)]
+    pub(super) former_names: Vec<FormerName>,
 }
 
 impl Backup {
@@ -142,9 +146,13 @@ impl Snapshot {
         self.tags.iter().any(|it| it == tag)
     }
 
-    fn value(&self, key: &str) -> Option<&str> {
-        let mut tags = self.tags.iter();
-        tags.find_map(|it| it.strip_prefix(key)?.strip_prefix('='))
+    fn values(&self, key: &'static str) -> impl Iterator<Item = &str> {
+        let tags = self.tags.iter();
+        tags.filter_map(move |it| it.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    fn value(&self, key: &'static str) -> Option<&str> {
+        self.values(key).next()
     }
 
     fn to_backup(&self, repository: &str) -> Option<Backup> {
@@ -156,7 +164,7 @@ impl Snapshot {
             return None;
         }
         let time: Timestamp = self.time.parse().ok()?;
-        Some(Backup {
+        let backup = Backup {
             guest: guest.map(String::from),
             number: self.value("number")?.parse().ok()?,
             series: self.value("series")?.parse().ok()?,
@@ -171,7 +179,9 @@ impl Snapshot {
             key_tag: u32::from_str_radix(self.value("key")?, 16).ok()?,
             keep: self.value("keep").and_then(parse_retention),
             source: u64::from_str_radix(self.value("source")?, 16).ok()?,
-        })
+            former_names: Vec::new(),
+        };
+        self.values(rename::TAG).try_fold(backup, Backup::renamed)
     }
 }
 

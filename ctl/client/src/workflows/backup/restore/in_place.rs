@@ -43,12 +43,12 @@ impl InPlace {
     ) -> Result<Option<Self>> {
         let guest = GuestVolumes::query(client, blueprint.name())?;
         let state = &guest.view.state;
-        let addresses = blueprint.guest.nics.iter().map(|it| it.mac.octets());
+        let (nics, macs) = (&blueprint.guest.nics, lock::addresses(state, guest.guest));
+        // It may have gained or lost NICs since.
+        let has_nic = nics.iter().any(|it| macs.contains(&it.mac.octets()));
         let is_same_machine = state.machine_options(guest.guest).uuid
             == blueprint.guest.machine.uuid
-            && addresses
-                .zip(lock::addresses(state, guest.guest))
-                .all(|it| it.0 == it.1);
+            && (has_nic || nics.is_empty() || macs.is_empty());
         let volumes = blueprint.volumes.iter();
         let (shared, own): (Vec<_>, Vec<_>) = volumes.partition(|it| it.stored.shared);
         if !is_same_machine
@@ -68,7 +68,7 @@ impl InPlace {
         };
         if state.successor(guest.guest).is_some() {
             let why = format!(
-                "{} has a change waiting: run `hearth apply --restart` first",
+                "{0} has pending changes: run `hearth guest restart {0}` or `hearth guest revert {0}` first",
                 guest.name
             );
             return Err(refusal(Code::Conflict, why));

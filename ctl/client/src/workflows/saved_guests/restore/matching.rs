@@ -6,7 +6,7 @@ use std::path::Path;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::{Verdict, verdict_in_class};
 use cluster_proto::state::types::{
-    BootMethod, Class, Denied, DeviceSpec, GuestSpec, MachineOptions, VirtioBus, VolumeKind,
+    BootMethod, Class, Denied, DeviceSpec, GuestSpec, MachineOptions, VolumeKind,
 };
 use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::Serial;
@@ -14,6 +14,7 @@ use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::volume::table::UNIT_SECTORS;
 use hearth_pack::{FullClusterState, Size};
 
+use crate::cluster::devices::ram_mib;
 use crate::cluster::words;
 use crate::operations::firmware::is_seed;
 use crate::operations::replicas::{names_of, verdict_text};
@@ -136,17 +137,16 @@ fn device_differences(
     contents: &Contents,
 ) -> Vec<String> {
     let (header, saved) = (&contents.header, &contents.devices);
-    let overlays: u32 = devices.disks.iter().filter_map(|it| it.overlay_mib).sum();
-    let memory_mib = spec
-        .memory_mib
-        .saturating_sub(overlays + machine.flash_mib());
+    let memory_mib = ram_mib(spec, machine, devices);
     let [ram, memory] = [header.ram, u64::from(memory_mib) << 20].map(|it| Size(it).to_string());
     let nics = usize::from(spec.mac != [0; 6]) + devices.cards.len();
     let (profile, disks) = (&header.profile, devices.disks.len());
     let has = |device| header.slots.contains(&device);
     let (has_firmware, has_console) = (machine.has_firmware(), devices.virtio_console);
     let has_acpi = machine.boot == BootMethod::UefiAcpi;
-    let has_pci = machine.bus == VirtioBus::Pci;
+    let has_pci = machine.bus.is_pci();
+    // Only a guest with firmware is saved with its options.
+    let vacant = contents.boot.as_ref().map(|it| it.machine.bus.vacant());
     let differences = [
         difference("`memory`", ram, memory),
         difference("the number of NICs", saved.addresses.len(), nics),
@@ -156,6 +156,9 @@ fn device_differences(
         difference("starting by firmware", profile.has_firmware, has_firmware),
         difference("`acpi`", profile.has_acpi, has_acpi),
         difference("`virtio = \"pci\"`", profile.has_pci, has_pci),
+        vacant
+            .filter(|it| *it != machine.bus.vacant())
+            .map(|_| "its devices have other `pci` numbers".into()),
         difference("`agent`", has(DeviceId::AgentPort), machine.has_agent_port),
     ];
     differences.into_iter().flatten().collect()

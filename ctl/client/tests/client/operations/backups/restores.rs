@@ -3,9 +3,11 @@
 use cluster_proto::manifest::NicRules;
 use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome, Wanted};
 use hearth_client::backup::{TrialRequest, TrialResult, Tried, plan_restore_site};
+use hearth_client::edit::show;
 use hearth_client::{Code, LossKind, Planned};
 
 use super::*;
+use crate::operations::edits::edit;
 use crate::operations::policies::{KEYS, policy};
 use crate::operations::snapshots::take;
 
@@ -262,6 +264,49 @@ fn repeating_the_restore_of_a_site_leaves_its_guests_alone() {
     let plan = plan_restore_site(&mut site.client, request!()).unwrap();
     assert_eq!(plan.execute(&mut site.client).unwrap(), Restored::default());
     assert!(site.rig.has("alpha/data: news"));
+}
+
+#[test]
+fn backups_follow_a_renamed_guest_and_not_its_name() {
+    let old = &mut Site::new();
+    let rename = |site: &mut Site, guest, name| {
+        edit(
+            &mut site.client,
+            guest,
+            serde_json::json!({ "rename": name }),
+        )
+        .unwrap();
+    };
+    let numbers = |site: &Site, guest| {
+        Vec::from_iter(site.backups(guest).iter().map(|it| (it.number, it.series)))
+    };
+    let (data, mac) = (old.bytes(ALPHA, "data"), old.mac("db"));
+    old.run(&[]).unwrap();
+    rename(old, "db", "sql");
+    rename(old, "sql", "base");
+    rename(old, "files", "db");
+    old.back_up("db");
+    assert_eq!(
+        [numbers(old, "base"), numbers(old, "db")],
+        [vec![(1, 1)], vec![(1, 1), (2, 1)]]
+    );
+    old.rig.boards(|it| it.write("base", 0, b"news"));
+    old.restore(request!("guest": "base")).unwrap();
+    let owner = old.owner("base");
+    assert!(old.bytes(owner, "data") == data);
+
+    // The site's newest backup has the former name.
+    rename(old, "base", "rows");
+    let new = &mut Site::attach(Rig::real(""), old.home.clone(), "");
+    let restored = plan_restore_site(&mut new.client, request!())
+        .unwrap()
+        .execute(&mut new.client);
+    assert_eq!(restored.unwrap().failed, [""; 0]);
+    assert_eq!(new.mac("rows"), mac);
+    assert_eq!(
+        show(&mut new.client, "rows").unwrap().disks[0].serial,
+        "db-rows"
+    );
 }
 
 #[test]

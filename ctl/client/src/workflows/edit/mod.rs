@@ -1,0 +1,317 @@
+//! Changes a guest that exists, whoever has made it.
+//!
+//! `table` writes the guest as a `[[guest]]` table, and `editor` changes that as a `request` asks. The result takes the
+//! way of any configuration: `hearth-pack` checks it, and [`apply`](crate::apply) compares it with the cluster. `file`
+//! carries the same difference into `cluster.toml`, if that has the guest. `show` answers with the table.
+
+mod editor;
+mod file;
+mod request;
+mod show;
+mod table;
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::{BackupRecord, Manager};
+use hearth_pack::Lock;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::connection::SUCCESSOR_SUFFIX;
+use crate::cluster::devices::view_with_devices;
+use crate::operations::firmware::pins;
+use crate::operations::load::{check_held, with_only_guest, without_lines};
+use crate::operations::lock;
+use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::workflows::apply::{GuestChanges, PlannedChange};
+use crate::workflows::clone::addresses::random_mac;
+use crate::workflows::{backup, kept_config};
+use crate::{Client, ClusterView, Code, Planned, Result, WithCode as _};
+use editor::Editor;
+use file::FileEdit;
+use table::GuestTable;
+
+pub use file::is_in_file;
+pub use request::{Edit, EditRequest, NO_ADDRESS, NewDisk, NewNic, Settings};
+pub use show::{DiskSettings, GuestSettings, NicSettings, show};
+
+/// A guest that was changed.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Edited {
+    /// What was done and what is left, in words.
+    pub done: String,
+    /// The guest's name afterwards.
+    pub guest: String,
+    /// What has changed, or will at its next start.
+    pub changes: Vec<PlannedChange>,
+    /// True if the configuration file was changed too.
+    pub saved: bool,
+}
+
+/// Plans a change. For a guest of the configuration file it brings `cluster.lock` up to date, as `apply` does.
+///
+/// # Errors
+/// There is no such guest, Kubernetes or a group manages it, the result would be no valid guest or fit on no board, or
+/// the file has the guest and has mistakes.
+pub fn plan_edit(client: &mut Client, request: &EditRequest) -> Result<Planned<EditRequest>> {
+    let mut request = request.clone();
+    // The execution has to give the NIC the address that the plan shows.
+    if let Edit::AddNic(NewNic {
+        mac: mac @ None, ..
+    }) = &mut request.edit
+    {
+        *mac = Some(random_mac()?.to_string());
+    }
+    executor::plan(client, request)
+}
+
+impl_plan!(Planned<EditRequest> => Edited);
+
+/// A request that has passed all checks.
+pub(crate) struct Prepared {
+    guest: GuestId,
+    before: GuestTable,
+    after: GuestTable,
+    changes: GuestChanges,
+    file: Option<FileEdit>,
+    /// The guest's backup record, if it is renamed and has backups.
+    backups: Option<BackupRecord>,
+}
+
+impl Request for EditRequest {
+    type Found = Prepared;
+    type Output = Edited;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
+        let is_in_file = is_in_file(client, &self.guest)?;
+        if is_in_file || self.is_rename() {
+            lock::rebuild_if_missing(client)?;
+        }
+        let (view, guest) = view_with_devices(client, &self.guest)?;
+        if let Some(why) = obstacle(&view, guest) {
+            return Err(refusal(Code::Conflict, why));
+        }
+        let newest = view.state.successor(guest).unwrap_or(guest);
+        let before = GuestTable::of(client, &view, guest, newest)?;
+        let editor = Editor {
+            table: before.clone(),
+            client,
+            view: &view,
+            guest,
+        };
+        let after = editor.apply(&self.edit)?;
+        let plan = plan_of(client, &view, &before, &after)?;
+        let changes = GuestChanges::of_edit(client, &view, plan, guest, self.restart)?;
+        let file = is_in_file.then(|| FileEdit::prepare(client, &view, &before, &after));
+        let file = file.transpose()?.flatten();
+
+        let mut steps = Vec::from_iter(changes.lines(&view).iter().map(line));
+        let record = view.state.backup_record(guest);
+        let backup_count = match self.is_rename() {
+            true => backup::rename::count(client, &before.name, record)?,
+            false => 0,
+        };
+        if backup_count > 0 {
+            steps.push(format!("its backups become those of {}", after.name));
+        }
+        steps.extend(
+            file.as_ref()
+                .map(|it| format!("{} gets the same change", it.name())),
+        );
+        let effects = Effects::steps(steps).losing_in(&view, changes.losses(&view));
+        let prepared = Prepared {
+            guest,
+            before,
+            after,
+            changes,
+            file,
+            backups: (backup_count > 0).then_some(record),
+        };
+        Ok((effects, prepared))
+    }
+
+    /// A backup in flight would end under the old name.
+    fn before_execution(&self, client: &mut Client) -> Result<impl Sized + use<>> {
+        let exclusive = self.is_rename().then(|| backup::exclude_others(client));
+        exclusive.transpose()
+    }
+
+    fn run(&self, client: &mut Client, prepared: Prepared, _: &Effects) -> Result<Edited> {
+        let Prepared {
+            guest,
+            before,
+            after,
+            changes,
+            file,
+            backups,
+        } = prepared;
+        let (old, new) = (before.name.as_str(), after.name.as_str());
+        let lines = changes.lines(&client.view()?);
+        let lock = lock::read(&client.config().path)?.filter(|_| self.is_rename());
+        // What lies outside the cluster comes first, since it can be put back.
+        let change = |client: &mut Client| {
+            if let Some(record) = backups {
+                backup::rename::rename(client, (old, new), record)?;
+            }
+            if let Some(mut lock) = lock.clone() {
+                lock.rename_guest(old, new).code(Code::Failed)?;
+                lock.write(&client.config().path)?;
+            }
+            file.as_ref().map_or(Ok(()), FileEdit::write)?;
+            changes.run_edit(client)
+        };
+        if let Err(error) = change(client) {
+            let undone = client.uncancellable(|client| {
+                if !is_unchanged(client, &before)? {
+                    return Err(Code::Conflict.error("the cluster has some of the change"));
+                }
+                file.as_ref().map_or(Ok(()), FileEdit::undo)?;
+                lock.as_ref()
+                    .map_or(Ok(()), |it| it.write(&client.config().path))?;
+                backups.map_or(Ok(()), |it| backup::rename::rename(client, (new, old), it))
+            });
+            if let Err(why) = undone
+                && (file.is_some() || backups.is_some())
+            {
+                client.note(format!(
+                    "the configuration file and the backups may keep the change: {why}"
+                ));
+            }
+            return Err(error);
+        }
+
+        let mut done = Vec::from_iter(lines.iter().map(line));
+        if done.is_empty() {
+            done.push(format!("guest {new} has these settings already"));
+        }
+        if let Some(file) = &file {
+            done.push(format!("{} has the same change", file.name()));
+            done.extend(file.remark.clone());
+        }
+        let view = client.uncancellable(|client| self.follow_up(client, file.as_ref()))?;
+        done.extend(advice(&view, guest, &before, &after));
+        Ok(Edited {
+            done: done.join("\n"),
+            guest: after.name,
+            changes: lines,
+            saved: file.is_some(),
+        })
+    }
+}
+
+impl EditRequest {
+    fn is_rename(&self) -> bool {
+        matches!(self.edit, Edit::Rename(_))
+    }
+
+    /// Brings the client and the cluster's copy of the configuration up to date, and returns a new view.
+    fn follow_up(&self, client: &mut Client, file: Option<&FileEdit>) -> Result<ClusterView> {
+        let view = client.view()?;
+        if let Some(file) = file {
+            pins::fetch_named(client, &view, file.text())?;
+            // Otherwise a configuration that is pulled would undo the change.
+            if view.state.configuration().is_some() {
+                kept_config::keep(client);
+            }
+        }
+        if self.is_rename() {
+            client.reload_outline()?;
+        }
+        Ok(view)
+    }
+}
+
+/// Why a guest cannot be changed here, and what to do instead.
+fn obstacle(view: &ClusterView, guest: GuestId) -> Option<String> {
+    let name = view.guest_name(guest);
+    if let Some(group) = view.state.group_of(guest) {
+        return Some(format!(
+            "{name} is a copy of the template of group {}: change the [[group]] in cluster.toml, and \
+             run `hearth apply`",
+            view.group_name(group)
+        ));
+    }
+    match view.state.manager(guest) {
+        _ if name.ends_with(SUCCESSOR_SUFFIX) => Some(format!(
+            "{name} only holds another guest's pending changes: name that guest"
+        )),
+        Manager::Kubernetes => Some(format!(
+            "Kubernetes manages {name}: change its manifest, or take it over with `hearth guest release {name}`"
+        )),
+        Manager::Trial => Some(format!(
+            "{name} is a trial restore, and is removed when that ends"
+        )),
+        _ => None,
+    }
+}
+
+/// Checks the edited table as the only guest of the cluster's configuration.
+fn plan_of(
+    client: &Client,
+    view: &ClusterView,
+    before: &GuestTable,
+    after: &GuestTable,
+) -> Result<hearth_pack::Plan> {
+    let mut table = after.to_table();
+    // The guests that it starts after are not in this configuration.
+    table.remove("after");
+    if before.name != after.name {
+        table["was"] = toml_edit::value(&before.name);
+    }
+    // The table spells out all that the lock could supply for a guest.
+    let mut lock = Lock::read(&client.config().path)?.unwrap_or_default();
+    lock.machines.clear();
+    let source = with_only_guest(client, table)?;
+    let mut plan = check_held(client, &source, &lock, &view.state).map_err(without_lines)?;
+    // No key says this of an ISO or of UEFI variables.
+    for volume in plan.guests.iter_mut().flat_map(|it| &mut it.new_volumes) {
+        volume.thin |= after
+            .thin_volumes
+            .iter()
+            .any(|it| it == volume.name.as_str());
+    }
+    Ok(plan)
+}
+
+/// True if the cluster still has the guest as `table` describes it.
+fn is_unchanged(client: &mut Client, table: &GuestTable) -> Result<bool> {
+    let (view, guest) = view_with_devices(client, &table.name)?;
+    let newest = view.state.successor(guest).unwrap_or(guest);
+    Ok(GuestTable::of(client, &view, guest, newest)?.to_toml() == table.to_toml())
+}
+
+fn line(change: &PlannedChange) -> String {
+    match change.at_next_start {
+        true => format!("{} (at its next start)", change.change),
+        false => change.change.clone(),
+    }
+}
+
+/// What is left to the operator.
+fn advice(
+    view: &ClusterView,
+    guest: GuestId,
+    before: &GuestTable,
+    after: &GuestTable,
+) -> Vec<String> {
+    let (name, is_pending) = (&after.name, view.state.successor(guest).is_some());
+    let mut all = Vec::new();
+    if is_pending {
+        all.push(format!(
+            "`hearth guest reboot {name}` starts it with its pending changes, and \
+             `hearth guest revert {name}` drops them"
+        ));
+    }
+    let kept = after.volumes();
+    for volume in before.volumes().into_iter().filter(|it| !kept.contains(it)) {
+        let is_attached = view.state.volumes_of(guest).any(|it| it.name == volume);
+        let when = if is_attached {
+            "after that start, "
+        } else {
+            ""
+        };
+        all.push(format!(
+            "volume {volume} is kept: {when}`hearth volume remove {volume}` removes it"
+        ));
+    }
+    all
+}
