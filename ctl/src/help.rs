@@ -18,7 +18,7 @@ pub const TASKS: [(&str, &[&str]); 7] = [
         "Set up and maintain boards",
         &[
             "new", "flash", "pack", "witness", "upgrade", "drain", "undrain", "disarm", "arm",
-            "board", "shutdown", "key",
+            "board", "renumber", "shutdown", "key",
         ],
     ),
     (

@@ -117,6 +117,7 @@ pub use workflows::edit;
 pub use workflows::kept_config;
 pub use workflows::managed;
 pub use workflows::membership;
+pub use workflows::renumber;
 pub use workflows::saved_guests::restore;
 pub use workflows::saved_guests::save;
 pub use workflows::settings;

@@ -31,6 +31,7 @@ pub mod output;
 mod policy;
 pub mod protect;
 mod quick;
+pub mod renumber;
 mod restore;
 mod save;
 pub mod scale;

@@ -8,6 +8,7 @@ pub mod edit;
 pub mod kept_config;
 pub mod managed;
 pub mod membership;
+pub mod renumber;
 pub(crate) mod saved_guests;
 pub mod settings;
 pub mod startup;

@@ -69,7 +69,7 @@ impl Edit {
     }
 
     fn edited(&self, client: &Client) -> Result<(Source, Outline)> {
-        let mut source = Source::read(&client.config().path)?;
+        let source = Source::read(&client.config().path)?;
         let present = hearth_pack::outline(&source).map_err(refuse_mistakes)?;
         let (Self::Set(section, _) | Self::Remove(section)) = self;
         if section.differs(&present, &client.outline) {
@@ -81,8 +81,9 @@ impl Edit {
             (Self::Remove(_), Some(position)) => without_table(&source.text, section, position),
             (Self::Remove(_), None) => return Err(section.not_found()),
         };
-        source.text = text
+        let text = text
             .ok_or_else(|| Error::file("edit", &source.path, "change it with an editor instead"))?;
+        let source = configuration::with_text(&source, text);
         let outline = hearth_pack::outline(&source).map_err(refuse_mistakes)?;
         Ok((source, outline))
     }
@@ -167,7 +168,7 @@ fn with_keys(
     };
     let table = section.table(&mut document, position)?;
     for (key, setting) in keys {
-        let mut value = match setting {
+        let value = match setting {
             Setting::Text(text) => Value::from(text),
             Setting::Number(number) => Value::from(i64::from(*number)),
             Setting::List(texts) => Value::from_iter(texts),
@@ -176,13 +177,7 @@ fn with_keys(
                 continue;
             }
         };
-        match table.get_mut(key).and_then(Item::as_value_mut) {
-            Some(present) => {
-                *value.decor_mut() = present.decor().clone();
-                *present = value;
-            }
-            None => _ = table.insert(key, value.into()),
-        }
+        configuration::put(table, key, &value.into());
     }
     Some(document.to_string())
 }

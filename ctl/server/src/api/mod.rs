@@ -8,6 +8,7 @@ mod boards;
 mod cluster;
 mod console;
 mod create;
+mod edit;
 mod guests;
 mod images;
 mod notifications;
@@ -44,7 +45,7 @@ pub fn routes() -> Vec<Route> {
         tasks::routes,
         guests::routes,
         create::routes,
-        settings::routes,
+        edit::routes,
         console::routes,
         boards::routes,
         volumes::routes,

@@ -36,8 +36,10 @@ const DRILLS: [&str; 20] = [
 /// So many of them are a sample.
 const SAMPLE: usize = 2;
 /// Guests leave a busy board by themselves, or would if another had cores to spare; boards are upgraded from earlier
-/// releases, whose images are compiled for that. Each keeps cores busy for minutes, so only a long run has them.
-const BUSY: [&str; 7] = [
+/// releases, whose images are compiled for that; a cluster lives from one board to three and back. Each keeps cores
+/// busy for minutes, so only a long run has them.
+const BUSY: [&str; 8] = [
+    "lifetime",
     "balance",
     "balance-full",
     "balance-loss",

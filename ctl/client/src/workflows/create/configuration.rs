@@ -1,4 +1,4 @@
-//! Adds a guest to `cluster.toml` or finds things there, and leaves the rest of its text as it is.
+//! The tools for editing `cluster.toml` so that the rest of its text stays as it is.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -40,10 +40,16 @@ pub fn with_guest(source: Source, guest: &Table) -> Result<Source> {
         Item::Value(Value::Array(inline)) => inline.push(guest.clone().into_inline_table()),
         _ => return Err(invalid()),
     }
-    Ok(Source {
-        text: document.to_string(),
-        path: source.path,
-    })
+    Ok(with_text(&source, document.to_string()))
+}
+
+/// The same file with an edited text, in the line endings that it had.
+pub fn with_text(source: &Source, mut text: String) -> Source {
+    if source.text.contains("\r\n") {
+        text = text.replace("\r\n", "\n").replace('\n', "\r\n");
+    }
+    let path = source.path.clone();
+    Source { path, text }
 }
 
 /// Replaces the file whole or not at all. It keeps its permissions, and a symbolic link to it stays one.
@@ -79,6 +85,36 @@ pub fn values(item: Option<&mut Item>) -> Vec<&mut Value> {
         Some(Value::Array(list)) => list.iter_mut().collect(),
         value => value.into_iter().collect(),
     }
+}
+
+/// True if `key` is that string.
+pub fn has(table: &dyn TableLike, key: &str, text: &str) -> bool {
+    table.get(key).and_then(Item::as_str) == Some(text)
+}
+
+/// Sets a key, and keeps the comments around it.
+pub fn put(table: &mut dyn TableLike, key: &str, item: &Item) {
+    let Some(mut new) = item.as_value().cloned() else {
+        return;
+    };
+    if let Some(old) = table.get_mut(key).and_then(Item::as_value_mut) {
+        return replace(old, new);
+    }
+    // In an inline table, the space before the closing brace belongs to the last value.
+    let last = table.iter_mut().last().and_then(|it| it.1.as_value_mut());
+    if let Some(decor) = last.map(Value::decor_mut)
+        && decor.suffix().and_then(|it| it.as_str()) == Some(" ")
+    {
+        decor.set_suffix("");
+    }
+    new.decor_mut().clear();
+    table.insert(key, new.into());
+}
+
+/// Replaces a value, and keeps the comments around it.
+pub fn replace(old: &mut Value, mut new: Value) {
+    *new.decor_mut() = old.decor().clone();
+    *old = new;
 }
 
 #[cfg(test)]

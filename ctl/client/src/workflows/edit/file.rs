@@ -9,7 +9,7 @@ use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value, value
 use super::table::GuestTable;
 use crate::operations::load::{check_held, document_of, load_configuration};
 use crate::plan::executor::refusal;
-use crate::workflows::create::configuration::{self, tables, values};
+use crate::workflows::create::configuration::{self, has, put, replace, tables, values};
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// The keys of one disk that count for all volumes of its guest.
@@ -23,10 +23,6 @@ pub fn is_in_file(client: &Client, guest: &str) -> Result<bool> {
     let mut document = document_of(&Source::read(&client.config().path)?)?;
     let guests = tables(document.get_mut("guest"));
     Ok(guests.iter().any(|it| has(*it, "name", guest)))
-}
-
-fn has(table: &dyn TableLike, key: &str, text: &str) -> bool {
-    table.get(key).and_then(Item::as_str) == Some(text)
 }
 
 /// A new text for the configuration file, which has no mistakes.
@@ -63,10 +59,7 @@ impl FileEdit {
             lock.rename_guest(&before.name, &after.name)
                 .code(Code::Failed)?;
         }
-        let new = Source {
-            path: old.path.clone(),
-            text: document.to_string(),
-        };
+        let new = configuration::with_text(&old, document.to_string());
         check_held(client, &new, &lock, &view.state)?;
         let remark = (before.seed != after.seed).then(|| {
             "its [guest.cloud] is as you wrote it: undo that change too, \
@@ -260,28 +253,4 @@ fn spell_out(table: &mut dyn TableLike, key: &str, text: &str) {
     if !table.contains_key(key) {
         put(table, key, &value(text));
     }
-}
-
-/// Sets a key, and keeps the comments around it.
-fn put(table: &mut dyn TableLike, key: &str, item: &Item) {
-    let Some(mut new) = item.as_value().cloned() else {
-        return;
-    };
-    if let Some(old) = table.get_mut(key).and_then(Item::as_value_mut) {
-        return replace(old, new);
-    }
-    // In an inline table, the space before the closing brace belongs to the last value.
-    let last = table.iter_mut().last().and_then(|it| it.1.as_value_mut());
-    if let Some(decor) = last.map(Value::decor_mut)
-        && decor.suffix().and_then(|it| it.as_str()) == Some(" ")
-    {
-        decor.set_suffix("");
-    }
-    new.decor_mut().clear();
-    table.insert(key, new.into());
-}
-
-fn replace(old: &mut Value, mut new: Value) {
-    *new.decor_mut() = old.decor().clone();
-    *old = new;
 }

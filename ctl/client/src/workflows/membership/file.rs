@@ -3,7 +3,9 @@
 use hearth_common::source::Source;
 use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value, value};
 
-use crate::{Code, Result};
+use crate::Result;
+use crate::operations::load::document_of;
+use crate::workflows::create::configuration::{has, put, tables, with_text};
 
 /// The keys of a disk that need several copies.
 const REPLICA_KEYS: [&str; 4] = ["min_copies", "replica_timeout", "patience", "replace_after"];
@@ -16,25 +18,13 @@ pub struct ConfigurationFile {
 
 impl ConfigurationFile {
     pub fn parse(source: Source) -> Result<Self> {
-        let document = source.text.parse().map_err(|_| {
-            Code::InvalidRequest.error(format!(
-                "{} has mistakes: `hearth apply --dry-run` lists them",
-                source.path.display()
-            ))
-        })?;
+        let document = document_of(&source)?;
         Ok(Self { source, document })
     }
 
-    /// The edited text. It keeps the file's line endings.
+    /// The edited file.
     pub fn finish(self) -> Source {
-        let mut text = self.document.to_string();
-        if self.source.text.contains("\r\n") {
-            text = text.replace("\r\n", "\n").replace('\n', "\r\n");
-        }
-        Source {
-            text,
-            ..self.source
-        }
+        with_text(&self.source, self.document.to_string())
     }
 
     /// Adds a `[[board]]` after the others.
@@ -114,7 +104,7 @@ impl ConfigurationFile {
             .get_mut("cluster")
             .and_then(Item::as_table_like_mut)
         {
-            set(cluster, "standalone", false);
+            put(cluster, "standalone", &value(false));
         }
     }
 
@@ -127,7 +117,7 @@ impl ConfigurationFile {
             return;
         };
         if !is_default || guest.contains_key("board") {
-            set(guest, "board", home);
+            put(guest, "board", &value(home));
         }
         for disk in tables(guest.get_mut("disk")) {
             if copies == 1 {
@@ -136,41 +126,17 @@ impl ConfigurationFile {
                 }
             } else if disk.contains_key("volume") || disk.contains_key("copies") {
                 let copies = i64::from(copies);
-                set(disk, "copies", copies);
+                put(disk, "copies", &value(copies));
                 if disk.get("min_copies").and_then(Item::as_integer) > Some(copies) {
-                    set(disk, "min_copies", copies);
+                    put(disk, "min_copies", &value(copies));
                 }
             }
         }
     }
 }
 
-/// The tables of an array, whether they have headers or braces.
-fn tables(item: Option<&mut Item>) -> Vec<&mut dyn TableLike> {
-    match item {
-        Some(Item::ArrayOfTables(all)) => all.iter_mut().map(|it| it as _).collect(),
-        Some(Item::Value(Value::Array(all))) => {
-            let inline = all.iter_mut().filter_map(Value::as_inline_table_mut);
-            inline.map(|it| it as _).collect()
-        }
-        _ => Vec::new(),
-    }
-}
-
 fn is_called(table: &dyn TableLike, name: &str) -> bool {
-    table.get("name").and_then(Item::as_str) == Some(name)
-}
-
-/// Sets a key, and keeps the comment behind its value.
-fn set(table: &mut dyn TableLike, key: &str, new: impl Into<Value>) {
-    let mut new = new.into();
-    match table.get_mut(key).and_then(Item::as_value_mut) {
-        Some(old) => {
-            *new.decor_mut() = old.decor().clone();
-            *old = new;
-        }
-        None => _ = table.insert(key, new.into()),
-    }
+    has(table, "name", name)
 }
 
 #[cfg(test)]

@@ -148,6 +148,19 @@ pub const ROWS: &[Row] = &[
         changes: &[],
     },
     Row {
+        title: "a cluster is renumbered whose boards could not all restart",
+        covers: "renumber",
+        steps: &[
+            Refused("renumber 192.168.8.0/31 --yes --image hearth.img", 3, "192.168.8.0/31"),
+            Off("beta"),
+            Refused("renumber 192.168.8.0/24 --yes --image hearth.img", 3, "beta"),
+            On("beta"),
+            Well,
+            SAME,
+        ],
+        changes: &[],
+    },
+    Row {
         title: "a cluster that is well is reformed",
         covers: "reform",
         steps: &[Refused("reform alpha --lost beta gamma", 3, "the cluster refuses")],
