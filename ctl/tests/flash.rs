@@ -337,6 +337,21 @@ fn an_update_replaces_what_boots_and_touches_nothing_else() {
 }
 
 #[test]
+fn a_lost_partition_table_is_written_again() {
+    let folder = cluster_with_pools();
+    let folder = folder.path();
+    let update = ["--board", "alpha", "-o", "card.img", "--update", "--adopt"];
+    done(folder, &update[..4]);
+    run(folder, "volume create card.img data --from kernel");
+    open_card(folder).write_all_at(&[0xff; 512], 0).unwrap();
+    refused(folder, &update[..4], 3, "behind its lost partition table");
+    refused(folder, &update[..5], 3, "--adopt writes the table again");
+    done(folder, &update);
+    assert!(run(folder, "volume check card.img").contains("data: ok"));
+    done(folder, &update[..5]);
+}
+
+#[test]
 fn volumes_are_erased_or_given_to_another_board_only_by_name() {
     let folder = cluster_with_pools();
     let folder = folder.path();

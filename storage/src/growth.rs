@@ -93,7 +93,9 @@ impl Growth {
                 checksum,
             )?;
         }
-        label.commit(device, &superblock, checksum)
+        // The first copy takes precedence. It comes last, so that a worn sector leaves the old label in charge.
+        let [tail, first, second] = label.copies(device.bytes(), checksum);
+        label.commit_copies(device, &superblock, [tail, second, first], checksum)
     }
 
     /// The new number of a table page. Each of the three tables gains empty pages at its end.

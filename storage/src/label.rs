@@ -167,12 +167,24 @@ impl PoolLabel {
         superblock: &Superblock,
         checksum: Checksum,
     ) -> Result<()> {
+        let copies = self.copies(device.bytes(), checksum);
+        self.commit_copies(device, superblock, copies, checksum)
+    }
+
+    /// Like [`Self::commit`], with the label's `copies` in the order of writing.
+    pub(crate) fn commit_copies(
+        &self,
+        device: &mut dyn Device,
+        superblock: &Superblock,
+        copies: [(u64, Vec<u8>); 3],
+        checksum: Checksum,
+    ) -> Result<()> {
         let mut buffer = vec![0; superblock.bytes()];
         for offset in self.layout.superblock(superblock.generation) {
             write_checked(device, offset, superblock.encode(&mut buffer, checksum))?;
         }
         device.flush()?;
-        for (offset, bytes) in self.copies(device.bytes(), checksum) {
+        for (offset, bytes) in copies {
             write_checked(device, offset, &bytes)?;
             device.flush()?;
         }

@@ -185,6 +185,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(()) => since.max(self.images.progress_at),
             // A board that has the image may still appear.
             Err(ImageRefusal::Silent) => since,
+            // The copy that is being read from the pool may have taken the memory.
+            Err(_) if host.can_load_image(digest) => since,
             Err(_) => return None,
         };
         // Reading a large image from an SD card takes longer than a start may.

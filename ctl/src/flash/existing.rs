@@ -1,6 +1,7 @@
 //! What a card or image holds already: the volumes that writing it would erase, and the partitions to update.
 
 use std::fs::File;
+use std::io::{Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -8,8 +9,24 @@ use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 
-use super::layout::{Layout, disk_id};
+use super::layout::{Layout, SIGNATURE, disk_id};
 use crate::volume;
+
+/// What a partition with a pool or with extents begins with.
+const VOLUMES_MAGIC: [u8; 8] = *b"HEARTHVT";
+
+/// The partitions of a card whose table a power cut has destroyed. They are known by where its volumes begin.
+fn lost_layout(mut card: &File) -> Option<Layout> {
+    let bytes = card.seek(SeekFrom::End(0)).ok()?;
+    let mut first_sector = [0; SECTOR_BYTES as usize];
+    card.read_exact_at(&mut first_sector, 0).ok()?;
+    let starts_volumes = |offset| {
+        let mut magic = [0; VOLUMES_MAGIC.len()];
+        card.read_exact_at(&mut magic, offset).is_ok() && magic == VOLUMES_MAGIC
+    };
+    let has_table = first_sector.ends_with(&SIGNATURE) || starts_volumes(0);
+    Layout::recover(bytes, starts_volumes).filter(|_| !has_table)
+}
 
 /// The volumes on a card.
 #[derive(Default)]
@@ -24,6 +41,13 @@ pub struct Volumes {
 impl Volumes {
     /// Reads them. Anything that is not a board's disk has none.
     pub fn of(path: &Path) -> Self {
+        if File::open(path).is_ok_and(|it| lost_layout(&it).is_some()) {
+            return Self {
+                names: vec!["the volumes behind its lost partition table".into()],
+                has_pool: true,
+                is_unused: false,
+            };
+        }
         let Ok(disk) = Disk::open(path, Access::Read, VolumeRegion::Found) else {
             return Self::default();
         };
@@ -53,7 +77,8 @@ impl Volumes {
 /// A card that `hearth flash` has written.
 pub struct WrittenCard {
     pub layout: Layout,
-    pub first_sector: [u8; SECTOR_BYTES as usize],
+    /// `None` if it has been destroyed.
+    pub first_sector: Option<[u8; SECTOR_BYTES as usize]>,
 }
 
 impl WrittenCard {
@@ -62,6 +87,13 @@ impl WrittenCard {
     /// # Errors
     /// It is another kind of disk.
     pub fn read(path: &Path, card: &File, bytes: u64) -> Result<Self, Error> {
+        if let Some(layout) = lost_layout(card) {
+            let first_sector = None;
+            return Ok(Self {
+                layout,
+                first_sector,
+            });
+        }
         let mut first_sector = [0; SECTOR_BYTES as usize];
         if bytes >= SECTOR_BYTES {
             let read = card.read_exact_at(&mut first_sector, 0);
@@ -76,7 +108,7 @@ impl WrittenCard {
         })?;
         Ok(Self {
             layout,
-            first_sector,
+            first_sector: Some(first_sector),
         })
     }
 
@@ -90,7 +122,13 @@ impl WrittenCard {
         boards: &[String],
         volumes: &Volumes,
     ) -> Result<(), String> {
-        let is_of = |board: &str| Layout::id(&self.first_sector) == disk_id(cluster, board);
+        let Some(first_sector) = &self.first_sector else {
+            return Err(format!(
+                "this SD card has lost its partition table, which said whose it is. If it is that of {board}, --adopt \
+                 writes the table again and keeps its volumes"
+            ));
+        };
+        let is_of = |board: &str| Layout::id(first_sector) == disk_id(cluster, board);
         if is_of(board) || volumes.is_unused {
             return Ok(());
         }

@@ -11,6 +11,8 @@ const ALIGN: u64 = 4 << 20;
 const START_BYTES: u64 = 64 << 20;
 /// The least for each partition to boot from. FAT32 begins at some 256 MiB with clusters of 4 KiB.
 const BOOT_MIN: u64 = 512 << 20;
+/// More than the largest image and package need.
+const BOOT_MAX: u64 = 2 << 30;
 /// A board's driver takes cards of more than this (SDHC and SDXC).
 const CARD_MIN: u64 = 2 << 30;
 /// What a partition table can tell the place of.
@@ -20,7 +22,7 @@ const CARD_MAX: u64 = u32::MAX as u64 * SECTOR_BYTES / ALIGN * ALIGN;
 const DISK_ID: usize = 440;
 const ENTRIES: usize = 446;
 const ENTRY_BYTES: usize = 16;
-const SIGNATURE: [u8; 2] = [0x55, 0xaa];
+pub const SIGNATURE: [u8; 2] = [0x55, 0xaa];
 /// Cylinder, head and sector of what lies beyond their reach.
 const NO_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
 
@@ -86,6 +88,13 @@ impl Layout {
             volumes: partition::find(first, bytes / SECTOR_BYTES).ok()?,
         };
         (has(start, START_BYTES) && boot.iter().all(|it| has(*it, BOOT_MIN))).then_some(layout)
+    }
+
+    /// The partitions of a card of `bytes` whose table is lost. `starts_volumes` says whether volumes begin at an offset.
+    pub fn recover(bytes: u64, starts_volumes: impl Fn(u64) -> bool) -> Option<Self> {
+        let sizes = (BOOT_MIN..=BOOT_MAX).step_by(ALIGN as usize);
+        let mut layouts = sizes.map_while(|boot_bytes| Self::new(bytes, boot_bytes / 2).ok());
+        layouts.find(|it| starts_volumes(it.volumes.first().0 * SECTOR_BYTES))
     }
 
     /// The most bytes that the files of the first partition to boot from can have.

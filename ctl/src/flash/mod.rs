@@ -315,9 +315,11 @@ fn update(
         );
         return Err(refusal(Code::NoSpace, why));
     }
-    let mut first_sector = card.first_sector;
+    let mut first_sector = card
+        .first_sector
+        .unwrap_or_else(|| card.layout.record(contents.id));
     Layout::set_id(&mut first_sector, contents.id);
-    let adopted = (first_sector != card.first_sector).then_some(&first_sector[..]);
+    let adopted = (Some(first_sector) != card.first_sector).then_some(&first_sector[..]);
     let path = target.update(scratch, &packed.board, adopted, |file| {
         contents.write_file_systems(file, &card.layout)
     })?;

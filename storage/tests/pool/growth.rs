@@ -180,6 +180,51 @@ fn a_power_cut_at_any_step_of_a_growth_loses_nothing() {
     }
 }
 
+/// A disk that ignores writes at one offset.
+struct Worn(Disk, u64);
+
+impl Device for Worn {
+    fn bytes(&self) -> u64 {
+        self.0.bytes
+    }
+
+    fn has_write_cache(&self) -> bool {
+        self.0.has_cache
+    }
+
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        self.0.read(offset, buffer)
+    }
+
+    fn write(&mut self, offset: u64, data: &[u8]) -> Result<(), DiskError> {
+        match offset == self.1 {
+            true => Ok(()),
+            false => self.0.write(offset, data),
+        }
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        self.0.flush()
+    }
+}
+
+#[test]
+fn a_worn_copy_of_the_label_leaves_the_old_pool_usable() {
+    let mut host = used_pool(true, 0);
+    let expected = contents(&mut host);
+    for copy in 1..3 {
+        let mut disk = enlarged(&mut host, 2 * MIN_DISK_BYTES);
+        let old = label_of(&mut disk);
+        let offset = old.copies(disk.bytes, checksum)[copy].0;
+        let mut worn = Worn(disk, offset);
+        assert_eq!(grow_on(&mut worn, 8), Err(Error::DiskFailed));
+        assert_eq!(label_of(&mut worn.0).capacity_bytes(), old.capacity_bytes());
+        old.repair(&mut worn, checksum).unwrap();
+        assert!(!old.has_rival(&mut worn, checksum));
+        check(worn.0, &expected);
+    }
+}
+
 #[test]
 fn a_disk_that_fails_at_any_step_of_a_growth_loses_nothing() {
     let mut host = used_pool(true, 0);

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 
 use cluster_proto::service::datasets::PoolReport;
-use el2_hyp::volume::partition::{FirstSector, GROWTH_MARK};
+use el2_hyp::volume::partition::GROWTH_MARK;
 use el2_hyp::volume::slots::{BootChoice, BootSlots};
 use el2_hyp::volume::{Extent, Sector};
 use storage::Pool;
@@ -94,12 +94,13 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
         }
         let growth = DiskGrowth::plan(&first, self.sectors(), label)?;
         // An image that may yet be rejected must leave the disk as the previous one knows it.
-        let is_trial = matches!(self.boot_choice(&first), Some(BootChoice::Trial(_)));
-        (!is_trial).then_some(growth)
+        let slots = BootSlots::find(&first, self.sectors());
+        let is_settled =
+            slots.is_none_or(|it| matches!(self.boot_choice(&it), Some(BootChoice::Usual(_))));
+        is_settled.then_some(growth)
     }
 
-    fn boot_choice(&mut self, first: &FirstSector) -> Option<BootChoice> {
-        let slots = BootSlots::find(first, self.sectors())?;
+    fn boot_choice(&mut self, slots: &BootSlots) -> Option<BootChoice> {
         let at = slots.choice(&self.read_sector(slots.start.first())?)?;
         BootChoice::read(&self.read_sector(at)?)
     }
