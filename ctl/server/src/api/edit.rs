@@ -159,7 +159,7 @@ pub fn routes() -> Vec<Route> {
             .summary("Drop the pending changes of {guest}"),
     ];
     // A command line may hold secrets.
-    let show = route("get_settings", "GET /guests/{guest}/settings")
+    let show = route("get_guest_settings", "GET /guests/{guest}/settings")
         .asking(Guest(Operator), |call, client| {
             Ok(edit::show(client, call.name("guest"))?)
         })

@@ -70,10 +70,10 @@ struct OneImage {
 struct Fetch {
     /// An http or https URL.
     url: String,
-    /// The SHA-256 or SHA-512 digest that the file must have, in hexadecimal, or the URL of a checksum list.
-    checksum: Option<String>,
-    /// Another name for `checksum`.
-    sha256: Option<String>,
+    /// The SHA-256 or SHA-512 digest that the file must have, in hexadecimal, or the URL of a checksum list. `checksum`
+    /// is another name for it.
+    #[serde(alias = "checksum")]
+    sha256: String,
 }
 
 /// An image in which nothing was found that would keep a guest from booting.
@@ -263,13 +263,10 @@ fn check(job: &mut Job, OneImage { digest }: OneImage) -> ApiResult<BootImage> {
 }
 
 fn fetch(job: &mut Job, request: Fetch) -> ApiResult<Image> {
-    let ((Some(checksum), None) | (None, Some(checksum))) = (request.checksum, request.sha256)
-    else {
-        return Err(ApiError::invalid(
-            "a download needs one `checksum`: a SHA-256 or SHA-512 digest, or the URL of a checksum list",
-        ));
-    };
-    let url = request.url;
+    let Fetch {
+        url,
+        sha256: checksum,
+    } = request;
     let source =
         ImageSource::is_url(&url).then(|| ImageSource::new(Path::new(&url), Some(&checksum)));
     let Some(source @ ImageSource::Url(download)) =

@@ -29,7 +29,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "confirm_task cancel_task start_guest stop_guest restart_guest shut_down_guest reboot_guest wake_guest \
          migrate_guest cancel_migration protect_guest take_snapshot delete_snapshot roll_back save_guest console \
          console_output export_volume diff_volume check_volume grow_volume set_copies move_copy list_images \
-         download_image delete_image back_up_guest try_restore restore_backup get_settings",
+         download_image delete_image back_up_guest try_restore restore_backup get_guest_settings",
     ),
     (
         "operator",

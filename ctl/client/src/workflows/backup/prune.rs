@@ -17,6 +17,7 @@ use super::retention::kept;
 use super::store::Store;
 use crate::cluster::words::listed;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
+use crate::operations::lock;
 use crate::plan::executor::{Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
 use crate::{Client, Code, Loss, LossKind, Result, SnapshotName};
@@ -49,7 +50,19 @@ pub struct Pruned {
 /// # Errors
 /// Those of [`Store::plan_prune`].
 pub fn plan_prune(client: &Client, request: &PruneRequest) -> Result<Planned<PruneRequest>> {
-    Store::of(client).plan_prune(request)
+    let mut plan = Store::of(client).plan_prune(request)?;
+    // A rename by `was` leaves a guest's backups under its former name.
+    let renamed = lock::read(&client.config().path)
+        .ok()
+        .flatten()
+        .unwrap_or_default()
+        .names;
+    for (name, former) in renamed.iter().filter(|it| request.forget.contains(it.1)) {
+        plan.steps.push(format!(
+            "guest {name} was called {former}, so these may be its earlier backups"
+        ));
+    }
+    Ok(plan)
 }
 
 /// Refuses to prune while the cluster knows of damage: the retention would keep the newest backups, and those may be

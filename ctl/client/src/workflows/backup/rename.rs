@@ -46,9 +46,13 @@ impl Backup {
 impl Catalog {
     /// The backups of the guest that is called `name` and has this record, without those of earlier namesakes.
     fn own<'a>(&'a self, name: &'a str, record: BackupRecord) -> Vec<&'a Backup> {
+        // While it had another name, a namesake may have been backed up too.
+        let renamed_at = |it: &Backup| it.former_names.last().map(|it| it.until);
+        let named_at = self.of(Some(name)).filter_map(renamed_at).max();
         let is_own = |it: &&Backup| {
-            it.is_recorded_as(record.succeeded_at)
-                || record.since != 0 && record_time(it.time) >= record.since
+            let has_name = named_at.is_none_or(|at| renamed_at(it).unwrap_or(it.time) >= at);
+            let is_later = record.since != 0 && record_time(it.time) >= record.since;
+            has_name && (it.is_recorded_as(record.succeeded_at) || is_later)
         };
         let series = |it: &'a Backup| (&it.repository, it.series);
         let own = BTreeSet::from_iter(self.of(Some(name)).filter(is_own).map(series));
@@ -148,7 +152,8 @@ pub fn rename(client: &Client, (old, new): (&str, &str), record: BackupRecord) -
         }
     }
     // restic reports success even if it could not write a tagged snapshot, or remove the former one.
-    match own.is_empty() || store.catalog()?.own(old, record).is_empty() {
+    let is_left = |it: &Backup| own.iter().any(|own| own.id == it.id);
+    match own.is_empty() || !store.catalog()?.of(Some(old)).any(is_left) {
         true => Ok(()),
         false => Err(Code::Failed.error(format!(
             "restic could not rename all backups of {old}: the repository must allow writing and deleting"

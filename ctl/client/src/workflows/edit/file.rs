@@ -12,6 +12,8 @@ use crate::plan::executor::refusal;
 use crate::workflows::create::configuration::{self, has, put, replace, tables, values};
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
+/// How the name of the folder with images from the cluster ends.
+const FIRMWARE_FOLDER: &str = ".firmware/";
 /// The keys of one disk that count for all volumes of its guest.
 const SHARED_DISK_KEYS: [&str; 4] = ["min_copies", "replica_timeout", "patience", "replace_after"];
 
@@ -29,8 +31,6 @@ pub fn is_in_file(client: &Client, guest: &str) -> Result<bool> {
 pub struct FileEdit {
     old: Source,
     new: Source,
-    /// Says what the file could not be given.
-    pub remark: Option<String>,
 }
 
 impl FileEdit {
@@ -61,13 +61,32 @@ impl FileEdit {
         }
         let new = configuration::with_text(&old, document.to_string());
         check_held(client, &new, &lock, &view.state)?;
-        let remark = (before.seed != after.seed).then(|| {
-            "its [guest.cloud] is as you wrote it: undo that change too, \
-             or the next `hearth apply` makes it again"
-                .into()
-        });
-        let is_needed = new.text != old.text || remark.is_some();
-        Ok(is_needed.then_some(Self { old, new, remark }))
+        let is_needed = new.text != old.text || before.seed != after.seed;
+        Ok(is_needed.then_some(Self { old, new }))
+    }
+
+    /// Says what the file could not be given. The cluster does not know where its images came from.
+    pub fn remark(
+        &self,
+        before: &GuestTable,
+        after: &GuestTable,
+        is_revert: bool,
+    ) -> Option<String> {
+        if before.seed != after.seed {
+            let undo = "its [guest.cloud] is as you wrote it: undo that change too, or the next `hearth apply` makes it again";
+            return Some(undo.into());
+        }
+        let digests = |source: &Source| source.text.matches(FIRMWARE_FOLDER).count();
+        let has_returned =
+            |it: &(String, Table)| before.disk_tables().iter().all(|old| old.0 != it.0);
+        let lacks_origin =
+            digests(&self.new) > digests(&self.old) || after.disk_tables().iter().any(has_returned);
+        (is_revert && lacks_origin).then(|| {
+            format!(
+                "{} no longer says where its kernel or a disk came from: put your own lines back",
+                self.name()
+            )
+        })
     }
 
     /// The file's name without its folder.

@@ -73,6 +73,8 @@ pub(crate) struct Prepared {
     after: GuestTable,
     changes: GuestChanges,
     file: Option<FileEdit>,
+    /// Says what the file could not be given.
+    remark: Option<String>,
     /// The guest's backup record, if it is renamed and has backups.
     backups: Option<BackupRecord>,
 }
@@ -102,7 +104,16 @@ impl Request for EditRequest {
         let plan = plan_of(client, &view, &before, &after)?;
         let changes = GuestChanges::of_edit(client, &view, plan, guest, self.restart)?;
         let file = is_in_file.then(|| FileEdit::prepare(client, &view, &before, &after));
-        let file = file.transpose()?.flatten();
+        let is_revert = matches!(self.edit, Edit::Revert);
+        let (file, remark) = match file.transpose() {
+            // The mistake may be the very change that is to be dropped, such as a kernel that has been deleted.
+            Err(error) if is_revert => (
+                None,
+                Some(format!("undo it in the configuration file too: {error}")),
+            ),
+            file => (file?.flatten(), None),
+        };
+        let remark = remark.or_else(|| file.as_ref()?.remark(&before, &after, is_revert));
 
         let mut steps = Vec::from_iter(changes.lines(&view).iter().map(line));
         let record = view.state.backup_record(guest);
@@ -124,6 +135,7 @@ impl Request for EditRequest {
             after,
             changes,
             file,
+            remark,
             backups: (backup_count > 0).then_some(record),
         };
         Ok((effects, prepared))
@@ -142,6 +154,7 @@ impl Request for EditRequest {
             after,
             changes,
             file,
+            remark,
             backups,
         } = prepared;
         let (old, new) = (before.name.as_str(), after.name.as_str());
@@ -185,8 +198,8 @@ impl Request for EditRequest {
         }
         if let Some(file) = &file {
             done.push(format!("{} has the same change", file.name()));
-            done.extend(file.remark.clone());
         }
+        done.extend(remark);
         let view = client.uncancellable(|client| self.follow_up(client, file.as_ref()))?;
         done.extend(advice(&view, guest, &before, &after));
         Ok(Edited {

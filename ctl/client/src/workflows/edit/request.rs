@@ -57,6 +57,7 @@ pub enum Edit {
 /// A guest's settings. They mean the same as in `cluster.toml`, and what is absent stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "ChangedSettings")]
 #[non_exhaustive]
 pub struct Settings {
     /// Its memory in MiB.

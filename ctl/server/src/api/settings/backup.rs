@@ -224,7 +224,20 @@ pub fn set(job: &mut Job, request: SetBackup) -> ApiResult<Done> {
     let after = edit.rehearse(&job.client)?.backup;
     let policy = after.default.as_ref().expect("the edit has set it");
     refuse_side_effects(&before, &after)?;
-    job.approve(preview(before.default.as_ref(), policy, opens_repository))?;
+    let mut preview = preview(before.default.as_ref(), policy, opens_repository);
+    let is_known = before
+        .default
+        .is_some_and(|it| it.repository.location == policy.repository.location);
+    let has_backups = || {
+        store_of(job, &policy.repository)
+            .list(None)
+            .is_ok_and(|it| !it.backups.is_empty())
+    };
+    if !is_known && has_backups() {
+        let pruned = "that repository has backups, and the next pruning removes those that these settings do not keep";
+        preview.destroys.push(pruned.into());
+    }
+    job.approve(preview)?;
     if opens_repository {
         create_or_open(job, &policy.repository)?;
     }
@@ -283,15 +296,18 @@ fn left_behind(repository: &RepositoryConfig) -> String {
     )
 }
 
+fn store_of(job: &Job, repository: &RepositoryConfig) -> Store {
+    Store {
+        config: BackupConfig::for_reading(repository.clone()),
+        ..Store::of(&job.client)
+    }
+}
+
 /// The configuration must never name a repository that its password does not open.
 fn create_or_open(job: &Job, repository: &RepositoryConfig) -> ApiResult<()> {
     let location = &repository.location;
-    let store = Store {
-        config: BackupConfig::for_reading(repository.clone()),
-        ..Store::of(&job.client)
-    };
     job.client.step(format!("opening {location}"));
-    match store.init() {
+    match store_of(job, repository).init() {
         Ok(_) => Ok(()),
         Err(error) if error.code == Code::Refused => {
             let why = format!(

@@ -310,6 +310,26 @@ fn backups_follow_a_renamed_guest_and_not_its_name() {
 }
 
 #[test]
+fn a_guest_that_has_had_a_deleted_guests_name_leaves_its_backups() {
+    let site = &mut Site::new();
+    site.run(&[]).unwrap();
+    site.rig
+        .want(DB, cluster_proto::state::types::Wanted::Stopped);
+    let plan = hearth_client::guests::lifecycle::plan_delete(&mut site.client, "db");
+    plan.unwrap().execute(&mut site.client).unwrap();
+    site.rig.edit("name = 'db'", "name = 'gone'");
+    for (guest, name) in [("files", "db"), ("db", "mail")] {
+        edit(
+            &mut site.client,
+            guest,
+            serde_json::json!({ "rename": name }),
+        )
+        .unwrap();
+    }
+    assert_eq!(["db", "mail"].map(|it| site.backups(it).len()), [1, 1]);
+}
+
+#[test]
 fn a_site_that_is_restored_in_place_is_not_rolled_back_a_second_time() {
     let site = &mut Site::new();
     site.run(&[]).unwrap();
