@@ -54,9 +54,9 @@ hearth up --memory 384 --disk-size 512M
 # The client reaches the guest in a subnet of its own, which the new router does not change.
 hearth guest create --name ledger --kernel "$guests/ledger.bin" --memory 32M --command-line ip=10.9.0.21 --address 10.7.0.21/24 --stopped
 hearth guest disk add ledger books --size 8M
-hearth guest start ledger --wait
-hearth service create shop --address 10.7.0.50:80 --to web --wait
-hearth drill watch ledger --service 10.9.0.21:7007
+hearth guest start ledger --timeout 20
+hearth service create shop 10.7.0.50:80 --to web --wait
+hearth drill watch ledger --service 10.9.0.21:7007 --timeout 30s
 goes_on boots
 
 memory=48
@@ -115,5 +115,6 @@ owner=$(hearth drill owner accounts)
 hearth board remove "$owner" --yes
 goes_on runs
 well
+hearth guest show accounts >>cluster.toml
 hearth apply --dry-run | grep -F 'the cluster matches its configuration'
 hearth drill judge --stall 60s --boots 7

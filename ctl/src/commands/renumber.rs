@@ -3,8 +3,8 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use hearth_client::apply::{ApplyRequest, plan_apply};
-use hearth_client::renumber::{RenumberRequest, plan_renumber, renumber_unmanaged};
+use hearth_client::renumber::{RenumberRequest, plan_renumber, renumber_guests, renumber_services};
+use hearth_client::startup::plan_catch_up;
 use hearth_client::upgrade::{UpgradeRequest, plan_upgrade};
 use hearth_client::{Client, Code, LossKind, Result};
 use hearth_common::report::EXIT_CODES;
@@ -110,11 +110,8 @@ fn follow_file(
         return Err(Code::Failed.error(Vec::from_iter(why).join(". ")));
     }
     client.reconnect()?;
-    let restarting = ApplyRequest {
-        restart: true,
-        ..ApplyRequest::default()
-    };
-    let plan = plan_apply(client, &restarting)?;
+    let for_services = renumber_services(client, request)?;
+    let plan = plan_catch_up(client, &[])?;
     // The first question was about restarts, and about nothing that is removed.
     if plan.destroys.iter().all(|it| it.kind == LossKind::Memory) {
         show(&plan.report.changes);
@@ -127,7 +124,8 @@ fn follow_file(
     Ok([
         upgraded.next,
         applied.next,
-        renumber_unmanaged(client, request)?,
+        for_services,
+        renumber_guests(client, request)?,
     ]
     .concat())
 }

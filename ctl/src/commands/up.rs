@@ -82,7 +82,9 @@ pub fn up(arguments: &Up) -> Result<Output> {
         lab: Some(name.clone()),
         at: Vec::new(),
     };
-    if target.config()?.addresses.iter().all(Option::is_none) {
+    let addresses = target.config()?.addresses;
+    let has_several_boards = addresses.iter().flatten().count() > 1;
+    if addresses.iter().all(Option::is_none) {
         return Ok(Output::message(format!(
             "lab {name} is up; its board has no address, so its status is unknown"
         )));
@@ -100,6 +102,7 @@ pub fn up(arguments: &Up) -> Result<Output> {
             guests,
             lab: name.clone(),
             alone: lab::labs().is_ok_and(|labs| labs.len() == 1),
+            has_several_boards,
         };
         Output::of(&started).failed_if(has_failed)
     };
@@ -248,6 +251,8 @@ struct Started {
     /// True if no other lab is up, so that commands need not name this one.
     #[serde(skip)]
     alone: bool,
+    #[serde(skip)]
+    has_several_boards: bool,
 }
 
 impl Render for Started {
@@ -263,7 +268,7 @@ impl Render for Started {
                 _ => writeln!(f, "  {listen} leads to {to}")?,
             }
         }
-        let Some(first) = self.guests.first() else {
+        let Some(first) = self.guests.first().filter(|_| self.has_several_boards) else {
             return Ok(());
         };
         let (guest, board) = (&first.name, &first.board);

@@ -270,10 +270,7 @@ fn a_lone_board_has_no_services_or_groups() {
         ] {
             let output = hearth(folder.path(), &line.split(' ').collect::<Vec<_>>());
             let said = String::from_utf8_lossy(&output.stderr);
-            assert!(
-                said.contains("needs a cluster of several boards"),
-                "{line}: {said}"
-            );
+            assert!(said.contains("`standalone = false`"), "{line}: {said}");
             assert_eq!(output.status.code(), Some(3));
         }
     }

@@ -262,7 +262,10 @@ fn another_subnet_is_answered_the_way_it_came_until_that_station_falls_silent() 
     let next_hop = || {
         alpha.send(|batch| batch.send_datagram(to, b"here"));
         let sent = alpha.nic.take_sent();
-        sent.iter().find(|it| it.ends_with(b"here")).unwrap()[..6].to_vec()
+        sent.iter()
+            .find(|it| it.windows(4).any(|it| it == b"here"))
+            .unwrap()[..6]
+            .to_vec()
     };
     next_hop();
     let mut buffer = FrameBuffer::EMPTY;

@@ -81,7 +81,7 @@ fn policies_are_version_9_and_their_ranges_are_checked() {
     let bytes = written(5, 7);
     assert_eq!(bytes[8], 9);
     assert!(bytes.ends_with(&[
-        5, 0, 0, 0, 7, 0, 0, 0, 1, 1, 22, 0, 120, 0, 10, 0, 3, 0, 0, 0, 0, 0
+        5, 0, 0, 0, 0, 7, 0, 0, 0, 1, 1, 22, 0, 120, 0, 10, 0, 3, 0, 0, 0, 0, 0
     ]));
     let view = ManifestView::parse(&bytes).unwrap();
     assert_eq!(view.rejoin_grace_ms(), 5);

@@ -83,7 +83,7 @@ pub fn wait_until_resumed(client: &mut Client, timeout: Option<Duration>) -> Res
     })
 }
 
-/// Plans to bring a resumed cluster to its configuration, with the restarts that this takes. Of the guests that the
+/// Plans to bring a resumed or renumbered cluster to its configuration, with the restarts that this takes. Of the guests that the
 /// configuration lacks, only those in `removed` are deleted. The others were made by commands.
 ///
 /// # Errors

@@ -57,7 +57,9 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
     let ntp = read_server(&mut keys);
     let escape = read_escape(&mut keys);
     let encrypt = keys.is_true("encrypt", false);
-    let standalone = keys.truth("standalone", false);
+    let standalone = keys
+        .truth("standalone", true)
+        .filter(|_| keys.has("standalone"));
     let range = LEASE_MS_MIN.into()..=LEASE_MS_MAX.into();
     let timeout = keys.timeout(
         "failover_timeout",

@@ -93,13 +93,38 @@ fn a_single_board_says_what_it_cannot_do() {
     let guest = "memory = 16\nkernel = 'flat.bin'";
     assert_eq!(
         guest_mistake(&format!("{guest}\ncheck = 'tcp:22'")),
-        (6, "a single board runs no `check`".into())
+        (6, "a standalone board runs no `check`".into())
     );
     let text =
         format!("cluster.name = 'home'\n[[guest]]\nname = 'web'\n{guest}\nfailover_delay = '10s'");
     assert!(
         pack(&folder(), &text, None).unwrap().notes()[0].contains("no effect on a single board")
     );
+}
+
+#[test]
+fn one_setting_makes_a_single_board_a_cluster() {
+    let text = |setting: &str, boards: &str| {
+        format!("cluster = {{ name = 'home', standalone = {setting} }}\nboard = [{boards}]\n")
+    };
+    let (alpha, beta) = (
+        "{ name = 'alpha', address = '10.7.0.1/24' }",
+        "{ name = 'beta', address = '10.7.0.2/24' }",
+    );
+    assert!(pack(&folder(), &text("false", alpha), None).is_ok());
+    let cases = [
+        (
+            text("false", "{ name = 'alpha' }"),
+            "a cluster's board needs an address",
+        ),
+        (
+            text("true", &format!("{alpha}, {beta}")),
+            "only a single board can be standalone",
+        ),
+    ];
+    for (text, message) in cases {
+        assert!(mistakes(&text).iter().any(|it| it.1 == message), "{text}");
+    }
 }
 
 #[test]

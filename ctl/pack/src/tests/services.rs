@@ -275,5 +275,5 @@ fn limits_are_reported() {
         "[[board]]\nname = 'beta'\nmemory = 122\naddress = '10.7.0.2/24'\n",
         "",
     );
-    says(lone, "a service needs a cluster of several boards");
+    says(lone, "a service needs a cluster, and");
 }

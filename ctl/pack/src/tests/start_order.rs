@@ -52,6 +52,9 @@ fn cycles_and_unknown_names_are_refused_with_their_line() {
     }
     assert_eq!(
         guest_mistake("memory = 16\nkernel = 'flat.bin'\nafter = ['web']"),
-        (6, "`after` needs a cluster of several boards".into())
+        (
+            6,
+            "`after` needs a cluster, and this board is standalone".into()
+        )
     );
 }

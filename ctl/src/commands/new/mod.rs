@@ -321,7 +321,8 @@ mod tests {
     fn the_first_clusters_description_comes_out_again() {
         let boards = ["10.7.0.1/24", "10.7.0.2/24", "10.7.0.3/24"].map(cidr);
         let text = configuration(quick::NAME, &boards, Ipv4Addr::new(10, 7, 0, 11));
-        assert_eq!(text, quick::FIRST);
+        assert_eq!(text.replace(CLUSTER_OF_ONE, ""), quick::FIRST);
+        assert!(text.contains(CLUSTER_OF_ONE));
     }
 
     #[test]

@@ -9,9 +9,10 @@
 use guest::host::{Host, Service};
 use guest::virtio::block::{Disk, Operation};
 use guest::{Machine, drill, println, report, virtio};
+use virtio_drivers::PAGE_SIZE;
 use virtio_drivers::transport::DeviceType;
 
-const MAX_DISKS: usize = 4;
+const MAX_DISKS: usize = 2;
 /// Record `n` is in block `n % RING`, from 1 on.
 const RING: u64 = 256;
 /// A record is written with so many answers, and reported with so many records.
@@ -21,24 +22,39 @@ const RECORDS_PER_REPORT: u64 = 4;
 guest::entry!(main);
 
 fn main(machine: &'static Machine) {
+    if let Some(ledger) = open(machine) {
+        serve(machine, ledger);
+    }
+}
+
+/// Checks the disks. The result is not on the stack, which has no room for it beside the NIC.
+#[inline(never)]
+fn open(machine: &'static Machine) -> Option<&'static mut Ledger> {
     let mut disks = virtio::devices(machine, DeviceType::Block).filter_map(|it| Disk::open(it.1));
     let mut books: [_; MAX_DISKS] = core::array::from_fn(|_| disks.next().map(Book::new));
     if let Some(block) = books.iter_mut().flatten().find_map(|it| it.recover().err()) {
-        return report::fail("ledger", format_args!("block {block} is wrong at boot"));
+        report::fail("ledger", format_args!("block {block} is wrong at boot"));
+        return None;
     }
-    let (Some(boot), Some(first)) = (machine.seed(), &books[0]) else {
-        return report::fail("ledger", format_args!("no rng-seed, or no disk"));
-    };
-    let mut ledger = Ledger {
+    let boot = machine.seed().expect("an rng-seed in the device tree");
+    let ledger = Ledger {
         counter: drill::Counter { boot, answered: 0 },
         memory_mib: (machine.memory.end - machine.memory.start) >> 20,
-        found: first.newest,
+        found: books[0].as_ref().expect("a disk").newest,
         books,
         has_failed: false,
     };
-    let Some(mut host) = Host::open(machine, Some(&mut ledger)) else {
-        return report::fail("ledger", format_args!("no card"));
-    };
+    let mut place = virtio::pages(size_of::<Ledger>().div_ceil(PAGE_SIZE))?.cast();
+    // SAFETY: the pages are aligned and large enough, and nobody else ever gets them.
+    unsafe {
+        place.write(ledger);
+        Some(place.as_mut())
+    }
+}
+
+#[inline(never)]
+fn serve(machine: &'static Machine, ledger: &mut Ledger) {
+    let mut host = Host::open(machine, Some(ledger)).expect("a NIC");
     host.announce();
     host.serve(u64::MAX);
 }

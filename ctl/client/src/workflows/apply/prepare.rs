@@ -71,7 +71,12 @@ impl<'a> Prepared<'a> {
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         check_limits(&view, &wanted)?;
         let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
-        changes.retain(|it| !(matches!(it.step, Step::Delete { .. }) && spared.contains(&it.name)));
+        let is_spared =
+            |it: &mut Change| matches!(it.step, Step::Delete { .. }) && spared.contains(&it.name);
+        let staying = changes
+            .extract_if(.., is_spared)
+            .filter_map(|it| view.guest_named(&it.name).ok())
+            .collect();
         let new = changes.iter().filter(|it| it.step == Step::Create);
         for guest in new.filter(|_| replaced.is_none()) {
             managed::refuse_departed(&view, &guest.name)?;
@@ -93,7 +98,7 @@ impl<'a> Prepared<'a> {
             Some(board) => only_replacement(&view, board, &mut changes),
             None => {
                 let configured = configured(&view, &plan, &wanted, Manager::File);
-                survey(client, &view, &configured, Scope::Cluster, compared)?
+                survey(client, &view, &configured, Scope::AllBut(staying), compared)?
             }
         };
         if !request.restart {

@@ -1,8 +1,8 @@
 //! Moves a cluster to another subnet.
 //!
 //! The plan rewrites the addresses in `cluster.toml`. An [upgrade](crate::upgrade) then gives the boards theirs, and
-//! [`apply`](crate::apply) does the same for what the file describes. [`renumber_unmanaged`] changes what commands have
-//! made.
+//! [`apply`](crate::apply) does the same for what the file describes. [`renumber_services`] and
+//! [`renumber_guests`] change what commands have made.
 
 mod mapping;
 
@@ -22,7 +22,7 @@ use crate::cluster::submit::submit;
 use crate::operations::load::{check_configuration, document_of};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::create::configuration;
-use crate::workflows::edit::{Edit, EditRequest, Settings, plan_edit};
+use crate::workflows::edit::{Edit, EditRequest, Settings, is_in_file, plan_edit};
 use crate::{Client, Code, Plan as _, Planned, Result};
 use mapping::{Mapping, Subnet};
 
@@ -109,9 +109,11 @@ impl Request for RenumberRequest {
         };
         rewriter.visit_document_mut(&mut document);
         let mut steps = rewriter.changes.map_err(|it| refusal(it.code, it))?;
-        for change in unmanaged_changes(&view.state, &mapping)? {
-            steps.push(change.text);
-        }
+        let unmanaged = [
+            service_changes(&view.state, &mapping)?,
+            guest_changes(client, &view.state, &mapping)?,
+        ];
+        steps.extend(unmanaged.into_iter().flatten().map(|it| it.text));
         let edited = configuration::with_text(&source, document.to_string());
         check_configuration(client, &edited)?;
         Ok((Effects::steps(steps), (edited, mapping.from)))
@@ -171,21 +173,30 @@ enum Action {
     Advise,
 }
 
-fn unmanaged_changes(state: &FullClusterState, mapping: &Mapping) -> Result<Vec<UnmanagedChange>> {
-    let mut all = Vec::new();
-    let mut add = |text: String, manager, action| {
-        all.push(match manager {
-            Manager::Kubernetes => UnmanagedChange {
+impl UnmanagedChange {
+    /// Kubernetes would undo the `action`, so its objects only get advice.
+    fn new(text: String, manager: Manager, action: Action) -> Self {
+        match manager {
+            Manager::Kubernetes => Self {
                 text: format!("{text}, once you change that in Kubernetes"),
                 action: Action::Advise,
             },
-            _ => UnmanagedChange { text, action },
-        });
-    };
-    let guests = state.guests().filter(|it| is_standalone(state, it.0));
-    for (id, _, guest) in
-        guests.filter(|it| !matches!(state.manager(it.0), Manager::File | Manager::Trial))
-    {
+            _ => Self { text, action },
+        }
+    }
+}
+
+fn guest_changes(
+    client: &Client,
+    state: &FullClusterState,
+    mapping: &Mapping,
+) -> Result<Vec<UnmanagedChange>> {
+    let mut all = Vec::new();
+    let mut add = |text, manager, action| all.push(UnmanagedChange::new(text, manager, action));
+    for (id, _, guest) in state.guests().filter(|it| is_standalone(state, it.0)) {
+        if state.manager(id) == Manager::Trial || is_in_file(client, &guest.spec.name)? {
+            continue;
+        }
         let (name, newest) = (&guest.spec.name, state.successor(id).unwrap_or(id));
         if let Some((text, settings)) = guest_change(state, newest, mapping)? {
             let request = EditRequest {
@@ -212,6 +223,12 @@ fn unmanaged_changes(state: &FullClusterState, mapping: &Mapping) -> Result<Vec<
             add(text, Manager::Command, Action::Advise);
         }
     }
+    Ok(all)
+}
+
+fn service_changes(state: &FullClusterState, mapping: &Mapping) -> Result<Vec<UnmanagedChange>> {
+    let mut all = Vec::new();
+    let mut add = |text, manager, action| all.push(UnmanagedChange::new(text, manager, action));
     for (group, entry) in state
         .groups()
         .filter(|it| it.1.spec.manager != Manager::File)
@@ -299,15 +316,31 @@ fn nic_address(old: &NicAddress, mapping: &Mapping) -> Result<NicAddress> {
     Ok(new)
 }
 
-/// Gives the guests, groups and services that commands have made their new addresses, and restarts such guests.
-/// `request` is that of the plan. Returns what is left for the operator.
+/// Gives the groups and services that commands have made their new addresses. `request` is that of the plan. Returns
+/// what is left for the operator.
+///
+/// It comes before the guests restart, since a back end in the new subnet fails the checks of a service in the old one.
+///
+/// # Errors
+/// The cluster refuses an address.
+pub fn renumber_services(client: &mut Client, request: &RenumberRequest) -> Result<Vec<String>> {
+    let changes = service_changes(&client.view()?.state, &request.mapping(client)?)?;
+    carry_out(client, changes)
+}
+
+/// Does the same for the guests that the file lacks, and restarts them.
 ///
 /// # Errors
 /// The cluster refuses an address, or a guest does not start again.
-pub fn renumber_unmanaged(client: &mut Client, request: &RenumberRequest) -> Result<Vec<String>> {
-    let (mapping, view) = (request.mapping(client)?, client.view()?);
+pub fn renumber_guests(client: &mut Client, request: &RenumberRequest) -> Result<Vec<String>> {
+    let view = client.view()?;
+    let changes = guest_changes(client, &view.state, &request.mapping(client)?)?;
+    carry_out(client, changes)
+}
+
+fn carry_out(client: &mut Client, changes: Vec<UnmanagedChange>) -> Result<Vec<String>> {
     let mut left = Vec::new();
-    for UnmanagedChange { text, action } in unmanaged_changes(&view.state, &mapping)? {
+    for UnmanagedChange { text, action } in changes {
         client.step(&text);
         match action {
             Action::Submit(mut operation) => {

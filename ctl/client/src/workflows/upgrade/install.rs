@@ -39,8 +39,16 @@ impl<'a> Installer<'a> {
                 format!("{name} runs another image than this tool has. Run `hearth upgrade` first");
             return Err(refusal(Code::Conflict, why));
         }
+        let loader = loader_for(client, &outdated, host).map_err(|error| match error.code {
+            Code::Unsupported => refusal(Code::Unsupported, format!(
+                "{} does not boot from an SD card of `hearth flash`, so it takes no package over the network. Change the \
+                 boards by hand, as docs/how-to/boards.md says",
+                outdated.name
+            )),
+            _ => error,
+        })?;
         Ok(Self {
-            loader: loader_for(client, &outdated, host)?,
+            loader,
             board: outdated,
             host,
         })

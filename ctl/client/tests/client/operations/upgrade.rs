@@ -389,8 +389,19 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
     let text = fs::read_to_string(rig.path("cluster.toml")).unwrap();
     rig.edit(&text[text.rfind("[[guest]]").unwrap()..], "");
     let error = plan_upgrade(&mut rig.client(), request, &host).unwrap_err();
-    assert!(error.message.contains("gamma still votes"), "{error}");
+    assert!(
+        error.message.contains("gamma is still in the cluster"),
+        "{error}"
+    );
     apply(&mut rig.client(), false).unwrap();
+    let plan = stored(plan_upgrade(&mut rig.client(), request, &host));
+    assert_eq!(
+        downtime(&plan),
+        ["alpha", "beta"].map(|it| (it, DowntimeKind::ClusterPause, None))
+    );
+
+    // An earlier release discards the journal of another package.
+    let host = Host::new(&rig, 1);
     let plan = stored(plan_upgrade(&mut rig.client(), request, &host));
     assert_eq!(
         downtime(&plan),

@@ -133,12 +133,12 @@ pub const ROWS: &[Row] = &[
         changes: &["alpha/new: 'seed', 4 MiB", "beta/new: 'seed', 4 MiB", "db: runs, address 1, new"],
     },
     Row {
-        title: "boards are added and removed with another image than theirs",
+        title: "boards are added and removed beside some that take no package",
         covers: "board add, board remove",
         steps: &[
-            Refused("board add delta --address 10.7.0.2/24 --yes --image hearth.img", 3, "10.7.0.2"),
-            Refused("board add delta --address 10.7.0.4/24 --yes --image hearth.img", 3, "`hearth upgrade` first"),
-            Refused("board remove beta --yes --image hearth.img", 3, "`hearth upgrade` first"),
+            Refused("board add delta --address 10.7.0.2/24 --yes --image hearth.img", 1, "another board has the address"),
+            Refused("board add delta --address 10.7.0.4/24 --yes --image hearth.img", 3, "takes no package over the network"),
+            Refused("board remove beta --yes --image hearth.img", 3, "takes no package over the network"),
             Off("gamma"),
             Refused("board remove gamma --yes --image hearth.img", 3, "has its only volumes on gamma"),
             On("gamma"),

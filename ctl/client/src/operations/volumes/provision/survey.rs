@@ -95,7 +95,8 @@ impl Survey<'_> {
         let is_managed =
             self.view.state.manager(guest) == Manager::File || self.configured.iter().any(is_its);
         let keeps = |it: &Configured| is_its(it) && it.name.as_str() == volume.name;
-        self.scope == Scope::Cluster && is_managed && !self.configured.iter().any(keeps)
+        let is_covered = matches!(self.scope, Scope::AllBut(spared) if !spared.has(guest));
+        is_covered && is_managed && !self.configured.iter().any(keeps)
     }
 
     /// Checks a volume that its guest has already, and returns the boards where it must be.

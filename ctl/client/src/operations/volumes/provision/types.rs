@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::manifest::{self, Backing};
 use cluster_proto::state::types::{BootMethod, SEED_SERIAL, VARIABLES_SERIAL, Volume, VolumeKind};
 use el2_hyp::volume::Label;
@@ -100,8 +100,8 @@ fn volume_name(disk: &manifest::Disk) -> Option<&manifest::Name> {
 /// Which guests a list of [`Configured`] volumes covers.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Scope {
-    /// All of them: a volume that is not listed is taken from its guest.
-    Cluster,
+    /// All but these: a volume that is not listed is taken from its guest.
+    AllBut(GuestSet),
     /// Only those listed. All others keep their volumes.
     Listed,
 }
