@@ -250,8 +250,8 @@ pub fn find(areas: [&mut [u8]; 2], owner: u64) -> (Found<'_>, Newest) {
     (located.found, located.newest)
 }
 
-/// Looks for the newest journal in both areas, as they were read from the disk, and takes it if it is `owner`'s. Without
-/// an owner it takes any, which is for tools that only read it.
+/// Looks for the newest journal in both areas, as they were read from the disk, and takes it if it is `owner`'s.
+/// Without an owner it takes any, which is for tools that only read it.
 pub fn find_owned<'a>(areas: [&'a mut [u8]; 2], owner: Option<&JournalOwner>) -> Located<'a> {
     let [first, second] = &areas;
     let heads = [&**first, &**second].map(|area| Header::read(area.get(..SECTOR_BYTES)?));

@@ -7,8 +7,8 @@
 //! Afterwards the other partition is made unbootable. A loader may fall back to it, and its package could found a
 //! cluster beside the one that has grown since.
 //!
-//! Only the spare partition and the sector with the loader's [`BootChoice`] are ever written. The housekeeping core does all
-//! the work, one disk request at a time and without blocking.
+//! Only the spare partition and the sector with the loader's [`BootChoice`] are ever written. The housekeeping core
+//! does all the work, one disk request at a time and without blocking.
 //!
 //! **Lock order.** The agent, the upgrade, the disk.
 

@@ -1,4 +1,4 @@
-// node change-guest.js LINK, against fake boards: a guest gets more memory, a second disk and another name, and is deleted.
+// node change-guest.js LINK, against fake boards: a guest gets more memory, a disk and a name, and is deleted.
 import assert from "node:assert/strict";
 import { finders, inspect, order, withPage } from "./browser.js";
 

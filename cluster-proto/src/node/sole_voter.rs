@@ -46,8 +46,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && (!has_heard_all && !has_waited || self.live_statuses().any(is_outvoted))
     }
 
-    /// True if this is a sole voter, and another board has a cluster state to return from. Its package may be too old to
-    /// name that board.
+    /// True if this is a sole voter, and another board has a cluster state to return from. Its package may be too old
+    /// to name that board.
     pub(super) fn awaits_return(&self) -> bool {
         let has_state = |it: &Status| it.last.0 > 0 && it.memory.0 != 0;
         self.is_sole_voter() && self.live_statuses().any(has_state)

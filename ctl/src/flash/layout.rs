@@ -90,7 +90,8 @@ impl Layout {
         (has(start, START_BYTES) && boot.iter().all(|it| has(*it, BOOT_MIN))).then_some(layout)
     }
 
-    /// The partitions of a card of `bytes` whose table is lost. `starts_volumes` says whether volumes begin at an offset.
+    /// The partitions of a card of `bytes` whose table is lost. `starts_volumes` says whether volumes begin at an
+    /// offset.
     pub fn recover(bytes: u64, starts_volumes: impl Fn(u64) -> bool) -> Option<Self> {
         let sizes = (BOOT_MIN..=BOOT_MAX).step_by(ALIGN as usize);
         let mut layouts = sizes.map_while(|boot_bytes| Self::new(bytes, boot_bytes / 2).ok());

@@ -23,6 +23,8 @@ const SEEDS: (u64, u64) = (8, 300);
 const MADE: GuestId = GuestId(1);
 
 type Played<T = ()> = Result<T, Violation>;
+/// Takes the cluster to so many boards.
+type Resize = fn(&mut World, u8) -> Played;
 
 /// One running board of three, with a guest from its package.
 fn one_board(seed: u64, mutation: Option<Mutation>) -> Played<World> {
@@ -129,7 +131,7 @@ fn a_cluster_grows_and_shrinks_without_a_pause() {
     for seed in 1..=campaign(SEEDS.0, SEEDS.1) {
         let mut world = one_board(seed, None).unwrap();
         let first: Epoch = world.started[0].2;
-        let steps: [(fn(&mut World, u8) -> Played, u8, &[u8]); 4] = [
+        let steps: [(Resize, u8, &[u8]); 4] = [
             (grow, 2, &[0]),
             (grow, 3, &[0, 1, 2]),
             (shrink, 2, &[0]),
@@ -149,8 +151,7 @@ fn the_cluster_state_outlives_every_package_and_power_cut() {
     for seed in 1..=campaign(SEEDS.0, SEEDS.1) {
         let (mut world, mut dice) = (one_board(seed, None).unwrap(), Dice::new(seed));
         make_guest(&mut world).unwrap();
-        let steps: [(fn(&mut World, u8) -> Played, u8); 4] =
-            [(grow, 2), (grow, 3), (shrink, 2), (shrink, 1)];
+        let steps: [(Resize, u8); 4] = [(grow, 2), (grow, 3), (shrink, 2), (shrink, 1)];
         for (step, boards) in steps {
             let cut = BoardSet(dice.between(1, (1 << boards) - 1));
             let played = step(&mut world, boards).and_then(|()| power_cut(&mut world, cut));

@@ -83,8 +83,8 @@ pub fn wait_until_resumed(client: &mut Client, timeout: Option<Duration>) -> Res
     })
 }
 
-/// Plans to bring a resumed or renumbered cluster to its configuration, with the restarts that this takes. Of the guests that the
-/// configuration lacks, only those in `removed` are deleted. The others were made by commands.
+/// Plans to bring a resumed or renumbered cluster to its configuration, with the restarts that this takes. Of the
+/// guests that the configuration lacks, only those in `removed` are deleted. The others were made by commands.
 ///
 /// # Errors
 /// Those of [`plan_apply`](crate::apply::plan_apply).

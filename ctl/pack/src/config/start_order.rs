@@ -10,8 +10,8 @@ use crate::config::syntax::keys::{Keys, Located};
 
 const EXAMPLE: &str = "after = [\"db\"]";
 
-/// Reads `after` from the table of each of `guests`, and refuses unknown names and cycles. `is_standalone` is true for a
-/// single board, which starts its guests without a cluster.
+/// Reads `after` from the table of each of `guests`, and refuses unknown names and cycles. `is_standalone` is true for
+/// a single board, which starts its guests without a cluster.
 pub fn read(
     tables: &[Located<&DeTable<'_>>],
     guests: &mut [ReadGuest],

@@ -29,6 +29,7 @@ fn main(machine: &'static Machine) {
 
 /// Checks the disks. The result is not on the stack, which has no room for it beside the NIC.
 #[inline(never)]
+#[allow(clippy::mut_from_ref, reason = "the result is in pages of its own")]
 fn open(machine: &'static Machine) -> Option<&'static mut Ledger> {
     let mut disks = virtio::devices(machine, DeviceType::Block).filter_map(|it| Disk::open(it.1));
     let mut books: [_; MAX_DISKS] = core::array::from_fn(|_| disks.next().map(Book::new));

@@ -1,8 +1,9 @@
 //! The [`Client`]: sends requests to a cluster's boards, and retransmits them until they are answered.
 //!
 //! This file has the exchanges, and `channel` their way through encryption to the socket. `open` chooses the key and
-//! checks board numbers, `search` finds boards in another subnet, `view` combines the boards' answers into a [`ClusterView`], `follower` keeps one up to date,
-//! `names` looks things up in one, and `time_of_day` sets and reads the boards' clocks.
+//! checks board numbers, `search` finds boards in another subnet, `view` combines the boards' answers into a
+//! [`ClusterView`], `follower` keeps one up to date, `names` looks things up in one, and `time_of_day` sets and reads
+//! the boards' clocks.
 
 mod absence;
 mod channel;

@@ -22,8 +22,8 @@ identifiers! {
     DowntimeKind {
         /// All guests pause, since there is no quorum without the board.
         ClusterPause = "cluster_pause",
-        /// All guests reboot, since that board also forgets its votes: it has no disk, or an earlier release gets another
-        /// configuration.
+        /// All guests reboot, since that board also forgets its votes: it has no disk, or an earlier release gets
+        /// another configuration.
         ClusterReset = "cluster_reset",
         /// A guest cannot leave the board, so it is shut down and boots again.
         GuestRestart = "guest_restart",
