@@ -164,6 +164,20 @@ pub fn type_in(lab: &str, board: &str, text: &str) -> Result<(), String> {
     client::get::<protocol::Done>(lab, protocol::Request::Type { board, text }).map(drop)
 }
 
+/// Waits until a board's console has shown `text`.
+///
+/// # Errors
+/// It has not within `timeout_ms` of the lab's time.
+pub fn wait_for(lab: &str, board: &str, text: &str, timeout_ms: u64) -> Result<(), String> {
+    let request = protocol::Request::Wait {
+        board: board.into(),
+        text: text.into(),
+        after: None,
+        timeout_ms,
+    };
+    client::get::<protocol::Found>(lab, request).map(drop)
+}
+
 /// Pulls a board's plug.
 ///
 /// # Errors

@@ -31,6 +31,8 @@ applied, with the restarts that they need. If they would destroy data, it asks.
 Without a configuration (no argument, no HEARTH_CLUSTER, no cluster.toml here) an empty folder gets one, of three \
 boards and a web server, and that is started.";
 
+/// How long a standalone board may take to start a guest.
+const FIRST_GUEST_TIMEOUT_MS: u64 = 10_000;
 const PROMPT: Prompt = Prompt {
     question: "Apply these changes?",
     unattended: "`hearth apply --restart --yes` carries them out",
@@ -89,7 +91,11 @@ pub fn up(arguments: &Up) -> Result<Output> {
             "lab {name} is up; its board has no address, so its status is unknown"
         )));
     }
+    let wait = arguments.wait.resolve(DEFAULT_WAIT);
     if let Err(standalone) = target.source().require_cluster() {
+        if wait.waits() {
+            wait_for_first_guest(&name);
+        }
         return Ok(Output::message(format!(
             "lab {name} is up, and {standalone}"
         )));
@@ -106,7 +112,6 @@ pub fn up(arguments: &Up) -> Result<Output> {
         };
         Output::of(&started).failed_if(has_failed)
     };
-    let wait = arguments.wait.resolve(DEFAULT_WAIT);
     let mut client = target.connect()?;
     if !wait.waits() {
         if outdated_record(&client).is_some() {
@@ -151,6 +156,15 @@ pub fn up(arguments: &Up) -> Result<Output> {
                 ))
             };
             Ok(output(done, Vec::new()))
+        }
+    }
+}
+
+/// The console is all that a standalone board shows.
+fn wait_for_first_guest(lab: &str) {
+    for board in lab::boards(lab).unwrap_or_default() {
+        if lab::wait_for(lab, &board, "first guest entered", FIRST_GUEST_TIMEOUT_MS).is_err() {
+            eprintln!("note: no guest has started yet: `hearth lab log {board}` says why");
         }
     }
 }

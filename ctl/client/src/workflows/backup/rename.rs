@@ -1,47 +1,19 @@
 //! Lets a guest's backups follow it to another name.
-//!
-//! Each of restic's snapshots keeps its tags and files, and gets one more tag, `renamed=NAME:SHIFT:TIME`. The catalog
-//! lists it under that name, with its number and series raised by the shift, so that they follow those of an earlier
-//! guest of that name. `TIME` is in milliseconds since 1970.
 
 use std::collections::BTreeSet;
 
 use cluster_proto::manifest::Name;
 use cluster_proto::state::types::BackupRecord;
 
+use super::catalog::renamed::TAG;
 use super::catalog::{Backup, Catalog, record_time};
 use super::store::Store;
 use super::stored::Stored;
 use crate::plan::executor::refusal;
 use crate::{Client, Code, Result};
 
-/// The key of that tag.
-pub(super) const TAG: &str = "renamed";
 /// The snapshots that one command line names.
 const BATCH: usize = 500;
-
-/// A name that a backup's guest has given up.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct FormerName {
-    name: String,
-    /// When, in seconds since 1970.
-    until: u64,
-}
-
-impl Backup {
-    /// Follows the value of one tag. Returns `None` if that is malformed.
-    pub(super) fn renamed(mut self, tag: &str) -> Option<Self> {
-        let [name, shift, unix_ms] = Vec::from_iter(tag.split(':')).try_into().ok()?;
-        let shift: u32 = shift.parse().ok()?;
-        self.former_names.push(FormerName {
-            name: self.guest.replace(Name::new(name).ok()?.to_string())?,
-            until: unix_ms.parse::<u64>().ok()? / 1000,
-        });
-        self.number = self.number.checked_add(shift)?;
-        self.series = self.series.checked_add(shift)?;
-        Some(self)
-    }
-}
 
 impl Catalog {
     /// The backups of the guest that is called `name` and has this record, without those of earlier namesakes.

@@ -1,6 +1,7 @@
 //! The backups in a repository, as restic's snapshots and their tags describe them.
 
 mod moved;
+pub(super) mod renamed;
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,7 +11,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::rename::{self, FormerName};
+use self::renamed::FormerName;
 use super::restic::Restic;
 use crate::cluster::words::listed;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
@@ -181,7 +182,7 @@ impl Snapshot {
             source: u64::from_str_radix(self.value("source")?, 16).ok()?,
             former_names: Vec::new(),
         };
-        self.values(rename::TAG).try_fold(backup, Backup::renamed)
+        self.values(renamed::TAG).try_fold(backup, Backup::renamed)
     }
 }
 
