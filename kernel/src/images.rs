@@ -7,7 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use cluster_proto::manifest::{self, Guest, Image, MAX_GUEST_DISKS};
-use cluster_proto::package::{EntryName, Fault, GuestView, ImageView, Package};
+use cluster_proto::package::{EntryName, Fault, GuestView, ImageView, Package, crc32c};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::state::types::Digest;
 use el2_hyp::addr::{BLOCK_2M, Pa};
@@ -109,6 +109,8 @@ struct PartialImage {
 pub struct ImageStore {
     complete: Vec<StoredImage>,
     partial: Vec<PartialImage>,
+    /// The checksums of the names of the package's guests.
+    packaged_guests: Vec<u32>,
 }
 
 impl ImageStore {
@@ -117,11 +119,17 @@ impl ImageStore {
         Self {
             complete: Vec::new(),
             partial: Vec::new(),
+            packaged_guests: Vec::new(),
         }
     }
 
     /// Adds the images of the package's undamaged guests.
     pub fn add_package(&mut self, package: &Package<'static>) {
+        let names = package
+            .manifest()
+            .guests()
+            .map(|it| crc32c(it.name.as_str().as_bytes()));
+        self.packaged_guests.extend(names);
         for view in package.guests().filter_map(Result::ok) {
             for image in view.images() {
                 if self.find(&image.image.digest.0).is_none() {
@@ -129,6 +137,11 @@ impl ImageStore {
                 }
             }
         }
+    }
+
+    /// True if the package has a guest of this name.
+    pub(crate) fn has_packaged_guest(&self, name: &str) -> bool {
+        self.packaged_guests.contains(&crc32c(name.as_bytes()))
     }
 
     /// Looks up a complete image.
@@ -257,8 +270,6 @@ impl Store for ImageStore {
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::package::crc32c;
-
     use super::*;
 
     const DIGEST: Digest = [7; 32];

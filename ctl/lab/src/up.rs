@@ -360,7 +360,9 @@ impl Making<'_> {
     fn witness(&mut self, board: &ClusterBoard) -> Result<Witness, Failure> {
         let name = &board.name;
         let lacks = |what: &str| Failure::Trouble(format!("witness {name} has no {what}"));
-        let address = board.address.ok_or_else(|| lacks("address"))?;
+        let address = board
+            .address
+            .ok_or_else(|| lacks("address, which a lab needs: add one to its [[witness]]"))?;
         let package = self.pack(name)?.ok_or_else(|| lacks("package"))?;
         let state = self.folder.join(format!("{name}.state"));
         // What another lab's witness knew is nothing to this one's.

@@ -87,10 +87,12 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         }
         let request = plan.request.clone();
         run_plan(client, plan)?;
-        let left = follow_file(client, &host, &request, arguments.yes).map_err(|error| {
+        let mut left = follow_file(client, &host, &request, arguments.yes).map_err(|error| {
             let (to, from) = (&request.to, request.from.as_deref().unwrap_or_default());
             error.map_message(|why| format!("{why}. `hearth renumber {to} --from {from}` continues from here"))
         })?;
+        let forwards = "the lab's forwarded ports follow after `hearth down` and `hearth up`";
+        left.extend(host.lab.as_ref().map(|_| forwards.into()));
         let done = [format!("the cluster is in {}", request.to)].into_iter().chain(left);
         Ok(Output::message(Vec::from_iter(done).join("\n")))
     })

@@ -10,6 +10,7 @@ use hearth_client::{
 };
 use hearth_common::report::EXIT_CODES;
 use hearth_lab as lab;
+use hearth_pack::Lock;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -70,7 +71,10 @@ pub fn up(arguments: &Up) -> Result<Output> {
             path.display()
         ))
     })?;
-    let started = lab::up(arguments.name.as_deref(), &arguments.lab, &path)?;
+    let before = Lock::read(&cluster).ok().flatten();
+    let started = lab::up(arguments.name.as_deref(), &arguments.lab, &path);
+    before.map_or(Ok(()), |it| keep_board_numbers(&cluster, &it))?;
+    let started = started?;
     let mut state: Value = serde_json::from_str(&started.json()).unwrap_or_default();
     let forwards = serde_json::from_value(state["forwards"].take()).unwrap_or_default();
     let Some(name) = state["lab"].as_str().map(str::to_string) else {
@@ -158,6 +162,24 @@ pub fn up(arguments: &Up) -> Result<Output> {
             Ok(output(done, Vec::new()))
         }
     }
+}
+
+/// Packing frees the numbers of boards that the file has lost, but the cluster has those until the file is applied. If
+/// that is refused and they are put back, they must get their own numbers.
+fn keep_board_numbers(cluster: &Path, before: &Lock) -> Result<()> {
+    let Some(mut lock) = Lock::read(cluster)? else {
+        return Ok(());
+    };
+    let packed = lock.boards.clone();
+    for (slot, name) in lock.boards.iter_mut().zip(&before.boards) {
+        if slot.is_empty() && !packed.contains(name) {
+            slot.clone_from(name);
+        }
+    }
+    if lock.boards != packed {
+        lock.write(cluster)?;
+    }
+    Ok(())
 }
 
 /// The console is all that a standalone board shows.

@@ -1,7 +1,7 @@
 //! Which images belong in this board's pool.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{Digest, Manager, VolumeKind};
+use cluster_proto::state::types::{Digest, Guest, Manager, VolumeKind};
 
 use super::ArchiveContext;
 use crate::limits::BoardClusterState;
@@ -18,7 +18,7 @@ pub fn for_each(context: &ArchiveContext<'_>, each: &mut dyn FnMut(&Digest)) {
             let is_wanted = match context.images.find(digest) {
                 _ if context.images.is_fetched(digest) => true,
                 // The next package has only what the configuration names by then.
-                Some(_) => !is_configured(cluster, guest),
+                Some(_) => !is_configured(context, cluster, guest),
                 None => has_volumes(context, cluster, guest) || is_in_no_pool(cluster, digest),
             };
             if is_wanted {
@@ -28,11 +28,21 @@ pub fn for_each(context: &ArchiveContext<'_>, each: &mut dyn FnMut(&Digest)) {
     }
 }
 
-/// True if the configuration file describes a guest, or its group.
-fn is_configured(cluster: &BoardClusterState, guest: GuestId) -> bool {
+/// True if the configuration file describes a guest, or its group. `hearth guest create` makes guests that have the
+/// file as their manager and are not in it.
+fn is_configured(
+    context: &ArchiveContext<'_>,
+    cluster: &BoardClusterState,
+    guest: GuestId,
+) -> bool {
     let mut groups = cluster.groups().map(|it| it.1);
-    let group = groups.find(|it| it.template == guest || it.members.has(guest));
-    group.map_or(cluster.manager(guest), |it| it.spec.manager) == Manager::File
+    match groups.find(|it| it.template == guest || it.members.has(guest)) {
+        Some(group) => group.spec.manager == Manager::File,
+        None => {
+            let is_packaged = |it: &Guest| context.images.has_packaged_guest(&it.spec.name);
+            cluster.manager(guest) == Manager::File && cluster.guest(guest).is_some_and(is_packaged)
+        }
+    }
 }
 
 /// A board with a copy of a guest's volumes may be the only one that can run it after a power cut.

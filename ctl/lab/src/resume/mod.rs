@@ -199,6 +199,10 @@ pub fn choose_packages(
 
     let start = founding(&boards, &first.new, boards.iter().any(needs_old), may_drop)?;
     install()?;
+    if first.new.is_standalone() {
+        // The journal stays on the disk, and resumes if the board becomes a cluster again.
+        return applied.set_outdated(false).map(|()| start);
+    }
     applied.set(&digest)?;
     applied.set_guests_of(&first.new.state).map(|()| start)
 }

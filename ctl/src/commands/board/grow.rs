@@ -45,7 +45,7 @@ pub struct Arguments {
     #[arg(long)]
     dry_run: bool,
     /// Do not ask. The plan is printed all the same.
-    #[arg(long)]
+    #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
     wait: AlwaysWaits,

@@ -397,6 +397,17 @@ fn a_packaged_kernel_is_stored_only_for_a_guest_that_the_next_package_will_lack(
 }
 
 #[test]
+fn a_packaged_kernel_is_stored_for_a_second_guest_that_a_command_has_made() {
+    let mut lab = Cluster::start_with(3, &[guest("web")], || Some(FakeDisk::with_pool()));
+    let digest = lab.state(0, |it| it.guest(WEB).unwrap().spec.kernel);
+    let spec = guest_spec(&guest("nas"), &|_| Some(digest)).unwrap();
+    lab.execute(Operation::CreateGuest { spec });
+    lab.run_until("it is stored", |lab| {
+        (0..3).all(|board| is_stored(lab, board, digest))
+    });
+}
+
+#[test]
 fn the_configuration_outlasts_a_power_cut_and_the_board_that_received_it() {
     let mut lab = boards();
     upload(&mut lab);

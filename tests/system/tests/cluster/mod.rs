@@ -9,5 +9,6 @@ mod health;
 mod load;
 mod operate;
 mod power;
+mod resume;
 mod scale;
 mod upgrade;

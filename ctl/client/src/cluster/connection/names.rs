@@ -76,6 +76,7 @@ impl ClusterView {
         }
         let names: Vec<_> = self
             .visible_guests()
+            .filter(|it| !self.state.is_successor(it.0))
             .map(|it| it.1.spec.name.as_str())
             .collect();
         unknown("guest", name, &names)

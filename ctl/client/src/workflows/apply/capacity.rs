@@ -164,7 +164,7 @@ fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Resul
             };
             return Err(Code::NoSpace.error(format!(
                 "no board could run guest {name} as it is configured. Nothing was changed. {first} it less memory or \
-                 smaller images, stop other guests, or add a board by an earlier `hearth apply`:{}",
+                 smaller images, stop other guests, or first run `hearth board add`:{}",
                 why.collect::<String>()
             )));
         }

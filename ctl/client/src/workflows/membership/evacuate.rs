@@ -212,7 +212,17 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
         return Some(format!("guest {guest} waits for {name}. {advice}"));
     }
     let has_data_elsewhere = !state.with_data(id).without(board).is_empty();
+    let pending = format!(
+        "guest {guest} has volumes on {name}, or had when its pending change was made. Run `hearth guest reboot {guest}` \
+         or `hearth guest revert {guest}` first"
+    );
+    let is_tied = |it: GuestId| {
+        state
+            .volumes_of(it)
+            .any(|it| state.boards_of(it).has(board))
+    };
     match fate {
+        None if state.successor(id).is_some_and(is_tied) => Some(pending),
         Some(Fate::Migrate) if !view.is_heard(board) => Some(format!(
             "guest {guest} has its only volumes on {name}, which does not answer. `hearth backup restore {guest}` \
              continues from its last backup; `hearth guest stop {guest} --wait` and `hearth guest delete {guest}` give \
@@ -225,9 +235,7 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
                  --board {other}` continues from an older copy"
             ))
         }
-        Some(_) if state.successor(id).is_some() => Some(format!(
-            "guest {guest} has volumes on {name}, and a pending change. Run `hearth guest reboot {guest}` first"
-        )),
+        Some(_) if state.successor(id).is_some() => Some(pending),
         Some(_) if !is_to_run(view, id) => Some(format!(
             "guest {guest} has volumes on {name}, and only a running guest's can move. Run `hearth guest start {guest}` \
              first, or delete it"

@@ -1,5 +1,6 @@
 //! Gives running boards the boot package of a changed configuration, without a restart.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet};
@@ -10,6 +11,7 @@ use hearth_common::source::Source;
 use hearth_pack::{AddressMap, Claim, FullClusterState};
 
 use crate::cluster::wait::{wait_asking, wait_until};
+use crate::operations::guests::addresses::kernel_address;
 use crate::operations::load::check_configuration;
 use crate::operations::lock;
 use crate::plan::executor::refusal;
@@ -41,6 +43,20 @@ pub fn check(
     boards
         .try_for_each(|it| taken.check(&it))
         .map_err(|why| refusal(Code::AlreadyExists, why))?;
+    for (.., guest) in view.state.guests() {
+        let own = kernel_address(&guest.spec.command_line).map(|it| Ipv4Addr::from(it.address));
+        let mut boards = plan
+            .boards
+            .iter()
+            .filter_map(|it| Some(it.address?.address()));
+        if let Some(taken) = boards.find(|it| Some(*it) == own) {
+            let why = format!(
+                "guest {} has {taken} on its command line: choose another address",
+                guest.spec.name
+            );
+            return Err(refusal(Code::AlreadyExists, why));
+        }
+    }
     if view.leader.is_none() {
         return Err(refusal(Code::NoLeader, no_leader(view, &quorum(view))));
     }
