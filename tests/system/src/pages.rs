@@ -59,7 +59,7 @@ fn words(text: &str) -> HashMap<&str, usize> {
         if varies || !word.contains(|c: char| c.is_ascii_alphanumeric()) {
             continue;
         }
-        let name = word.trim_end_matches([':', '.', ',']);
+        let name = word.trim_end_matches([':', '.', ',', ';']);
         let word = if BOARDS.contains(&name) {
             "BOARD"
         } else {
