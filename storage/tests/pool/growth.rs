@@ -167,6 +167,11 @@ fn a_power_cut_at_any_step_of_a_growth_loses_nothing() {
             cuts: Vec::new(),
         };
         grow_on(&mut cutting, 8).unwrap();
+        // The last write decides, so only a cut behind it is sure to find the larger pool.
+        let last = cutting
+            .disk
+            .after_power_cut([].into_iter(), &mut cutting.rng);
+        cutting.cuts.push(last);
         let (cuts, mut repeated) = (cutting.cuts.len(), 0);
         for cut in cutting.cuts {
             let mut disk = check(cut, &expected).power_cut();

@@ -156,9 +156,9 @@ impl Rig<RealBoards> {
     }
 }
 
-/// False for snapshots, templates and the boards' own records.
+/// False for snapshots, templates, kept boot images and the boards' own records.
 fn is_volume(dataset: &str) -> bool {
-    dataset.starts_with(|it: char| it.is_ascii_lowercase()) && !dataset.contains('@')
+    dataset.starts_with(|it: char| it.is_ascii_lowercase()) && !dataset.contains(['@', '='])
 }
 
 impl Simulation for BoardsHandle {

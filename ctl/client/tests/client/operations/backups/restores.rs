@@ -426,7 +426,7 @@ fn a_trial_boots_without_a_network_and_leaves_nothing() {
     assert_eq!(tried.result, TrialResult::Passed, "{tried:?}");
     assert_eq!(seen.try_recv().unwrap(), (vec![NicRules::NOWHERE], true));
     let state = site.client.view().unwrap().state;
-    assert!(state.guests().count() == 2 && site.rig.volumes() == before);
+    assert_eq!((state.guests().count(), site.rig.volumes()), (2, before));
     assert_eq!(state.backup_record(DB).trial, TrialOutcome::Passed);
 }
 
