@@ -89,6 +89,15 @@ pub const OUTAGES: [Figure; 4] = [
     figure("resume_ms", 600.0, 0),
 ];
 
+/// The figures of `bench silicon`.
+pub const SILICON: &[Figure] = &[
+    figure("violations", 0.0, 0),
+    Figure {
+        digits: 0,
+        ..at_least("controls_caught", 5.0)
+    },
+];
+
 /// The figures of `bench crypto`. A handshake's step has to fit into the margin before a heartbeat.
 pub const CRYPTO: [Figure; 4] = [
     figure("chacha_instructions_per_byte", 8.0, 2),

@@ -11,7 +11,7 @@
 //! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
 //! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards,
 //! [`backup`] watches backups in a lab, and [`fleet`] times sites that Kubernetes steers. [`outages`] cuts a lab's
-//! links.
+//! links, and [`silicon`] looks for what only a real board would show.
 
 mod backup;
 mod bare;
@@ -32,6 +32,7 @@ mod pages;
 mod plot;
 mod protect;
 mod services;
+mod silicon;
 mod volumes;
 mod web;
 
@@ -47,7 +48,7 @@ use figures::{
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|fleet|outages|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|fleet|outages|silicon|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -56,7 +57,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 26] = [
+const SUBJECTS: [Subject; 27] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -190,6 +191,11 @@ const SUBJECTS: [Subject; 26] = [
         command: "outages",
         figures: &figures::OUTAGES,
         measure: outages::all,
+    },
+    Subject {
+        command: "silicon",
+        figures: figures::SILICON,
+        measure: silicon::all,
     },
 ];
 

@@ -18,7 +18,7 @@
 //! [`replicas`] (a guest's volume on two of them), [`disk`] (what a power cut takes), [`postgres`] (a client of such a
 //! guest), [`programs`] of this machine, [`json`] (what the tool tells programs), [`card`] (what is on a board's SD
 //! card), [`loader`] (who boots a board of a lab from one), [`pages`] of the docs that are typed, network
-//! [`outages`].
+//! [`outages`], a board with the devices of a [`pi`], and boards under the [`silicon`] checker.
 
 mod backup;
 pub mod board;
@@ -40,10 +40,12 @@ pub mod outages;
 pub mod package;
 pub mod pages;
 pub mod paths;
+pub mod pi;
 pub mod postgres;
 pub mod programs;
 pub mod protect;
 pub mod replicas;
+pub mod silicon;
 pub mod slots;
 pub mod status;
 pub mod uefi;

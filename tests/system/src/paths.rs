@@ -44,6 +44,14 @@ pub fn tool() -> PathBuf {
     std::env::var_os("HEARTH_TOOL").map_or_else(|| made("target/hearth"), PathBuf::from)
 }
 
+/// The QEMU plugin that checks caches, TLBs and instructions, from `scripts/build checker`.
+///
+/// # Panics
+/// If it is not there.
+pub fn silicon_checker() -> PathBuf {
+    made("target/silicon-checker.so")
+}
+
 /// A bare-metal guest by its name.
 ///
 /// # Panics

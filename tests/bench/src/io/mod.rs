@@ -5,14 +5,13 @@
 //! taken off.
 
 mod peer;
-mod pi;
 
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use system::{Board, Guest, Machine, Package, paths};
+use system::{Board, Guest, Machine, Package, paths, pi};
 
 use crate::measure::{Value, number};
 use peer::Peer;
@@ -43,7 +42,11 @@ pub fn all() -> Vec<Value> {
     ));
     values.extend(genet());
     let card = Disk::new("bench-card", CARD_MIB);
-    let more = [pi::arguments("bench-card", pi::Device::CardHost), card.sd()].concat();
+    let more = [
+        pi::arguments("bench-card", pi::Device::CardHost, 3),
+        card.sd(),
+    ]
+    .concat();
     values.push((
         "sd_block_instructions",
         Counter::with_volume("bench-card", 2, &more, Bus::Mmio).count_blocks(),
@@ -218,7 +221,7 @@ fn genet() -> Vec<Value> {
         name,
         2,
         vec![guest],
-        &pi::arguments(name, pi::Device::Genet),
+        &pi::arguments(name, pi::Device::Genet, 3),
         // What is sent before that is lost, and the peer would never answer.
         "the network card has a link",
     );

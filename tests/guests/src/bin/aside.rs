@@ -1,9 +1,9 @@
 //! `aside`: starts the board's image with a Raspberry Pi's network card beside it, so that what EL2 spends on that can
-//! be counted where QEMU has none.
+//! be counted and checked where QEMU has none.
 //!
 //! Run it on QEMU's `virt,virtualization=on,highmem-ecam=off` with two cores, the image at [`IMAGE`], and a device tree
 //! that names one core, keeps the first 2 MiB of memory free, and has a GENET at [`REGISTERS`] with the interrupt
-//! [`INTERRUPT`] (`tests/bench/src/io/pi.rs`).
+//! [`INTERRUPT`] (`tests/system/src/pi.rs`).
 //!
 //! The first core goes on into the image. The second one is the card, its PHY, and whoever is at the other end of the
 //! cable: the registers are plain memory, at which it looks again and again. The other end speaks what `traffic` does:

@@ -5,3 +5,4 @@ mod fault;
 mod flash;
 mod image;
 mod package;
+mod silicon;

@@ -1,4 +1,4 @@
-//! What a frame and a block cost with the drivers of a Raspberry Pi 4.
+//! A board that runs the drivers of a Raspberry Pi 4.
 //!
 //! QEMU has no GENET, and its Raspberry Pi a controller of SD cards that reads no memory. So the image runs on `virt`
 //! under a device tree of this module's, which names what `aside` (`tests/guests/src/bin/aside.rs`) puts beside it: a
@@ -8,8 +8,9 @@
 use std::fs;
 use std::path::Path;
 
-use system::paths;
 use vm_fdt::{Error, FdtWriter};
+
+use crate::paths;
 
 /// Where `aside` wants the image.
 const IMAGE: u64 = 0x4400_0000;
@@ -30,13 +31,24 @@ pub enum Device {
     CardHost,
 }
 
-/// QEMU's arguments for a board with such a device, behind those of a `virt` with two cores. `name` is the board's.
+impl Device {
+    /// The address of its registers.
+    pub fn base(self) -> u64 {
+        match self {
+            Self::Genet => GENET.0[0],
+            Self::CardHost => CARD_HOST.0[0],
+        }
+    }
+}
+
+/// QEMU's arguments for a board with such a device, behind those of a `virt` with two cores and this version of the
+/// GIC. `name` is the board's.
 ///
 /// # Panics
 /// If the tree cannot be written.
-pub fn arguments(name: &str, device: Device) -> Vec<String> {
+pub fn arguments(name: &str, device: Device, gic: u8) -> Vec<String> {
     let file = paths::results().join(name).with_extension("dtb");
-    fs::write(&file, tree(device).expect("a device tree")).expect("the device tree written");
+    fs::write(&file, tree(device, gic).expect("a device tree")).expect("the device tree written");
     let show = |path: &Path| path.display().to_string();
     let image = format!(
         "loader,addr={IMAGE:#x},force-raw=on,file={}",
@@ -56,7 +68,7 @@ pub fn arguments(name: &str, device: Device) -> Vec<String> {
 }
 
 /// `virt` with one core. QEMU adds its memory, the initrd, and how firmware is called.
-fn tree(device: Device) -> Result<Vec<u8>, Error> {
+fn tree(device: Device, gic: u8) -> Result<Vec<u8>, Error> {
     let mut fdt = FdtWriter::new()?;
     let root = fdt.begin_node("")?;
     fdt.property_u32("#address-cells", 2)?;
@@ -92,19 +104,21 @@ fn tree(device: Device) -> Result<Vec<u8>, Error> {
         &[1, 13, 4, 1, 14, 4, 1, 11, 4, 1, 10, 4],
         |_| Ok(()),
     )?;
-    let frames = [0x800_0000, 0x1_0000, 0x80a_0000, 0xf6_0000];
-    leaf(
-        &mut fdt,
-        "intc@8000000",
-        "arm,gic-v3",
-        &frames,
-        &[1, 9, 4],
-        |fdt| {
-            fdt.property_null("interrupt-controller")?;
-            fdt.property_u32("#interrupt-cells", 3)?;
-            fdt.property_u32("phandle", GIC)
-        },
-    )?;
+    let (kind, frames) = match gic {
+        2 => {
+            let frames = [0x800_0000, 0x801_0000, 0x803_0000, 0x804_0000];
+            ("arm,gic-400", frames.map(|it| [it, 0x1_0000]).concat())
+        }
+        _ => (
+            "arm,gic-v3",
+            vec![0x800_0000, 0x1_0000, 0x80a_0000, 0xf6_0000],
+        ),
+    };
+    leaf(&mut fdt, "intc@8000000", kind, &frames, &[1, 9, 4], |fdt| {
+        fdt.property_null("interrupt-controller")?;
+        fdt.property_u32("#interrupt-cells", 3)?;
+        fdt.property_u32("phandle", GIC)
+    })?;
     leaf(
         &mut fdt,
         "pl011@9000000",

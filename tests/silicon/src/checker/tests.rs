@@ -1,0 +1,114 @@
+use super::*;
+use crate::machine::FakeMachine;
+
+const EL2: Place = Place::image(4);
+const GUEST: Place = Place::guest(8);
+/// Where the guest's first GiB lies, and a line of its flash and of its other memory.
+const PHYSICAL: u64 = 0x8000_0000;
+const FLASH: u64 = 0x1000;
+const RAM: u64 = 0x1000_0000;
+
+/// A core at EL2 with its caches on, and a guest's stage 2.
+struct Scene {
+    checker: Checker,
+    machine: FakeMachine,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let mut scene = Self {
+            checker: Checker::default(),
+            machine: FakeMachine::default(),
+        };
+        scene
+            .machine
+            .registers
+            .insert(Register::Stage2Table, 0x1000);
+        scene.machine.words.insert(0x1000, PHYSICAL | 1);
+        scene.run(EL2, "msr-sctlr_el2", CACHED);
+        scene
+    }
+
+    fn run(&mut self, place: Place, names: &str, operand: u64) -> &mut Self {
+        self.machine.registers.insert(Register::X(0), operand);
+        for name in names.split(' ') {
+            self.checker
+                .execute(0, Instruction::named(name).unwrap(), place, &self.machine);
+        }
+        self
+    }
+
+    fn access(&mut self, place: Place, ipa: u64, is_store: bool) -> &mut Self {
+        let physical = PHYSICAL + ipa;
+        let access = Access {
+            place,
+            address: ipa,
+            physical,
+            bytes: 8,
+            is_store,
+        };
+        self.checker.access(0, &access, || 0, &self.machine);
+        self
+    }
+
+    fn violations(&self) -> usize {
+        self.checker.report().faults().len()
+    }
+}
+
+#[test]
+fn zeroed_memory_must_reach_the_point_of_coherency_before_a_guest_reads_it_uncached() {
+    let violations = |names| {
+        Scene::new()
+            .run(EL2, names, PHYSICAL + RAM)
+            .access(GUEST, RAM, false)
+            .violations()
+    };
+    assert_eq!(violations("dc-zva dc-civac dsb-sy eret"), 0);
+    for names in [
+        "dc-zva eret",
+        "dc-zva dc-cvau dsb-sy eret",
+        "dc-zva dc-cvac dsb-ishst eret",
+    ] {
+        assert_eq!(violations(names), 1, "{names}");
+    }
+}
+
+#[test]
+fn a_guest_with_its_caches_on_bypasses_them_only_for_flash() {
+    for (ipa, violations) in [(RAM, 0), (FLASH, 1)] {
+        let mut scene = Scene::new();
+        scene
+            .access(EL2, ipa, true)
+            .run(EL2, "eret", 0)
+            .run(GUEST, "msr-sctlr_el1", CACHED);
+        assert_eq!(scene.access(GUEST, ipa, false).violations(), violations);
+    }
+}
+
+#[test]
+fn el2_with_its_caches_off_is_checked_like_a_guest() {
+    let mut scene = Scene::new();
+    scene.access(EL2, RAM, true).run(EL2, "msr-sctlr_el2", 0);
+    assert_eq!(scene.access(EL2, RAM, false).violations(), 1);
+}
+
+#[test]
+fn a_guest_may_do_the_maintenance_for_code_that_el2_wrote() {
+    for (maintained, violations) in [(RAM, 0), (RAM + 0x1000, 1)] {
+        let mut scene = Scene::new();
+        scene.access(EL2, RAM, true).run(EL2, "eret", 0);
+        scene.run(GUEST, "dc-cvac ic-ivau", maintained);
+        scene
+            .checker
+            .fetch_guest_line(Line::of(PHYSICAL + RAM), GUEST, CACHED);
+        assert_eq!(scene.violations(), violations);
+    }
+}
+
+#[test]
+fn a_control_hides_only_its_own_instruction() {
+    let mut checker = Checker::new(Options::parse(["reports=out", "ignore=dc-civac"]).unwrap());
+    let seen = [0xd50b_7e20, 0xd50b_7a20].map(|word| checker.fetch_el2(word, EL2, EL2).is_some());
+    assert_eq!(seen, [false, true]);
+}
