@@ -2,10 +2,12 @@
 
 use cluster_proto::ids::Micros;
 use cluster_proto::replication::comparison::Comparison;
+use cluster_proto::replication::queue::SectorRange;
 
+use super::checksums::BLOCK_SECTORS;
 pub use super::disk::Decay;
 use super::node::Node;
-use super::world::World;
+use super::world::{GUEST, World};
 use crate::violation::{Violation, violation};
 
 /// How long a check of the volumes may take, in microseconds.
@@ -40,6 +42,18 @@ impl World {
             }
         }
         self.is_damaged = true;
+    }
+
+    /// The guest writes `range`. If that changes a part of a damaged block while the other copies are out of sync, no
+    /// disk has the whole block any more: the owner lacks the old sectors, and the others the new ones.
+    pub(super) fn note_partial_write(&mut self, range: SectorRange) {
+        if self.expects_repair && self.newest().in_sync(GUEST).len() < 2 {
+            let first = range.first as usize;
+            let edges = [first, first + range.sectors as usize].into_iter();
+            let inner = edges.filter(|it| it % BLOCK_SECTORS != 0);
+            self.beyond_repair
+                .extend(inner.map(|it| (usize::from(range.volume), it / BLOCK_SECTORS)));
+        }
     }
 
     /// Whether a disk has done anything that could leave a block without a good copy.

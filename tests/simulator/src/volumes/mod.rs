@@ -437,8 +437,9 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     // Without damage, a resync has to leave no stale checksum behind.
     if world.expects_repair || !world.has_seen_damage() {
         let all = world.contents();
-        let is_guarded = |id| !world.guest.unguarded.contains(&id);
-        if let Some(block) = all.iter().find_map(|it| it.first_bad(is_guarded)) {
+        let has_good_copy =
+            |id| !world.guest.unguarded.contains(&id) && !world.beyond_repair.contains(&id);
+        if let Some(block) = all.iter().find_map(|it| it.first_bad(has_good_copy)) {
             return violation(
                 "the good copy wins",
                 format!("block {block:?} stays damaged"),

@@ -209,6 +209,9 @@ impl World {
             7 => (self.guest.write(range, true), RequestKind::Discard, range),
             _ => (self.guest.write(range, false), RequestKind::Write, range),
         };
+        if matches!(kind, RequestKind::Write | RequestKind::Discard) {
+            self.note_partial_write(range);
+        }
         self.boards[at].submit(token, kind, range);
     }
 

@@ -1,6 +1,8 @@
 //! Boards of which two or three have a guest's volumes, a network between these, and the cluster state that they see
 //! later than it is agreed.
 
+use std::collections::BTreeSet;
+
 use cluster_proto::bulk::frame::{StreamId, peek};
 use cluster_proto::ids::{BoardId, BoardSet, Epoch, Micros, Term};
 use cluster_proto::limits::REPLICAS;
@@ -12,6 +14,7 @@ use cluster_proto::state::types::{
 };
 
 use super::Plan;
+use super::checksums::BlockId;
 use super::fixture::NAMES;
 pub use super::fixture::{Agreed, GUEST, SIZES};
 use super::guest::Guest;
@@ -101,6 +104,8 @@ pub struct World {
     pub(super) is_damaged: bool,
     /// Every damaged block has a good copy, so all have to be repaired in the end.
     pub(super) expects_repair: bool,
+    /// The exceptions: blocks that the guest has changed in part while no other copy was in sync.
+    pub(super) beyond_repair: BTreeSet<BlockId>,
     /// A disk was made to fail requests.
     pub(super) has_disk_failed: bool,
     pub(super) operator: Operator,
@@ -147,6 +152,7 @@ impl World {
             is_idle: false,
             is_damaged: false,
             expects_repair: false,
+            beyond_repair: BTreeSet::new(),
             has_disk_failed: false,
             operator: Operator::default(),
             is_busy: false,

@@ -296,6 +296,13 @@ fn damage_is_repaired_after_an_outage() {
 }
 
 #[test]
+fn a_damaged_block_that_is_partly_written_without_its_good_copy_stays_an_error() {
+    const SEED: u64 = 20_007;
+    let failure = run_plan(SEED, plan(SEED, damage_and_outage)).1;
+    assert!(failure.is_none(), "{failure:#?}");
+}
+
+#[test]
 fn damage_of_the_only_copy_is_an_error_on_every_later_copy() {
     holds(damage_of_the_only_copy);
     is_seen(Mutation::LoneCopyTrusted, damage_of_the_only_copy);
