@@ -17,6 +17,8 @@ pub fn for_each(context: &ArchiveContext<'_>, each: &mut dyn FnMut(&Digest)) {
         for digest in cluster.images_of(guest) {
             let is_wanted = match context.images.find(digest) {
                 _ if context.images.is_fetched(digest) => true,
+                // The trial of a backup ends long before the package changes.
+                Some(_) if cluster.manager(guest) == Manager::Trial => false,
                 // The next package has only what the configuration names by then.
                 Some(_) => !is_configured(context, cluster, guest),
                 None => has_volumes(context, cluster, guest) || is_in_no_pool(cluster, digest),

@@ -384,8 +384,14 @@ fn a_packaged_kernel_is_stored_only_for_a_guest_that_the_next_package_will_lack(
     let mut lab = Cluster::start_with(3, &[guest("web")], || Some(FakeDisk::with_pool()));
     lab.run_until("the guest runs", |lab| lab.owner("web").is_some());
     let digest = lab.state(0, |it| it.guest(WEB).unwrap().spec.kernel);
-    lab.run_ms(600);
-    assert!((0..3).all(|board| !is_stored(&lab, board, digest)));
+    for manager in [Manager::File, Manager::Trial] {
+        lab.execute(Operation::SetManager {
+            guest: WEB,
+            manager,
+        });
+        lab.run_ms(600);
+        assert!((0..3).all(|board| !is_stored(&lab, board, digest)));
+    }
     let manager = Manager::Command;
     lab.execute(Operation::SetManager {
         guest: WEB,
