@@ -14,6 +14,8 @@ use core::sync::atomic::{AtomicU64, Ordering, fence};
 pub const KIND: u64 = u64::from_le_bytes(*b"hearth\x01\0");
 /// The environment's variable that names the page's file to a board.
 pub const VARIABLE: &core::ffi::CStr = c"HEARTH_CLOCK";
+/// The environment's variable that makes a board's time slower than the lab's: its rate, in parts per million.
+pub const RATE_VARIABLE: &core::ffi::CStr = c"HEARTH_CLOCK_PPM";
 /// A pace of one: the lab's time goes as fast as this machine's.
 pub const FULL_PACE: u64 = 1 << 32;
 /// Who waits for a time that stands still looks again after this, ns.

@@ -11,7 +11,7 @@ mod page;
 
 use core::ffi::{CStr, c_char, c_int, c_long, c_ulong, c_void};
 use core::ptr::{self, null_mut};
-use core::sync::atomic::{AtomicPtr, Ordering};
+use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 
 use page::Page;
 
@@ -23,6 +23,7 @@ pub struct Timespec {
 }
 
 const NANOS: u64 = 1_000_000_000;
+const MILLION: u64 = 1_000_000;
 /// Clocks that only ever go on: CLOCK_MONOTONIC, _RAW, _COARSE and CLOCK_BOOTTIME (linux/time.h).
 const MONOTONIC: c_int = 1;
 const STEADY: [c_int; 4] = [MONOTONIC, 4, 6, 7];
@@ -40,6 +41,7 @@ const MAP_FAILED: *mut c_void = -1_isize as *mut c_void;
 unsafe extern "C" {
     fn dlsym(library: *mut c_void, name: *const c_char) -> *mut c_void;
     fn getenv(name: *const c_char) -> *const c_char;
+    fn atol(text: *const c_char) -> c_long;
     fn open(path: *const c_char, flags: c_int, ...) -> c_int;
     fn close(file: c_int) -> c_int;
     fn mmap(
@@ -89,10 +91,13 @@ enum Clock {
 const MISSING: *mut Page = ptr::dangling_mut();
 
 static CLOCK: AtomicPtr<Page> = AtomicPtr::new(null_mut());
+/// The rate of this process' time, in parts per million of the lab's. It is set before [`CLOCK`], and is never zero.
+static RATE: AtomicU64 = AtomicU64::new(MILLION);
 
 fn clock() -> Clock {
     let mut page = CLOCK.load(Ordering::Acquire);
     if page.is_null() {
+        RATE.store(configured_rate().unwrap_or(MILLION), Ordering::Relaxed);
         // Two threads may both come here. Each finds the same page, perhaps at two addresses, and both stay.
         page = attach().map_or(MISSING, |page| ptr::from_ref(page).cast_mut());
         CLOCK.store(page, Ordering::Release);
@@ -102,6 +107,24 @@ fn clock() -> Clock {
         // SAFETY: it comes from `attach`, and stays for as long as the process lives.
         page => Clock::Page(unsafe { &*page }),
     }
+}
+
+/// The rate that the environment names, if it is valid.
+fn configured_rate() -> Option<u64> {
+    // SAFETY: as in `attach`.
+    let text = unsafe { getenv(page::RATE_VARIABLE.as_ptr()) };
+    if text.is_null() {
+        return None;
+    }
+    // SAFETY: it is the environment's C string.
+    let rate = unsafe { atol(text) };
+    u64::try_from(rate).ok().filter(|it| (1..=MILLION).contains(it))
+}
+
+/// `time * by / over`, for factors up to a million. It is monotonic in `time`, and saturates.
+fn scale(time: u64, by: u64, over: u64) -> u64 {
+    let over = over.max(1);
+    (time / over).saturating_mul(by).saturating_add(time % over * by / over)
 }
 
 /// Maps the page that the environment names.
@@ -165,7 +188,7 @@ fn real() -> u64 {
 pub unsafe extern "C" fn clock_gettime(which: c_int, time: *mut Timespec) -> c_int {
     match clock() {
         Clock::Page(page) if STEADY.contains(&which) && !time.is_null() => {
-            let lab = page.timebase().at(real());
+            let lab = scale(page.timebase().at(real()), RATE.load(Ordering::Relaxed), MILLION);
             // SAFETY: the caller's promise.
             unsafe {
                 time.write(Timespec {
@@ -202,6 +225,7 @@ pub unsafe extern "C" fn ppoll(
             let wanted = (asked.seconds as u64)
                 .saturating_mul(NANOS)
                 .saturating_add(asked.nanos as u64);
+            let wanted = scale(wanted, MILLION, RATE.load(Ordering::Relaxed));
             let wait = page.timebase().wait(real(), wanted).max(1);
             Some(Timespec {
                 seconds: (wait / NANOS) as c_long,

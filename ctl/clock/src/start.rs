@@ -1,15 +1,16 @@
 //! Starts a program so that it lives by the lab's time, if it asks the C library for the time: QEMU does.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::fd::{AsRawFd as _, BorrowedFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt as _;
 use std::process::{Child, Command};
 
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-use super::page::VARIABLE;
+use super::page::{RATE_VARIABLE, VARIABLE};
 
 /// The library, made of `preload.rs`.
 static LIBRARY: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/preload.so"));
@@ -27,6 +28,11 @@ pub fn spawn(command: &mut Command, clock: BorrowedFd<'_>) -> io::Result<Child> 
         fcntl(file, FcntlArg::F_SETFD(FdFlag::empty()))?;
     }
     command.spawn()
+}
+
+/// Makes the time of a `command` that [follows](follow) a clock go at so many parts per million of that clock's rate.
+pub fn set_rate(command: &mut Command, ppm: u32) {
+    command.env(OsStr::from_bytes(RATE_VARIABLE.to_bytes()), ppm.to_string());
 }
 
 /// Has `command` follow the clock in that file. It must inherit the descriptors that this gives.
