@@ -502,6 +502,43 @@ fn a_description_is_read_and_its_mistakes_are_placed() {
 }
 
 #[test]
+fn keys_win_over_the_profile_and_only_a_model_sd_card_can_stall() {
+    let labs = Labs::new("profile");
+    let up = |keys: &str| {
+        let text = format!("[lab]\nprofile = 'pi4'\ndisk_size = '8M'\n{keys}");
+        fs::write(labs.folder.path().join("lab.toml"), text).unwrap();
+        let pid = &labs.up("a", &["lab.toml"])["boards"][0]["pid"];
+        fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap()
+    };
+    let is_coming_up = || labs.good("a", &["links"])["links"][0]["coming_up"] == true;
+    let stall = ["sd-card", "board-1", "--stall", "8s", "--kind", "worn"];
+
+    let qemu = up("link_up_time = '60s'");
+    for text in ["gic-version=2", "cntfrq=54000000", "file.driver=nbd"] {
+        assert!(qemu.contains(text), "{qemu}");
+    }
+    assert!(is_coming_up());
+    labs.good("a", &["faults", "--cut"]);
+    assert!(!is_coming_up());
+    let healed = labs.good("a", &["heal", "lab"]);
+    assert_eq!(healed["links"][0]["coming_up"], true);
+    let card = labs.good("a", &stall);
+    assert!(card["kind"] == "worn" && card["stalls"] == 1, "{card}");
+    labs.good("a", &["kill", "board-1"]);
+    assert!(labs.bad("a", &stall).contains("does not run"));
+    labs.good("a", &["restart", "board-1", "--disk-size", "16M"]);
+    assert_eq!(labs.good("a", &stall[..2])["kind"], "worn");
+    labs.good("a", &["down"]);
+
+    let qemu = up("gic = 3\ncounter_hz = 24_000_000\nsd_card = 'off'\nlink_up_time = 'off'");
+    for text in ["gic-version=3", "cntfrq=24000000", "file=board-1.img"] {
+        assert!(qemu.contains(text), "{qemu}");
+    }
+    assert!(!is_coming_up());
+    assert!(labs.bad("a", &stall).contains("no model SD card"));
+}
+
+#[test]
 fn a_tunnel_ends_with_its_holder() {
     let labs = Labs::new("tunnel");
     labs.up("a", &[]);

@@ -1,4 +1,4 @@
-//! A board: a QEMU process, its three sockets, and what its console said; or a witness in its place.
+//! A board: a QEMU process, its sockets, and what its console said; or a witness in its place.
 
 use std::collections::VecDeque;
 use std::fs::{File, OpenOptions};
@@ -15,11 +15,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, setsockopt, socketpair, sockopt};
 use nix::unistd::Pid;
 
-use super::plan::{BoardKind, BoardPlan, Emulated, Witness};
+use super::plan::{BoardKind, BoardPlan, Emulated, NETDEVS, Witness};
 use super::protocol::{BoardState, Condition};
 use super::scrollback::Scrollback;
+use super::sd_card::{ModelSdCard, SdCard};
 use super::spawn::spawn;
 use super::starved::Starved;
+use super::switch::random::Seed;
 use super::switch::{Mac, PortId};
 
 /// What may be typed ahead of a board, bytes.
@@ -36,6 +38,8 @@ const MAX_LINE: usize = 200;
 const MAX_LINES: usize = 256;
 /// What of QEMU's complaints is shown, bytes.
 const MAX_COMPLAINT: u64 = 2000;
+/// The name of the QMP event for a board that resets itself, with its quotes.
+const RESET_EVENT: &[u8] = b"\"RESET\"";
 
 /// A board.
 #[derive(Debug)]
@@ -54,6 +58,8 @@ pub struct Board {
     pub said: Scrollback,
     /// QEMU, while it runs.
     pub process: Option<Process>,
+    /// Its disk, if that is a model SD card.
+    pub sd_card: Option<SdCard>,
     starts: u32,
     starved: Starved,
     log: File,
@@ -98,6 +104,7 @@ impl Board {
         plan: BoardPlan,
         (port, second): (PortId, Option<PortId>),
         folder: &std::path::Path,
+        seed: Seed,
     ) -> Result<Self, String> {
         let log_path = folder.join(format!("{}.log", plan.name));
         let complaints = folder.join(format!("{}.qemu.log", plan.name));
@@ -105,7 +112,13 @@ impl Board {
             File::create(path).map_err(|error| format!("cannot write {}: {error}", path.display()))
         };
         create(&complaints)?;
+        let kind = match &plan.what {
+            BoardKind::Emulated(board) if board.disk.is_some() => board.machine.sd_card,
+            _ => None,
+        };
+        let seed = seed.of(&plan.name).of("sd-card");
         Ok(Self {
+            sd_card: kind.map(|kind| SdCard::new(ModelSdCard::new(kind, seed.0))),
             log: create(&log_path)?,
             plan,
             port,
@@ -137,8 +150,16 @@ impl Board {
         let complaints = complaints.map_err(|error| cannot_start(&self.plan.name, error))?;
         let (process, network) = match &self.plan.what {
             BoardKind::Emulated(board) => {
-                let (process, network) = start_qemu(qemu, &self.plan, board, complaints, clock)
-                    .map_err(|error| cannot_start(&qemu.display().to_string(), error))?;
+                let power_on = |(card, disk): (&mut SdCard, &PathBuf)| {
+                    card.power_on(disk, board.machine.cache != "unsafe")
+                        .map_err(|error| format!("cannot use {}: {error}", disk.display()))
+                };
+                let card = self.sd_card.as_mut().zip(board.disk.as_ref());
+                let card = card.map(power_on).transpose()?;
+                let (process, network) =
+                    start_qemu(qemu, &self.plan, board, card, complaints, clock)
+                        .inspect_err(|_| self.sd_card.iter_mut().for_each(SdCard::power_off))
+                        .map_err(|error| cannot_start(&qemu.display().to_string(), error))?;
                 self.condition = Condition::Starting;
                 (process, Some(network))
             }
@@ -156,16 +177,33 @@ impl Board {
         Ok(network)
     }
 
-    /// Takes QEMU's greeting, if it is there: the board is made, and runs.
-    pub fn greet(&mut self) {
+    /// Takes QEMU's greeting, if it is there: the board is made, and runs. Returns true if it has reset itself since.
+    pub fn read_control(&mut self) -> bool {
         let Some(control) = self.process.as_mut().and_then(|it| it.control.as_mut()) else {
-            return;
+            return false;
         };
-        let mut chunk = [0; 4096];
-        while let Ok(1..) = control.read(&mut chunk) {
-            if self.condition == Condition::Starting {
-                self.condition = Condition::Running;
-            }
+        let mut messages = Vec::new();
+        // It ends with `WouldBlock`, or because QEMU has exited, which the supervisor learns by a signal.
+        let _ = control.read_to_end(&mut messages);
+        if !messages.is_empty() && self.condition == Condition::Starting {
+            self.condition = Condition::Running;
+        }
+        messages
+            .windows(RESET_EVENT.len())
+            .any(|it| it == RESET_EVENT)
+    }
+
+    /// Makes the NIC at `port` report its link as up or down, if it is one of this board's.
+    pub fn set_carrier(&mut self, port: PortId, is_up: bool) {
+        let nic = [Some(self.port), self.second]
+            .iter()
+            .position(|it| *it == Some(port));
+        let control = self.process.as_mut().and_then(|it| it.control.as_mut());
+        if let Some((nic, control)) = nic.zip(control) {
+            let arguments = serde_json::json!({ "name": NETDEVS[nic], "up": is_up });
+            let command = serde_json::json!({ "execute": "set_link", "arguments": arguments });
+            // It fails only if QEMU has exited, or has been paused during hundreds of changes.
+            let _ = control.write_all(command.to_string().as_bytes());
         }
     }
 
@@ -308,6 +346,7 @@ impl Board {
         // Nobody writes any more, so this comes to an end.
         while !self.listen() {}
         self.process = None;
+        self.sd_card.iter_mut().for_each(SdCard::power_off);
         self.condition = Condition::Ended(describe(status));
         true
     }
@@ -376,13 +415,16 @@ fn start_qemu(
     qemu: &std::path::Path,
     plan: &BoardPlan,
     board: &Emulated,
+    sd_card: Option<UnixStream>,
     complaints: File,
     clock: BorrowedFd<'_>,
 ) -> io::Result<(Process, Networks)> {
     let (ours, network) = pair()?;
     let (our_second, second) = plan.link.map(|_| pair()).transpose()?.unzip();
     let (console, board_console) = UnixStream::pair()?;
-    let (control, board_control) = UnixStream::pair()?;
+    let (mut control, board_control) = UnixStream::pair()?;
+    // QEMU takes no command and reports no event before this one.
+    control.write_all(br#"{"execute":"qmp_capabilities"}"#)?;
     for end in [&console, &control] {
         end.set_nonblocking(true)?;
     }
@@ -390,16 +432,21 @@ fn start_qemu(
     let numbers = ends.each_ref().map(|end| end.as_raw_fd());
     let card = (plan.mac, network.as_raw_fd());
     let second_card = plan.link.zip(second.as_ref().map(|it| it.as_raw_fd()));
+    let disk = sd_card.as_ref().map(|it| it.as_raw_fd());
     let mut command = Command::new(qemu);
     command
-        .args(board.arguments(&plan.name, numbers, card, second_card))
+        .args(board.arguments(&plan.name, numbers, card, second_card, disk))
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(complaints);
     let mut inherited = Vec::from(ends);
     inherited.push(network);
     inherited.extend(second);
+    inherited.extend(sd_card.map(OwnedFd::from));
     inherited.extend(start::follow(&mut command, clock)?);
+    if let Some(rate) = board.machine.clock_rate_ppm() {
+        start::set_rate(&mut command, rate);
+    }
     let process = Process {
         child: spawn(command, inherited)?,
         console,

@@ -13,7 +13,9 @@ use serde::de::DeserializeOwned;
 use super::datagrams::LabWire;
 use super::drill::view::Viewer;
 use super::misbehave::{Faults, Link};
-use super::protocol::{Ask, ConsoleLog, Done, Echo, Found, LabState, LinksState, Request};
+use super::protocol::{
+    Ask, ConsoleLog, Done, Echo, Found, LabState, LinksState, Request, SdCardChange, SdCardState,
+};
 use super::show::{Answered, Captures, Forwarded, Labs};
 use super::switch::faults::duration;
 use super::{absolute, attach, client, up};
@@ -59,6 +61,7 @@ enum LabCommand {
     Faults(Box<Faults>),
     /// Remove the faults of one link, or of all.
     Heal(Link),
+    SdCard(SdCard),
     Capture(Capture),
     Forward(Forward),
     /// Ping a guest from the lab's own link.
@@ -82,6 +85,17 @@ enum LabCommand {
 struct Board {
     /// Its name.
     board: String,
+}
+
+/// Stall a board's SD card or make it worn, and show its counters.
+///
+/// The board needs a disk, and `profile = "pi4"` or `sd_card` under [lab].
+#[derive(Args)]
+struct SdCard {
+    /// The board.
+    board: String,
+    #[command(flatten)]
+    change: SdCardChange,
 }
 
 /// Write frames to a file that Wireshark and tcpdump read.
@@ -255,6 +269,10 @@ fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
             direction: link.direction(),
             switch: link.switch,
         }),
+        LabCommand::SdCard(SdCard { board, change }) => {
+            let (board, change) = (board.clone(), *change);
+            relay::<SdCardState>(lab, Request::SdCard { board, change })
+        }
         LabCommand::Capture(command) => capture(lab, command),
         LabCommand::Forward(command) => forward(lab, command),
         LabCommand::Ping(command) => {

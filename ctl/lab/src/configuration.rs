@@ -1,7 +1,9 @@
 //! What a lab's configuration, or a cluster's, says of boards.
 
 use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 
 use hearth_common::plural::counted;
 use hearth_common::report::Failure;
@@ -14,7 +16,13 @@ use serde::{Deserialize, Deserializer};
 
 use super::address::network;
 use super::plan::{ForwardPlan, LAB_LINK, MAX_BOARDS};
+use super::profile::Profile;
 use super::protocol::check_name;
+use super::sd_card::SdCardKind;
+use super::switch::faults::{Rate, Span};
+
+/// The frequencies that a board's counter may have. QEMU's tick is at least a nanosecond.
+const COUNTER_HZ: RangeInclusive<u32> = 1_000_000..=1_000_000_000;
 
 /// For the help.
 pub const FORMAT: &str = r#"A lab's configuration; paths start from its folder, or with ~/ from your home folder, and all of it is optional:
@@ -26,7 +34,12 @@ pub const FORMAT: &str = r#"A lab's configuration; paths start from its folder, 
   address = "10.0.0.254/24"
   dhcp = true                # guests without an address get one
   gateway = false            # true: guests reach what this machine reaches
-  gic = 3                    # these also in [[board]], for one board:
+  profile = "pi4"            # like a Raspberry Pi 4: the next five keys have these values unless they are given
+  counter_hz = 54_000_000
+  link_rate = "1gbit"        # or "off"
+  link_up_time = "4s"        # after power-on or a cut; or "off"
+  sd_card = "typical"        # disks are as slow as an SD card that is "steady", "typical" or "worn"; or "off"
+  gic = 2                    # these also in [[board]], for one board:
   cpu = "cortex-a72"
   smp = 2
   memory = "1G"              # a bare number is MiB
@@ -73,6 +86,16 @@ pub struct LabTable {
     pub dhcp: Option<bool>,
     #[serde(default)]
     pub gateway: bool,
+    pub profile: Option<Profile>,
+    #[serde(default, deserialize_with = "counter_hz")]
+    pub counter_hz: Option<u32>,
+    #[serde(default, deserialize_with = "parsed")]
+    pub link_rate: Option<Rate>,
+    #[serde(default, deserialize_with = "parsed")]
+    pub link_up_time: Option<Span>,
+    /// The inner `None` is "off".
+    #[serde(default, deserialize_with = "sd_card")]
+    pub sd_card: Option<Option<SdCardKind>>,
     pub gic: Option<u8>,
     pub cpu: Option<String>,
     pub smp: Option<u8>,
@@ -135,6 +158,32 @@ fn disk_bytes<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Err
         ));
     };
     Size::parse(&text).map(Some).map_err(D::Error::custom)
+}
+
+/// A value that is written like that of a command's option.
+fn parsed<'de, D: Deserializer<'de>, T: FromStr<Err = String>>(
+    value: D,
+) -> Result<Option<T>, D::Error> {
+    String::deserialize(value)?
+        .parse()
+        .map(Some)
+        .map_err(D::Error::custom)
+}
+
+fn counter_hz<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u32>, D::Error> {
+    let hz = Some(u32::deserialize(value)?).filter(|hz| COUNTER_HZ.contains(hz));
+    hz.map(Some)
+        .ok_or_else(|| D::Error::custom("`counter_hz` must be from 1_000_000 to 1_000_000_000"))
+}
+
+fn sd_card<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Option<SdCardKind>>, D::Error> {
+    let text = String::deserialize(value)?;
+    match clap::ValueEnum::from_str(&text, false).ok() {
+        None if text != "off" => Err(D::Error::custom(format!(
+            "`{text}` is not a kind of SD card: write steady, typical, worn or off"
+        ))),
+        kind => Ok(Some(kind)),
+    }
 }
 
 /// Reads the configuration, whichever kind it is: of a lab, of a cluster, and the folder from which its paths start.
@@ -346,6 +395,11 @@ mod tests {
             ("memory = -1", "a number of MiB"),
             ("disk_size = 'big'", "is not a size"),
             ("disk_size = 8", "with a unit"),
+            ("profile = 'pi5'", "`pi4`"),
+            ("counter_hz = 0", "must be from"),
+            ("link_rate = 'fast'", "is not a rate"),
+            ("link_up_time = '4'", "is not a time"),
+            ("sd_card = 'new'", "steady, typical, worn or off"),
         ] {
             let Err(Failure::Mistakes(source, problems)) = read(line) else {
                 panic!("{line} was accepted")

@@ -6,6 +6,7 @@
 //! hearth lab VERB ── client ──► supervisor ── board ──► QEMU, one a board
 //!   (commands, up, attach)             │ ports ◄──frames──┘
 //!                                   ├─ switch      who gets a frame, when, and what is wrong with it
+//!                                   ├─ sd_card     a disk file with the timing of an SD card
 //!                                   ├─ forwarder   a TCP of its own, for clients of this machine
 //!                                   ├─ dhcp        addresses for guests that have none
 //!                                   ├─ gateway     a filtered way out, if it is asked for
@@ -15,7 +16,8 @@
 //! All of them live by a clock that waits for boards that get no core ([`lab_clock`]).
 //!
 //! Read [`switch`] first, which is pure logic; then [`ports`], [`forward`] and [`station`], what lies behind its ports;
-//! [`background`], [`plan`], [`spawn`], [`scrollback`], [`starved`] and [`board`]; [`supervisor`], which has them all;
+//! [`background`], [`profile`], [`plan`], [`spawn`], [`scrollback`], [`starved`], [`sd_card`] and [`board`];
+//! [`supervisor`], which has them all;
 //! [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`], [`emulator`], [`disks`], [`mod@up`],
 //! [`misbehave`], [`attach`] and [`commands`], the operator's side. [`carried`] is what boards run unless told
 //! otherwise, and [`drill`] judges what a client of theirs saw.
@@ -42,9 +44,11 @@ mod packet;
 mod pcap;
 mod plan;
 mod ports;
+mod profile;
 mod protocol;
 mod resume;
 mod scrollback;
+mod sd_card;
 mod show;
 mod spawn;
 mod starved;
@@ -64,6 +68,7 @@ pub use commands::{Arguments, run};
 pub use datagrams::LabWire;
 pub use protocol::{Ask, Journal, LabEventKind, PAUSED, STARVED};
 pub use resume::AppliedConfiguration;
+pub use sd_card::{ModelSdCard, SdCardKind, SdCardWrite};
 pub use switch::faults::duration;
 pub use tunnel::{Tunnel, address_of};
 pub use up::{Arguments as UpArguments, check_free};
@@ -214,6 +219,26 @@ pub fn plugs(lab: &str) -> Result<Vec<Plugs>, String> {
         }
     });
     Ok(plugs.collect())
+}
+
+/// Waits until no link of a lab is still coming up, and calls `on_wait` first if one is.
+///
+/// # Errors
+/// If the lab does not tell.
+pub fn wait_for_links(lab: &str, on_wait: impl FnOnce()) -> Result<(), String> {
+    const POLL_INTERVAL_MS: u64 = 100;
+    let mut on_wait = Some(on_wait);
+    loop {
+        let state: protocol::LinksState = client::get(lab, protocol::Request::Links)?;
+        if !state.links.iter().any(|link| link.coming_up) {
+            return Ok(());
+        }
+        if let Some(tell) = on_wait.take() {
+            tell();
+        }
+        let time_ms = POLL_INTERVAL_MS;
+        client::get::<protocol::Done>(lab, protocol::Request::Sleep { time_ms })?;
+    }
 }
 
 /// Cuts the link of a board's first NIC, or joins it again. Its other faults stay.

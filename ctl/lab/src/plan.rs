@@ -7,9 +7,10 @@ use std::path::{Path, PathBuf};
 use lab_clock::Pace;
 use serde::{Deserialize, Serialize};
 
+use super::sd_card::SdCardKind;
 use super::subnet::Subnet;
-use super::switch::Mac;
 use super::switch::faults::Faults;
+use super::switch::{Line, Mac};
 
 /// Boards that a lab may have, as many as a cluster.
 pub const MAX_BOARDS: usize = 16;
@@ -18,6 +19,8 @@ pub const LAB_LINK: &str = "lab";
 
 /// What stands behind a board's name in that of its second NIC's link. No board is called so.
 pub const SECOND: &str = ".link";
+/// QEMU's names for the network of a board's NIC, and for that of its second one.
+pub const NETDEVS: [&str; 2] = ["net", "link"];
 
 /// A board, or a witness, which is to the lab a board that needs no QEMU.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -138,6 +141,19 @@ pub struct Machine {
     pub memory: u32,
     /// What becomes of the disk's writes, by QEMU's name.
     pub cache: String,
+    /// The frequency of its counter, unless it is QEMU's default.
+    pub counter_hz: Option<u32>,
+    /// The model SD card that its disk is, unless QEMU gets the file itself.
+    pub sd_card: Option<SdCardKind>,
+}
+
+impl Machine {
+    /// How fast QEMU's time has to go for the counter to have its frequency by the lab's clock, in parts per million.
+    /// QEMU rounds a tick down to whole nanoseconds, which would make 54 MHz run 2.9 % fast.
+    pub fn clock_rate_ppm(&self) -> Option<u32> {
+        let hz = self.counter_hz?;
+        Some(1_000_000_000 / hz * hz / 1000)
+    }
 }
 
 impl Default for Machine {
@@ -148,6 +164,8 @@ impl Default for Machine {
             smp: 2,
             memory: 1024,
             cache: "writeback".into(),
+            counter_hz: None,
+            sd_card: None,
         }
     }
 }
@@ -195,6 +213,8 @@ pub struct Plan {
     pub escape: u8,
     /// Guests, in the order of their consoles.
     pub guests: Vec<GuestPlan>,
+    /// What its links are like.
+    pub line: Line,
     /// What is wrong with each direction of all links from the start.
     pub faults: Faults,
     /// What is forwarded from the start.
@@ -203,22 +223,24 @@ pub struct Plan {
 
 impl Emulated {
     /// QEMU's arguments for the board of this name, with these descriptors for console and control, and the addresses
-    /// and descriptors of its NIC and of its second one.
+    /// and descriptors of its NIC and of its second one. With the socket of a model SD card, QEMU does not open the disk file.
     pub fn arguments(
         &self,
         name: &str,
         [console, control]: [RawFd; 2],
         card: ([u8; 6], RawFd),
         second: Option<([u8; 6], RawFd)>,
+        sd_card: Option<RawFd>,
     ) -> Vec<String> {
         let machine = &self.machine;
         let text = |path: &Path| path.display().to_string();
         let board = format!("virt,virtualization=on,gic-version={}", machine.gic);
+        let counter = machine.counter_hz.map(|hz| format!(",cntfrq={hz}"));
         let mut options = vec![
             ("-name", name.into()),
             ("-M", board),
             ("-accel", "tcg".into()),
-            ("-cpu", machine.cpu.clone()),
+            ("-cpu", machine.cpu.clone() + &counter.unwrap_or_default()),
             ("-smp", machine.smp.to_string()),
             ("-m", machine.memory.to_string()),
             ("-display", "none".into()),
@@ -229,8 +251,8 @@ impl Emulated {
             ("-mon", "chardev=control,mode=control".into()),
         ];
         // `virt` gives the first device the highest address, and a board's first card is the one with the lowest.
-        let cards = second.map(|card| ("link", card));
-        for (id, (mac, network)) in cards.into_iter().chain([("net", card)]) {
+        let cards = second.map(|card| (NETDEVS[1], card));
+        for (id, (mac, network)) in cards.into_iter().chain([(NETDEVS[0], card)]) {
             let netdev = format!("dgram,id={id},local.type=fd,local.str={network}");
             let device = format!("virtio-net-device,netdev={id},mac={}", Mac(mac));
             options.extend([("-netdev", netdev), ("-device", device)]);
@@ -239,11 +261,21 @@ impl Emulated {
         options.extend(self.initrd.as_deref().map(|it| ("-initrd", text(it))));
         options.extend(self.append.clone().map(|it| ("-append", it)));
         if let Some(disk) = &self.disk {
-            // A comma ends a value of QEMU's; two are one in it.
-            let file = text(disk).replace(',', ",,");
+            let (source, merging) = match sd_card {
+                // The model has to see the board's own commands.
+                Some(socket) => (
+                    format!("file.driver=nbd,file.server.type=fd,file.server.str={socket}"),
+                    "request-merging=off,",
+                ),
+                // A comma ends a value of QEMU's; two are one in it.
+                None => (format!("file={}", text(disk).replace(',', ",,")), ""),
+            };
             let cache = &machine.cache;
-            let drive = format!("file={file},if=none,id=disk,format=raw,cache={cache}");
-            let device = format!("virtio-blk-device,drive=disk,serial={}", serial(name));
+            let drive = format!("{source},if=none,id=disk,format=raw,cache={cache}");
+            let device = format!(
+                "virtio-blk-device,drive=disk,{merging}serial={}",
+                serial(name)
+            );
             options.extend([("-drive", drive), ("-device", device)]);
         }
         let pairs = options.into_iter().map(|(key, value)| [key.into(), value]);
@@ -286,7 +318,7 @@ mod tests {
 
     #[test]
     fn commas_in_file_names_reach_qemu() {
-        let words = board().arguments("alpha", [8, 9], (mac(0), 7), None);
+        let words = board().arguments("alpha", [8, 9], (mac(0), 7), None, None);
         let words = words.join(" ");
         assert!(words.contains("file=a,,b.img,if=none"), "{words}");
         assert!(words.contains("local.str=7") && words.contains("fd=8") && words.contains("fd=9"));
@@ -295,9 +327,23 @@ mod tests {
     }
 
     #[test]
+    fn qemus_time_makes_up_for_its_rounded_tick() {
+        let rate = |counter_hz| {
+            Machine {
+                counter_hz,
+                ..Machine::default()
+            }
+            .clock_rate_ppm()
+        };
+        assert_eq!(rate(Some(54_000_000)), Some(972_000));
+        assert_eq!(rate(Some(62_500_000)), Some(1_000_000));
+        assert_eq!(rate(None), None);
+    }
+
+    #[test]
     fn the_second_card_comes_first() {
         let second = Some((second_mac(0), 5));
-        let words = board().arguments("alpha", [8, 9], (mac(0), 7), second);
+        let words = board().arguments("alpha", [8, 9], (mac(0), 7), second, None);
         let cards = words.iter().filter(|it| it.starts_with("virtio-net"));
         let cards: Vec<_> = cards.map(String::as_str).collect();
         assert_eq!(

@@ -12,6 +12,7 @@ use lab_clock::Pace;
 use serde::{Deserialize, Serialize};
 
 use super::pcap::CaptureState;
+use super::sd_card::SdCardKind;
 use super::switch::faults::{Faults, Mtu, Probability, Rate, Span};
 use super::switch::pipe::Counters;
 use super::switch::{Direction, Segment};
@@ -108,6 +109,13 @@ pub enum Request {
     Remove {
         /// Its name.
         board: String,
+    },
+    /// Change a board's model SD card, and show it.
+    SdCard {
+        /// The board's name.
+        board: String,
+        /// What to change.
+        change: SdCardChange,
     },
     /// Links, their faults and counters.
     Links,
@@ -272,6 +280,32 @@ pub struct Change {
     pub rate: Option<Rate>,
 }
 
+/// The options of `hearth lab sd-card`: what is not given stays.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, clap::Args)]
+pub struct SdCardChange {
+    /// Complete no new command for this long, from now on: 5s, up to 60s.
+    #[arg(long, value_name = "TIME")]
+    pub stall: Option<Span>,
+    /// How it stalls by itself from now on.
+    #[arg(long)]
+    pub kind: Option<SdCardKind>,
+}
+
+/// The answer to [`Request::SdCard`]. The counts are since the lab's start.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SdCardState {
+    /// Its board.
+    pub board: String,
+    /// How it stalls by itself.
+    pub kind: SdCardKind,
+    /// Read commands.
+    pub reads: u64,
+    /// Write commands.
+    pub writes: u64,
+    /// Its own stalls, and those that were asked for.
+    pub stalls: u64,
+}
+
 fn on_or_off(text: &str) -> Result<bool, String> {
     match text {
         "on" => Ok(true),
@@ -414,6 +448,9 @@ pub struct LinkState {
     pub from: DirectionState,
     /// What it receives.
     pub to: DirectionState,
+    /// Whether it carries nothing yet because it is coming up.
+    #[serde(default)]
+    pub coming_up: bool,
     /// Frames that it sent and that were none.
     pub malformed: u64,
     /// Frames that the board did not take in time.
@@ -468,6 +505,8 @@ pub const STARTS: &str = "starts";
 pub const KILLED: &str = "is killed";
 /// What happens to a board that is paused, in the same words.
 pub const PAUSED: &str = "is paused; its clock runs on";
+/// What happens to a link that has taken time to come up, in the same words.
+pub const LINK_IS_UP: &str = "is up";
 /// What happens to a board that gets no core, in the same words; so many milliseconds follow.
 pub const STARVED: &str = "was kept from a core by this machine for";
 

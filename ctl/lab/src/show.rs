@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::pcap::CaptureState;
 use super::protocol::{
     BoardState, Condition, ConsoleLog, DirectionState, Done, Echo, Found, Journal, LabEvent,
-    LabEventKind, LabState, LinksState,
+    LabEventKind, LabState, LinksState, SdCardState,
 };
 
 impl fmt::Display for Done {
@@ -146,7 +146,8 @@ impl fmt::Display for DirectionState {
 impl fmt::Display for LinksState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for link in &self.links {
-            writeln!(f, "{}", link.name)?;
+            let state = if link.coming_up { " (coming up)" } else { "" };
+            writeln!(f, "{}{state}", link.name)?;
             writeln!(f, "  from  {}", link.from)?;
             writeln!(f, "  to    {}", link.to)?;
             for (name, count) in [
@@ -162,6 +163,20 @@ impl fmt::Display for LinksState {
             }
         }
         Ok(())
+    }
+}
+
+impl fmt::Display for SdCardState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "the SD card of {} is {}: {}, {}, {}",
+            self.board,
+            self.kind,
+            counted(self.reads, "read"),
+            counted(self.writes, "write"),
+            counted(self.stalls, "stall")
+        )
     }
 }
 

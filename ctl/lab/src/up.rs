@@ -25,10 +25,12 @@ use super::disks::{NewDisk, follow_size};
 use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
+use super::profile::{Defaults, Profile};
 use super::protocol::{Done, LabState, Request, check_name, name_taken};
 use super::resume::{Repacked, Start, choose_packages};
 use super::subnet::Subnet;
 use super::supervisor;
+use super::switch::Line;
 use super::switch::faults::{Faults, Mtu};
 
 /// What a lab is called that nobody named.
@@ -53,6 +55,9 @@ pub struct Arguments {
     /// True if the caller applies the file's changes to a resumed cluster.
     #[arg(skip)]
     pub(crate) is_applied_later: bool,
+    /// The hardware that the lab imitates. Other options, and the keys of [lab], win over it.
+    #[arg(env = "HEARTH_PROFILE", long)]
+    profile: Option<Profile>,
     /// The random seed for injected faults.
     #[arg(env = "HEARTH_SEED", long)]
     seed: Option<u64>,
@@ -243,7 +248,13 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
     let tables = tables(&configuration.board, &named.boards, arguments.boards).map_err(trouble)?;
     let staging =
         tempfile::tempdir_in(&folder).map_err(|error| Failure::file("write", &folder, error))?;
+    let profile = arguments
+        .profile
+        .or(lab.profile)
+        .unwrap_or_default()
+        .defaults();
     let mut making = Making {
+        profile: &profile,
         name: &name,
         arguments,
         lab,
@@ -284,6 +295,10 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
             .collect(),
         guests: making.guests,
         forwards: lab.forward.clone(),
+        line: Line {
+            rate: lab.link_rate.unwrap_or(profile.line.rate),
+            up_time: lab.link_up_time.unwrap_or(profile.line.up_time),
+        },
         faults: Faults {
             no_multicast: arguments.no_multicast,
             mtu: arguments.mtu.unwrap_or_default(),
@@ -319,6 +334,7 @@ struct Making<'a> {
     name: &'a str,
     arguments: &'a Arguments,
     lab: &'a LabTable,
+    profile: &'a Defaults,
     base: &'a Path,
     cluster: Option<&'a Path>,
     cluster_boards: &'a [ClusterBoard],
@@ -522,11 +538,13 @@ impl Making<'_> {
     fn machine(&self, table: &BoardTable) -> Machine {
         let (own, lab, default) = (self.arguments, self.lab, Machine::default());
         Machine {
-            gic: first_given([&own.gic, &table.gic, &lab.gic], default.gic),
+            gic: first_given([&own.gic, &table.gic, &lab.gic], self.profile.gic),
             cpu: first_given([&own.cpu, &table.cpu, &lab.cpu], default.cpu),
             smp: first_given([&own.smp, &table.smp, &lab.smp], default.smp),
             memory: first_given([&own.memory, &table.memory, &lab.memory], default.memory),
             cache: first_given([&own.cache, &table.cache, &lab.cache], default.cache),
+            counter_hz: lab.counter_hz.or(self.profile.counter_hz),
+            sd_card: lab.sd_card.unwrap_or(self.profile.sd_card),
         }
     }
 }

@@ -126,6 +126,11 @@ pub fn up(arguments: &Up) -> Result<Output> {
         ));
         return Ok(output(done, Vec::new()));
     }
+    // No board can answer before that, and its silence would be reported as a trouble.
+    lab::wait_for_links(&name, || {
+        eprintln!("  waiting for the boards' links to come up")
+    })
+    .code(Code::Failed)?;
     let cluster = client.outline.cluster.to_string();
     let waited = match catch_up(&mut client, wait, arguments.lab.yes)? {
         Waited::Complete => startup::wait_until_up(&mut client, wait.timeout())?,

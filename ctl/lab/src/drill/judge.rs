@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 
 use super::connections::verdict::{ConnectionLimits, ConnectionVerdict};
 use super::trace::{Observation, Record, Timestamp, board_that};
-use crate::protocol::{PAUSED, STARTS, STARVED};
+use crate::protocol::{LINK_IS_UP, PAUSED, STARTS, STARVED};
 
 /// Violations of one kind that are told one by one.
 const MAX_TOLD: usize = 10;
@@ -270,7 +270,8 @@ fn longest_times(
     start: Timestamp,
     limits: &Limits,
 ) -> (Stall, Stall) {
-    let is_start = |record: &&Record| matches!(&record.what, Observation::Lab { what } if board_that(what, STARTS).is_some());
+    let is_start =
+        |record: &&Record| matches!(&record.what, Observation::Lab { what } if is_power_up(what));
     let powered = records
         .iter()
         .filter(|it| limits.from_power && is_start(it));
@@ -283,6 +284,11 @@ fn longest_times(
     let came = answers.iter().map(|answer| answer.came);
     let stall = longest(came.chain(asked.clone().next_back()), &powered, start);
     (stall, longest(asked, &[], start))
+}
+
+/// Whether an event of the lab says that a board has started, or that a link has come up.
+fn is_power_up(what: &str) -> bool {
+    board_that(what, STARTS).is_some() || what.starts_with("link ") && what.ends_with(LINK_IS_UP)
 }
 
 /// The longest time between two moments; at each of `again` the count begins again.

@@ -331,6 +331,9 @@ fn time_in_the_dark_is_left_out_if_that_is_wanted() {
     // Any other stall counts whole, whatever starts before or after it.
     trace.wait(700).both(4, "two", 2).lab("board gamma starts");
     assert_eq!(stall(&trace, true), 702_000);
+    trace.wait(4000).lab("link gamma is up");
+    trace.wait(800).both(5, "two", 3);
+    assert_eq!(stall(&trace, true), 802_000);
 }
 
 #[test]

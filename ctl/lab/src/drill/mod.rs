@@ -244,7 +244,7 @@ struct Judge {
     /// The client may be without an answer for this long.
     #[arg(long, value_name = "TIME", value_parser = duration)]
     stall: Option<Duration>,
-    /// For power cuts: a stall in which boards start counts from the last of these starts.
+    /// For power cuts: a stall in which boards start, or their links come up, counts from the last of these events.
     #[arg(long)]
     from_power: bool,
     /// The expected number of boots, including the first.

@@ -45,7 +45,7 @@ struct World {
 
 impl World {
     fn new() -> Self {
-        let mut switch = Switch::new(Seed(1));
+        let mut switch = Switch::new(Seed(1), Default::default());
         let [lab, a, b] = ["lab", "a", "b"].map(|name| switch.add(name, Segment::Network));
         let mut card = Nic::default();
         let config = Config::new(EthernetAddress(GUEST_MAC).into());

@@ -9,6 +9,7 @@ use nix::sys::signal::Signal;
 
 use super::super::board::{Board, Process};
 use super::super::protocol::{Condition, STARTS};
+use super::super::sd_card::SdCard;
 use super::super::switch::pipe::Time;
 use super::{END, START, Supervisor, Token};
 
@@ -29,7 +30,9 @@ impl Supervisor<'_> {
 
     /// QEMU's control says something, or has ended.
     pub fn on_control(&mut self, board: usize, flags: EpollFlags) {
-        self.boards[board].greet();
+        if self.boards[board].read_control() {
+            self.restart_links(board);
+        }
         self.check_clock(board);
         self.news = true;
         if flags.intersects(EpollFlags::EPOLLHUP | EpollFlags::EPOLLERR) {
@@ -88,6 +91,11 @@ impl Supervisor<'_> {
                 watch(control, Token::Control(board))?;
             }
         }
+        if let Some(socket) = entry.sd_card.as_ref().and_then(SdCard::socket) {
+            let edges = EpollFlags::EPOLLIN | EpollFlags::EPOLLOUT | EpollFlags::EPOLLET;
+            let event = EpollEvent::new(edges, Token::SdCard(board).number());
+            self.epoll.add(socket, event).map_err(trouble)?;
+        }
         let mut plug = |port, socket, token: Token| self.ports.plug(port, socket, token.number());
         match networks {
             Some((network, its_second)) => {
@@ -95,6 +103,7 @@ impl Supervisor<'_> {
                 if let Some((port, network)) = second.zip(its_second) {
                     plug(port, network, Token::Second(board)).map_err(trouble)?;
                 }
+                self.restart_links(board);
             }
             None => self.ports.plug_inside(port),
         }

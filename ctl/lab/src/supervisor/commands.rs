@@ -66,6 +66,7 @@ impl Supervisor<'_> {
             Request::Install { board, package } => self.install(&board, &package),
             Request::Add { board, package } => self.add_board(&board, &package),
             Request::Remove { board } => self.remove_board(&board),
+            Request::SdCard { board, change } => self.change_sd_card(&board, change),
             Request::Links => Ok(Reply::Now(value(self.links(self.switch.ports())))),
             Request::Faults {
                 link,
@@ -273,6 +274,7 @@ impl Supervisor<'_> {
                 name: self.switch.name(port).into(),
                 from: direction(Direction::From),
                 to: direction(Direction::To),
+                coming_up: self.switch.is_negotiating(port) && !self.switch.is_cut(port),
                 malformed: self.switch.malformed(port),
                 untaken: self.ports.untaken(port),
                 stations: self
@@ -297,6 +299,7 @@ impl Supervisor<'_> {
         becomes: impl Fn(Faults) -> Faults,
     ) -> Result<Reply, String> {
         for &port in &ports {
+            let was_cut = self.switch.is_cut(port);
             let mut said = Vec::new();
             let ways = Direction::BOTH.into_iter();
             for way in ways.filter(|way| direction.is_none_or(|wanted| wanted == *way)) {
@@ -307,6 +310,10 @@ impl Supervisor<'_> {
                     said.push((way, faults.to_string()));
                 }
             }
+            if was_cut && !self.switch.is_cut(port) {
+                self.switch.negotiate(self.now(), port);
+            }
+            self.show_carrier(port);
             let name = self.switch.name(port).to_string();
             match &said[..] {
                 [(_, one), (_, other)] if one == other => self.note(&format!("link {name}: {one}")),

@@ -4,12 +4,12 @@
 //! thread is also the boards' parent: when it ends, however it ends, the kernel kills them (see [`super::spawn`]).
 //! [`boards`] are watched, [`network`] carries their frames, [`clients`] talks with the operator's tool, [`commands`]
 //! does what it asks for ([`trials`] starts boards from files that they may not keep, [`roster`] adds and removes
-//! them), [`journal`] remembers what
-//! happened.
+//! them), [`hardware`] times their links and SD cards, [`journal`] remembers what happened.
 
 mod boards;
 mod clients;
 mod commands;
+mod hardware;
 mod journal;
 mod network;
 mod roster;
@@ -159,7 +159,7 @@ impl<'r> Supervisor<'r> {
         let epoll = Rc::new(Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?);
         let clock = Clock::new(plan.pace)?;
 
-        let mut switch = Switch::new(Seed(plan.seed));
+        let mut switch = Switch::new(Seed(plan.seed), plan.line);
         let mut boards = Vec::new();
         for board in &plan.boards {
             let port = switch.add(&board.name, Segment::Network);
@@ -167,7 +167,12 @@ impl<'r> Supervisor<'r> {
                 let name = format!("{}{SECOND}", board.name);
                 switch.add(&name, Segment::Link)
             });
-            boards.push(Board::new(board.clone(), (port, second), &plan.folder)?);
+            boards.push(Board::new(
+                board.clone(),
+                (port, second),
+                &plan.folder,
+                Seed(plan.seed),
+            )?);
         }
         let forwarder_port = switch.add(LAB_LINK, Segment::Network);
         switch.set_all_faults(plan.faults);
@@ -303,6 +308,7 @@ impl<'r> Supervisor<'r> {
             }
             Token::Console(board) => self.on_console(board),
             Token::Control(board) => self.on_control(board, flags),
+            Token::SdCard(board) => self.on_sd_card(board),
             Token::Gateway => self.gateway.iter_mut().for_each(Gateway::read),
             Token::Signals => {
                 self.take_signals();
@@ -321,6 +327,7 @@ impl<'r> Supervisor<'r> {
         self.clock.turn(boards.chain(clients));
         let now = self.now();
         self.switch.poll(now, &mut self.ports);
+        self.poll_hardware(now);
         self.turn_forwarder(now);
         self.send_frames(now);
         self.note_guests();
@@ -351,6 +358,8 @@ impl<'r> Supervisor<'r> {
         let answers = self.forward || self.ports.has_inside();
         let due = [
             self.switch.next_due(),
+            self.switch.next_link_up(),
+            self.next_sd_card_due(),
             self.forward_due,
             self.dhcp.as_ref().and_then(DhcpServer::next_due),
             self.ending,

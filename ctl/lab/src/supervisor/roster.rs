@@ -11,6 +11,7 @@ use super::super::board::Board;
 use super::super::plan::{BoardKind, BoardPlan, Emulated, LAB_LINK, MAX_BOARDS, mac};
 use super::super::protocol::check_name;
 use super::super::switch::Segment;
+use super::super::switch::random::Seed;
 use super::Supervisor;
 use super::clients::{Reply, Waiting, done};
 use super::trials::copy;
@@ -66,8 +67,12 @@ impl Supervisor<'_> {
         };
         let port = self.switch.add(name, Segment::Network);
         self.ports.add();
-        self.boards
-            .push(Board::new(plan, (port, None), &self.plan.folder)?);
+        self.boards.push(Board::new(
+            plan,
+            (port, None),
+            &self.plan.folder,
+            Seed(self.plan.seed),
+        )?);
         self.revive.push(false);
         self.trials.push(None);
         Ok(self.boards.len() - 1)

@@ -13,6 +13,7 @@ pub enum Token {
     Second(usize),
     Console(usize),
     Control(usize),
+    SdCard(usize),
     Client(u64),
 }
 
@@ -34,6 +35,7 @@ impl Token {
             Self::Owner => (8, 0),
             Self::Second(board) => (9, board as u64),
             Self::Gateway => (10, 0),
+            Self::SdCard(board) => (11, board as u64),
         };
         kind << Self::KIND | index
     }
@@ -54,6 +56,7 @@ impl Token {
             7 => Self::Client(index),
             9 => Self::Second(board),
             10 => Self::Gateway,
+            11 => Self::SdCard(board),
             _ => Self::Owner,
         }
     }

@@ -72,6 +72,12 @@ impl fmt::Display for Probability {
 pub struct Span(u64);
 
 impl Span {
+    /// So many seconds, up to [`MAX_DELAY`].
+    pub const fn seconds(seconds: u64) -> Self {
+        assert!(seconds <= MAX_DELAY.as_secs());
+        Self(seconds * 1_000_000_000)
+    }
+
     /// In nanoseconds.
     pub fn nanos(self) -> u64 {
         self.0
@@ -148,6 +154,9 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 pub struct Rate(u64);
 
 impl Rate {
+    /// Gigabit Ethernet.
+    pub const GIGABIT: Self = Self(1_000_000_000);
+
     /// Whether there is no limit.
     pub fn is_unlimited(self) -> bool {
         self.0 == 0

@@ -26,7 +26,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use faults::Faults;
+use faults::{Faults, Rate, Span};
 use pipe::{Counters, Pipe, Time, Transit, Verdict};
 use random::Seed;
 use stations::Stations;
@@ -73,6 +73,22 @@ pub enum Segment {
     Network,
     /// That of the cluster's own link, which the boards' second NICs are on.
     Link,
+}
+
+/// What every link is like without faults. By default it is infinitely fast, and comes up at once.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Line {
+    /// The rate of each direction.
+    pub rate: Rate,
+    /// How long a link takes to come up.
+    pub up_time: Span,
+}
+
+impl Line {
+    /// Whether links take any time to come up.
+    pub fn comes_up_slowly(&self) -> bool {
+        self.up_time.nanos() != 0
+    }
 }
 
 /// A station's address.
@@ -132,12 +148,15 @@ struct Link {
     pipes: [Pipe; 2],
     /// Frames that were no Ethernet frames.
     malformed: u64,
+    /// When it comes up, if it is negotiating.
+    up_at: Option<Time>,
 }
 
 /// The switches and their links.
 #[derive(Debug, Default)]
 pub struct Switch {
     seed: Seed,
+    line: Line,
     links: Vec<Link>,
     /// Who is behind which port.
     pub stations: Stations,
@@ -148,8 +167,9 @@ pub struct Switch {
 
 impl Switch {
     /// A switch without links.
-    pub fn new(seed: Seed) -> Self {
+    pub fn new(seed: Seed, line: Line) -> Self {
         Self {
+            line,
             seed,
             ..Self::default()
         }
@@ -161,8 +181,10 @@ impl Switch {
         self.links.push(Link {
             name: name.into(),
             segment,
-            pipes: Direction::BOTH.map(|direction| Pipe::new(seed.of(direction.name()))),
+            pipes: Direction::BOTH
+                .map(|direction| Pipe::new(seed.of(direction.name()), self.line.rate)),
             malformed: 0,
+            up_at: None,
         });
         PortId(self.links.len() - 1)
     }
@@ -225,6 +247,38 @@ impl Switch {
             self.pipe_mut(port, direction).lose();
         }
         self.stations.forget(port);
+    }
+
+    /// Whether both directions of a link are cut, as by a pulled cable.
+    pub fn is_cut(&self, port: PortId) -> bool {
+        self.links[port.0].pipes.iter().all(|it| it.faults().cut)
+    }
+
+    /// The link has got its cable back, or its board has got power: it carries nothing for [`Line::up_time`].
+    pub fn negotiate(&mut self, now: Time, port: PortId) {
+        let up_at = now.plus(self.line.up_time.nanos());
+        self.links[port.0].up_at = self.line.comes_up_slowly().then_some(up_at);
+    }
+
+    /// Whether a link is waiting to come up.
+    pub fn is_negotiating(&self, port: PortId) -> bool {
+        self.links[port.0].up_at.is_some()
+    }
+
+    /// Whether a NIC would report its link as up.
+    pub fn has_carrier(&self, port: PortId) -> bool {
+        !self.is_cut(port) && !self.is_negotiating(port)
+    }
+
+    /// When the next link comes up.
+    pub fn next_link_up(&self) -> Option<Time> {
+        self.links.iter().filter_map(|link| link.up_at).min()
+    }
+
+    /// A link whose negotiation has ended since the last call.
+    pub fn take_link_up(&mut self, now: Time) -> Option<PortId> {
+        let has_ended = |link: &mut Link| link.up_at.take_if(|at| *at <= now).is_some();
+        self.links.iter_mut().position(has_ended).map(PortId)
     }
 
     /// When [`Switch::poll`] is to be called next.
@@ -300,6 +354,10 @@ impl Switch {
 
     /// Puts a frame into a direction of a link; whether it comes out at once. Otherwise it waits, or is gone.
     fn pass(&mut self, at: Time, port: PortId, direction: Direction, frame: &[u8]) -> bool {
+        if self.links[port.0].up_at.is_some_and(|up_at| at < up_at) {
+            self.pipe_mut(port, direction).refuse(frame.len());
+            return false;
+        }
         match self.pipe_mut(port, direction).enter(at, frame) {
             Verdict::Straight => return true,
             Verdict::Dropped => {}

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::faults::{Faults, HOLD};
+use super::faults::{Faults, HOLD, Rate};
 use super::random::Seed;
 use super::{filter, tamper};
 
@@ -12,6 +12,8 @@ pub const MAX_FRAMES: usize = 8192;
 pub const MAX_BYTES: usize = 16 << 20;
 /// A frame that would wait longer than this for its turn on a slow line is dropped, nanoseconds.
 pub const MAX_WAIT: u64 = 50_000_000;
+/// What a frame takes on an Ethernet beside its own bytes: the preamble, the check sequence and the gap to the next.
+const FRAMING_BYTES: usize = 8 + 4 + 12;
 
 /// A moment of the lab: nanoseconds since it began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,6 +85,8 @@ pub struct Transit {
 #[derive(Debug, Default)]
 pub struct Pipe {
     faults: Faults,
+    /// How fast the line is without faults.
+    line_rate: Rate,
     seed: Seed,
     /// Frames since the faults were set.
     number: u64,
@@ -100,8 +104,9 @@ pub struct Pipe {
 
 impl Pipe {
     /// A sound one.
-    pub fn new(seed: Seed) -> Self {
+    pub fn new(seed: Seed, line_rate: Rate) -> Self {
         Self {
+            line_rate,
             seed,
             ..Self::default()
         }
@@ -127,6 +132,13 @@ impl Pipe {
         self.generation = self.generation.wrapping_add(1);
     }
 
+    /// Counts a frame that is lost because the link is not up yet.
+    pub fn refuse(&mut self, length: usize) {
+        self.counters.frames += 1;
+        self.counters.bytes += length as u64;
+        self.counters.cut += 1;
+    }
+
     /// Which of its lives it is in; see [`Pipe::leave`].
     pub fn generation(&self) -> u32 {
         self.generation
@@ -139,7 +151,7 @@ impl Pipe {
         self.counters.bytes += length as u64;
         let number = self.number;
         self.number += 1;
-        if self.frames == 0 && self.faults.is_none() {
+        if self.frames == 0 && self.faults.is_none() && self.line_rate.is_unlimited() {
             self.counters.passed += 1;
             return Verdict::Straight;
         }
@@ -190,7 +202,8 @@ impl Pipe {
             None => corrupted.then_some(bit as usize),
         };
         let late = faults.delay.nanos() + jitter;
-        let time = faults.rate.time_of(length);
+        let time =
+            (faults.rate.time_of(length)).max(self.line_rate.time_of(length + FRAMING_BYTES));
         let due = self.slot(ready.plus(time), late, held);
         let again = doubled.then(|| self.slot(ready.plus(2 * time), late, held));
         self.counters.corrupted += u64::from(flip.is_some());
@@ -207,7 +220,7 @@ impl Pipe {
 
     /// When a frame comes out that the line has sent at `sent`.
     fn slot(&mut self, sent: Time, late: u64, held: bool) -> Time {
-        if !self.faults.rate.is_unlimited() {
+        if !self.faults.rate.is_unlimited() || !self.line_rate.is_unlimited() {
             self.free = sent;
         }
         let due = sent.plus(late).max(self.last);

@@ -45,7 +45,7 @@ fn faults(json: &str) -> Faults {
 
 /// Three links; b has spoken, so that it is known.
 fn three() -> (Switch, [PortId; 3]) {
-    let mut switch = Switch::new(Seed(7));
+    let mut switch = Switch::new(Seed(7), Line::default());
     let ports = ["a", "b", "c"].map(|name| switch.add(name, Segment::Network));
     switch.input(
         Time(0),
@@ -64,7 +64,7 @@ fn nothing_passes_from_one_switch_to_the_other() {
         Segment::Link,
         Segment::Link,
     ];
-    let mut switch = Switch::new(Seed(7));
+    let mut switch = Switch::new(Seed(7), Line::default());
     let ports = segments.map(|segment| switch.add(&format!("{segment:?}"), segment));
     let mut out = Out::default();
     // Also to a station that is known, on the other one.
@@ -79,7 +79,7 @@ fn nothing_passes_from_one_switch_to_the_other() {
 /// What comes out of b when a sends so many frames, one each 100 us, with these faults on a's way in; with when it
 /// came.
 fn through(seed: u64, json: &str, count: u32) -> (Vec<(u64, Vec<u8>)>, Counters) {
-    let mut switch = Switch::new(Seed(seed));
+    let mut switch = Switch::new(Seed(seed), Line::default());
     let [a, b] = ["a", "b"].map(|name| switch.add(name, Segment::Network));
     switch.set_faults(a, Direction::From, faults(json));
     let mut came = Vec::new();
@@ -292,7 +292,7 @@ fn what_is_tampered_with_has_a_right_checksum() {
         let group = SocketAddrV4::new(Ipv4Addr::new(239, 1, 2, 3), port);
         sender.send(Time(0), cluster, group, b"an order").unwrap();
         let frame = sender.take().unwrap();
-        let mut switch = Switch::new(Seed(7));
+        let mut switch = Switch::new(Seed(7), Line::default());
         let [a, _] = ["a", "b"].map(|name| switch.add(name, Segment::Network));
         switch.set_faults(a, Direction::From, faults(r#"{"tamper":1000000}"#));
         let mut out = Out::default();
@@ -437,4 +437,42 @@ proptest! {
         prop_assert_eq!(c.frames + c.duplicated, c.passed + c.lost + c.overrun);
         prop_assert_eq!(came.len() as u64, c.passed);
     }
+}
+
+/// Two links like a Raspberry Pi 4's.
+fn two_of_a_pi() -> (Switch, [PortId; 2]) {
+    let mut switch = Switch::new(Seed(7), crate::profile::Profile::Pi4.defaults().line);
+    let ports = ["a", "b"].map(|name| switch.add(name, Segment::Network));
+    (switch, ports)
+}
+
+#[test]
+fn a_gigabit_line_carries_81_full_frames_a_millisecond_unless_a_fault_is_slower() {
+    for (fault, frames) in [("{}", 80), (r#"{"rate":100000000}"#, 8)] {
+        let ((mut switch, [a, _]), mut out) = (two_of_a_pi(), Out::default());
+        switch.set_faults(a, Direction::From, faults(fault));
+        let mut full = frame(ALL, mac(1), 0);
+        full.resize(1514, 0);
+        (0..200).for_each(|_| switch.input(Time(0), a, &full, &mut out));
+        // One more is on the second link by then.
+        switch.poll(Time(MS), &mut out);
+        assert_eq!(out.0.len(), frames, "{fault}");
+    }
+}
+
+#[test]
+fn a_link_carries_nothing_in_either_direction_until_it_has_come_up() {
+    let ((mut switch, [a, b]), mut out) = (two_of_a_pi(), Out::default());
+    switch.negotiate(Time(1000 * MS), a);
+    assert_eq!(switch.next_link_up(), Some(Time(5000 * MS)));
+    for (ms, delivered, link_up) in [(4998, 0, None), (5000, 2, Some(a)), (5002, 4, None)] {
+        for (port, from) in [(a, mac(1)), (b, mac(2))] {
+            switch.input(Time(ms * MS), port, &frame(ALL, from, 0), &mut out);
+        }
+        switch.poll(Time((ms + 1) * MS), &mut out);
+        assert_eq!(out.0.len(), delivered);
+        assert_eq!(switch.take_link_up(Time(ms * MS)), link_up);
+        assert_eq!(switch.has_carrier(a), delivered > 0);
+    }
+    assert_eq!(switch.counters(a, Direction::To).cut, 1);
 }
