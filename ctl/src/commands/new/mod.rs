@@ -35,6 +35,8 @@ const BOARDS: [&str; 16] = [
 const DEFAULT_BOARDS: u8 = 3;
 /// Added to `[cluster]`, since any cluster may come to have a single board.
 const CLUSTER_OF_ONE: &str = "standalone = false         # a single board is a cluster too, and `hearth board add` grows it\n";
+/// Added to `[lab]`, so that a rehearsal feels like the real boards.
+const PROFILE: &str = "profile = \"pi4\"            # links and SD cards as slow as a Raspberry Pi 4's; remove it for speed\n";
 
 /// Added to a configuration with two boards.
 const WITNESS: &str = "\
@@ -305,6 +307,7 @@ fn configuration(name: &str, boards: &[Ipv4Cidr], guest: Ipv4Addr) -> String {
     };
     text + "[[guest]]"
         + &rest
+            .replace("[lab]\n", &format!("[lab]\n{PROFILE}"))
             .replace("10.7.0.11/24", &own.to_string())
             .replace("10.7.0.11:", &format!("{guest}:"))
 }
@@ -321,8 +324,11 @@ mod tests {
     fn the_first_clusters_description_comes_out_again() {
         let boards = ["10.7.0.1/24", "10.7.0.2/24", "10.7.0.3/24"].map(cidr);
         let text = configuration(quick::NAME, &boards, Ipv4Addr::new(10, 7, 0, 11));
-        assert_eq!(text.replace(CLUSTER_OF_ONE, ""), quick::FIRST);
-        assert!(text.contains(CLUSTER_OF_ONE));
+        assert_eq!(
+            text.replace(CLUSTER_OF_ONE, "").replace(PROFILE, ""),
+            quick::FIRST
+        );
+        assert!(text.contains(CLUSTER_OF_ONE) && text.contains(PROFILE));
     }
 
     #[test]
