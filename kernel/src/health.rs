@@ -1,18 +1,19 @@
-//! Limits how often the firmware is asked for the board's temperature and throttling.
+//! Paces the queries for the board's temperature and throttling, and keeps the last answer.
 
 use cluster_proto::service::health::BoardHealth;
 
 use crate::time::{self, AT_ONCE, Ticks};
 
-/// How long an answer is reused. The firmware answers within a fraction of a millisecond.
-const MAX_AGE_US: u64 = 1_000_000;
-/// The pause after a query without an answer. Such a query blocks long enough to delay heartbeats.
-const RETRY_US: u64 = 600_000_000;
+/// The interval between queries.
+const INTERVAL_US: u64 = 1_000_000;
+/// How long an answer is shown if no other follows.
+const MAX_AGE_US: u64 = 5 * INTERVAL_US;
 
 /// The firmware's last answer.
 pub struct HealthCache {
     health: Option<BoardHealth>,
     expires_at: Ticks,
+    query_at: Ticks,
 }
 
 impl Default for HealthCache {
@@ -27,16 +28,25 @@ impl HealthCache {
         Self {
             health: None,
             expires_at: AT_ONCE,
+            query_at: AT_ONCE,
         }
     }
 
-    /// Returns the last answer, after calling `query` if that has expired.
+    /// When [`get`](Self::get) queries next.
+    pub fn next_due(&self) -> Ticks {
+        self.query_at
+    }
+
+    /// Returns the last answer unless it is too old, after calling `query` if that is due. Heartbeats wait for `query`,
+    /// so it returns `None` instead of waiting for the firmware.
     pub fn get(&mut self, query: impl FnOnce() -> Option<BoardHealth>) -> Option<BoardHealth> {
-        if self.expires_at <= time::now() {
-            self.health = query();
-            self.expires_at = time::after_us(self.health.map_or(RETRY_US, |_| MAX_AGE_US));
+        if self.query_at <= time::now() {
+            self.query_at = time::after_us(INTERVAL_US);
+            if let Some(health) = query() {
+                (self.health, self.expires_at) = (Some(health), time::after_us(MAX_AGE_US));
+            }
         }
-        self.health
+        self.health.filter(|_| time::now() < self.expires_at)
     }
 }
 
@@ -46,15 +56,21 @@ mod tests {
     use crate::testing::advance_us;
 
     #[test]
-    fn silent_firmware_is_left_alone_for_minutes() {
-        let (mut cache, mut queries) = (HealthCache::new(), 0);
-        for (pause_us, expected) in [(0, 1), (2 * MAX_AGE_US, 1), (RETRY_US, 2)] {
-            advance_us(pause_us);
-            cache.get(|| {
-                queries += 1;
-                None
-            });
-            assert_eq!(queries, expected);
-        }
+    fn an_answer_outlasts_a_late_one_but_not_a_silent_firmware() {
+        let warm = Some(BoardHealth {
+            temperature: 60_000,
+            slowed: 0,
+            slowed_earlier: 0,
+        });
+        let mut cache = HealthCache::new();
+        assert_eq!(cache.get(|| warm), warm);
+        assert_eq!(cache.get(|| panic!("queried within the interval")), warm);
+        advance_us(INTERVAL_US);
+        assert!(cache.next_due() <= time::now());
+        assert_eq!(cache.get(|| None), warm);
+        advance_us(MAX_AGE_US);
+        assert_eq!(cache.get(|| None), None);
+        advance_us(INTERVAL_US);
+        assert_eq!(cache.get(|| warm), warm);
     }
 }

@@ -5,8 +5,9 @@ use alloc::vec::Vec;
 use cluster_proto::service::health::BoardHealth;
 use el2_hyp::lock::Mutex;
 use kernel::health::HealthCache;
+use kernel::time::Ticks;
 use kernel::{alert, info};
-use platform::bcm2835::firmware::Firmware;
+use platform::bcm2835::firmware::{Firmware, Health};
 use platform::device::BoardHost;
 use platform::dma::Page;
 use platform::tree::Tree;
@@ -25,7 +26,10 @@ pub fn initialise(tree: &Tree) {
     let firmware = mailbox.window.and_then(|it| Firmware::new(host, it, page));
     let Some(mut firmware) = firmware else { return };
     match firmware.speed_up() {
-        Some(hz) => info!("the cores' clock: {} MHz", hz / 1_000_000),
+        Some(hz) => {
+            info!("the cores' clock: {} MHz", hz / 1_000_000);
+            HEALTH.lock().get(|| firmware.health().map(to_report));
+        }
         None => alert!(
             Hardware,
             "the firmware does not answer: the cores keep the clock that it gave them"
@@ -42,14 +46,26 @@ pub fn request_trial_boot() -> bool {
 
 /// The board's recent temperature and throttling, if its firmware reports them.
 pub fn current() -> Option<BoardHealth> {
-    HEALTH.lock().get(|| {
-        let health = FIRMWARE.lock().as_mut()?.health()?;
-        Some(BoardHealth {
-            temperature: health.temperature,
-            slowed: health.throttled[0],
-            slowed_earlier: health.throttled[1],
-        })
-    })
+    HEALTH
+        .lock()
+        .get(|| FIRMWARE.lock().as_mut()?.poll_health().map(to_report))
+}
+
+/// Keeps [`current`] recent while nobody asks. Returns when it is due again.
+pub fn poll() -> Ticks {
+    if FIRMWARE.lock().is_none() {
+        return Ticks::NEVER;
+    }
+    current();
+    HEALTH.lock().next_due()
+}
+
+fn to_report(health: Health) -> BoardHealth {
+    BoardHealth {
+        temperature: health.temperature,
+        slowed: health.throttled[0],
+        slowed_earlier: health.throttled[1],
+    }
 }
 
 /// Prints the board's health on the console.

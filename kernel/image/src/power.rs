@@ -18,7 +18,7 @@ use platform::tree::{Psci, Tree};
 use spin::Once;
 
 use crate::boot::MAX_CORES;
-use crate::{console, devices, led, smp};
+use crate::{console, devices, health, led, smp};
 
 struct Power {
     firmware: Option<Psci>,
@@ -26,7 +26,7 @@ struct Power {
 }
 
 static POWER: Once<Power> = Once::new();
-/// The earlier of the watchdog's and the LED's deadline, kept as one value because it is read often.
+/// The earliest deadline of watchdog, LED and temperature, kept as one value because it is read often.
 static DUE: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
 /// When the cores are checked next.
 static CHECK_AT: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
@@ -83,7 +83,7 @@ pub fn next_due() -> Ticks {
     DUE.load(Ordering::Relaxed)
 }
 
-/// Sees to the watchdog and the LED. Core 0 calls when it is due.
+/// Sees to the watchdog, the LED and the temperature. Core 0 calls when it is due.
 pub fn poll() {
     if let Some(manager) = manager()
         && CHECK_AT.load(Ordering::Relaxed) <= time::now()
@@ -91,7 +91,7 @@ pub fn poll() {
         check_cores(manager);
     }
     let next = led::poll().min(CHECK_AT.load(Ordering::Relaxed));
-    DUE.store(next, Ordering::Relaxed);
+    DUE.store(next.min(health::poll()), Ordering::Relaxed);
 }
 
 /// Feeds the watchdog if every core has made progress.

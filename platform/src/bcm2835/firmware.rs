@@ -1,6 +1,9 @@
 //! Questions to the firmware, by its mailbox.
 //!
 //! A message lies in memory, and its address in the mailbox. The firmware writes the answer over it.
+//!
+//! The board waits for an answer only while it boots or restarts. While guests run it uses [`Firmware::poll_health`],
+//! which never waits.
 
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
 
@@ -30,8 +33,6 @@ register_bitfields! { u32,
 
 /// How long an answer is waited for while the board boots or restarts, microseconds; Linux waits as long.
 const TIMEOUT_US: u64 = 1_000_000;
-/// The same while guests run and heartbeats are due.
-const HEALTH_TIMEOUT_US: u64 = 50_000;
 /// What the message's second word says when it is answered, and the tag's third.
 const ANSWERED: u32 = 1 << 31;
 
@@ -47,15 +48,37 @@ const CORES: u32 = 3;
 /// Of the flags for the next start: the loader is to try another partition.
 const TRYBOOT: u32 = 1;
 
-/// Words of a message: two ahead, three of the tag, its values, the end. It is a cache line, which nothing else shares.
-type Message = [AtomicU32; 32];
+/// The words of a message: its size and status, the tags, and a zero. It is a cache line, which nothing else shares.
+type Message = [AtomicU32; MESSAGE_WORDS];
+const MESSAGE_WORDS: usize = 32;
+const HEADER_WORDS: usize = 2;
+
+/// A tag with a short value: its number, the size of its buffer, its status, and the buffer.
+type Tag = [u32; 6];
+/// The tags that ask for [`Health`].
+const HEALTH: [Tag; 2] = [tag(TEMPERATURE, &[0]), tag(THROTTLED, &[0])];
+
+const fn tag(number: u32, values: &[u32]) -> Tag {
+    let mut tag = [number, 3 * 4, values.len() as u32 * 4, 0, 0, 0];
+    let mut at = 0;
+    while at < values.len() {
+        tag[3 + at] = values[at];
+        at += 1;
+    }
+    tag
+}
+
+/// The first two values of a tag, if it is the answer to the question `number`.
+fn answer(number: u32, tag: Tag) -> Option<[u32; 2]> {
+    (tag[0] == number && tag[2] & ANSWERED != 0).then_some([tag[3], tag[4]])
+}
 
 /// The firmware.
 pub struct Firmware<H> {
     host: H,
     message: &'static Message,
     letter: u32,
-    /// A question has timed out. The message is the firmware's until its answer has been taken from the mailbox.
+    /// A question has been sent. The message is the firmware's until its answer has been taken from the mailbox.
     is_pending: bool,
 }
 
@@ -67,6 +90,17 @@ pub struct Health {
     /// What holds the cores back now, a bit each: low voltage, a capped clock, throttling, a temperature near the
     /// limit. And what did since the board was switched on.
     pub throttled: [u8; 2],
+}
+
+impl Health {
+    fn from_answers([temperature, throttled]: [Tag; 2]) -> Option<Self> {
+        let [_, temperature] = answer(TEMPERATURE, temperature)?;
+        let [throttled, _] = answer(THROTTLED, throttled)?;
+        Some(Self {
+            temperature,
+            throttled: [throttled, throttled >> 16].map(|bits| bits as u8 & 0b1111),
+        })
+    }
 }
 
 impl<H: Host> Firmware<H> {
@@ -83,29 +117,47 @@ impl<H: Host> Firmware<H> {
     }
 
     /// Asks a question with some values, and gives the first two of the answer. `None` if it is refused or times out.
-    fn ask(&mut self, tag: u32, values: &[u32], timeout_us: u64) -> Option<[u32; 2]> {
-        const HEAD: usize = 5;
-        // The answers that are asked for have no more words than this.
-        const ROOM: u32 = 3;
-        let deadline = self.host.now() + timeout_us;
+    fn ask(&mut self, number: u32, values: &[u32]) -> Option<[u32; 2]> {
+        let mut tag = tag(number, values);
+        self.call(&mut tag)?;
+        answer(number, tag)
+    }
+
+    /// Sends the words of some property tags in one message, waits for the answer, and writes it over them. `None` if
+    /// it is refused or times out.
+    pub(super) fn call(&mut self, tags: &mut [u32]) -> Option<()> {
+        let deadline = self.host.now() + TIMEOUT_US;
         if self.is_pending {
             // Otherwise the late answer would overwrite this question, and be taken for its answer.
             self.take_answer(deadline)?;
         }
+        self.send(tags, deadline)?;
+        self.take_answer(deadline)?;
+        self.read_answer(tags)
+    }
+
+    /// Hands the message to the firmware. No other question is pending.
+    fn send(&mut self, tags: &[u32], deadline: u64) -> Option<()> {
+        assert!(HEADER_WORDS + tags.len() < MESSAGE_WORDS);
+        self.until(offset::QUESTION_STATUS, STATUS::FULL::SET.value, deadline)?;
         let bytes = size_of::<Message>() as u32;
-        let head = [bytes, 0, tag, ROOM * 4, values.len() as u32 * 4];
-        let rest = core::iter::repeat(0);
-        let words = head.into_iter().chain(values.iter().copied()).chain(rest);
-        for (place, word) in self.message.iter().zip(words) {
+        let words = [bytes, 0].into_iter().chain(tags.iter().copied());
+        for (place, word) in self.message.iter().zip(words.chain(core::iter::repeat(0))) {
             place.store(word.to_le(), Relaxed);
         }
         self.host.give(dma::address(self.message), bytes.into());
-        self.until(offset::QUESTION_STATUS, STATUS::FULL::SET.value, deadline)?;
         self.host.write(offset::QUESTION, self.letter);
         self.is_pending = true;
-        self.take_answer(deadline)?;
-        let word = |n: usize| u32::from_le(self.message[n].load(Relaxed));
-        (word(1) == ANSWERED && word(4) & ANSWERED != 0).then(|| [word(HEAD), word(HEAD + 1)])
+        Some(())
+    }
+
+    /// Copies the tags out of the message that was taken back, unless the firmware has refused it.
+    fn read_answer(&self, tags: &mut [u32]) -> Option<()> {
+        let word = |at: usize| u32::from_le(self.message[at].load(Relaxed));
+        for (at, tag_word) in tags.iter_mut().enumerate() {
+            *tag_word = word(HEADER_WORDS + at);
+        }
+        (word(1) == ANSWERED).then_some(())
     }
 
     /// Waits until the firmware has answered the pending question, and takes the message back.
@@ -118,7 +170,7 @@ impl<H: Host> Firmware<H> {
             }
         }
         self.is_pending = false;
-        // SAFETY: whole lines, given in `ask`; the firmware is done with them.
+        // SAFETY: whole lines, given in `send`; the firmware is done with them.
         unsafe {
             self.host
                 .take(dma::address(self.message), size_of::<Message>() as u64)
@@ -129,7 +181,7 @@ impl<H: Host> Firmware<H> {
     /// Waits until a bit of a register is clear.
     fn until(&self, offset: usize, bit: u32, deadline: u64) -> Option<()> {
         while self.host.read(offset) & bit != 0 {
-            if self.host.now() > deadline {
+            if self.host.now() >= deadline {
                 return None;
             }
             core::hint::spin_loop();
@@ -137,29 +189,43 @@ impl<H: Host> Firmware<H> {
         Some(())
     }
 
-    /// How the board is.
+    /// How the board is. This waits for the answer.
     pub fn health(&mut self) -> Option<Health> {
-        let [_, temperature] = self.ask(TEMPERATURE, &[0], HEALTH_TIMEOUT_US)?;
-        let [throttled, _] = self.ask(THROTTLED, &[0], HEALTH_TIMEOUT_US)?;
-        Some(Health {
-            temperature,
-            throttled: [throttled, throttled >> 16].map(|bits| bits as u8 & 0b1111),
-        })
+        let mut tags = HEALTH;
+        self.call(tags.as_flattened_mut())?;
+        Health::from_answers(tags)
+    }
+
+    /// Returns the answer to an earlier call's question if it has come, and then asks again. This never waits.
+    pub fn poll_health(&mut self) -> Option<Health> {
+        /// A deadline that has always passed.
+        const AT_ONCE: u64 = 0;
+        let mut health = None;
+        if self.is_pending {
+            self.take_answer(AT_ONCE)?;
+            let mut tags = HEALTH;
+            health = self
+                .read_answer(tags.as_flattened_mut())
+                .and_then(|()| Health::from_answers(tags));
+        }
+        // If the mailbox is full, the next call asks.
+        let _ = self.send(HEALTH.as_flattened(), AT_ONCE);
+        health
     }
 
     /// Has the next start, and that one alone, be from the partition that is to be tried. Whether the firmware agrees.
     pub fn try_once(&mut self) -> bool {
-        let agreed = self.ask(REBOOT_FLAGS, &[TRYBOOT], TIMEOUT_US).is_some();
+        let agreed = self.ask(REBOOT_FLAGS, &[TRYBOOT]).is_some();
         // Linux tells it of every restart, and does without an answer.
-        let _ = self.ask(REBOOTS, &[], TIMEOUT_US);
+        let _ = self.ask(REBOOTS, &[]);
         agreed
     }
 
     /// Gives the cores their fastest clock, and says what it is, Hz. The firmware takes it back while the chip is too
     /// hot.
     pub fn speed_up(&mut self) -> Option<u32> {
-        let [_, most] = self.ask(MOST_CLOCK, &[CORES], TIMEOUT_US)?;
-        self.ask(SET_CLOCK, &[CORES, most, 0], TIMEOUT_US)?;
+        let [_, most] = self.ask(MOST_CLOCK, &[CORES])?;
+        self.ask(SET_CLOCK, &[CORES, most, 0])?;
         Some(most)
     }
 }

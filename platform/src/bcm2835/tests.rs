@@ -38,18 +38,21 @@ impl Model {
         assert_eq!(letter, BUS | 8);
         let mut memory = self.memory.borrow_mut();
         assert_eq!((memory[0], memory[1]), (128, 0));
-        let answer = match (memory[2], memory[5], memory[6]) {
-            (0x0003_0006, 0, _) => [0, 48_312],
-            (0x0003_0046, ..) => [0x5_0004, 0],
-            (0x0003_0004, 3, _) => [3, 1_800_000_000],
-            (0x0003_8002, 3, hz) => [3, hz],
-            (0x0003_8064, 1, _) => [1, 0],
-            (0x0003_0048, 0, _) => [0, 0],
-            other => panic!("{other:x?}"),
-        };
+        for tag in memory[2..].chunks_exact_mut(6).take_while(|tag| tag[0] != 0) {
+            assert_eq!(tag[1], 12, "the size of its buffer");
+            let answer = match (tag[0], tag[3], tag[4]) {
+                (0x0003_0006, 0, _) => [0, 48_312],
+                (0x0003_0046, ..) => [0x5_0004, 0],
+                (0x0003_0004, 3, _) => [3, 1_800_000_000],
+                (0x0003_8002, 3, hz) => [3, hz],
+                (0x0003_8064, 1, _) => [1, 0],
+                (0x0003_0048, 0, _) => [0, 0],
+                other => panic!("{other:x?}"),
+            };
+            tag[2] = 1 << 31 | 8;
+            tag[3..5].copy_from_slice(&answer);
+        }
         memory[1] = 1 << 31;
-        memory[4] = 1 << 31 | 8;
-        memory[5..7].copy_from_slice(&answer);
         // A late answer to somebody else comes first.
         self.letters.borrow_mut().extend([letter, 0x10]);
     }
@@ -202,14 +205,33 @@ fn firmware() -> (&'static Model, Firmware<&'static Model>) {
 }
 
 #[test]
+fn polling_for_health_never_waits() {
+    const FULL: u32 = 1 << 31;
+    let (model, mut firmware) = firmware();
+    let mut poll_after = |pause_us| {
+        let start = model.now.get() + pause_us;
+        model.now.set(start);
+        let health = firmware.poll_health();
+        // The model's clock advances whenever it is read.
+        assert!(model.now.get() - start <= 1, "it has waited");
+        health
+    };
+    model.words.borrow_mut().insert(0x38, FULL);
+    assert_eq!([poll_after(0), poll_after(1_000)], [None, None]);
+    model.words.borrow_mut().insert(0x38, 0);
+    model.delay.set(120_000);
+    assert_eq!([poll_after(0), poll_after(100_000)], [None, None]);
+    assert_eq!([poll_after(30_000), poll_after(0)], [Some(HEALTH); 2]);
+}
+
+#[test]
 fn a_late_answer_is_not_taken_for_the_next() {
     let (model, mut firmware) = firmware();
-    model.delay.set(120_000);
-    assert_eq!([firmware.health(), firmware.health()], [None, None]);
-    assert!(model.now.get() < 110_000, "heartbeats wait meanwhile");
-    assert_eq!(firmware.health(), Some(HEALTH));
+    model.delay.set(1_500_000);
+    assert_eq!(firmware.speed_up(), None);
+    model.now.set(2_000_000);
     model.delay.set(500_000);
-    assert_eq!(firmware.health(), None);
+    assert_eq!(firmware.poll_health(), None);
     assert!(firmware.try_once());
     assert_eq!(firmware.health(), Some(HEALTH));
 }
