@@ -107,25 +107,35 @@ fn subtract(ranges: Vec<Range<u64>>, holes: &[Range<u64>]) -> Vec<Range<u64>> {
     })
 }
 
-/// Builds the final map from what the device tree says, turns to it, and collects the free frames.
-pub fn initialise(tree: &Tree) {
-    let image = image::start() as u64..image::end() as u64;
-    let ram: Vec<_> = tree
-        .memory
+/// The board's RAM, in whole pages: a part of one at either end is nobody's.
+fn ram(tree: &Tree) -> Vec<Range<u64>> {
+    tree.memory
         .iter()
-        // Whole pages only: a part of one at either end is nobody's.
         .map(|r| r.base().next_multiple_of(PAGE_SIZE)..r.end() & !(PAGE_SIZE - 1))
         .filter(|r| r.start < r.end)
-        .collect();
+        .collect()
+}
+
+/// The RAM outside the image that the final map has, for reading and writing.
+fn mapped_ram(tree: &Tree) -> Vec<Range<u64>> {
     let unmapped = tree.reserved.iter().filter_map(|r| {
         let no_map = matches!(r.kind, ReservedKind::Static { no_map: true });
         no_map.then(|| r.region.base()..r.region.end())
     });
     let mut holes: Vec<_> = unmapped.collect();
-    holes.push(image.clone());
+    holes.push(image::start() as u64..image::end() as u64);
+    subtract(ram(tree), &holes)
+}
 
+/// Whether all of `range` is RAM outside the image that can be read and written after [`initialise`].
+pub fn is_mapped_ram(tree: &Tree, range: Range<u64>) -> bool {
+    subtract(alloc::vec![range], &mapped_ram(tree)).is_empty()
+}
+
+/// Builds the final map from what the device tree says, turns to it, and collects the free frames.
+pub fn initialise(tree: &Tree) {
     let mut map = IdMap::new(0, El2);
-    for range in subtract(ram.clone(), &holes) {
+    for range in mapped_ram(tree) {
         map_range(&mut map, range, DATA);
     }
     map_image(&mut map);
@@ -147,10 +157,10 @@ pub fn initialise(tree: &Tree) {
         .iter()
         .map(|r| r.region.base()..r.region.end())
         .collect();
-    taken.push(image);
+    taken.push(image::start() as u64..image::end() as u64);
     // The first page holds some boards' spin table, and no address of it is ever a good one.
     taken.push(0..PAGE_SIZE);
-    for range in subtract(ram, &taken) {
+    for range in subtract(ram(tree), &taken) {
         // SAFETY: these are whole pages of RAM that were mapped above, and that nobody has reserved.
         unsafe { FRAMES.add(range) };
     }

@@ -9,16 +9,18 @@ use core::sync::atomic::{AtomicBool, Ordering};
 
 use chacha20::ChaCha20Rng;
 use chacha20::rand_core::{Rng, SeedableRng};
-use el2_hyp::arch::timer;
+use el2_hyp::arch::{maintenance, timer};
 use el2_hyp::lock::Mutex;
-use kernel::info;
-use platform::tree::{RngSeed, Tree};
+use kernel::{info, warn};
+use platform::tree::{ReservedKind, RngSeed, Tree};
+
+use crate::memory;
 
 /// Whether the board had any source of random numbers.
 static IS_RANDOM: AtomicBool = AtomicBool::new(false);
 static GENERATOR: Mutex<Option<ChaCha20Rng>> = Mutex::new(None);
 
-/// Seeds the generator.
+/// Seeds the generator, and erases the seeds from the device tree.
 pub fn initialise(tree: &Tree) {
     let mut seed = [0; RngSeed::BYTES];
     let mut mix = |bytes: &[u8]| seed.iter_mut().zip(bytes).for_each(|(s, b)| *s ^= b);
@@ -36,6 +38,25 @@ pub fn initialise(tree: &Tree) {
         info!("this board gives no random seed: guests' random numbers start from its clock alone");
     }
     *GENERATOR.lock() = Some(ChaCha20Rng::from_seed(seed));
+    if erase_seeds(tree).is_none() {
+        warn!("the device tree is not in writable memory, so its random seeds are not erased");
+    }
+}
+
+fn erase_seeds(tree: &Tree) -> Option<()> {
+    let mut reserved = tree.reserved.iter();
+    let region = reserved.find(|it| it.kind == ReservedKind::DeviceTree)?.region;
+    if region.base() == 0 || !memory::is_mapped_ram(tree, region.base()..region.end()) {
+        return None;
+    }
+    // SAFETY: the memory is mapped and reserved for the flattened tree, to which nothing refers: `Tree` is a copy.
+    let bytes = unsafe {
+        core::slice::from_raw_parts_mut(region.base() as *mut u8, region.size() as usize)
+    };
+    platform::tree::erase_seeds(bytes).ok()?;
+    // RAM outlasts a warm reset, and the cache does not.
+    maintenance::clean_to_coherency(bytes.as_ptr(), bytes.len());
+    Some(())
 }
 
 /// Whether the numbers are random at all, and not made from the board's clock alone.

@@ -16,11 +16,11 @@ pub const MAX_TREE_BYTES: usize = 2 << 20;
 /// How deep nodes may nest; the deepest of the supported boards' trees has 7.
 pub const MAX_DEPTH: usize = 16;
 
-const TOKEN_BYTES: usize = 4;
+pub(super) const TOKEN_BYTES: usize = 4;
 const TOKEN_BEGIN: u32 = 1;
 const TOKEN_END_NODE: u32 = 2;
 const TOKEN_PROPERTY: u32 = 3;
-const TOKEN_NOP: u32 = 4;
+pub(super) const TOKEN_NOP: u32 = 4;
 const TOKEN_END: u32 = 9;
 
 /// A big-endian word at `offset`, if it lies inside.

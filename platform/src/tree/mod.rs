@@ -28,6 +28,7 @@ pub mod ethernet;
 pub mod led;
 mod memory;
 mod node;
+mod seeds;
 mod soc;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,7 @@ use core::fmt;
 use heapless::{String, Vec};
 
 pub use blob::{HEADER_BYTES, MAX_TREE_BYTES, total_bytes};
+pub use seeds::erase_seeds;
 pub use error::{Fault, LeftOut, TreeError};
 pub use ethernet::Genet;
 pub use window::DmaWindow;
