@@ -73,7 +73,9 @@ impl GicV2 {
     #[inline(always)]
     pub(super) fn acknowledge(&self) -> u32 {
         // With the source of an SGI, which its end must name.
-        self.gicc.read(GICC_IAR)
+        let interrupt = self.gicc.read(GICC_IAR);
+        read_barrier();
+        interrupt
     }
 
     #[inline(always)]
@@ -135,6 +137,17 @@ fn barrier() {
     // SAFETY: a barrier.
     unsafe {
         core::arch::asm!("dsb ishst", options(nostack, preserves_flags));
+    }
+}
+
+/// No later access overtakes the acknowledge. A core could otherwise read its flags before their sender has set them,
+/// and consume the interrupt that announces them. This pairs with [`barrier`].
+#[inline(always)]
+fn read_barrier() {
+    #[cfg(target_arch = "aarch64")]
+    // SAFETY: a barrier.
+    unsafe {
+        core::arch::asm!("dmb ld", options(nostack, preserves_flags));
     }
 }
 

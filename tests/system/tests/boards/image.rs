@@ -14,14 +14,28 @@ const KIND: u32 = 0xf << 8;
 /// Instructions before the change among which the barrier is.
 const WITHIN: usize = 16;
 
+fn words() -> Vec<u32> {
+    let image = fs::read(paths::image()).expect("the image is built before the tests");
+    let (words, _) = image.as_chunks();
+    words.iter().copied().map(u32::from_le_bytes).collect()
+}
+
+/// An emulator never lets a load overtake that of a device's register.
+#[test]
+fn a_barrier_follows_the_acknowledge_of_a_gicv2() {
+    /// `ldr w0, [x0, #12]`, which is the offset of GICC_IAR, and the bits of its two registers.
+    const ACKNOWLEDGE: u32 = 0xb940_0c00;
+    const REGISTERS: u32 = 0x3ff;
+    /// `dmb ld`.
+    const READ_BARRIER: u32 = 0xd503_3dbf;
+    let is_pair = |it: &[u32]| it[0] & !REGISTERS == ACKNOWLEDGE && it[1] == READ_BARRIER;
+    assert!(words().windows(2).any(is_pair));
+}
+
 /// An emulator has no walks that go on after a guest has left its core (Arm ARM DDI 0487, D8, rule R_LFHQG).
 #[test]
 fn a_guests_walks_are_over_before_the_stage_2_changes() {
-    let image = fs::read(paths::image()).expect("the image is built before the tests");
-    let words: Vec<_> = image
-        .chunks_exact(4)
-        .map(|word| u32::from_le_bytes(word.try_into().expect("four bytes")))
-        .collect();
+    let words = words();
     let changes: Vec<_> = (0..words.len())
         .filter(|at| words[*at] & !REGISTER == SET_STAGE_2)
         .collect();
