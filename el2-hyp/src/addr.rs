@@ -9,6 +9,8 @@ pub const PAGE_SIZE: u64 = 4 << 10;
 pub const BLOCK_2M: u64 = 2 << 20;
 /// Size of a level 1 block, in bytes.
 pub const BLOCK_1G: u64 = 1 << 30;
+/// No supported core has longer cache lines. What different cores write often is kept this many bytes apart.
+pub const CACHE_LINE_BYTES: usize = 128;
 
 macro_rules! address {
     ($(#[$doc:meta])* $name:ident) => {

@@ -9,8 +9,16 @@ use alloc::boxed::Box;
 use core::ptr;
 use core::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 
+use crate::addr::CACHE_LINE_BYTES;
+
 /// How often each of `CORES` cores has passed.
-pub struct Laps<const CORES: usize>([AtomicU64; CORES]);
+pub struct Laps<const CORES: usize>([Count; CORES]);
+
+/// One core's count. It writes this at every pass, so the count has a cache line to itself.
+#[repr(align(128))]
+struct Count(AtomicU64);
+
+const _: () = assert!(size_of::<Laps<2>>() == 2 * CACHE_LINE_BYTES);
 
 impl<const CORES: usize> Default for Laps<CORES> {
     fn default() -> Self {
@@ -21,7 +29,7 @@ impl<const CORES: usize> Default for Laps<CORES> {
 impl<const CORES: usize> Laps<CORES> {
     /// Nobody has.
     pub const fn new() -> Self {
-        Self([const { AtomicU64::new(0) }; CORES])
+        Self([const { Count(AtomicU64::new(0)) }; CORES])
     }
 
     /// Core `core` passes.
@@ -32,12 +40,12 @@ impl<const CORES: usize> Laps<CORES> {
     #[inline]
     pub unsafe fn pass(&self, core: usize) {
         // What was done with things that were found comes before, and what is found comes after.
-        self.0[core].fetch_add(1, Ordering::SeqCst);
+        self.0[core].0.fetch_add(1, Ordering::SeqCst);
         fence(Ordering::SeqCst);
     }
 
     fn now(&self) -> [u64; CORES] {
-        core::array::from_fn(|core| self.0[core].load(Ordering::SeqCst))
+        core::array::from_fn(|core| self.0[core].0.load(Ordering::SeqCst))
     }
 
     /// Where the first `running` cores are: see [`Round::is_over`].

@@ -1,6 +1,8 @@
 //! A virtual CPU: what it is made of, and the signals that other cores send to it.
 
-use core::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+mod attention;
+
+use attention::Attention;
 
 use crate::lock::Mutex;
 use crate::meter::Meter;
@@ -161,10 +163,7 @@ impl Context {
 pub struct Vcpu {
     /// Held by the core on which the vCPU is loaded, for as long as it is.
     pub(crate) context: Mutex<Context>,
-    /// Somebody has changed something that this vCPU must look at before it goes on.
-    attention: AtomicBool,
-    /// The core on which it is loaded, plus one; zero while it is not.
-    loaded_on: AtomicU8,
+    attention: Attention,
     /// How long it has waited for interrupts on cores that it did not give away.
     pub rested: Meter,
 }
@@ -177,37 +176,29 @@ impl Vcpu {
         };
         Self {
             context: Mutex::new(Context::reset(nowhere)),
-            attention: AtomicBool::new(false),
-            loaded_on: AtomicU8::new(0),
+            attention: Attention::new(),
             rested: Meter::new(),
         }
     }
 
     /// Asks the vCPU to look; gives the core to kick, if it is loaded on one.
-    ///
-    /// The order matters, here and in [`take_attention`](Self::take_attention)'s callers: who asks first sets the flag
-    /// and then looks for the place, who loads or parks first sets the place and then looks for the flag. So one of
-    /// them sees the other.
     #[inline]
     pub fn request_attention(&self) -> Option<u8> {
-        self.attention.store(true, Ordering::SeqCst);
-        self.loaded_on.load(Ordering::SeqCst).checked_sub(1)
+        self.attention.request()
     }
 
     /// Whether somebody has asked since this was last called.
     #[inline]
     pub fn take_attention(&self) -> bool {
-        // The swap costs an exclusive pair; the load in front of it makes the common case cheap.
-        self.attention.load(Ordering::SeqCst) && self.attention.swap(false, Ordering::SeqCst)
+        self.attention.take()
     }
 
     /// Whether somebody has asked.
     pub fn has_attention(&self) -> bool {
-        self.attention.load(Ordering::SeqCst)
+        self.attention.is_requested()
     }
 
     pub(crate) fn set_loaded_on(&self, core: Option<u8>) {
-        self.loaded_on
-            .store(core.map_or(0, |core| core + 1), Ordering::SeqCst);
+        self.attention.set_loaded_on(core);
     }
 }

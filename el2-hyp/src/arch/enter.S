@@ -113,8 +113,7 @@ leave:
     b hearth_fault
 .endm
 
-// A physical SError at EL2. One that waited when the core came up is firmware's, and is dropped: see
-// hearth_drop_errors.
+// A physical SError at EL2, which is masked everywhere but in hearth_take_error.
 .macro error_from_el2
 .balign 128
     msr tpidr_el0, x0
@@ -134,16 +133,20 @@ leave:
     eret
 .endm
 
-// Takes an SError that waits, if there is one. Only while no vCPU is loaded: its thread registers are lost.
+// Takes an SError that is pending, which leaves its syndrome in ESR_EL2. The vector's scratch registers may be those of
+// a loaded vCPU, and are restored.
 .section .text.enter, "ax"
-.global hearth_drop_errors
-.type hearth_drop_errors, %function
-hearth_drop_errors:
-    dsb sy
+.global hearth_take_error
+.type hearth_take_error, %function
+hearth_take_error:
+    mrs x2, tpidr_el0
+    mrs x3, tpidrro_el0
     msr daifclr, #4
 unmasked:
     isb
     msr daifset, #4
+    msr tpidr_el0, x2
+    msr tpidrro_el0, x3
     ret
 
 // A vector table, whose exceptions from a lower EL begin with this macro.

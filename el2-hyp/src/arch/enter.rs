@@ -62,11 +62,12 @@ pub enum Vector {
 }
 
 #[cfg(not(target_os = "none"))]
-use super::model::hearth_enter;
+use super::model::{hearth_enter, hearth_take_error};
 #[cfg(target_os = "none")]
-// SAFETY: `enter.S` defines it with this signature, and returns only the numbers of the three variants.
+// SAFETY: `enter.S` defines them with these signatures, and returns only the numbers of the three variants.
 unsafe extern "C" {
     fn hearth_enter(frame: *mut Frame) -> Vector;
+    fn hearth_take_error();
 }
 
 /// Runs the loaded vCPU until its next exit.
@@ -78,4 +79,20 @@ pub unsafe fn enter(frame: &mut Frame) -> Vector {
     // SAFETY: hearth_enter keeps to the procedure call standard and touches nothing but the frame and its own stack;
     // that the guest's state is loaded is the caller's promise.
     unsafe { hearth_enter(frame) }
+}
+
+/// Waits for this core's accesses to complete. If an SError is pending then, takes it and returns its syndrome.
+///
+/// An SError is asynchronous and EL2 masks it, so it would otherwise hit whichever guest is entered next. This is
+/// called where the core passes from a guest's work to the board's or back. The last exit must have been handled, since
+/// its syndrome is lost.
+#[inline]
+pub fn take_error() -> Option<u64> {
+    // SAFETY: a barrier.
+    unsafe { instruction!("dsb sy") };
+    regs::error_waits().then(|| {
+        // SAFETY: the function changes only EL2's exception registers, which every entry loads from the frame.
+        unsafe { hearth_take_error() };
+        regs::syndrome()
+    })
 }

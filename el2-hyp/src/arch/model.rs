@@ -64,6 +64,8 @@ struct Core {
     unfinished: bool,
     /// How often the TLB has forgotten the loaded guest's own translations.
     forgotten: usize,
+    /// The syndrome of an SError that is pending.
+    error: Option<u64>,
 }
 
 /// ICH_VTR_EL2: ListRegs, TDS, and five bits each of priority and preemption.
@@ -108,6 +110,7 @@ impl Core {
             walking: false,
             unfinished: false,
             forgotten: 0,
+            error: None,
         }
     }
 
@@ -124,8 +127,8 @@ impl Core {
                 let is_due = control & ENABLE != 0 && count >= self.get("cntv_cval_el0");
                 control & !ISTATUS | if is_due { ISTATUS } else { 0 }
             }
-            // ISR_EL1.I.
-            "isr_el1" => u64::from(self.is_interrupted()) << 7,
+            // ISR_EL1.I and A.
+            "isr_el1" => u64::from(self.is_interrupted()) << 7 | u64::from(self.error.is_some()) << 8,
             // ICH_ELRSR_EL2.
             "S3_4_C12_C11_5" => (0..LIST_REGISTERS)
                 .filter(|&slot| {
@@ -135,6 +138,13 @@ impl Core {
                 .fold(0, |all, slot| all | 1 << slot),
             _ => self.get(name),
         }
+    }
+
+    /// Takes a pending SError. Returns true if there was one.
+    fn take_error(&mut self) -> bool {
+        let error = self.error.take();
+        self.registers.extend(error.map(|esr| ("esr_el2", esr)));
+        error.is_some()
     }
 
     /// Whether the virtual timer's interrupt waits.
@@ -233,6 +243,11 @@ pub fn set_interrupted(core: usize, interrupted: bool) {
     BOARD.with_borrow_mut(|board| board[core].interrupted = interrupted);
 }
 
+/// Makes an SError with this syndrome pending at the current core. EL2 masks it, and a guest does not.
+pub fn raise_error(esr: u64) {
+    with(|core| core.error = Some(esr));
+}
+
 /// Takes the virtual timer's interrupt, if it waits at the current core: it is active then.
 pub fn take_timer() -> bool {
     with(|core| {
@@ -328,6 +343,9 @@ pub unsafe fn execute(instruction: &str, operand: u64) {
 /// As for [`read`].
 pub(super) unsafe fn hearth_enter(frame: &mut Frame) -> Vector {
     with(|core| core.enter(frame));
+    if with(Core::take_error) {
+        return Vector::SystemError;
+    }
     if with(|core| core.is_interrupted()) {
         return Vector::Interrupt;
     }
@@ -346,6 +364,14 @@ pub(super) unsafe fn hearth_enter(frame: &mut Frame) -> Vector {
             Vector::SystemError
         }),
     }
+}
+
+/// In place of `enter.S`.
+///
+/// # Safety
+/// As for [`read`].
+pub(super) unsafe fn hearth_take_error() {
+    with(Core::take_error);
 }
 
 /// In place of `fp.S`.

@@ -2,11 +2,10 @@
 
 use core::sync::atomic::{AtomicU32, Ordering};
 
-use super::regs;
+use super::enter;
 
-// SAFETY: `enter.S` defines all, the function with this signature.
+// SAFETY: `enter.S` defines them.
 unsafe extern "C" {
-    fn hearth_drop_errors();
     static hearth_vectors: u8;
     static hearth_forgetting_vectors: u8;
 }
@@ -56,11 +55,5 @@ pub unsafe fn forget_at_exits(call: u32) {
 /// # Safety
 /// Nothing is loaded on this core, and the vectors are set.
 pub unsafe fn drop_errors() -> bool {
-    let waits = regs::error_waits();
-    if waits {
-        // SAFETY: the function changes nothing but EL1's thread registers, which are nobody's now, and ELR and
-        // SPSR_EL2, which EL2 reads at an exit alone.
-        unsafe { hearth_drop_errors() };
-    }
-    waits
+    enter::take_error().is_some()
 }

@@ -58,7 +58,15 @@ impl Guest {
         self.load(host, vcpu, &mut context);
         let leave = self.run_loaded(host, vcpu, &mut context);
         self.unload(host, vcpu, &mut context);
-        leave
+        self.stop_if_error(host, vcpu).unwrap_or(leave)
+    }
+
+    /// Stops the guest if it has left an SError pending, before the core does anything else. An exit that leads back
+    /// into the guest needs no such check, because the entry takes the error.
+    fn stop_if_error<H: Host>(&self, host: &H, vcpu: VcpuId) -> Option<Leave> {
+        let (vcpu, esr) = (vcpu.index() as u8, enter::take_error()?);
+        self.end(host, Stop::SystemError { vcpu, esr });
+        Some(Leave::Stopped)
     }
 
     /// Entries and exits until the vCPU leaves.
@@ -66,7 +74,7 @@ impl Guest {
         let me = &self.vcpus[vcpu.index()];
         loop {
             if host.is_asked()
-                && let Some(leave) = self.check_preemption(host, context)
+                && let Some(leave) = self.check_preemption(host, vcpu, context)
             {
                 return leave;
             }
@@ -108,7 +116,10 @@ impl Guest {
     /// more for it.
     #[cold]
     #[inline(never)]
-    fn check_preemption<H: Host>(&self, host: &H, context: &Context) -> Option<Leave> {
+    fn check_preemption<H: Host>(&self, host: &H, vcpu: VcpuId, context: &Context) -> Option<Leave> {
+        if let Some(leave) = self.stop_if_error(host, vcpu) {
+            return Some(leave);
+        }
         self.sampler.record(&context.frame);
         if host.should_leave(self.may_hold_lock(context)) {
             return Some(Leave::Preempted);

@@ -121,6 +121,8 @@ impl From<Malformed> for Loss {
 }
 
 /// The counters of one port. A frame that is still to be cut counts as one.
+// Different cores count for neighbouring ports, at every frame.
+#[repr(align(128))]
 pub struct Counters {
     from: [AtomicU64; 2],
     to: [AtomicU64; 2],
@@ -128,6 +130,8 @@ pub struct Counters {
     /// The last source for which a guest's frame was lost, as a number; zero: none.
     refused: AtomicU64,
 }
+
+const _: () = assert!(align_of::<Counters>() == crate::addr::CACHE_LINE_BYTES);
 
 /// Counters as they were at a moment; each by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -28,10 +28,13 @@ pub fn reschedule(core: usize) {
 }
 
 /// The instructions that one core has retired at EL2. Only that core can read its hardware counter.
+#[repr(align(128))]
 pub struct InstructionCount {
     is_requested: AtomicBool,
     total: AtomicU64,
 }
+
+const _: () = assert!(align_of::<InstructionCount>() == el2_hyp::addr::CACHE_LINE_BYTES);
 
 impl InstructionCount {
     /// Extends the calling core's 32-bit counter to the total.

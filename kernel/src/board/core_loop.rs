@@ -7,7 +7,7 @@
 
 use core::sync::atomic::Ordering;
 
-use el2_hyp::arch::{regs, timer};
+use el2_hyp::arch::{enter, regs, timer};
 use el2_hyp::host::{Host as _, HostInterrupt};
 use el2_hyp::meter::Meter;
 use el2_hyp::sched::EntityId;
@@ -16,7 +16,7 @@ use super::core::Core;
 use super::parts::Platform;
 use super::work::Work;
 use crate::time::{self, Ticks};
-use crate::{cores, info, run_queue};
+use crate::{alert, cores, info, run_queue};
 
 /// A core that has both work and a runnable vCPU alternates between them in slices of this length.
 const SLICE_US: u64 = 250;
@@ -39,7 +39,7 @@ impl<P: Platform> Core<P> {
         if self.take_console_request() {
             self.serve_console();
         }
-        state.needs_reschedule.store(false, Ordering::SeqCst);
+        state.clear_reschedule();
         self.do_housekeeping();
         // Work is rare and its value is large, so each move of it is guarded by a cheaper test.
         if work.is_none() && !self.is_vcpu_slice() {
@@ -59,6 +59,7 @@ impl<P: Platform> Core<P> {
                 .work_resumes_at
                 .store(now.after(slice.max(now.since(started))), Ordering::Relaxed);
         }
+        self.report_own_error();
         match self.board().guests.run_queue().pick(self.core()) {
             Some(entity) => self.run_vcpu(entity),
             None if work.is_some() || self.has_work() => {
@@ -115,8 +116,9 @@ impl<P: Platform> Core<P> {
     #[inline(always)]
     pub(super) fn reschedule_loaded(&self, may_hold_lock: bool) -> bool {
         let state = self.state();
-        state.needs_reschedule.store(false, Ordering::SeqCst);
+        state.clear_reschedule();
         self.do_housekeeping();
+        self.report_own_error();
         // SAFETY: between two entries, the core refers only to the guest that it runs and to that of its work.
         unsafe { self.report_quiescent() };
         let must_leave = state.needs_console.load(Ordering::SeqCst)
@@ -133,6 +135,17 @@ impl<P: Platform> Core<P> {
             self.rearm();
         }
         must_leave
+    }
+
+    /// Takes an SError that the board's own work has caused, which would otherwise stop the next guest that is entered.
+    fn report_own_error(&self) {
+        if let Some(esr) = enter::take_error() {
+            let core = self.core();
+            alert!(
+                Hardware,
+                "core {core} got an SError (ESR {esr:#x}) outside any guest: a device or the memory may be faulty"
+            );
+        }
     }
 
     /// Sets EL2's timer to this core's earliest deadline.

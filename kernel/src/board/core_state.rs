@@ -2,12 +2,14 @@
 
 use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
+use el2_hyp::addr::CACHE_LINE_BYTES;
 use el2_hyp::meter::Meter;
 use el2_hyp::sched::EntityId;
 
 use crate::time::{AtomicTicks, Ticks};
 
-/// The state of one core.
+/// The state of one core. Every exit reads it, so it shares no cache line with that of another.
+#[repr(align(128))]
 pub struct CoreState {
     pub(super) needs_reschedule: AtomicBool,
     pub(super) needs_console: AtomicBool,
@@ -26,6 +28,8 @@ pub struct CoreState {
     /// The time spent waiting for interrupts, with or without a loaded vCPU.
     pub(super) idle: Meter,
 }
+
+const _: () = assert!(align_of::<CoreState>() == CACHE_LINE_BYTES);
 
 impl Default for CoreState {
     fn default() -> Self {
@@ -53,6 +57,13 @@ impl CoreState {
     #[inline]
     pub fn request_reschedule(&self) {
         self.needs_reschedule.store(true, Ordering::SeqCst);
+    }
+
+    /// The core is about to check for work. It finds all that was requested before this, and a later request stays.
+    #[inline]
+    pub(super) fn clear_reschedule(&self) {
+        // Not a store: the loads that look for work could overtake that, and it would erase a request that they missed.
+        self.needs_reschedule.swap(false, Ordering::SeqCst);
     }
 
     /// Makes the core unload its vCPU and serve the UART.

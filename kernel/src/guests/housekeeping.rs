@@ -2,8 +2,6 @@
 //! silent guests and tears down destroyed ones.
 
 use core::mem;
-use core::sync::atomic::Ordering;
-
 use el2_hyp::guest::{Stop, WatchdogStatus};
 use el2_hyp::lock::MutexGuard;
 
@@ -23,14 +21,12 @@ const PAUSED_POLL_US: u64 = 1_000;
 impl Guests {
     /// Does a bounded amount of the work that is due. Only the housekeeping core calls this, with no lock held.
     pub fn poll(&self, host: &impl GuestHost) {
-        self.poll_at.store(Ticks::NEVER, Ordering::SeqCst);
-        let mut slots = self.to_poll.swap(0, Ordering::SeqCst);
+        let mut slots = self.to_poll.take();
         while slots != 0 {
             let id = slots.trailing_zeros() as usize;
             slots &= slots - 1;
             if let Some(due) = self.poll_slot(host, id) {
-                self.to_poll.fetch_or(1 << id, Ordering::SeqCst);
-                self.poll_at.fetch_min(due, Ordering::SeqCst);
+                self.to_poll.add(id, due);
             }
         }
     }

@@ -30,6 +30,7 @@ mod host;
 mod housekeeping;
 mod lifecycle;
 mod loader;
+mod poll_requests;
 mod silence;
 mod slot;
 mod stage2;

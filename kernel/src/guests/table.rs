@@ -16,11 +16,12 @@ use el2_hyp::stage2::dirty::FaultOutcome;
 use spin::Once;
 
 use super::lifecycle::{GuestEvent, Lifecycle, Stage};
+use super::poll_requests::PollRequests;
 use super::slot::GuestSlot;
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::limits::{MAX_BOARD_GUESTS, MAX_CORES};
 use crate::run_queue::RunQueue;
-use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
+use crate::time::{self, AT_ONCE, Ticks};
 
 /// The properties of the board that shape its guests.
 #[derive(Clone, Copy)]
@@ -53,9 +54,8 @@ struct Entry {
 #[repr(C)]
 pub struct Guests {
     entries: [Entry; MAX_BOARD_GUESTS],
-    /// When [`poll`](Self::poll) is due, and a bit for each slot that it has to visit.
-    pub(super) poll_at: AtomicTicks,
-    pub(super) to_poll: AtomicU16,
+    /// The slots that [`poll`](Self::poll) has to visit.
+    pub(super) to_poll: PollRequests,
     /// A bit for each slot that was `Waiting` when the bit was set.
     pub(super) to_load: AtomicU16,
     has_event: AtomicBool,
@@ -81,8 +81,7 @@ impl Guests {
                     gate: Gate::shut(),
                 }
             }; MAX_BOARD_GUESTS],
-            poll_at: AtomicTicks::new(Ticks::NEVER),
-            to_poll: AtomicU16::new(0),
+            to_poll: PollRequests::new(),
             to_load: AtomicU16::new(0),
             has_event: AtomicBool::new(false),
             was_entered: AtomicBool::new(false),
@@ -229,13 +228,12 @@ impl Guests {
     /// When [`poll`](Self::poll) is due.
     #[inline]
     pub fn next_due(&self) -> Ticks {
-        self.poll_at.load(Ordering::Relaxed)
+        self.to_poll.next_due()
     }
 
     /// Makes the housekeeping core check a slot's timers and teardown at once.
     pub fn request_poll(&self, id: usize) {
-        self.to_poll.fetch_or(1 << id, Ordering::SeqCst);
-        self.poll_at.store(AT_ONCE, Ordering::SeqCst);
+        self.to_poll.add(id, AT_ONCE);
         cores::reschedule(HOUSEKEEPING_CORE);
     }
 

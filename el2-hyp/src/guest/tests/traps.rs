@@ -4,7 +4,7 @@ use std::boxed::Box;
 use std::rc::Rc;
 use std::vec;
 
-use super::exits::{HVC, UNKNOWN, WFI, load, store, system};
+use super::exits::{HVC, UNKNOWN, WFE, WFI, load, store, system};
 use super::{ENTRY, Scene, Step, does, register, set_register};
 use crate::addr::Ipa;
 use crate::arch::enter::Frame;
@@ -124,6 +124,29 @@ fn what_nobody_knows_ends_the_guest_and_no_other() {
         assert_eq!(scene.guest.stop_reason(), Some(reason));
         assert!(scene.board.woken.borrow().contains(&1));
         assert_eq!(scene.run(1, []), Leave::Stopped);
+    }
+}
+
+#[test]
+fn a_pending_serror_stops_the_guest_that_caused_it_and_not_the_next() {
+    const ESR: u64 = 0xbf00_0002;
+    // The vCPU yields its core, is asked to leave it, or is entered again.
+    for (exit, is_preempted) in [(WFE, false), (Exit::Interrupt, true), (HVC, false)] {
+        let (culprit, next) = (Scene::new(1), Scene::beside(1, 1, Box::new([])));
+        next.guest.reset(Ipa(ENTRY), 0);
+        let board = culprit.board.clone();
+        let fails: Step = Box::new(move |_| {
+            model::raise_error(ESR);
+            if is_preempted {
+                board.preempt(model::current());
+            }
+            exit
+        });
+        assert_eq!(culprit.run(0, [fails]), Leave::Stopped);
+        let reason = Stop::SystemError { vcpu: 0, esr: ESR };
+        assert_eq!(culprit.guest.stop_reason(), Some(reason));
+        assert_eq!(next.run(0, []), Leave::Preempted);
+        assert_eq!(next.guest.stop_reason(), None);
     }
 }
 
