@@ -2,8 +2,10 @@
 //! and stands where it is done; `docs/internals/hypervisor.md` has a table of both.
 //!
 //! [`spectre`] has those by which one program learns of another's memory, and against which a board's firmware may have
-//! a call. [`rules`] are no faults: what the manuals ask of EL2 on some cores.
+//! a call. [`auxiliary`] has those that a bit of the core's auxiliary control register cures. [`rules`] are no faults:
+//! what the manuals ask of EL2 on some cores.
 
+pub mod auxiliary;
 pub mod rules;
 pub mod spectre;
 
@@ -59,10 +61,18 @@ pub const ERRATA: [Erratum; 3] = [
 impl Erratum {
     /// Whether a core with this MIDR_EL1 has it.
     fn concerns(&self, midr: u64) -> bool {
-        let revision = ((midr >> 20 & 15) as u8, (midr & 15) as u8);
         let (first, last) = self.revisions;
-        part_of_arm(midr) == Some(self.part) && (first..=last).contains(&revision)
+        part_of_arm(midr) == Some(self.part) && (first..=last).contains(&revision(midr))
     }
+}
+
+/// MIDR_EL1.PartNum of the cores that have their workarounds in common.
+const CORTEX_A57: u16 = 0xd07;
+const CORTEX_A72: u16 = 0xd08;
+
+/// MIDR_EL1.Variant and Revision.
+fn revision(midr: u64) -> Revision {
+    ((midr >> 20 & 15) as u8, (midr & 15) as u8)
 }
 
 /// MIDR_EL1.PartNum of a core that is one of Arm's.

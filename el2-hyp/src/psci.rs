@@ -261,8 +261,8 @@ impl Power {
                 };
                 self.fall_asleep(caller, entry, in_ram)
             }
-            // SMCCC_ARCH_WORKAROUND_1 and 3, too: they answer nothing, and where they help EL2 has made the call when
-            // the guest came.
+            // SMCCC_ARCH_WORKAROUND_1 and 3, too: they answer nothing, and where they help the exit itself has done
+            // their work.
             _ => Outcome::Return(code::NOT_SUPPORTED),
         }
     }

@@ -28,7 +28,7 @@ use crate::manifest::{
 
 pub use error::{EntryName, Fault, GuestError, PackageError};
 pub use outline::{PackageOutline, settings_digest};
-pub use settings::{MAX_SETTINGS_BYTES, Settings};
+pub use settings::{ExtendedSettings, MAX_SETTINGS_BYTES, Settings};
 
 use cpio::Entries;
 use error::IMAGE_NAME_BYTES;
@@ -191,24 +191,31 @@ impl<'a> Package<'a> {
 
     /// What the description says beyond the manifest. Where that is damaged it is as if nothing were said.
     pub fn settings(&self) -> Settings {
-        self.find_settings().unwrap_or_default()
+        self.extended_settings().base
+    }
+
+    /// The same with the later settings.
+    pub fn extended_settings(&self) -> ExtendedSettings {
+        self.find_settings().unwrap_or(Settings::default().into())
     }
 
     /// The [digest](settings_digest) of the settings of the package's board.
     pub fn settings_digest(&self) -> u64 {
         let console = self.manifest.summary().console;
-        settings_digest(&self.board, console, &self.settings())
+        settings_digest(&self.board, console, &self.extended_settings())
     }
 
-    fn find_settings(&self) -> Result<Settings, PackageError> {
+    fn find_settings(&self) -> Result<ExtendedSettings, PackageError> {
         let entry = Entries::new(self.archive)
             .flatten()
             .find(|entry| entry.name == SETTINGS_ENTRY.as_bytes());
-        let settings = entry.map(|entry| Settings::decode(entry.bytes));
-        settings.unwrap_or(Ok(Settings::default())).map_err(|what| {
-            let entry = EntryName::of(SETTINGS_ENTRY.as_bytes());
-            PackageError { entry, what }
-        })
+        let settings = entry.map(|entry| ExtendedSettings::decode(entry.bytes));
+        settings
+            .unwrap_or(Ok(Settings::default().into()))
+            .map_err(|what| {
+                let entry = EntryName::of(SETTINGS_ENTRY.as_bytes());
+                PackageError { entry, what }
+            })
     }
 
     /// The key, checked; nothing if none was packed.

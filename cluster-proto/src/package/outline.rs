@@ -1,6 +1,6 @@
 //! What boards and tools compare of boot packages, without having them.
 
-use super::{MAX_SETTINGS_BYTES, Settings};
+use super::{ExtendedSettings, MAX_SETTINGS_BYTES, Settings};
 use crate::checksum::fnv1a;
 use crate::ids::BoardSet;
 use crate::manifest::{Board, ConsoleMode};
@@ -44,15 +44,16 @@ impl PackageOutline {
 ///
 /// Other boards' addresses are left out: of any two boards, the one that was packed last can find the other.
 #[must_use]
-pub fn settings_digest(board: &Board, console: ConsoleMode, settings: &Settings) -> u64 {
+pub fn settings_digest(board: &Board, console: ConsoleMode, settings: &ExtendedSettings) -> u64 {
     // These follow from the configuration's history, and not from its contents.
-    let settings = Settings {
+    let base = Settings {
         edition: 0,
         date: 0,
         former_pace: Timing::DEFAULT,
         former_key: None,
-        ..*settings
+        ..settings.base
     };
+    let settings = ExtendedSettings { base, ..*settings };
     let mut encoded = [0; MAX_SETTINGS_BYTES];
     let length = settings.encode(&mut encoded);
     let network = board.address;

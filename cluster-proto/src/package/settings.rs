@@ -22,6 +22,7 @@ const DATE: u8 = 6;
 const LINKS: u8 = 7;
 const ESCAPE: u8 = 8;
 const ENCRYPT: u8 = 9;
+const NO_SPECTRE_MITIGATIONS: u8 = 10;
 
 /// What the entry says.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,10 +48,46 @@ pub struct Settings {
     pub former_key: Option<[u8; KEY_BYTES]>,
 }
 
+/// All that the entry says. Programs build [`Settings`] from its fields, so later settings stand here.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ExtendedSettings {
+    /// The earlier ones.
+    pub base: Settings,
+    /// Whether boards mitigate Spectre. They do by default.
+    pub spectre_mitigations: bool,
+}
+
+impl From<Settings> for ExtendedSettings {
+    fn from(base: Settings) -> Self {
+        Self {
+            base,
+            spectre_mitigations: true,
+        }
+    }
+}
+
 impl Settings {
+    /// As [`ExtendedSettings::encode`], with the defaults of the later settings.
+    #[must_use]
+    pub fn encode(&self, to: &mut [u8; MAX_SETTINGS_BYTES]) -> usize {
+        ExtendedSettings::from(*self).encode(to)
+    }
+
+    /// As [`ExtendedSettings::decode`], without the later settings.
+    ///
+    /// # Errors
+    /// The bytes are not those that were packed.
+    pub fn decode(bytes: &[u8]) -> Result<Self, Fault> {
+        ExtendedSettings::decode(bytes).map(|it| it.base)
+    }
+}
+
+impl ExtendedSettings {
     /// Writes the entry's bytes. Returns how many there are: none if there is nothing to say.
     #[must_use]
     pub fn encode(&self, to: &mut [u8; MAX_SETTINGS_BYTES]) -> usize {
+        let base = &self.base;
         let mut used = 0;
         let mut field = |number: u8, value: &[u8]| {
             // Values are a few bytes long.
@@ -58,33 +95,36 @@ impl Settings {
             to[used + 2..used + 2 + value.len()].copy_from_slice(value);
             used += 2 + value.len();
         };
-        if self.edition != 0 {
-            field(EDITION, &self.edition.to_le_bytes());
+        if base.edition != 0 {
+            field(EDITION, &base.edition.to_le_bytes());
         }
-        if self.pace != Timing::DEFAULT {
-            field(TIMEOUT, &self.pace.milliseconds().to_le_bytes());
+        if base.pace != Timing::DEFAULT {
+            field(TIMEOUT, &base.pace.milliseconds().to_le_bytes());
         }
-        if self.former_pace != Timing::DEFAULT {
-            let ms = self.former_pace.milliseconds();
+        if base.former_pace != Timing::DEFAULT {
+            let ms = base.former_pace.milliseconds();
             field(FORMER_TIMEOUT, &ms.to_le_bytes());
         }
-        if let Some(server) = self.ntp {
+        if let Some(server) = base.ntp {
             field(NTP, &server);
         }
-        if self.date != 0 {
-            field(DATE, &self.date.to_le_bytes());
+        if base.date != 0 {
+            field(DATE, &base.date.to_le_bytes());
         }
-        if !self.links.is_empty() {
-            field(LINKS, &self.links.0.to_le_bytes());
+        if !base.links.is_empty() {
+            field(LINKS, &base.links.0.to_le_bytes());
         }
-        if let Some(key) = self.escape {
+        if let Some(key) = base.escape {
             field(ESCAPE, &[key]);
         }
-        if self.encrypt {
+        if base.encrypt {
             field(ENCRYPT, &[]);
         }
-        if let Some(key) = &self.former_key {
+        if let Some(key) = &base.former_key {
             field(FORMER_KEY, key);
+        }
+        if !self.spectre_mitigations {
+            field(NO_SPECTRE_MITIGATIONS, &[]);
         }
         if used == 0 {
             return 0;
@@ -108,7 +148,8 @@ impl Settings {
             return Err(damaged);
         }
         let pace = |bytes| Timing::new(u16::from_le_bytes(bytes)).ok_or(damaged);
-        let mut settings = Self::default();
+        let mut all = Self::from(Settings::default());
+        let settings = &mut all.base;
         while let [number, length, rest @ ..] = fields {
             let (value, rest) = rest.split_at_checked((*length).into()).ok_or(damaged)?;
             match (*number, value) {
@@ -125,12 +166,13 @@ impl Settings {
                 (FORMER_KEY, key) if key.len() == KEY_BYTES => {
                     settings.former_key = key.try_into().ok();
                 }
-                (1..=ENCRYPT, _) => return Err(damaged),
+                (NO_SPECTRE_MITIGATIONS, []) => all.spectre_mitigations = false,
+                (1..=NO_SPECTRE_MITIGATIONS, _) => return Err(damaged),
                 _ => {}
             }
             fields = rest;
         }
-        fields.is_empty().then_some(settings).ok_or(damaged)
+        fields.is_empty().then_some(all).ok_or(damaged)
     }
 }
 
@@ -159,6 +201,17 @@ mod tests {
         };
         assert_eq!(Settings::decode(&encoded(&settings)), Ok(settings));
         assert_eq!(encoded(&Settings::default()), []);
+    }
+
+    #[test]
+    fn only_turning_mitigations_off_takes_a_field() {
+        let mut settings = ExtendedSettings::from(Settings::default());
+        let mut room = [0; MAX_SETTINGS_BYTES];
+        assert_eq!(settings.encode(&mut room), 0);
+        settings.spectre_mitigations = false;
+        let length = settings.encode(&mut room);
+        assert_eq!(room[..length - CHECKSUM_BYTES], [10, 0]);
+        assert_eq!(ExtendedSettings::decode(&room[..length]), Ok(settings));
     }
 
     #[test]

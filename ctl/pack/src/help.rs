@@ -14,6 +14,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   key = "cluster.key"        # the cluster's key; default cluster.key beside this file
   standalone = false         # makes a single board a cluster that answers this tool; by default it is none
   encrypt = true             # encrypt guests' memory and disks on the network, refuse older tools; default false
+  spectre_mitigations = true # false makes exits cheaper, and lets a guest read the board's memory; default true
   ntp = "10.7.0.254"         # optional: the server that boards ask for the time of day
   escape = "^o"              # the escape key of boards' own consoles, Ctrl and a letter; default "^]"
   failover_timeout = "250ms" # how long a board may be silent before its guests fail over; 250ms to 10s

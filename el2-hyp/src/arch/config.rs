@@ -1,5 +1,7 @@
 //! How EL2 confines EL1: one value a register, one reason a bit (Arm ARM DDI 0487, D19).
 
+use crate::errata::auxiliary::{Outcome, Workaround};
+
 #[cfg(target_os = "none")]
 pub use crate::deprecated::in_arch_config::*;
 
@@ -113,4 +115,22 @@ pub fn clear_deferred_error() {
         // SAFETY: the register exists; it only changes what EL1 reads.
         unsafe { msr!("S3_4_C12_C1_1", 0) };
     }
+}
+
+/// Applies a workaround to this core. `None` if the core is of a kind that it is not for.
+///
+/// # Safety
+/// If `may_write`, firmware does not trap writes to CPUACTLR_EL1.
+pub unsafe fn apply_workaround(workaround: Workaround, may_write: bool) -> Option<Outcome> {
+    // SAFETY: these cores have the register, and a read never traps at EL2.
+    let read = || unsafe { mrs!("S3_1_C15_C2_0") };
+    // SAFETY: the caller's promise; the bits only restrict speculation. The barriers let the core's accesses drain.
+    let write = |value: u64| unsafe {
+        instruction!("dsb sy");
+        msr!("S3_1_C15_C2_0", value);
+        instruction!("isb");
+        instruction!("dsb sy");
+    };
+    let applies = workaround.applies_to(midr());
+    applies.then(|| workaround.apply(may_write, read, write))
 }

@@ -103,6 +103,43 @@ leave:
     b leave
 .endm
 
+// Replaces the branch history with branches of EL2's own. The barriers keep what follows from running ahead, should the
+// loop's end be mispredicted.
+.macro overwrite_history
+    adrp x0, hearth_history_turns
+    ldr w0, [x0, #:lo12:hearth_history_turns]
+1:  b 2f
+2:  subs w0, w0, #1
+    b.ne 1b
+    dsb nsh
+    isb
+.endm
+
+// The same without firmware, on a core whose branch targets no guest can choose.
+.macro from_guest_overwriting number
+.balign 128
+    stp x0, x1, [sp, #-16]!
+    overwrite_history
+    mov x1, #\number
+    b leave
+.endm
+
+// The same on a core that invalidates its branch target buffer when the MMU is turned off. EL2's map is an identity
+// map, so the instructions stay where they are, and no data is accessed while it is off.
+.macro from_guest_invalidating number
+.balign 128
+    stp x0, x1, [sp, #-16]!
+    mrs x0, sctlr_el2
+    bic x1, x0, #1              // M
+    msr sctlr_el2, x1
+    isb
+    msr sctlr_el2, x0
+    isb
+    overwrite_history
+    mov x1, #\number
+    b leave
+.endm
+
 // An exception of EL2 itself is a bug of ours. The stack may be the cause, so the rest runs on SP_EL0 and an emergency
 // stack, which hearth_fault (the kernel's) sets up; the guest's thread registers serve as scratch, for it will not run
 // again.
@@ -183,3 +220,13 @@ hearth_vectors:
 .balign 2048
 hearth_forgetting_vectors:
     vectors from_guest_forgetting
+
+.global hearth_overwriting_vectors
+.balign 2048
+hearth_overwriting_vectors:
+    vectors from_guest_overwriting
+
+.global hearth_invalidating_vectors
+.balign 2048
+hearth_invalidating_vectors:
+    vectors from_guest_invalidating

@@ -128,7 +128,9 @@ impl Core {
                 control & !ISTATUS | if is_due { ISTATUS } else { 0 }
             }
             // ISR_EL1.I and A.
-            "isr_el1" => u64::from(self.is_interrupted()) << 7 | u64::from(self.error.is_some()) << 8,
+            "isr_el1" => {
+                u64::from(self.is_interrupted()) << 7 | u64::from(self.error.is_some()) << 8
+            }
             // ICH_ELRSR_EL2.
             "S3_4_C12_C11_5" => (0..LIST_REGISTERS)
                 .filter(|&slot| {

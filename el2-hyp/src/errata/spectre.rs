@@ -1,11 +1,13 @@
-//! What one program learns of another's memory because a core speculates, and what firmware does against it: the calls
-//! SMCCC_ARCH_WORKAROUND_1 to 3 (Arm DEN 0028, section 7, and DEN 0070A).
+//! What one program learns of another's memory because a core speculates, and what is done against it: by firmware,
+//! with the calls SMCCC_ARCH_WORKAROUND_1 to 3 (Arm DEN 0028, section 7, and DEN 0070A), or else by EL2 itself.
 //!
-//! A board [judges](Leak::judge) each [`Leak`] once, at boot: its cores are [`Free`](Mitigation::Free) of it, its
-//! firmware has a call that [holds](Mitigation::Held) it off, or it is [`Open`](Mitigation::Open). Guests are
-//! [told](Mitigations::answer) the same.
+//! A board [judges](Leak::judge) each [`Leak`] once, at boot: its cores are [`Free`](Mitigation::Free) of it, it is
+//! [`Held`](Mitigation::Held) off, or it is [`Open`](Mitigation::Open). It then [adds](Mitigations::with_own) what EL2
+//! can do. Guests are [told](Mitigations::answer) the result.
 
-use super::part_of_arm;
+use core::fmt;
+
+use super::{CORTEX_A57, CORTEX_A72, part_of_arm};
 
 pub use crate::deprecated::in_errata_spectre::*;
 
@@ -57,9 +59,9 @@ pub enum Mitigation {
     Free,
     /// Each program can hold it off for itself, by PSTATE.SSBS.
     Own,
-    /// Firmware has a call against it, and EL2 makes it.
+    /// It is mitigated, by a call of firmware or by EL2 itself.
     Held,
-    /// Nothing helps that Hearth knows of.
+    /// Nothing helps that Hearth knows of, or the operator has turned it off.
     Open,
 }
 
@@ -100,6 +102,29 @@ mod answer {
     pub const NOT_REQUIRED: i32 = -2;
 }
 
+/// What each exit does before EL2 takes a branch whose prediction a guest may have trained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExitAction {
+    /// Nothing.
+    Nothing,
+    /// It makes this call of firmware.
+    Call(u32),
+    /// It overwrites the branch history, by a loop with so many turns.
+    OverwriteHistory(u32),
+    /// It turns EL2's MMU off and on, which invalidates the branch target buffer of a Cortex-A57 or A72 (Arm 100095,
+    /// section 6.5.6), and then overwrites the history likewise.
+    Invalidate(u32),
+}
+
+/// The turns of a loop that overwrite a core's branch history, by MIDR_EL1.PartNum.
+const fn history_length(part: u16) -> Option<u32> {
+    match part {
+        CORTEX_A57 | CORTEX_A72 => Some(8),
+        0xd0b..=0xd0d => Some(24), // Cortex-A76, Neoverse N1, Cortex-A77
+        _ => None,
+    }
+}
+
 /// How a board stands to each leak.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mitigations {
@@ -129,6 +154,45 @@ impl Mitigations {
         held(self.branch_history, BRANCH_HISTORY).or(held(self.branch_target, BRANCH_TARGET))
     }
 
+    /// Adds what EL2 can do about branch prediction on a core with this MIDR_EL1, where firmware leaves something open.
+    pub fn with_own(self, midr: u64) -> (Self, ExitAction) {
+        use Mitigation::{Free, Held, Open};
+        let by_firmware = (
+            self,
+            self.call().map_or(ExitAction::Nothing, ExitAction::Call),
+        );
+        let part = part_of_arm(midr);
+        let is_open = self.branch_target == Open || self.branch_history == Open;
+        let Some(turns) = part.and_then(history_length).filter(|_| is_open) else {
+            return by_firmware;
+        };
+        let (branch_target, action) = match part {
+            _ if self.branch_target == Free => (Free, ExitAction::OverwriteHistory(turns)),
+            Some(CORTEX_A57 | CORTEX_A72) => (Held, ExitAction::Invalidate(turns)),
+            // A clean history is of no use while a guest can choose the targets.
+            _ => return by_firmware,
+        };
+        let held = Self {
+            branch_target,
+            branch_history: Held,
+            ..self
+        };
+        (held, action)
+    }
+
+    /// What remains if the board makes no call of firmware.
+    pub fn turned_off(self) -> Self {
+        let off = |it| match it {
+            Mitigation::Held => Mitigation::Open,
+            other => other,
+        };
+        Self {
+            branch_target: off(self.branch_target),
+            store_bypass: off(self.store_bypass),
+            branch_history: off(self.branch_history),
+        }
+    }
+
     /// What a guest that asks SMCCC_ARCH_FEATURES for a function is told; none if it is not one of the calls.
     pub fn answer(&self, function: u32) -> Option<i32> {
         let standing = match function {
@@ -148,6 +212,19 @@ impl Mitigations {
             Mitigation::Held => answer::SUCCESS,
             Mitigation::Own | Mitigation::Open => answer::NOT_SUPPORTED,
         })
+    }
+}
+
+impl fmt::Display for Mitigations {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = |it| match it {
+            Mitigation::Free => "not affected",
+            Mitigation::Own => "left to each program (SSBS)",
+            Mitigation::Held => "mitigated",
+            Mitigation::Open => "vulnerable",
+        };
+        let [v2, bhb, v4] = [self.branch_target, self.branch_history, self.store_bypass].map(text);
+        write!(f, "v2 {v2}, BHB {bhb}, v4 {v4}")
     }
 }
 
@@ -213,6 +290,36 @@ mod tests {
         assert_eq!(with(&[0x8000_7fff]), None);
         assert_eq!(with(&[0x8000_8000]), Some(0x8000_8000));
         assert_eq!(with(&[0x8000_8000, 0x8000_3fff]), Some(0x8000_3fff));
+    }
+
+    #[test]
+    fn el2_does_what_firmware_leaves_open() {
+        use ExitAction::{Call, Invalidate, Nothing, OverwriteHistory};
+        let (none, old, new): (&[u32], &[u32], &[u32]) =
+            (&[], &[0x8000_8000], &[0x8000_8000, 0x8000_3fff]);
+        let cases = [
+            (A72, 0, none, [Held, Open, Held], Invalidate(8)),
+            (A72, 0, old, [Held, Open, Held], Invalidate(8)),
+            (A72, 0, new, [Held, Open, Held], Call(0x8000_3fff)),
+            (A72, CSV2, none, [Free, Open, Held], OverwriteHistory(8)),
+            (A76, CSV2, none, [Free, Open, Held], OverwriteHistory(24)),
+            (A76, 0, none, [Open; 3], Nothing),
+            (A53, 0, none, [Free; 3], Nothing),
+            (OTHER, 0, old, [Held, Open, Open], Call(0x8000_8000)),
+        ];
+        for (midr, pfr0, calls, expected, action) in cases {
+            let firmware = |call| Some(if calls.contains(&call) { 0 } else { -1 });
+            let (found, done) = Mitigations::of(midr, [pfr0, 0], firmware).with_own(midr);
+            assert_eq!((standings(found), done), (expected, action), "{midr:x}");
+        }
+    }
+
+    #[test]
+    fn turning_mitigations_off_is_told_to_guests() {
+        let off = |midr| Mitigations::of(midr, [0, 0], |_| Some(0)).turned_off();
+        assert_eq!(standings(off(A72)), [Open; 3]);
+        assert_eq!(off(A72).answer(BRANCH_TARGET.call), Some(-1));
+        assert_eq!(standings(off(A53)), [Free; 3]);
     }
 
     #[test]

@@ -116,7 +116,12 @@ impl Guest {
     /// more for it.
     #[cold]
     #[inline(never)]
-    fn check_preemption<H: Host>(&self, host: &H, vcpu: VcpuId, context: &Context) -> Option<Leave> {
+    fn check_preemption<H: Host>(
+        &self,
+        host: &H,
+        vcpu: VcpuId,
+        context: &Context,
+    ) -> Option<Leave> {
         if let Some(leave) = self.stop_if_error(host, vcpu) {
             return Some(leave);
         }

@@ -18,7 +18,7 @@ use crate::boot::image;
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, InstructionCount};
 use crate::{
-    board, console, disk, fault, health, led, memory, net, power, random, smp, wall_clock,
+    board, console, disk, fault, health, led, memory, net, power, random, smp, spectre, wall_clock,
 };
 
 /// QEMU's GICv2 does not resample its input lines when a guest deactivates a physical interrupt through a list
@@ -298,6 +298,7 @@ impl Platform for PhysicalCore {
         log_parts();
         power::log_status();
         health::print_status();
+        spectre::log_status();
         percore::log_instructions();
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! It decides nothing about guests or clusters. In reading order:
 //! - [`boot`]: from the loader's jump to [`kernel_main`]. [`memory`]: EL2's own translation and heap.
-//! - [`smp`], [`spectre`], [`interrupts`], [`percore`]: bringing up the cores and the GIC.
+//! - [`smp`], [`errata`], [`spectre`], [`interrupts`], [`percore`]: bringing up the cores and the GIC.
 //! - [`devices`]: opening the drivers. [`console`], [`net`], [`disk`]: the library's parts on top of them.
 //! - [`power`], [`health`], [`led`], [`random`], [`wall_clock`]: the small devices.
 //! - [`board`]: the remaining statics. [`system`], [`hardware`]: the library's traits.
@@ -17,6 +17,7 @@ mod boot;
 mod console;
 mod devices;
 mod disk;
+mod errata;
 mod fault;
 mod hardware;
 mod health;
@@ -82,6 +83,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
         );
     }
     power::start_watchdog(&tree);
+    errata::initialise(&tree);
     if let Err(error) = interrupts::initialise(&tree) {
         warn!("this board cannot run guests: {error}");
         power::give_up();
@@ -91,12 +93,6 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     random::initialise(&tree);
     let interface = interface(&tree);
     let host = initialise_core(0, interface);
-    let hardware = Hardware {
-        interface,
-        list_registers: interface.count(),
-        virtual_timer: interrupts::virtual_timer(),
-        spectre: spectre::initialise(&tree),
-    };
     let package = match &tree.initrd {
         Some(r) => {
             // SAFETY: the loader put the boot package there; the memory is reserved and mapped, and nobody writes to
@@ -109,6 +105,15 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
             warn!("there is no boot package: give one as the initrd");
             None
         }
+    };
+    let is_mitigated = package
+        .as_ref()
+        .is_none_or(|it| it.extended_settings().spectre_mitigations);
+    let hardware = Hardware {
+        interface,
+        list_registers: interface.count(),
+        virtual_timer: interrupts::virtual_timer(),
+        spectre: spectre::initialise(&tree, is_mitigated),
     };
     wall_clock::initialise(&tree, package.as_ref().map_or(0, |it| it.settings().date));
     start_devices(&tree, package.as_ref());
@@ -200,7 +205,8 @@ extern "C" fn secondary_main(core: usize) -> ! {
     smp::require_kind();
     // SAFETY: the vectors are the image's.
     unsafe { setup::initialise_core() };
-    spectre::initialise_core();
+    errata::initialise_core();
+    spectre::initialise_core(core);
     let interface = INTERFACE.get().expect("known before a core is started");
     let host = initialise_core(core, *interface);
     // Only after the last step that can fail: a counted core that halts would block every grace period.

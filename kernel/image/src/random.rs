@@ -45,7 +45,9 @@ pub fn initialise(tree: &Tree) {
 
 fn erase_seeds(tree: &Tree) -> Option<()> {
     let mut reserved = tree.reserved.iter();
-    let region = reserved.find(|it| it.kind == ReservedKind::DeviceTree)?.region;
+    let region = reserved
+        .find(|it| it.kind == ReservedKind::DeviceTree)?
+        .region;
     if region.base() == 0 || !memory::is_mapped_ram(tree, region.base()..region.end()) {
         return None;
     }

@@ -38,7 +38,10 @@ impl Model {
         assert_eq!(letter, BUS | 8);
         let mut memory = self.memory.borrow_mut();
         assert_eq!((memory[0], memory[1]), (128, 0));
-        for tag in memory[2..].chunks_exact_mut(6).take_while(|tag| tag[0] != 0) {
+        for tag in memory[2..]
+            .chunks_exact_mut(6)
+            .take_while(|tag| tag[0] != 0)
+        {
             assert_eq!(tag[1], 12, "the size of its buffer");
             let answer = match (tag[0], tag[3], tag[4]) {
                 (0x0003_0006, 0, _) => [0, 48_312],

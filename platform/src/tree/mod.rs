@@ -39,9 +39,9 @@ use core::fmt;
 use heapless::{String, Vec};
 
 pub use blob::{HEADER_BYTES, MAX_TREE_BYTES, total_bytes};
-pub use seeds::erase_seeds;
 pub use error::{Fault, LeftOut, TreeError};
 pub use ethernet::Genet;
+pub use seeds::erase_seeds;
 pub use window::DmaWindow;
 
 use blob::Blob;

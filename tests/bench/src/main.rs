@@ -66,7 +66,7 @@ const SUBJECTS: [Subject; 27] = [
     Subject {
         command: "traps",
         figures: TRAPS,
-        measure: || measure::traps().into(),
+        measure: || Measured::from(measure::traps()).and(measure::mitigated_traps()),
     },
     Subject {
         command: "crypto",

@@ -111,6 +111,22 @@ pub fn traps() -> Vec<Value> {
     .concat()
 }
 
+/// The same traps with the mitigations against Spectre. They have no budgets.
+///
+/// # Panics
+/// As [`all`].
+pub fn mitigated_traps() -> Measured {
+    // QEMU flushes its TLB at each of these exits.
+    let guest = Guest::bare_metal("bench", 2).with("rounds=2048");
+    let (machine, package) = (Machine::virt(2).counted(), Package::of([guest]).mitigated());
+    let mut board = Board::boot("bench-traps-mitigated", machine, &package).allow(LIFE);
+    board.expect("[bench] PASS bench", LIMIT);
+    let mut measured = Measured::from(Vec::new());
+    add_details(&mut measured, "mitigated_traps", &trap_counts(board.text()));
+    board.power_off();
+    measured
+}
+
 /// The figures in what the bare-metal guest `bench` has said.
 ///
 /// # Panics

@@ -240,12 +240,15 @@ pub struct Package {
     timeout: Option<u16>,
     /// Streams are encrypted.
     encrypted: bool,
+    /// The boards mitigate Spectre.
+    mitigated: bool,
     /// How a lab runs the boards.
     lab: String,
 }
 
 impl Package {
-    /// Of these guests. With `HEARTH_ENCRYPT` in the environment it is [`encrypted`](Self::encrypted).
+    /// Of these guests. With `HEARTH_ENCRYPT` in the environment it is [`encrypted`](Self::encrypted), and with
+    /// `HEARTH_MITIGATE` [`mitigated`](Self::mitigated).
     pub fn of(guests: impl IntoIterator<Item = Guest>) -> Self {
         Self {
             guests: guests.into_iter().collect(),
@@ -256,6 +259,7 @@ impl Package {
             escape: None,
             timeout: None,
             encrypted: std::env::var_os("HEARTH_ENCRYPT").is_some(),
+            mitigated: std::env::var_os("HEARTH_MITIGATE").is_some(),
             lab: String::new(),
         }
     }
@@ -275,6 +279,19 @@ impl Package {
     /// Whose streams are encrypted, also those within a board.
     pub fn encrypted(mut self) -> Self {
         self.encrypted = true;
+        self
+    }
+
+    /// Whose boards mitigate Spectre, as an operator's do by default. Most tests leave that off: QEMU flushes its TLB
+    /// at every exit then, and the figures' peers have no mitigation on this board.
+    pub fn mitigated(mut self) -> Self {
+        self.mitigated = true;
+        self
+    }
+
+    /// Whose boards do not, whatever the environment says.
+    pub fn unmitigated(mut self) -> Self {
+        self.mitigated = false;
         self
     }
 
@@ -320,6 +337,9 @@ impl Package {
         }
         if self.encrypted {
             text += "encrypt = true\n";
+        }
+        if !self.mitigated {
+            text += "spectre_mitigations = false\n";
         }
         let mut gateway = String::new();
         if let Some([server, router]) = self.time {

@@ -24,6 +24,7 @@ pub struct BoardSetup {
     boards: Vec<Board>,
     console: ConsoleMode,
     settings: Settings,
+    spectre_mitigations: bool,
 }
 
 /// A package without its images.
@@ -58,6 +59,7 @@ impl PackageInfo {
             board: BoardId(package.board_number().0),
             boards: package.manifest().boards().collect(),
             console: package.manifest().summary().console,
+            spectre_mitigations: package.extended_settings().spectre_mitigations,
             // These three follow from the file's history, not from its contents.
             settings: Settings {
                 edition: 0,

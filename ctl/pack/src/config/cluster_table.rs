@@ -31,6 +31,7 @@ pub struct ReadCluster {
     pub escape: Option<u8>,
     /// Whether streams are encrypted.
     pub encrypt: bool,
+    pub spectre_mitigations: bool,
     /// Whether a single board runs without a cluster, if the file says so.
     pub standalone: Option<Located<bool>>,
     /// How patient the cluster is.
@@ -57,6 +58,7 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
     let ntp = read_server(&mut keys);
     let escape = read_escape(&mut keys);
     let encrypt = keys.is_true("encrypt", false);
+    let spectre_mitigations = keys.is_true("spectre_mitigations", true);
     let standalone = keys
         .truth("standalone", true)
         .filter(|_| keys.has("standalone"));
@@ -89,6 +91,7 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
         ntp,
         escape,
         encrypt,
+        spectre_mitigations,
         standalone,
         pace: timeout
             .and_then(|it| Timing::new(u16::try_from(it.value).ok()?))

@@ -166,6 +166,8 @@ pub struct Images {
     pub(crate) rejoin_grace_ms: u32,
     /// Whether the only board is a cluster. It is here for the same reason.
     pub(crate) is_cluster_of_one: bool,
+    /// Whether `spectre_mitigations` is turned off. It is here for the same reason.
+    pub(crate) is_unmitigated: bool,
     progress: Progress,
 }
 

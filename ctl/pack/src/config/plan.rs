@@ -435,6 +435,7 @@ fn read(
         images,
     };
     plan.images.rejoin_grace_ms = cluster.rejoin_grace_ms;
+    plan.images.is_unmitigated = !cluster.spectre_mitigations;
     plan.images.is_cluster_of_one = is_lone && !is_standalone;
     let has_delay = plan.machines().any(|it| it.policy.failover_delay_ms != 0);
     if is_standalone && (has_delay || cluster.rejoin_grace_ms != REJOIN_GRACE_MS) {

@@ -138,7 +138,8 @@ impl Plan {
         let manifest = self.manifest(None);
         self.summary = summary;
         let mut room = [0; MAX_SETTINGS_BYTES];
-        let settings = Settings {
+        let mut settings = self.extended_settings();
+        settings.base = Settings {
             edition: 0,
             former_pace: Timing::DEFAULT,
             former_key: None,

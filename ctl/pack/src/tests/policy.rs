@@ -128,6 +128,23 @@ fn one_setting_makes_a_single_board_a_cluster() {
 }
 
 #[test]
+fn turning_spectre_mitigations_off_is_a_setting_that_boards_report() {
+    let [default, on, off] = [
+        "",
+        ", spectre_mitigations = true",
+        ", spectre_mitigations = false",
+    ]
+    .map(|setting| planned(&cluster(setting, "")));
+    let digest = |plan: &Plan| plan.settings_digest(cluster_proto::ids::BoardId(0));
+    assert!(default.extended_settings().spectre_mitigations);
+    assert!(!off.extended_settings().spectre_mitigations);
+    assert_eq!(digest(&default), digest(&on));
+    assert_ne!(digest(&default), digest(&off));
+    // The manifest keeps its version, so boards of earlier releases take the package.
+    assert_eq!(default.manifest(None), off.manifest(None));
+}
+
+#[test]
 fn probes_are_printed_as_they_are_parsed() {
     for text in ["tcp:22", "http:8080/a:b?c=/d", "agent"] {
         assert_eq!(probe_text(&probe(text).unwrap()), text);

@@ -31,6 +31,17 @@ fn a_guest_reboots_after_a_reset_or_a_hang_and_stays_off_after_a_power_off() {
 }
 
 #[test]
+fn an_serror_outside_any_guest_is_reported_and_stops_none() {
+    let mut lab = board();
+    el2_hyp::arch::model::raise_error(0xbf00_0002);
+    command(&mut lab, "s");
+    let logged = |text| lab.boards[0].logged(text);
+    assert_eq!(logged("SError (ESR 0xbf000002) outside any guest"), 1);
+    assert!(lab.boards[0].runs("web"));
+    assert_eq!(lab.boots(), 1);
+}
+
+#[test]
 fn a_frozen_guest_is_silent_and_resumes_where_it_was() {
     let mut lab = board();
     assert!(lab.boards[0].uart.take_output().contains("12345"));

@@ -17,8 +17,7 @@ use testbed::{Host, Testbed};
 
 /// The archive of `.guests` that makes a board a KVM host.
 const INITRAMFS: &str = "initramfs-kvm.cpio";
-/// For every Linux here. Mitigations would make the host's exits and system calls dearer, and Hearth has none on this
-/// board.
+/// For every Linux here. Hearth's mitigations are off, too: KVM has none for branch prediction without firmware.
 const KERNEL_WORDS: &str = "mitigations=off cryptomgr.notests";
 
 /// How many operations share an interrupt depends on this machine's timing, so the median of several long runs counts.

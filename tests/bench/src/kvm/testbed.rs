@@ -51,7 +51,7 @@ impl Testbed {
         let words = format!("{KERNEL_WORDS} hearth.ip={ADDRESS}/24 hearth.peer={PEER_ADDRESS}");
         let guest = Guest::debian_on(ROOT, "guest", "orders").memory(MEMORY_MIB);
         let guest = guest.with(&words).volume(VOLUME).nic();
-        let package = Package::of([guest]).on(&[BOARD]).focused();
+        let package = Package::of([guest]).on(&[BOARD]).focused().unmitigated();
         let testbed = Self {
             host,
             cluster: Cluster::new(&format!("bench-kvm-{host:?}").to_lowercase(), &package),

@@ -12,7 +12,7 @@ const LIMIT: Duration = Duration::from_secs(120);
 
 fn conforms(name: &str, machine: Machine, program: &str) {
     let guest = Guest::bare_metal(program, 4);
-    let mut board = Board::boot(name, machine, &Package::of([guest]));
+    let mut board = Board::boot(name, machine, &Package::of([guest]).mitigated());
     // The last line; each case has its own before.
     board.expect(&format!("[{program}] PASS {program}\r\n"), LIMIT);
     board.expect("has stopped: it turned itself off", LIMIT);

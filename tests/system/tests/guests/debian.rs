@@ -13,14 +13,14 @@ const BOOT: Duration = Duration::from_secs(240);
 /// An answer to a line that was typed, or to an order.
 const ANSWER: Duration = Duration::from_secs(60);
 
-/// What Linux makes of what it is told of Spectre: neither QEMU nor a Raspberry Pi has firmware that helps.
+/// What Linux makes of what it is told of Spectre. No firmware helps here, and EL2 has no workaround for `max`.
 fn spectre(machine: Machine) -> &'static str {
     match machine.kind {
         Kind::Virt { cpu: "max", .. } => "Mitigation: CSV2, but not BHB",
         Kind::Virt {
             cpu: "cortex-a76", ..
         } => "Mitigation: CSV2, BHB",
-        _ => "Vulnerable",
+        _ => "Mitigation: Branch predictor hardening, BHB",
     }
 }
 
@@ -28,7 +28,8 @@ fn spectre(machine: Machine) -> &'static str {
 fn boots(name: &str, machine: Machine, guest: Guest) {
     let online = format!("init reached, {} CPUs online", guest.vcpus);
     let cpus = guest.vcpus;
-    let mut board = Board::boot(name, machine, &Package::of([guest.named("web")]));
+    let package = Package::of([guest.named("web")]).mitigated();
+    let mut board = Board::boot(name, machine, &package);
     board.expect(&format!("hearth: {} cores", machine.cores()), ANSWER);
     let init = board.expect(&online, BOOT);
     for cpu in 1..cpus {

@@ -36,7 +36,7 @@ fn ticks(board: &Board) -> u64 {
 fn survives(name: &str, machine: Machine, attacker: Guest, program: &str) {
     let passed = format!("[attack] PASS {program} ");
     let neighbour = Guest::bare_metal("count", 2);
-    let package = Package::of([attacker, neighbour]);
+    let package = Package::of([attacker, neighbour]).mitigated();
     let mut board = Board::boot(name, machine, &package).allow(ATTACK);
     board.expect("[count] COUNT 1\r", GAP);
     let (start, before) = (board.time(), ticks(&board));

@@ -11,3 +11,4 @@ mod kernels;
 mod lifecycle;
 mod liveness;
 mod sleep;
+mod spectre;
