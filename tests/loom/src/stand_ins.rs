@@ -1,0 +1,173 @@
+//! What the shipped files need of the modules that are not compiled here.
+
+pub mod relax {
+    pub trait RelaxStrategy {
+        fn relax();
+    }
+}
+
+pub mod lock {
+    pub struct Yield;
+
+    impl super::relax::RelaxStrategy for Yield {
+        fn relax() {
+            loom::thread::yield_now();
+        }
+    }
+}
+
+pub mod sched {
+    pub struct EntityId(pub u16);
+}
+
+pub mod time {
+    use crate::atomic::{AtomicU64, Ordering};
+    pub use crate::gate::Ticks;
+
+    pub struct AtomicTicks(AtomicU64);
+
+    impl AtomicTicks {
+        pub const fn new(value: Ticks) -> Self {
+            Self(AtomicU64::new(value.0))
+        }
+
+        #[track_caller]
+        pub fn load(&self, order: Ordering) -> Ticks {
+            Ticks(self.0.load(order))
+        }
+
+        #[track_caller]
+        pub fn store(&self, value: Ticks, order: Ordering) {
+            self.0.store(value.0, order);
+        }
+
+        #[track_caller]
+        pub fn fetch_min(&self, value: Ticks, order: Ordering) -> Ticks {
+            Ticks(self.0.fetch_min(value.0, order))
+        }
+    }
+}
+
+pub mod feature {
+    pub const INDIRECT_DESC: u64 = 1 << 28;
+    pub const EVENT_IDX: u64 = 1 << 29;
+}
+
+/// Only a queue's record asks the transport, and no model makes one.
+pub mod transport {
+    use crate::device::virtio::queue::Layout;
+
+    pub enum Transport<const QUEUES: usize> {}
+
+    impl<const QUEUES: usize> Transport<QUEUES> {
+        pub fn layout(&self, _: u16) -> Option<Layout> {
+            match *self {}
+        }
+
+        pub fn is_running(&self) -> bool {
+            match *self {}
+        }
+
+        pub fn features(&self) -> u64 {
+            match *self {}
+        }
+    }
+}
+
+/// A guest's RAM as 16-bit atomics. The real one makes its atomics from addresses, which loom cannot follow.
+pub mod memory {
+    use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+
+    use crate::addr::Ipa;
+    use crate::atomic::AtomicU16;
+
+    const WORDS: usize = 32;
+
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct OutOfRange;
+
+    pub struct GuestMemory([AtomicU16; WORDS]);
+
+    impl GuestMemory {
+        pub fn zeroed() -> Self {
+            let words = [const { AtomicU16::new(0) }; WORDS];
+            words.iter().for_each(|word| word.store(0, Relaxed));
+            Self(words)
+        }
+
+        pub fn word(&self, at: Ipa) -> &AtomicU16 {
+            &self.0[at.0 as usize / 2]
+        }
+
+        pub fn contains(&self, at: Ipa, length: u64) -> bool {
+            at.0 + length <= 2 * WORDS as u64
+        }
+
+        pub fn load_u16(&self, at: Ipa) -> Result<u16, OutOfRange> {
+            Ok(self.word(at).load(Relaxed))
+        }
+
+        #[track_caller]
+        pub fn load_u16_acquire(&self, at: Ipa) -> Result<u16, OutOfRange> {
+            Ok(self.word(at).load(Acquire))
+        }
+
+        pub fn store_u16(&self, at: Ipa, value: u16) -> Result<(), OutOfRange> {
+            self.word(at).store(value, Relaxed);
+            Ok(())
+        }
+
+        #[track_caller]
+        pub fn store_u16_release(&self, at: Ipa, value: u16) -> Result<(), OutOfRange> {
+            self.word(at).store(value, Release);
+            Ok(())
+        }
+
+        pub fn store_u32(&self, at: Ipa, value: u32) -> Result<(), OutOfRange> {
+            self.store_u16(at, value as u16)?;
+            self.store_u16(Ipa(at.0 + 2), (value >> 16) as u16)
+        }
+
+        pub fn read(&self, from: Ipa, to: &mut [u8]) -> Result<(), OutOfRange> {
+            for (bytes, at) in to.chunks_exact_mut(2).zip((from.0..).step_by(2)) {
+                bytes.copy_from_slice(&self.load_u16(Ipa(at))?.to_le_bytes());
+            }
+            Ok(())
+        }
+
+        pub fn write(&self, _: Ipa, _: &[u8]) -> Result<(), OutOfRange> {
+            unreachable!("no model writes to a buffer")
+        }
+
+        pub fn copy_to(&self, _: Ipa, _: &Self, _: Ipa, _: usize) -> Result<(), OutOfRange> {
+            unreachable!("no model copies a buffer")
+        }
+
+        /// There is none, so a queue takes its general path.
+        pub fn window<const N: u64>(&self, _: Ipa, _: u64) -> Option<window::Window<'_, N>> {
+            None
+        }
+    }
+
+    pub mod window {
+        use std::convert::Infallible;
+
+        use super::OutOfRange;
+
+        pub struct Window<'a, const N: u64>(&'a Infallible);
+
+        impl<const N: u64> Window<'_, N> {
+            pub fn load_u64_pair(&self, _: u64) -> Result<[u64; 2], OutOfRange> {
+                match *self.0 {}
+            }
+
+            pub fn store_u32_pair(&self, _: u64, _: [u32; 2]) -> Result<(), OutOfRange> {
+                match *self.0 {}
+            }
+
+            pub fn store_u16_release(&self, _: u64, _: u16) -> Result<(), OutOfRange> {
+                match *self.0 {}
+            }
+        }
+    }
+}
