@@ -49,6 +49,14 @@ impl StatusLed {
         self.0.store(role as u16, Ordering::Relaxed);
     }
 
+    /// The role that is being shown.
+    pub fn role(&self) -> ClusterRole {
+        let pattern = self.0.load(Ordering::Relaxed);
+        let mut roles = [ClusterRole::Member, ClusterRole::Leader].into_iter();
+        let role = roles.find(|it| *it as u16 == pattern);
+        role.unwrap_or(ClusterRole::Outside)
+    }
+
     /// The phase at `now`.
     pub fn phase(&self, now: Micros, has_carrier: bool) -> Phase {
         let pattern = if has_carrier {

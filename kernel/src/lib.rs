@@ -13,6 +13,7 @@
 //! |---|---|
 //! | the machine | [`limits`], [`time`], [`frame_pool`], [`system`], [`memory`], [`cores`], [`random`], [`log`] |
 //! | simple parts | [`console`], [`run_queue`], [`images`], [`wall_clock`], [`led`], [`health`], [`damage`] |
+//! | diagnostics, on top of those | [`screen`] |
 //! | the guests' lifecycle | [`guests`] |
 //! | I/O | [`net`], [`disk`], [`pool`], [`journal`], [`upgrade`], [`replication`], [`volumes`], [`image_archive`] |
 //! | copying running guests | [`stream`], [`migration`], [`protection`], [`tasks`] |
@@ -53,6 +54,7 @@ pub mod random;
 pub mod rehearsal;
 pub mod replication;
 pub mod run_queue;
+pub mod screen;
 pub mod standalone;
 pub mod stream;
 pub mod system;

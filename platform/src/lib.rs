@@ -12,7 +12,7 @@
 //! - [`nic`] and [`disk`] define the driver traits, and implement them for virtio, GENET Ethernet and SD cards.
 //! - [`virtio`] is the MMIO transport and the virtqueue that both virtio drivers use.
 //! - [`bcm2835`] has the Raspberry Pi's firmware mailbox, watchdog, GPIO and mini UART.
-//! - [`clock`] reads the real-time clock.
+//! - [`clock`] reads the real-time clock. [`framebuffer`] describes the memory that a monitor shows.
 //!
 //! These are built only for the board:
 //! - `gic` drives the physical interrupt controller, a GICv2 or GICv3.
@@ -28,6 +28,7 @@ mod deprecated;
 pub mod device;
 pub mod disk;
 pub mod dma;
+pub mod framebuffer;
 #[cfg(target_os = "none")]
 pub mod gic;
 pub mod mmio;

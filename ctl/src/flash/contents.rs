@@ -23,11 +23,17 @@ const PACKAGE: &str = "boot.cpio";
 
 /// Tells the firmware what to load. The package comes right behind the image's file. The watchdog runs from before the
 /// image's first instruction, and the image goes on with it: [`firmware::WATCHDOG`].
+///
+/// HDMI is on even without a monitor, since one is usually plugged in only when something is wrong. The firmware cannot
+/// ask such a monitor for its modes, so the mode is fixed: 1024 x 768 at 60 Hz, which nearly all of them show.
 const CONFIG: &str = "\
 # Made by `hearth flash`.
 arm_64bit=1
 enable_gic=1
 enable_uart=1
+hdmi_force_hotplug=1
+hdmi_group=2
+hdmi_mode=16
 kernel_watchdog_timeout=10
 kernel=hearth.img
 device_tree=bcm2711-rpi-4-b.dtb

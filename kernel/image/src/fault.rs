@@ -1,17 +1,18 @@
 //! When EL2 itself fails: say what is known, and stop the board, or restart it where that needs no firmware.
 //!
 //! A fault of EL2 is a bug of ours, whatever a guest did. Nothing is trusted any more: no lock is taken, nothing is
-//! allocated, and the report goes straight to the UART. `scripts/symbolize` turns its addresses to functions and lines.
+//! allocated, and the report goes straight to the UART and the screen. `scripts/symbolize` turns its addresses to
+//! functions and lines.
 
 use core::arch::asm;
-use core::fmt::Write;
+use core::fmt::{self, Write};
 use core::panic::PanicInfo;
 use core::sync::atomic::{AtomicBool, Ordering};
 
 use crate::boot::image;
 use crate::console::emergency;
 use crate::smp::{halt, this_core};
-use crate::{interrupts, percore, power};
+use crate::{interrupts, percore, power, screen};
 
 /// Frames of a backtrace, at most.
 const DEPTH: usize = 32;
@@ -44,56 +45,53 @@ macro_rules! read {
 #[unsafe(no_mangle)]
 extern "C" fn fault(registers: &Registers) -> ! {
     begin();
-    let mut out = emergency();
-    let esr = read!("esr_el2");
+    let (esr, far) = (read!("esr_el2"), read!("far_el2"));
+    let (elr, spsr) = (read!("elr_el2"), read!("spsr_el2"));
     let what = match registers.vector {
         0 => "synchronous exception",
         1 => "interrupt",
         2 => "fast interrupt",
         _ => "system error",
     };
-    let elr = read!("elr_el2");
-    let _ = writeln!(
-        out,
-        "\nhearth: FAULT at EL2 on core {}: {what}, class {:#x}, ESR {esr:#x}, FAR {:#x}, ELR {elr:#x}, SPSR {:#x}",
-        this_core(),
-        esr >> 26,
-        read!("far_el2"),
-        read!("spsr_el2"),
-    );
-    for (n, pair) in registers.x.chunks(4).enumerate() {
-        let _ = write!(out, "hearth: ");
-        for (m, value) in pair.iter().enumerate() {
-            let _ = write!(out, "x{:<2} {value:016x} ", n * 4 + m);
+    stop(&|out| {
+        writeln!(
+            out,
+            "hearth: FAULT at EL2 on core {}: {what}, class {:#x}, ESR {esr:#x}, FAR {far:#x}, ELR {elr:#x}, SPSR {spsr:#x}",
+            this_core(),
+            esr >> 26,
+        )?;
+        for (n, pair) in registers.x.chunks(4).enumerate() {
+            write!(out, "hearth: ")?;
+            for (m, value) in pair.iter().enumerate() {
+                write!(out, "x{:<2} {value:016x} ", n * 4 + m)?;
+            }
+            writeln!(out)?;
         }
-        let _ = writeln!(out);
-    }
-    let _ = writeln!(out, "hearth: sp  {:016x}", registers.sp);
-    backtrace(&mut out, elr, registers.x[29]);
-    stop()
+        writeln!(out, "hearth: sp  {:016x}", registers.sp)?;
+        backtrace(out, elr, registers.x[29]);
+        Ok(())
+    })
 }
 
 #[panic_handler]
 fn panic(info: &PanicInfo<'_>) -> ! {
     begin();
-    let mut out = emergency();
-    let _ = writeln!(
-        out,
-        "\nhearth: PANIC on core {}: {}",
-        this_core(),
-        info.message()
-    );
-    if let Some(location) = info.location() {
-        let _ = writeln!(out, "hearth: at {location}");
-    }
     let frame: u64;
     let here: u64;
     // SAFETY: reading the frame pointer and the program counter.
     unsafe {
         asm!("mov {}, x29", "adr {}, .", out(reg) frame, out(reg) here, options(nomem, nostack, preserves_flags))
     };
-    backtrace(&mut out, here, frame);
-    stop()
+    stop(&|out| {
+        let (core, message) = (this_core(), info.message());
+        // A message that cannot be formatted must not cost the backtrace.
+        let _ = writeln!(out, "hearth: PANIC on core {core}: {message}");
+        if let Some(location) = info.location() {
+            writeln!(out, "hearth: at {location}")?;
+        }
+        backtrace(out, here, frame);
+        Ok(())
+    })
 }
 
 /// The first core that fails speaks; one that fails while another does is silent.
@@ -103,7 +101,7 @@ fn begin() {
     }
 }
 
-fn backtrace(out: &mut impl Write, pc: u64, mut frame: u64) {
+fn backtrace(out: &mut dyn Write, pc: u64, mut frame: u64) {
     match percore::CORES[this_core()]
         .loaded()
         .map(kernel::run_queue::guest_and_vcpu)
@@ -141,12 +139,22 @@ fn backtrace(out: &mut impl Write, pc: u64, mut frame: u64) {
     }
 }
 
-fn stop() -> ! {
+/// Writes the report to each output in turn, the most trusted first, so that a second fault costs only the later ones.
+fn stop(report: &dyn Fn(&mut dyn Write) -> fmt::Result) -> ! {
     let manager = power::manager();
     let what = manager.map_or("has stopped", |_| "restarts");
-    let _ = writeln!(emergency(), "hearth: the board {what}");
+    let write_to = |out: &mut dyn Write| {
+        // None of the outputs can fail.
+        let _ = report(out).and_then(|()| writeln!(out, "hearth: the board {what}"));
+    };
+    let _ = writeln!(emergency());
+    write_to(&mut emergency());
     interrupts::kick_others();
+    if let Some(mut overlay) = screen::emergency() {
+        write_to(&mut overlay);
+    }
     if let Some(manager) = manager {
+        screen::hold();
         manager.restart();
     }
     halt()

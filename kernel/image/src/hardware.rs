@@ -1,6 +1,6 @@
 //! The library's [`Platform`] on a real or emulated board: interrupts, power, and workarounds for the virtual timer.
 
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicBool, Ordering};
 
 use cluster_proto::service::health::BoardHealth;
 use el2_hyp::arch::{monitor, timer};
@@ -18,7 +18,8 @@ use crate::boot::image;
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, InstructionCount};
 use crate::{
-    board, console, disk, fault, health, led, memory, net, power, random, smp, spectre, wall_clock,
+    board, console, disk, fault, health, led, memory, net, power, random, screen, smp, spectre,
+    wall_clock,
 };
 
 /// QEMU's GICv2 does not resample its input lines when a guest deactivates a physical interrupt through a list
@@ -34,6 +35,9 @@ const IDLE_STEP_US: u64 = platform::bcm2835::power::HANG_US / 4;
 
 /// The counter at the image's first instruction.
 pub static STARTED_AT: AtomicTicks = AtomicTicks::new(Ticks(0));
+
+/// Whether the boot package is that of a board without a cluster.
+pub static IS_STANDALONE: AtomicBool = AtomicBool::new(false);
 
 pub static BOARD: Board<PhysicalCore> = Board {
     cores: &percore::CORES,
@@ -260,6 +264,7 @@ impl Platform for PhysicalCore {
 
     fn idle_until(&self, until: Ticks) {
         console::CONSOLE.flush();
+        screen::flush();
         let gic = &self.interrupts.gic;
         while time::now() < until {
             power::feed_watchdog();

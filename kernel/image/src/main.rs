@@ -6,7 +6,7 @@
 //! - [`devices`]: opening the drivers. [`console`], [`net`], [`disk`]: the library's parts on top of them.
 //! - [`power`], [`health`], [`led`], [`random`], [`wall_clock`]: the small devices.
 //! - [`board`]: the remaining statics. [`system`], [`hardware`]: the library's traits.
-//! - [`fault`]: the crash report. [`libcalls`]: `memcpy` and its relatives.
+//! - [`screen`]: the monitor. [`fault`]: the crash report. [`libcalls`]: `memcpy` and its relatives.
 #![no_std]
 #![no_main]
 
@@ -31,6 +31,7 @@ mod packing;
 mod percore;
 mod power;
 mod random;
+mod screen;
 mod smp;
 mod spectre;
 mod system;
@@ -50,10 +51,10 @@ use kernel::board::Core;
 use kernel::guests::GuestHardware;
 use kernel::time::Ticks;
 use kernel::{agent, alert, info, warn};
-use platform::tree::{Gic, Tree};
+use platform::tree::{Gic, Handover, Tree};
 use spin::Once;
 
-use hardware::{BOARD, PhysicalCore, STARTED_AT};
+use hardware::{BOARD, IS_STANDALONE, PhysicalCore, STARTED_AT};
 
 /// The boot core comes here from `start.S`, on the early tables, with its stack.
 #[unsafe(no_mangle)]
@@ -63,10 +64,13 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     // SAFETY: the vectors are the image's.
     unsafe { setup::initialise_core() };
     // Without a tree there is no line to complain on, and no watchdog but the one that the loader may have started.
-    let Some(tree) = read_tree(tree_address) else {
+    let Some((tree, handover)) = read_tree(tree_address) else {
         smp::halt()
     };
-    memory::initialise(&tree);
+    let framebuffer = handover
+        .framebuffer
+        .filter(|it| memory::is_unused(&tree, it.region()));
+    memory::initialise(&tree, &[framebuffer.map(|it| it.region())]);
     // From here on a fault restarts a board that can do so by itself.
     power::initialise(&tree);
     console::initialise(&tree);
@@ -83,6 +87,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
         );
     }
     power::start_watchdog(&tree);
+    screen::initialise(&tree, framebuffer);
     errata::initialise(&tree);
     if let Err(error) = interrupts::initialise(&tree) {
         warn!("this board cannot run guests: {error}");
@@ -106,6 +111,9 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
             None
         }
     };
+    if let Some(package) = &package {
+        screen::name_board(package);
+    }
     let is_mitigated = package
         .as_ref()
         .is_none_or(|it| it.extended_settings().spectre_mitigations);
@@ -124,6 +132,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     });
     let member = package.as_ref().is_some_and(agent::is_for_member);
     if let Some(package) = package.as_ref().filter(|_| !member) {
+        IS_STANDALONE.store(true, Ordering::Relaxed);
         BOARD.standalone.start_package(&host, package);
     }
     INTERFACE.call_once(|| interface);
@@ -133,6 +142,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
         BOARD.member.join(&host, package, board::take_image_rings());
     }
     BOARD.guests.run_queue().start();
+    screen::end_boot();
     BOOTED.store(true, Ordering::Release);
     host.run()
 }
@@ -240,14 +250,15 @@ fn initialise_core(core: usize, interface: Interface) -> Core<PhysicalCore> {
 
 /// Parses the device tree, if there is one at that address. The result is too large to stay on the stack.
 #[inline(never)]
-fn read_tree(address: usize) -> Option<Box<Tree>> {
+fn read_tree(address: usize) -> Option<(Box<Tree>, Handover)> {
     let size = boot::tree_size(address);
     if size == 0 {
         return None;
     }
     // SAFETY: the early tables map as much as the header claims.
     let bytes = unsafe { core::slice::from_raw_parts(address as *const u8, size) };
-    Tree::read(bytes, address as u64).map(Box::new).ok()
+    let tree = Tree::read(bytes, address as u64).map(Box::new).ok()?;
+    Some((tree, Handover::read(bytes)))
 }
 
 /// How EL2 reaches the list registers.

@@ -13,7 +13,8 @@ use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::lock::Mutex;
 use kernel::frame_pool::FramePool;
 use kernel::memory::HEAP_BYTES;
-use platform::tree::{Gic, ReservedKind, Tree};
+use platform::dma::Shared;
+use platform::tree::{Gic, Region, ReservedKind, Tree};
 use spin::Once;
 
 use crate::boot::{self, image};
@@ -79,6 +80,9 @@ const DEVICE: Attributes = Attributes::VALID
     .union(Attributes::USER_RES1)
     .union(Attributes::ACCESSED)
     .union(Attributes::XN);
+const UNCACHED: Attributes = DEVICE
+    .union(Attributes::ATTRIBUTE_INDEX_2)
+    .union(Attributes::OUTER_SHAREABLE);
 const TEXT: Attributes = NORMAL.union(Attributes::READ_ONLY);
 const READ_ONLY: Attributes = TEXT.union(Attributes::XN);
 const DATA: Attributes = NORMAL.union(Attributes::XN);
@@ -132,10 +136,21 @@ pub fn is_mapped_ram(tree: &Tree, range: Range<u64>) -> bool {
     subtract(alloc::vec![range], &mapped_ram(tree)).is_empty()
 }
 
-/// Builds the final map from what the device tree says, turns to it, and collects the free frames.
-pub fn initialise(tree: &Tree) {
+/// Whether `region` is clear of the image, the device tree and the boot package.
+pub fn is_unused(tree: &Tree, region: Region) -> bool {
+    let pages = pages(region.base()..region.end());
+    let is_beside_image = pages.end <= image::start() as u64 || pages.start >= image::end() as u64;
+    let pages = Region::new(pages.start, pages.end - pages.start);
+    is_beside_image && pages.is_some_and(|pages| !tree.holds_boot_data(pages))
+}
+
+/// Builds the final map from what the device tree says, turns to it, and collects the free frames. The regions in
+/// `set_aside`, which must be [unused](is_unused), are left for [`map_uncached`].
+pub fn initialise(tree: &Tree, set_aside: &[Option<Region>]) {
+    let set_aside = set_aside.iter().flatten().map(|r| r.base()..r.end());
+    let set_aside: Vec<_> = set_aside.collect();
     let mut map = IdMap::new(0, El2);
-    for range in mapped_ram(tree) {
+    for range in subtract(mapped_ram(tree), &set_aside) {
         map_range(&mut map, range, DATA);
     }
     map_image(&mut map);
@@ -158,6 +173,7 @@ pub fn initialise(tree: &Tree) {
         .map(|r| r.region.base()..r.region.end())
         .collect();
     taken.push(image::start() as u64..image::end() as u64);
+    taken.extend(set_aside);
     // The first page holds some boards' spin table, and no address of it is ever a good one.
     taken.push(0..PAGE_SIZE);
     for range in subtract(ram(tree), &taken) {
@@ -212,6 +228,22 @@ fn map_range(map: &mut IdMap<El2>, range: Range<u64>, attributes: Attributes) {
     let region = MemoryRegion::new(range.start as usize, range.end as usize);
     // The heap holds every table that a board of the supported size can need.
     map.map_range(&region, attributes).expect("EL2's own map");
+}
+
+/// Maps memory past the caches, so that whoever reads the RAM itself sees every store. Only plain loads and stores
+/// work there: a Raspberry Pi has no atomic read-modify-write for such memory. Returns `None` if a page is mapped
+/// already.
+///
+/// # Safety
+/// The region is memory, is aligned for `T`, is not in the frame pool, and has no other user in the image.
+pub unsafe fn map_uncached<T: Shared>(region: Region) -> Option<&'static [T]> {
+    let pages = pages(region.base()..region.end());
+    let pages = MemoryRegion::new(pages.start as usize, pages.end as usize);
+    // This refuses to change the attributes of a live mapping, and ends with the barriers that a new one needs.
+    MAP.get()?.lock().map_range(&pages, UNCACHED).ok()?;
+    let count = region.size() as usize / size_of::<T>();
+    // SAFETY: the caller's promise, and it is mapped for good. `T` is made of atomics.
+    Some(unsafe { core::slice::from_raw_parts(region.base() as *const T, count) })
 }
 
 /// Writes a value back to memory, for a core whose caches are still off.

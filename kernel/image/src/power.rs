@@ -18,7 +18,7 @@ use platform::tree::{Psci, Tree};
 use spin::Once;
 
 use crate::boot::MAX_CORES;
-use crate::{console, devices, health, led, smp};
+use crate::{console, devices, health, led, screen, smp};
 
 struct Power {
     firmware: Option<Psci>,
@@ -26,7 +26,7 @@ struct Power {
 }
 
 static POWER: Once<Power> = Once::new();
-/// The earliest deadline of watchdog, LED and temperature, kept as one value because it is read often.
+/// The earliest deadline of all that [`poll`] sees to, kept as one value because it is read often.
 static DUE: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
 /// When the cores are checked next.
 static CHECK_AT: AtomicTicks = AtomicTicks::new(Ticks::NEVER);
@@ -54,7 +54,7 @@ pub fn manager() -> Option<&'static PowerManager<BoardHost>> {
 
 /// Starts the watchdog, if there is one that can be trusted.
 pub fn start_watchdog(tree: &Tree) {
-    // For the LED.
+    // For the LED and the screen.
     DUE.store(AT_ONCE, Ordering::Relaxed);
     let Some(manager) = manager() else { return };
     CHECK_AT.store(AT_ONCE, Ordering::Relaxed);
@@ -83,14 +83,16 @@ pub fn next_due() -> Ticks {
     DUE.load(Ordering::Relaxed)
 }
 
-/// Sees to the watchdog, the LED and the temperature. Core 0 calls when it is due.
+/// Sees to the watchdog, the LED, the temperature and the screen. Core 0 calls when it is due.
 pub fn poll() {
     if let Some(manager) = manager()
         && CHECK_AT.load(Ordering::Relaxed) <= time::now()
     {
         check_cores(manager);
     }
-    let next = led::poll().min(CHECK_AT.load(Ordering::Relaxed));
+    let next = led::poll()
+        .min(screen::poll())
+        .min(CHECK_AT.load(Ordering::Relaxed));
     DUE.store(next.min(health::poll()), Ordering::Relaxed);
 }
 
@@ -124,10 +126,11 @@ pub fn log_status() {
 /// Ends a boot that has failed. A board with a power manager reboots, so that an image on trial falls back to the old
 /// one. Any other board halts, with the error on its console.
 pub fn give_up() -> ! {
+    console::CONSOLE.flush();
     if manager().is_some() {
+        screen::hold();
         restart();
     }
-    console::CONSOLE.flush();
     smp::halt()
 }
 

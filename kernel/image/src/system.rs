@@ -6,7 +6,7 @@ use el2_hyp::addr::Pa;
 use kernel::frame_pool::FramePool;
 use kernel::system::{AlertKind, QuiescenceCounters, System};
 
-use crate::{console, memory, percore, random, smp};
+use crate::{console, memory, percore, random, screen, smp};
 
 struct Image;
 
@@ -42,6 +42,7 @@ unsafe impl System for Image {
     fn log(message: Arguments<'_>) {
         console::CONSOLE.print_line(message);
         console::LOG.append(message);
+        screen::note_message();
     }
 
     fn keep_alert(kind: AlertKind, message: Arguments<'_>) {

@@ -22,6 +22,7 @@ mod probe;
 #[doc(hidden)]
 #[allow(missing_docs, reason = "it is no part of the interface")]
 pub mod rig;
+mod summary;
 #[cfg(test)]
 mod tests;
 mod vcpu_host;

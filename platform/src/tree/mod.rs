@@ -25,6 +25,7 @@ pub mod blob;
 mod chosen;
 mod error;
 pub mod ethernet;
+mod handover;
 pub mod led;
 mod memory;
 mod node;
@@ -41,6 +42,7 @@ use heapless::{String, Vec};
 pub use blob::{HEADER_BYTES, MAX_TREE_BYTES, total_bytes};
 pub use error::{Fault, LeftOut, TreeError};
 pub use ethernet::Genet;
+pub use handover::Handover;
 pub use seeds::erase_seeds;
 pub use window::DmaWindow;
 
@@ -102,6 +104,11 @@ impl Region {
     /// The first physical address behind the region.
     pub const fn end(&self) -> u64 {
         self.base + self.size // Cannot wrap: `new` has checked.
+    }
+
+    /// Whether both have an address in common.
+    pub const fn overlaps(&self, other: Self) -> bool {
+        self.base < other.end() && other.base < self.end()
     }
 }
 

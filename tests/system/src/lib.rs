@@ -18,7 +18,7 @@
 //! [`replicas`] (a guest's volume on two of them), [`disk`] (what a power cut takes), [`postgres`] (a client of such a
 //! guest), [`programs`] of this machine, [`json`] (what the tool tells programs), [`card`] (what is on a board's SD
 //! card), [`loader`] (who boots a board of a lab from one), [`pages`] of the docs that are typed, network
-//! [`outages`], a board with the devices of a [`pi`], and boards under the [`silicon`] checker.
+//! [`outages`], a [`monitor`], a board with the devices of a [`pi`], and boards under the [`silicon`] checker.
 
 mod backup;
 pub mod board;
@@ -35,6 +35,7 @@ pub mod json;
 pub mod lab;
 pub mod loader;
 pub mod machine;
+pub mod monitor;
 pub mod moves;
 pub mod outages;
 pub mod package;

@@ -118,6 +118,29 @@ pub fn with_seed(tree: &[u8], seed: u32) -> Vec<u8> {
     in_chosen(tree, |names| property(names, "rng-seed", &bytes))
 }
 
+/// A device tree that names a framebuffer of 16 bits per pixel, as a Raspberry Pi's firmware does.
+pub fn with_framebuffer(tree: &[u8], address: u32, [width, height]: [u32; 2]) -> Vec<u8> {
+    let cells = |values: &[u32]| Vec::from_iter(values.iter().flat_map(|it| it.to_be_bytes()));
+    in_chosen(tree, |names| {
+        let mut property = |name: &str, value: &[u8]| property(names, name, value);
+        [
+            property("#address-cells", &cells(&[1])),
+            property("#size-cells", &cells(&[1])),
+            property("ranges", &[]),
+            cells(&[BEGIN_NODE]),
+            b"framebuffer\0".to_vec(),
+            property("compatible", b"simple-framebuffer\0"),
+            property("reg", &cells(&[address, 2 * width * height])),
+            property("width", &cells(&[width])),
+            property("height", &cells(&[height])),
+            property("stride", &cells(&[2 * width])),
+            property("format", b"r5g6b5\0"),
+            cells(&[END_NODE]),
+        ]
+        .concat()
+    })
+}
+
 /// A property, whose name is added to `names`.
 fn property(names: &mut Vec<u8>, name: &str, value: &[u8]) -> Vec<u8> {
     let head = [PROPERTY, value.len() as u32, names.len() as u32];

@@ -30,8 +30,8 @@ _image_id:
 .equ SCTLR_ON, SCTLR_OFF | 1 << 0 | 1 << 2 | 1 << 3 | 1 << 12 | 1 << 19
 // CPTR_EL2 with its RES1 bits of Armv8.0, and TFP (10) clear: memcpy uses vector registers.
 .equ CPTR, 0x33ff
-// Attribute 0: Device-nGnRE. Attribute 1: normal memory, write-back.
-.equ MAIR, 0xff04
+// Attribute 0: Device-nGnRE. Attribute 1: normal memory, write-back. Attribute 2: normal memory, not cached.
+.equ MAIR, 0x44ff04
 // 48 bits of address in 4 KiB granules, walks inner shareable and write-back; PS (18:16) comes from the core. RES1:
 // 23, 31.
 .equ TCR, 16 | 1 << 8 | 1 << 10 | 3 << 12 | 1 << 23 | 1 << 31

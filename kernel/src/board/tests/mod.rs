@@ -25,6 +25,7 @@ mod services;
 mod shutdown;
 mod standalone;
 mod streams;
+mod summary;
 mod upgrade;
 
 use super::rig::{cluster, hardware};

@@ -2,6 +2,7 @@
 
 mod boards;
 mod ethernet;
+mod handover;
 
 use std::vec::Vec;
 

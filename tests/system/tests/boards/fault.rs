@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use system::board::ESCAPE;
 use system::gdb::{self, Debugger, Registers};
+use system::monitor::Monitor;
 use system::saw;
 use system::{Board, Guest, Machine, Package, paths};
 
@@ -92,20 +93,10 @@ fn a_fault_in_el2_tells_where_and_stops_the_board() {
 fn a_pi_restarts_by_itself_and_turns_itself_off() {
     const NAME: &str = "a_pi_restarts_by_itself_and_turns_itself_off";
     const BOOTED: &str = "first guest entered";
-    let (arguments, socket) = gdb::arguments(NAME);
-    let package = Package::of([Guest::bare_metal("bench", 1).with("rounds=1000000000")]).pack(NAME);
-    let mut board = Board::boot_with(NAME, Machine::raspi4b(), Some(&package), &arguments)
-        .tolerate("hearth: FAULT");
+    let package = Package::of([Guest::bare_metal("bench", 1).with("rounds=1000000000")]);
+    let mut board = Board::boot(NAME, Machine::raspi4b(), &package);
     board.expect(BOOTED, LIMIT);
     board.send(&[ESCAPE, b'b']);
-    board.expect("hearth: the board restarts", LIMIT);
-    board.expect(BOOTED, LIMIT);
-
-    let mut debugger = Debugger::connect(&socket);
-    let core = catch_in_el2(&mut debugger, Machine::raspi4b().cores());
-    debugger.jump(core, NOWHERE);
-    debugger.run();
-    board.expect("hearth: FAULT at EL2 on core ", LIMIT);
     board.expect("hearth: the board restarts", LIMIT);
     board.expect(BOOTED, LIMIT);
 
@@ -129,15 +120,40 @@ fn a_pi_restarts_by_itself_and_turns_itself_off() {
     board.power_off();
 }
 
+#[test]
+fn a_pi_shows_a_fault_on_its_screen_and_then_restarts() {
+    const NAME: &str = "a_pi_shows_a_fault_on_its_screen_and_then_restarts";
+    const BOOTED: &str = "first guest entered";
+    let (mut arguments, socket) = gdb::arguments(NAME);
+    let monitor = Monitor::new(NAME);
+    arguments.extend(monitor.arguments());
+    let package = Package::of([Guest::bare_metal("bench", 1).with("rounds=1000000000")]).pack(NAME);
+    let mut board = Board::boot_with(NAME, Machine::raspi4b(), Some(&package), &arguments)
+        .tolerate("FAULT at EL2");
+    board.expect(BOOTED, LIMIT);
+
+    let mut debugger = Debugger::connect(&socket);
+    let core = catch_in_el2(&mut debugger, Machine::raspi4b().cores());
+    debugger.jump(core, NOWHERE);
+    debugger.run();
+    let registers = board.expect("hearth: x28 ", LIMIT);
+    let frame = board.expect("hearth:   #1 image+0x", LIMIT);
+    let fault = format!("hearth: FAULT at EL2 on core {core}");
+    let shown = [&fault, &registers, &frame, "hearth: the board restarts"];
+    monitor.expect(&mut board, &shown, LIMIT);
+    board.expect(BOOTED, LIMIT);
+}
+
 /// An image that cannot do its work, whyever, does not stay: the loader may have another one.
 #[test]
 fn a_pi_that_cannot_run_guests_restarts_by_itself() {
     const NAME: &str = "a_pi_that_cannot_run_guests_restarts_by_itself";
-    const CONTROLLER: &[u8] = b"arm,gic-400\0";
     let mut tree = fs::read(paths::material("bcm2711-rpi-4-b.dtb")).expect("a device tree");
-    let mut places = tree.windows(CONTROLLER.len());
-    let place = places.position(|it| it == CONTROLLER).expect("a GIC");
-    tree[place..][..3].copy_from_slice(b"no,");
+    // Without the mailbox there is no screen, and so no pause for reading it.
+    for device in [&b"arm,gic-400\0"[..], b"brcm,bcm2835-mbox\0"] {
+        let place = tree.windows(device.len()).position(|it| it == device);
+        tree[place.expect("the device")..][..3].copy_from_slice(b"no,");
+    }
     let path = paths::results().join(NAME).with_extension("dtb");
     fs::write(&path, tree).expect("a device tree written");
     let tree = ["-dtb".to_owned(), path.display().to_string()];

@@ -5,4 +5,5 @@ mod fault;
 mod flash;
 mod image;
 mod package;
+mod screen;
 mod silicon;

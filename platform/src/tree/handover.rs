@@ -1,0 +1,53 @@
+//! What the firmware leaves behind for diagnostics.
+//!
+//! Source: Linux' binding display/simple-framebuffer.yaml.
+
+use super::blob::Blob;
+use super::node::{Node, Nodes};
+use super::{Region, ReservedKind, Tree};
+use crate::framebuffer::Framebuffer;
+
+/// The parts of a device tree that a board can do without. Whatever is wrong in them counts as absent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Handover {
+    /// A framebuffer that the firmware has set up already. It may lie in RAM.
+    pub framebuffer: Option<Framebuffer>,
+}
+
+impl Handover {
+    /// Reads the flattened tree in `bytes`.
+    pub fn read(bytes: &[u8]) -> Self {
+        let mut found = Self::default();
+        for node in Blob::new(bytes).into_iter().flat_map(Nodes::new) {
+            if found.framebuffer.is_none() && node.base_name() == "framebuffer" {
+                found.framebuffer = framebuffer(&node);
+            }
+        }
+        found
+    }
+}
+
+fn framebuffer(node: &Node<'_>) -> Option<Framebuffer> {
+    if !node.is_compatible(&["simple-framebuffer"]) || !node.is_usable() {
+        return None;
+    }
+    // Only black and white are drawn, so the order of the colours does not matter.
+    let depth = match node.text("format")? {
+        "r5g6b5" => 16,
+        "a8r8g8b8" | "x8r8g8b8" | "a8b8g8r8" | "x8b8g8r8" => 32,
+        _ => return None,
+    };
+    let size = [node.cell("width")?, node.cell("height")?];
+    Framebuffer::new(node.region().ok()?, size, node.cell("stride")?, depth)
+}
+
+impl Tree {
+    /// Whether `region` overlaps this tree's own bytes or the initrd.
+    pub fn holds_boot_data(&self, region: Region) -> bool {
+        self.reserved.iter().any(|it| {
+            matches!(it.kind, ReservedKind::DeviceTree | ReservedKind::Initrd)
+                && it.region.overlaps(region)
+        })
+    }
+}
