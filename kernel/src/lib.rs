@@ -12,6 +12,7 @@
 //! | layer | modules |
 //! |---|---|
 //! | the machine | [`limits`], [`time`], [`frame_pool`], [`system`], [`memory`], [`cores`], [`random`], [`log`] |
+//! | what outlives a reset | [`restart`] |
 //! | simple parts | [`console`], [`run_queue`], [`images`], [`wall_clock`], [`led`], [`health`], [`damage`] |
 //! | diagnostics, on top of those | [`screen`] |
 //! | the guests' lifecycle | [`guests`] |
@@ -53,6 +54,7 @@ pub mod protection;
 pub mod random;
 pub mod rehearsal;
 pub mod replication;
+pub mod restart;
 pub mod run_queue;
 pub mod screen;
 pub mod standalone;

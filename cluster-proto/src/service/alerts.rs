@@ -17,6 +17,9 @@ const TEXT_BYTES: usize = 240;
 pub const MAX_BYTES: usize = 8 + 1 + (2 + KIND_BYTES) + 1 + (2 + TEXT_BYTES) + 8 + 9;
 /// How many alerts a board can have: one of each kind.
 pub const MAX_ALERTS: usize = Kind::Services as usize + 1;
+/// Begins the kind of the alert that says why a board restarted; the reason's name follows. That alert has ended when
+/// it is raised, so it is an event and no trouble.
+pub const RESTART_PREFIX: &str = "restart_";
 
 /// What an alert is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,9 @@ use core::fmt;
 
 /// How many bytes of its log a board keeps.
 pub const LOG_BYTES: usize = 32 << 10;
+/// The position at which the previous boot's log begins. Only a board that reports a
+/// [restart](super::alerts::RESTART_PREFIX) knows it.
+pub const PREVIOUS_BOOT: u64 = 1 << 63;
 
 /// A ring of the last `N` bytes. An empty one is all zeros, so it takes no space in a board's image.
 pub struct LogRing<const N: usize = LOG_BYTES> {

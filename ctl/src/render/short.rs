@@ -3,7 +3,7 @@
 use std::fmt;
 
 use hearth_client::Done;
-use hearth_client::boards::log::LogExcerpt;
+use hearth_client::boards::log::{LogExcerpt, PreviousLog};
 use hearth_client::edit::{Edited, GuestSettings};
 use hearth_client::guests::console::ConsoleOutput;
 use hearth_client::metrics::Metrics;
@@ -75,6 +75,17 @@ impl Render for LogExcerpt {
             writeln!(f, "-- {board} has dropped {dropped} earlier bytes --")?;
         }
         write_lines(f, "", &self.lines)
+    }
+}
+
+impl Render for PreviousLog {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (board, dropped) = (&self.board, self.dropped_bytes);
+        if dropped > 0 {
+            writeln!(f, "-- {board} has dropped {dropped} earlier bytes --")?;
+        }
+        write_lines(f, "", &self.lines)?;
+        writeln!(f, "-- {} --", self.text)
     }
 }
 

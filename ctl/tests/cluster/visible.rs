@@ -7,7 +7,7 @@ use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
 use cluster_proto::ids::Micros;
-use cluster_proto::service::alerts::Kind;
+use cluster_proto::service::alerts::{Alert, Kind};
 use cluster_proto::service::log::{LOG_BYTES, LogRing};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -108,6 +108,47 @@ fn a_log_is_followed_across_a_restart() {
     boards.on("beta");
     shows("-- beta has restarted --\nthe second boot\n");
     end(follower.unwrap());
+}
+
+#[test]
+fn the_reason_for_a_restart_is_an_event_and_ends_the_previous_log() {
+    const TEXT: &str = "alpha restarted after a bug in Hearth: PANIC";
+    let boards = Boards::start(THREE, &NAMES, &[]);
+    boards.consoles(|it| {
+        let alert = Alert {
+            kind: "restart_panic".try_into().unwrap(),
+            cleared_at: Some(Micros(1)),
+            ..Alert::new(Kind::Hardware, Micros(1), format_args!("{}", &TEXT[6..]))
+        };
+        let mut previous = Box::new(LogRing::new());
+        (0..300).for_each(|n| writeln!(previous, "line {n:04}").unwrap());
+        it.restart = Some((alert, previous));
+        writeln!(it.log, "this boot").unwrap();
+    });
+    let status = boards.well();
+    assert!(!status.to_string().contains("PANIC"), "{status}");
+
+    let command = ["board", "log", "alpha", "--previous"];
+    let log = boards.eventually(&command, |it| it["reason"] == "panic");
+    let lines = Vec::from_iter((0..300).map(|n| format!("line {n:04}")));
+    assert_eq!(log["lines"], Value::from(lines));
+    assert_eq!(log["dropped_bytes"], 0);
+    let said = boards.says(0, &command);
+    assert!(said.contains(&format!("0299\n-- {TEXT} --")), "{said}");
+
+    let events = boards.eventually(&["events"], |it| it.to_string().contains(TEXT));
+    let events = events["events"].as_array().unwrap().iter();
+    let events = Vec::from_iter(events.filter(|it| it.to_string().contains("PANIC")));
+    assert_eq!(events.len(), 1);
+    assert!(events[0]["what"] == "booted" && events[0]["reason"] == "panic");
+
+    // This board knows nothing, and answers as one of an earlier release would.
+    let command = ["board", "log", "beta", "--previous"];
+    let log = boards.eventually(&command, |it| it["reason"] == "unknown");
+    assert_eq!(log["lines"], Value::Array(Vec::new()));
+    boards.off("beta");
+    let said = boards.says(3, &command);
+    assert!(said.contains("beta does not answer"), "{said}");
 }
 
 #[test]

@@ -1,18 +1,20 @@
 //! When EL2 itself fails: say what is known, and stop the board, or restart it where that needs no firmware.
 //!
 //! A fault of EL2 is a bug of ours, whatever a guest did. Nothing is trusted any more: no lock is taken, nothing is
-//! allocated, and the report goes straight to the UART and the screen. `scripts/symbolize` turns its addresses to
-//! functions and lines.
+//! allocated, and the report goes straight to the UART, the retained log and the screen. `scripts/symbolize` turns its
+//! addresses to functions and lines.
 
 use core::arch::asm;
 use core::fmt::{self, Write};
 use core::panic::PanicInfo;
 use core::sync::atomic::{AtomicBool, Ordering};
 
+use kernel::restart::Ending;
+
 use crate::boot::image;
-use crate::console::emergency;
+use crate::console::{LOG, emergency};
 use crate::smp::{halt, this_core};
-use crate::{interrupts, percore, power, screen};
+use crate::{interrupts, percore, power, restart, screen};
 
 /// Frames of a backtrace, at most.
 const DEPTH: usize = 32;
@@ -53,7 +55,7 @@ extern "C" fn fault(registers: &Registers) -> ! {
         2 => "fast interrupt",
         _ => "system error",
     };
-    stop(&|out| {
+    stop(Ending::Fault, &|out| {
         writeln!(
             out,
             "hearth: FAULT at EL2 on core {}: {what}, class {:#x}, ESR {esr:#x}, FAR {far:#x}, ELR {elr:#x}, SPSR {spsr:#x}",
@@ -82,7 +84,7 @@ fn panic(info: &PanicInfo<'_>) -> ! {
     unsafe {
         asm!("mov {}, x29", "adr {}, .", out(reg) frame, out(reg) here, options(nomem, nostack, preserves_flags))
     };
-    stop(&|out| {
+    stop(Ending::Panic, &|out| {
         let (core, message) = (this_core(), info.message());
         // A message that cannot be formatted must not cost the backtrace.
         let _ = writeln!(out, "hearth: PANIC on core {core}: {message}");
@@ -140,16 +142,22 @@ fn backtrace(out: &mut dyn Write, pc: u64, mut frame: u64) {
 }
 
 /// Writes the report to each output in turn, the most trusted first, so that a second fault costs only the later ones.
-fn stop(report: &dyn Fn(&mut dyn Write) -> fmt::Result) -> ! {
+fn stop(ending: Ending, report: &dyn Fn(&mut dyn Write) -> fmt::Result) -> ! {
     let manager = power::manager();
     let what = manager.map_or("has stopped", |_| "restarts");
     let write_to = |out: &mut dyn Write| {
         // None of the outputs can fail.
         let _ = report(out).and_then(|()| writeln!(out, "hearth: the board {what}"));
     };
+    restart::record(ending);
     let _ = writeln!(emergency());
     write_to(&mut emergency());
     interrupts::kick_others();
+    if let Some(mut log) = LOG.retained() {
+        // The fault may have cut a line short.
+        let _ = writeln!(log);
+        write_to(&mut log);
+    }
     if let Some(mut overlay) = screen::emergency() {
         write_to(&mut overlay);
     }

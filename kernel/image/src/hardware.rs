@@ -9,6 +9,7 @@ use el2_hyp::host::HostInterrupt;
 use kernel::agent::BoardInfo;
 use kernel::board::{Board, CoreState, Platform};
 use kernel::info;
+use kernel::restart::Ending;
 use kernel::time::{self, AtomicTicks, Ticks};
 use platform::disk::any::AnyDisk;
 use platform::gic::{GicError, KICK};
@@ -18,8 +19,8 @@ use crate::boot::image;
 use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, InstructionCount};
 use crate::{
-    board, console, disk, fault, health, led, memory, net, power, random, screen, smp, spectre,
-    wall_clock,
+    board, console, disk, fault, health, led, memory, net, power, random, restart, screen, smp,
+    spectre, wall_clock,
 };
 
 /// QEMU's GICv2 does not resample its input lines when a guest deactivates a physical interrupt through a list
@@ -265,6 +266,8 @@ impl Platform for PhysicalCore {
     fn idle_until(&self, until: Ticks) {
         console::CONSOLE.flush();
         screen::flush();
+        // The operator has been told that the power may be cut.
+        restart::record(Ending::PowerOff);
         let gic = &self.interrupts.gic;
         while time::now() < until {
             power::feed_watchdog();

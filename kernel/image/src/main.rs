@@ -6,7 +6,8 @@
 //! - [`devices`]: opening the drivers. [`console`], [`net`], [`disk`]: the library's parts on top of them.
 //! - [`power`], [`health`], [`led`], [`random`], [`wall_clock`]: the small devices.
 //! - [`board`]: the remaining statics. [`system`], [`hardware`]: the library's traits.
-//! - [`screen`]: the monitor. [`fault`]: the crash report. [`libcalls`]: `memcpy` and its relatives.
+//! - [`screen`]: the monitor. [`fault`]: the crash report. [`restart`]: what outlives a reset.
+//! - [`libcalls`]: `memcpy` and its relatives.
 #![no_std]
 #![no_main]
 
@@ -31,6 +32,7 @@ mod packing;
 mod percore;
 mod power;
 mod random;
+mod restart;
 mod screen;
 mod smp;
 mod spectre;
@@ -70,7 +72,10 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     let framebuffer = handover
         .framebuffer
         .filter(|it| memory::is_unused(&tree, it.region()));
-    memory::initialise(&tree, &[framebuffer.map(|it| it.region())]);
+    let retained = restart::region(&tree)
+        .filter(|it| framebuffer.is_none_or(|other| !other.region().overlaps(*it)));
+    memory::initialise(&tree, &[framebuffer.map(|it| it.region()), retained]);
+    restart::initialise(retained, handover.reset_cause);
     // From here on a fault restarts a board that can do so by itself.
     power::initialise(&tree);
     console::initialise(&tree);
@@ -86,6 +91,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
             tree.left_out.count
         );
     }
+    restart::log_reason();
     power::start_watchdog(&tree);
     screen::initialise(&tree, framebuffer);
     errata::initialise(&tree);

@@ -10,6 +10,7 @@ use core::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use el2_hyp::lock::Mutex;
 use el2_hyp::published::Round;
+use kernel::restart::Ending;
 use kernel::time::{self, AT_ONCE, AtomicTicks, Ticks};
 use kernel::{cores, info, warn};
 use platform::bcm2835::power::{HANG_US, PowerManager};
@@ -18,6 +19,7 @@ use platform::tree::{Psci, Tree};
 use spin::Once;
 
 use crate::boot::MAX_CORES;
+use crate::restart::record;
 use crate::{console, devices, health, led, screen, smp};
 
 struct Power {
@@ -126,10 +128,11 @@ pub fn log_status() {
 /// Ends a boot that has failed. A board with a power manager reboots, so that an image on trial falls back to the old
 /// one. Any other board halts, with the error on its console.
 pub fn give_up() -> ! {
+    record(Ending::FailedBoot);
     console::CONSOLE.flush();
     if manager().is_some() {
         screen::hold();
-        restart();
+        reset();
     }
     smp::halt()
 }
@@ -137,6 +140,7 @@ pub fn give_up() -> ! {
 /// Turns the board off.
 pub fn off() -> ! {
     info!("the board turns itself off");
+    record(Ending::PowerOff);
     console::CONSOLE.flush();
     if let Some(manager) = manager() {
         manager.halt();
@@ -152,6 +156,11 @@ pub fn off() -> ! {
 
 /// Reboots the board.
 pub fn restart() -> ! {
+    record(Ending::Restart);
+    reset()
+}
+
+fn reset() -> ! {
     info!("the board restarts");
     console::CONSOLE.flush();
     if let Some(manager) = manager() {

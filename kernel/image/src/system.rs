@@ -6,7 +6,7 @@ use el2_hyp::addr::Pa;
 use kernel::frame_pool::FramePool;
 use kernel::system::{AlertKind, QuiescenceCounters, System};
 
-use crate::{console, memory, percore, random, screen, smp};
+use crate::{console, fault, memory, percore, random, screen, smp};
 
 struct Image;
 
@@ -41,8 +41,11 @@ unsafe impl System for Image {
 
     fn log(message: Arguments<'_>) {
         console::CONSOLE.print_line(message);
-        console::LOG.append(message);
-        screen::note_message();
+        // The core that has failed writes its report to the retained log without the lock.
+        if !fault::has_failed() {
+            console::LOG.append(message);
+            screen::note_message();
+        }
     }
 
     fn keep_alert(kind: AlertKind, message: Arguments<'_>) {

@@ -43,7 +43,9 @@ impl<P: Platform> Board<P> {
             out.write_str("Trouble: the disk has damaged blocks; see `hearth status`\n")?;
         }
         for alert in (0..=u8::MAX).map_while(|index| self.log.alert(index)) {
-            writeln!(out, "Trouble: {}", alert.text)?;
+            // Only the reason for the last restart has ended.
+            let label = alert.cleared_at.map_or("Trouble:", |_| "Boot:   ");
+            writeln!(out, "{label} {}", alert.text)?;
         }
         Ok(())
     }

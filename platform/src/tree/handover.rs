@@ -1,6 +1,7 @@
 //! What the firmware leaves behind for diagnostics.
 //!
-//! Source: Linux' binding display/simple-framebuffer.yaml.
+//! Source: Linux' binding display/simple-framebuffer.yaml; the Raspberry Pi's documentation for
+//! `/chosen/bootloader/rsts`.
 
 use super::blob::Blob;
 use super::node::{Node, Nodes};
@@ -13,6 +14,31 @@ use crate::framebuffer::Framebuffer;
 pub struct Handover {
     /// A framebuffer that the firmware has set up already. It may lie in RAM.
     pub framebuffer: Option<Framebuffer>,
+    /// What has reset the chip, if its boot loader says.
+    pub reset_cause: Option<ResetCause>,
+}
+
+/// What has reset a Raspberry Pi.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ResetCause {
+    /// The power came on.
+    PowerOn,
+    /// The watchdog ran out, which is also how software restarts the board.
+    Watchdog,
+}
+
+impl ResetCause {
+    /// From the power manager's status as the boot loader found it. The register itself has changed since.
+    fn from_status(status: u32) -> Option<Self> {
+        const HAD_WATCHDOG_RESET: u32 = 1 << 5;
+        const HAD_POWER_ON: u32 = 1 << 12;
+        // The power-on bit may still be set from an earlier boot.
+        if status & HAD_WATCHDOG_RESET != 0 {
+            Some(Self::Watchdog)
+        } else {
+            (status & HAD_POWER_ON != 0).then_some(Self::PowerOn)
+        }
+    }
 }
 
 impl Handover {
@@ -22,6 +48,8 @@ impl Handover {
         for node in Blob::new(bytes).into_iter().flat_map(Nodes::new) {
             if found.framebuffer.is_none() && node.base_name() == "framebuffer" {
                 found.framebuffer = framebuffer(&node);
+            } else if node.level() == 2 && node.name() == "bootloader" {
+                found.reset_cause = node.cell("rsts").and_then(ResetCause::from_status);
             }
         }
         found

@@ -42,7 +42,7 @@ use heapless::{String, Vec};
 pub use blob::{HEADER_BYTES, MAX_TREE_BYTES, total_bytes};
 pub use error::{Fault, LeftOut, TreeError};
 pub use ethernet::Genet;
-pub use handover::Handover;
+pub use handover::{Handover, ResetCause};
 pub use seeds::erase_seeds;
 pub use window::DmaWindow;
 

@@ -19,7 +19,7 @@ use cluster_proto::service::guest_health::{GuestHealth, GuestHealthList};
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, ResumePoint};
 use cluster_proto::service::load::Totals;
-use cluster_proto::service::log::LogRange;
+use cluster_proto::service::log::{LogRange, PREVIOUS_BOOT};
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
 use cluster_proto::service::silent::{SilentGuest, SilentGuests};
 use cluster_proto::service::volumes::{
@@ -116,15 +116,28 @@ impl AgentHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     }
 
     fn read_log(&self, from: u64, to: &mut [u8]) -> LogRange {
-        self.script.consoles.log.read(from, to)
+        match (
+            &self.script.consoles.restart,
+            from.checked_sub(PREVIOUS_BOOT),
+        ) {
+            (Some((_, log)), Some(from)) => {
+                let range = log.read(from, to);
+                LogRange {
+                    from: PREVIOUS_BOOT + range.from,
+                    end: PREVIOUS_BOOT + range.end,
+                    ..range
+                }
+            }
+            _ => self.script.consoles.log.read(from, to),
+        }
     }
 
     fn alert(&self, index: u8) -> Option<Alert> {
-        self.script
-            .consoles
-            .alerts
-            .get(index)
-            .filter(|_| self.id == BoardId(0))
+        let consoles = &self.script.consoles;
+        let restart = consoles.restart.iter().map(|(alert, _)| alert.clone());
+        let others = (0..=u8::MAX).map_while(|index| consoles.alerts.get(index));
+        let alert = restart.chain(others).nth(index.into());
+        alert.filter(|_| self.id == BoardId(0))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::service::alerts::Alerts;
+use cluster_proto::service::alerts::{Alert, Alerts};
 use cluster_proto::service::balancing::{
     AnnouncerReport, BackendReport, CheckFailure, LearnedAddresses,
 };
@@ -138,6 +138,8 @@ impl Standbys {
 pub struct Consoles {
     /// The log of every board.
     pub log: Box<LogRing>,
+    /// Why the first board restarted, and its log from before.
+    pub restart: Option<(Alert, Box<LogRing>)>,
     /// The first board's alerts.
     pub alerts: Alerts,
     /// What guests have printed, if not [`CONSOLE_OUTPUT`].

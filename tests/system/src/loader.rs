@@ -118,6 +118,15 @@ pub fn with_seed(tree: &[u8], seed: u32) -> Vec<u8> {
     in_chosen(tree, |names| property(names, "rng-seed", &bytes))
 }
 
+/// A device tree with the power manager's status, as a Raspberry Pi's boot loader found it.
+pub fn with_reset_status(tree: &[u8], status: u32) -> Vec<u8> {
+    in_chosen(tree, |names| {
+        let [begin, end] = [BEGIN_NODE, END_NODE].map(u32::to_be_bytes);
+        let status = property(names, "rsts", &status.to_be_bytes());
+        [&begin[..], b"bootloader\0\0", &status, &end].concat()
+    })
+}
+
 /// A device tree that names a framebuffer of 16 bits per pixel, as a Raspberry Pi's firmware does.
 pub fn with_framebuffer(tree: &[u8], address: u32, [width, height]: [u32; 2]) -> Vec<u8> {
     let cells = |values: &[u32]| Vec::from_iter(values.iter().flat_map(|it| it.to_be_bytes()));

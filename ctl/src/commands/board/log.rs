@@ -14,6 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const ABOUT: &str = "\
 A board keeps the last 32 KiB of its own messages in memory, until it restarts. Each line begins with the seconds since
 it was switched on. `hearth guest console` shows its guests' output.
+--previous shows why it restarted, and the last 8 KiB from before if they have survived, with the report of a fault.
 With --json, --follow prints an object a line.";
 
 /// Show what a board has written to its console since it booted.
@@ -25,6 +26,9 @@ pub struct Arguments {
     /// Keep printing its output, also across restarts, until Ctrl-C.
     #[arg(long)]
     follow: bool,
+    /// Show why the board restarted, and the end of its log from before.
+    #[arg(long, conflicts_with = "follow")]
+    previous: bool,
     #[command(flatten)]
     target: Target,
 }
@@ -32,6 +36,10 @@ pub struct Arguments {
 /// Prints or follows a board's log.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     let mut client = arguments.target.connect()?;
+    if arguments.previous {
+        let previous = log::read_previous(&mut client, &arguments.name)?;
+        return Ok(Output::of(&previous));
+    }
     if !arguments.follow {
         return Ok(Output::of(&log::read(&mut client, &arguments.name)?));
     }

@@ -1,4 +1,4 @@
-//! The firmware's framebuffer, as a Raspberry Pi's firmware describes it.
+//! The firmware's framebuffer and the cause of the reset, as a Raspberry Pi's firmware describes them.
 
 use super::*;
 use crate::framebuffer::Framebuffer;
@@ -39,5 +39,22 @@ fn a_simple_framebuffer_is_found_unless_it_is_unusable() {
         Handover::read(b"no tree"),
     ] {
         assert_eq!(unusable.framebuffer, None);
+    }
+}
+
+#[test]
+fn the_watchdog_bit_outweighs_an_earlier_power_on() {
+    for (status, expected) in [
+        (0x1000, Some(ResetCause::PowerOn)),
+        (0x20, Some(ResetCause::Watchdog)),
+        (0x1020, Some(ResetCause::Watchdog)),
+        (0, None),
+    ] {
+        let bytes = tree(1, |fdt| {
+            node(fdt, "chosen", &[], |fdt| {
+                leaf(fdt, "bootloader", &[("rsts", Cells(&[status]))]);
+            });
+        });
+        assert_eq!(Handover::read(&bytes).reset_cause, expected);
     }
 }

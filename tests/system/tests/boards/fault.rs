@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use system::board::ESCAPE;
 use system::gdb::{self, Debugger, Registers};
+use system::loader::with_reset_status;
 use system::monitor::Monitor;
 use system::saw;
 use system::{Board, Guest, Machine, Package, paths};
@@ -98,6 +99,7 @@ fn a_pi_restarts_by_itself_and_turns_itself_off() {
     board.expect(BOOTED, LIMIT);
     board.send(&[ESCAPE, b'b']);
     board.expect("hearth: the board restarts", LIMIT);
+    board.expect("hearth: this board restarted as ordered", LIMIT);
     board.expect(BOOTED, LIMIT);
 
     // What puts the watchdog off: the cores pass, again and again, with a guest on one of them and nothing on the
@@ -121,8 +123,8 @@ fn a_pi_restarts_by_itself_and_turns_itself_off() {
 }
 
 #[test]
-fn a_pi_shows_a_fault_on_its_screen_and_then_restarts() {
-    const NAME: &str = "a_pi_shows_a_fault_on_its_screen_and_then_restarts";
+fn a_pi_shows_a_fault_on_its_screen_and_remembers_it() {
+    const NAME: &str = "a_pi_shows_a_fault_on_its_screen_and_remembers_it";
     const BOOTED: &str = "first guest entered";
     let (mut arguments, socket) = gdb::arguments(NAME);
     let monitor = Monitor::new(NAME);
@@ -141,7 +143,10 @@ fn a_pi_shows_a_fault_on_its_screen_and_then_restarts() {
     let fault = format!("hearth: FAULT at EL2 on core {core}");
     let shown = [&fault, &registers, &frame, "hearth: the board restarts"];
     monitor.expect(&mut board, &shown, LIMIT);
+    let reason = format!("restarted after a bug in Hearth: FAULT at EL2 on core {core}");
+    board.expect(&reason, LIMIT);
     board.expect(BOOTED, LIMIT);
+    monitor.expect(&mut board, &[&format!("Boot:    {reason}")], LIMIT);
 }
 
 /// An image that cannot do its work, whyever, does not stay: the loader may have another one.
@@ -162,7 +167,26 @@ fn a_pi_that_cannot_run_guests_restarts_by_itself() {
     for _ in 0..2 {
         board.expect("warning: this board cannot run guests", LIMIT);
         board.expect("hearth: the board restarts", LIMIT);
+        board.expect("restarted because it could not run guests", LIMIT);
     }
+}
+
+/// QEMU's watchdog cannot wait, so the test resets the board, and its device tree says that the watchdog did.
+#[test]
+fn a_reset_by_the_watchdog_is_a_hang_only_if_the_log_says_that_the_board_ran() {
+    const NAME: &str = "a_reset_by_the_watchdog_is_a_hang";
+    let tree = fs::read(paths::material("bcm2711-rpi-4-b.dtb")).expect("a device tree");
+    let path = paths::results().join(NAME).with_extension("dtb");
+    fs::write(&path, with_reset_status(&tree, 0x1020)).expect("a device tree written");
+    let monitor = Monitor::new(NAME);
+    let mut arguments = monitor.arguments().to_vec();
+    arguments.extend(["-dtb".into(), path.display().to_string()]);
+    let mut board =
+        Board::boot_with(NAME, Machine::raspi4b(), None, &arguments).tolerate("no boot package");
+    board.expect("without losing power; the cause is unknown", LIMIT);
+    board.expect("4 cores", LIMIT);
+    monitor.execute("system_reset", &serde_json::json!({}));
+    board.expect("this board hung, and its watchdog restarted it", LIMIT);
 }
 
 #[test]
@@ -174,6 +198,7 @@ fn a_board_restarts_by_its_firmware() {
     board.expect(BOOTED, LIMIT);
     board.send(&[ESCAPE, b'b']);
     board.expect("hearth: the board restarts", LIMIT);
+    board.expect("hearth: this board restarted as ordered", LIMIT);
     board.expect(BOOTED, LIMIT);
     board.power_off();
 }

@@ -60,6 +60,11 @@ impl Alert {
             cleared: alert.cleared_at.map(timestamp),
         }
     }
+
+    /// The name of the reason, if this is the alert that says why its board restarted.
+    pub(crate) fn restart_reason(&self) -> Option<&str> {
+        self.kind.strip_prefix(alerts::RESTART_PREFIX)
+    }
 }
 
 impl fmt::Display for Alert {
@@ -76,23 +81,25 @@ pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Ale
         .collect();
     let mut all = Vec::new();
     for board in boards {
-        for index in 0..=u8::MAX {
-            let page = client.query(board, &ServiceMessage::AskAlert { index }, |it| match it {
-                ServiceMessage::Alert { index: of, page } if of == index => {
-                    whole::<AlertPage>(page).ok()
-                }
-                _ => None,
-            })?;
-            let Some((alert, now)) = page.and_then(|it| Some((it.alert?, it.now))) else {
-                break;
-            };
-            all.push(Alert::new(
-                view.board_name(board),
-                client.unix_ms(),
-                &alert,
-                now,
-            ));
-        }
+        all.extend(ask(client, board, &view.board_name(board))?);
+    }
+    Ok(all)
+}
+
+/// The alerts of one board, which has that name.
+pub(super) fn ask(client: &mut Client, board: BoardId, name: &str) -> Result<Vec<Alert>> {
+    let mut all = Vec::new();
+    for index in 0..=u8::MAX {
+        let page = client.query(board, &ServiceMessage::AskAlert { index }, |it| match it {
+            ServiceMessage::Alert { index: of, page } if of == index => {
+                whole::<AlertPage>(page).ok()
+            }
+            _ => None,
+        })?;
+        let Some((alert, now)) = page.and_then(|it| Some((it.alert?, it.now))) else {
+            break;
+        };
+        all.push(Alert::new(name.into(), client.unix_ms(), &alert, now));
     }
     Ok(all)
 }

@@ -2,10 +2,12 @@
 
 use cluster_proto::ids::{BoardId, Incarnation};
 use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::log::PREVIOUS_BOOT;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Client, Code, Result};
+use super::alerts;
+use crate::{Client, Code, Error, Result};
 
 /// A board that answers other requests, and this many times none for its log, has an older release.
 const ATTEMPTS: usize = 3;
@@ -22,6 +24,22 @@ pub struct LogExcerpt {
     /// How many bytes before these lines the board no longer has.
     pub dropped_bytes: u64,
     /// The complete lines, without their line ends.
+    pub lines: Vec<String>,
+}
+
+/// Why a board restarted, and the end of the log that it had before.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct PreviousLog {
+    /// The board's name.
+    pub board: String,
+    /// `panic`, `fault`, `watchdog`, `failed`, `ordered`, `power` or `unknown`.
+    pub reason: String,
+    /// The reason as a sentence.
+    pub text: String,
+    /// How many bytes before these lines were not kept.
+    pub dropped_bytes: u64,
+    /// The lines that have survived, without their line ends. A fault report comes last.
     pub lines: Vec<String>,
 }
 
@@ -90,16 +108,61 @@ pub fn read(client: &mut Client, name: &str) -> Result<LogExcerpt> {
     if excerpt.answers {
         return Ok(excerpt);
     }
+    Err(unreachable(client, name))
+}
+
+/// Returns why a board restarted, and what has survived of its log from before.
+///
+/// # Errors
+/// The name is not a board's, or the board does not answer.
+pub fn read_previous(client: &mut Client, name: &str) -> Result<PreviousLog> {
+    let mut reader = LogReader {
+        start: PREVIOUS_BOOT,
+        ..LogReader::new(client, name)?
+    };
+    let board = client.board_name(reader.board);
+    let alerts = alerts::ask(client, reader.board, &board)?;
+    let mut alerts = alerts.iter();
+    let Some((reason, text)) = alerts.find_map(|it| Some((it.restart_reason()?, &it.text))) else {
+        if client.peers(reader.board)?.is_none() {
+            return Err(unreachable(client, name));
+        }
+        return Ok(PreviousLog {
+            reason: "unknown".into(),
+            text: format!(
+                "{board} knows nothing about its previous boot: it is an emulated board that was switched on, or runs \
+                 an older release"
+            ),
+            board,
+            ..PreviousLog::default()
+        });
+    };
+    let excerpt = reader.read(client)?;
+    if !excerpt.answers || excerpt.restarted {
+        return Err(unreachable(client, name));
+    }
+    Ok(PreviousLog {
+        reason: reason.into(),
+        text: format!("{board} {text}"),
+        board,
+        dropped_bytes: excerpt.dropped_bytes,
+        lines: excerpt.lines,
+    })
+}
+
+fn unreachable(client: &Client, name: &str) -> Error {
     let why = match client.outline.boards.len() {
         1 => "a board that stands alone has its serial console only",
         _ => "it is off or cut off, or was packed with another key; --follow waits for it",
     };
-    Err(Code::Unreachable.error(format!("{name} does not answer: {why}")))
+    Code::Unreachable.error(format!("{name} does not answer: {why}"))
 }
 
 /// Follows one board's log, also across restarts.
 pub struct LogReader {
     board: BoardId,
+    /// The position at which the log begins: zero, or [`PREVIOUS_BOOT`].
+    start: u64,
     cursor: Cursor,
 }
 
@@ -117,13 +180,15 @@ impl LogReader {
         }
         Ok(Self {
             board,
+            start: 0,
             cursor: Cursor::default(),
         })
     }
 
     /// The next chunk; none if the board does not answer at all.
     fn chunk(&mut self, client: &mut Client) -> Result<Option<Chunk>> {
-        let cursor = &self.cursor;
+        self.cursor.position = self.cursor.position.max(self.start);
+        let (cursor, start) = (&self.cursor, self.start);
         let request = ServiceMessage::AskLog {
             from: cursor.position,
         };
@@ -140,7 +205,8 @@ impl LogReader {
                     end,
                     bytes: bytes.to_vec(),
                 })
-                .filter(|chunk| cursor.wants(chunk)),
+                // A late answer may be from the other log.
+                .filter(|chunk| chunk.from & PREVIOUS_BOOT == start && cursor.wants(chunk)),
                 _ => None,
             })?;
             if chunk.is_some() || client.peers(self.board)?.is_none() {

@@ -48,6 +48,20 @@ impl ReportedEvents {
         }
         for alert in alerts::ask_all(client, view)? {
             let board = &alert.board;
+            if let Some(reason) = alert.restart_reason() {
+                let mut text = format!("{board} {}", alert.text);
+                if !matches!(reason, "ordered" | "power" | "unknown") {
+                    text += &format!("; see `hearth board log {board} --previous`");
+                }
+                let key = (board.clone(), text.clone(), alert.raised.on_board.0);
+                let event = EventRecord {
+                    what: "booted".into(),
+                    reason: reason.into(),
+                    ..event(view, board, alert.raised.unix_ms, text)
+                };
+                add(key, event);
+                continue;
+            }
             let raised = ("alert", alert.raised, alert.to_string());
             let cleared = alert.cleared.map(|at| {
                 // The advice behind the colon is no longer needed.
