@@ -322,7 +322,7 @@ fn an_update_replaces_what_boots_and_touches_nothing_else() {
     // Up to the end of their root folders and files, the file systems are those of a new card.
     done(folder, &["--board", "alpha", "-o", "new.img"]);
     let new = File::open(folder.join("new.img")).unwrap();
-    for (first, length) in [(start, 2 << 20), (boot, 4 << 20), (spare, 1 << 20)] {
+    for (first, length) in [(start, 8 << 20), (boot, 4 << 20), (spare, 1 << 20)] {
         assert!(
             read(&card, first, length) == read(&new, first, length),
             "{first}"

@@ -17,6 +17,7 @@
 //! | diagnostics, on top of those | [`screen`] |
 //! | the guests' lifecycle | [`guests`] |
 //! | I/O | [`net`], [`disk`], [`pool`], [`journal`], [`upgrade`], [`replication`], [`volumes`], [`image_archive`] |
+//! | the log on the SD card | [`log_file`] |
 //! | copying running guests | [`stream`], [`migration`], [`protection`], [`tasks`] |
 //! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
 //! | the core loop and all wiring | [`board`] |
@@ -46,6 +47,7 @@ pub mod journal;
 pub mod led;
 pub mod limits;
 pub mod log;
+pub mod log_file;
 pub mod memory;
 pub mod migration;
 pub mod net;

@@ -106,6 +106,7 @@ impl Contents<'_> {
         let choice = BootChoice::Usual(0).sector();
         let choice: Entry<'_> = ("autoboot.txt", Box::new(&choice[..CHOICE_BYTES]));
         let start = fat::make(image, layout.start, "START", self.id ^ 1, [choice])?;
+        let start = fat::add_log_file(image, layout.start, start)?;
         Ok(vec![
             range(layout.start, start),
             range(first, self.write_boot(image, first)?),

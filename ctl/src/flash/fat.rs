@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt as _;
 
-use el2_hyp::volume::{Extent, SECTOR_BYTES};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, log_file};
 use fatfs::{
     Date, DateTime, FatType, FileSystem, FormatVolumeOptions, FsOptions, Time, TimeProvider,
 };
@@ -15,6 +15,12 @@ const CLUSTER_BYTES: u32 = 4 << 10;
 const LARGE: u64 = 300 << 20;
 /// Bytes of a file system's name, filled up with spaces.
 const LABEL_BYTES: usize = 11;
+
+/// What the log file says until a board writes it.
+const NO_LOG_YET: &str = "\
+No board has written its log here yet. A board does so when it has been outside its cluster for 30 s, or after a crash.
+Copy this file as you like. If it is changed or deleted, the board no longer writes it.
+";
 
 /// Every file's date, so that the same files give the same bytes: the first that there is.
 #[derive(Debug)]
@@ -77,6 +83,35 @@ pub fn make<'a>(
             io::copy(&mut bytes, &mut file)?;
             file.flush()?;
         }
+        drop(root);
+        system.unmount()?;
+    }
+    Ok(part.written)
+}
+
+/// Adds the [log file](log_file) to a new file system of which `written` bytes are in use, and returns how many are
+/// then.
+///
+/// # Errors
+/// What the system says.
+pub fn add_log_file(image: &File, extent: Extent, written: u64) -> io::Result<u64> {
+    const FILLER: &str = "filler";
+    let mut part = FileRange::new(image, extent);
+    let free = (part.start + written).next_multiple_of(SECTOR_BYTES);
+    let gap = free.next_multiple_of(log_file::BYTES) - free;
+    let mut contents = vec![0; log_file::BYTES as usize];
+    log_file::blank(&mut contents);
+    contents[..NO_LOG_YET.len()].copy_from_slice(NO_LOG_YET.as_bytes());
+    {
+        let system = FileSystem::new(&mut part, FsOptions::new().time_provider(&FixedTime))?;
+        let root = system.root_dir();
+        // Clusters are handed out in order, so another file has to hold those before the erase block for a moment.
+        io::copy(&mut io::repeat(0).take(gap), &mut root.create_file(FILLER)?)?;
+        let mut file = root.create_file(log_file::NAME)?;
+        file.write_all(&contents)?;
+        file.flush()?;
+        drop(file);
+        root.remove(FILLER)?;
         drop(root);
         system.unmount()?;
     }
@@ -153,5 +188,64 @@ impl Seek for FileRange<'_> {
         };
         self.at = at.ok_or(io::ErrorKind::InvalidInput)?;
         Ok(self.at)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use el2_hyp::volume::log_file::{Progress, Search};
+
+    use super::super::layout::Layout;
+    use super::*;
+
+    /// Where a board would write its log.
+    fn search(card: &File, layout: &Layout) -> Option<Extent> {
+        let mut search = Search::new(layout.bytes / SECTOR_BYTES);
+        loop {
+            let mut bytes = vec![0; (search.wanted.sectors() * SECTOR_BYTES) as usize];
+            let at = search.wanted.first().0 * SECTOR_BYTES;
+            card.read_exact_at(&mut bytes, at).unwrap();
+            match search.advance(&bytes)? {
+                Progress::Searching(next) => search = next,
+                Progress::Found(file) => return Some(file),
+            }
+        }
+    }
+
+    #[test]
+    fn a_board_finds_the_log_file_until_another_computer_replaces_it() {
+        let (card, layout) = (
+            tempfile::tempfile().unwrap(),
+            Layout::new(4 << 30, 1).unwrap(),
+        );
+        card.set_len(layout.bytes).unwrap();
+        card.write_all_at(&layout.record(1), 0).unwrap();
+        let first: Entry<'_> = ("autoboot.txt", Box::new(&b"text"[..]));
+        let written = make(&card, layout.start, "START", 1, [first]).unwrap();
+        assert_eq!(search(&card, &layout), None, "a card of an older release");
+        let written = add_log_file(&card, layout.start, written).unwrap();
+        let file = search(&card, &layout).unwrap();
+        let bytes = [file.first(), file.end()].map(|it| it.0 * SECTOR_BYTES);
+        assert_eq!((bytes, written), ([8 << 20, 12 << 20], 8 << 20));
+
+        card.write_all_at(b"A log", bytes[0]).unwrap();
+        let system = FileSystem::new(FileRange::new(&card, layout.start), FsOptions::new());
+        let (system, mut text) = (system.unwrap(), String::new());
+        let root = system.root_dir();
+        let names = Vec::from_iter(root.iter().map(|it| it.unwrap().file_name()));
+        assert_eq!(names, ["autoboot.txt", log_file::NAME]);
+        let read = root
+            .open_file(log_file::NAME)
+            .unwrap()
+            .read_to_string(&mut text);
+        assert!(read.is_ok() && text.starts_with("A log"));
+        let write = |name, text: &str| root.create_file(name).unwrap().write_all(text.as_bytes());
+        write("notes.txt", "Another file does no harm.").unwrap();
+        assert_eq!(search(&card, &layout), Some(file));
+
+        root.remove(log_file::NAME).unwrap();
+        assert_eq!(search(&card, &layout), None);
+        write(log_file::NAME, &text).unwrap();
+        assert_eq!(search(&card, &layout), None);
     }
 }

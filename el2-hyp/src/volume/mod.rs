@@ -10,11 +10,12 @@
 //! folder `extents`.
 //!
 //! A disk with partitions has volumes in one of them; [`partition`] finds it. [`slots`] are those that a board boots
-//! from.
+//! from. [`log_file`] finds the file in which it leaves its log.
 //!
 //! Nothing here does input or output.
 
 mod extents;
+pub mod log_file;
 pub mod overlay;
 pub mod partition;
 pub mod pieces;

@@ -1,19 +1,25 @@
 //! The board's [`kernel::disk::BoardDisk`] on its physical disk, with the volumes, journal and upgrade that live there.
 
+use core::sync::atomic::Ordering;
+
 use el2_hyp::volume::Label;
 use kernel::convert::Converter;
 use kernel::damage::DamageReports;
 use kernel::disk::{DiskContents, DiskHooks};
 use kernel::journal::DiskJournal;
+use kernel::led::ClusterRole;
+use kernel::log_file::LogFile;
 use kernel::pool::BoardPool;
 use kernel::replication::Replicator;
+use kernel::time::Ticks;
 use kernel::upgrade::{BootControl, Upgrade};
 use kernel::volumes::Volumes;
 use platform::disk::any::AnyDisk;
 use spin::Once;
 
 use crate::devices::Opened;
-use crate::{health, power};
+use crate::hardware::IS_STANDALONE;
+use crate::{console, health, led, power};
 
 pub type BoardDisk = kernel::disk::BoardDisk<AnyDisk>;
 
@@ -22,6 +28,7 @@ pub static POOL: BoardPool = BoardPool::new();
 pub static CONVERTER: Converter = Converter::new();
 pub static DAMAGE: DamageReports = DamageReports::new();
 pub static JOURNAL: DiskJournal<AnyDisk> = DiskJournal::new();
+pub static LOG_FILE: LogFile = LogFile::new();
 pub static REPLICATION: Replicator<AnyDisk> = Replicator::new();
 pub static VOLUMES: Volumes<AnyDisk> = Volumes::new();
 pub static UPGRADE: Upgrade<AnyDisk, Firmware> = Upgrade::new(Firmware);
@@ -45,6 +52,15 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>, on_direct_access: fn(&Label))
     let mut contents = DiskContents::load(&mut device, hooks);
     POOL.install_from(&mut contents);
     DISK.call_once(|| BoardDisk::new(device, contents, hooks));
+}
+
+/// Writes the log file when that is due, and returns when to check next.
+pub fn poll_log_file() -> Ticks {
+    let is_stranded =
+        led::STATUS.role() == ClusterRole::Outside && !IS_STANDALONE.load(Ordering::Relaxed);
+    disk().map_or(Ticks::NEVER, |disk| {
+        LOG_FILE.poll(disk, &console::LOG, is_stranded)
+    })
 }
 
 /// Restarts the board for an upgrade.

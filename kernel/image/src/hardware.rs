@@ -9,6 +9,7 @@ use el2_hyp::host::HostInterrupt;
 use kernel::agent::BoardInfo;
 use kernel::board::{Board, CoreState, Platform};
 use kernel::info;
+use kernel::log_file::LogFile;
 use kernel::restart::Ending;
 use kernel::time::{self, AtomicTicks, Ticks};
 use platform::disk::any::AnyDisk;
@@ -261,6 +262,10 @@ impl Platform for PhysicalCore {
 
     fn poll(&self) {
         power::poll();
+    }
+
+    fn log_file(&self) -> Option<&LogFile> {
+        Some(&disk::LOG_FILE)
     }
 
     fn idle_until(&self, until: Ticks) {

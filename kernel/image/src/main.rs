@@ -199,6 +199,10 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     if let Some((disk, loader)) = disk::disk().zip(tree.loader) {
         disk::UPGRADE.initialise(disk, loader);
     }
+    // Only a Raspberry Pi boots from such a card.
+    if tree.mailbox.is_some() {
+        disk::LOG_FILE.enable();
+    }
     // A device that interrupted before its interrupt was enabled has left its line high. Until that is acknowledged
     // there would be no further edge.
     if let Some(network) = net::network() {

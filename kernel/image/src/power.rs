@@ -20,7 +20,7 @@ use spin::Once;
 
 use crate::boot::MAX_CORES;
 use crate::restart::record;
-use crate::{console, devices, health, led, screen, smp};
+use crate::{console, devices, disk, health, led, screen, smp};
 
 struct Power {
     firmware: Option<Psci>,
@@ -56,7 +56,7 @@ pub fn manager() -> Option<&'static PowerManager<BoardHost>> {
 
 /// Starts the watchdog, if there is one that can be trusted.
 pub fn start_watchdog(tree: &Tree) {
-    // For the LED and the screen.
+    // For the rest of `poll`.
     DUE.store(AT_ONCE, Ordering::Relaxed);
     let Some(manager) = manager() else { return };
     CHECK_AT.store(AT_ONCE, Ordering::Relaxed);
@@ -85,7 +85,7 @@ pub fn next_due() -> Ticks {
     DUE.load(Ordering::Relaxed)
 }
 
-/// Sees to the watchdog, the LED, the temperature and the screen. Core 0 calls when it is due.
+/// Sees to the watchdog, the LED, the temperature, the screen and the log file. Core 0 calls when it is due.
 pub fn poll() {
     if let Some(manager) = manager()
         && CHECK_AT.load(Ordering::Relaxed) <= time::now()
@@ -94,6 +94,7 @@ pub fn poll() {
     }
     let next = led::poll()
         .min(screen::poll())
+        .min(disk::poll_log_file())
         .min(CHECK_AT.load(Ordering::Relaxed));
     DUE.store(next.min(health::poll()), Ordering::Relaxed);
 }

@@ -180,6 +180,11 @@ impl<P: Platform> Core<P> {
                     board.upgrade.restart();
                 }
             }
+            Requester::Board(BoardIo::LogFile) => {
+                if let Some((file, disk)) = self.platform.log_file().zip(board.disk.get()) {
+                    file.complete(disk, board.log, result);
+                }
+            }
             Requester::Board(BoardIo::Upgrade) => board.upgrade.complete(result),
             Requester::Board(BoardIo::VolumeJob) => board.volumes.complete_job_io(result),
             Requester::Board(BoardIo::Checksums) => board.replication.complete_checksum_io(result),

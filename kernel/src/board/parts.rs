@@ -21,6 +21,7 @@ use crate::guests::Guests;
 use crate::journal::DiskJournal;
 use crate::led::StatusLed;
 use crate::limits::{MAX_BOARD_GUESTS, MAX_CORES};
+use crate::log_file::LogFile;
 use crate::migration::Migrations;
 use crate::net::{Network, NicDriver};
 use crate::pool::BoardPool;
@@ -189,6 +190,10 @@ pub trait Platform: BoardInfo + Sized + 'static {
     fn next_due(&self) -> Ticks;
     /// Feeds the hardware watchdog and drives the LED.
     fn poll(&self);
+    /// The file that [`poll`](Self::poll) writes the log to, if it does that.
+    fn log_file(&self) -> Option<&LogFile> {
+        None
+    }
     /// Sleeps until then, and keeps only the hardware watchdog fed. No interrupt works afterwards, so the board must
     /// reboot next.
     fn idle_until(&self, until: Ticks);

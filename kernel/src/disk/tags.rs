@@ -54,6 +54,8 @@ pub enum BoardIo {
     Checksums,
     /// The request to convert the disk to a pool.
     Convert,
+    /// Finding and writing the log file.
+    LogFile,
 }
 
 impl ReplicaIo {
@@ -61,14 +63,16 @@ impl ReplicaIo {
 }
 
 impl BoardIo {
-    /// A conversion needs no slot of its own, since it waits until no volume job runs.
-    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 1;
-    pub(super) const ALL: [Self; 5] = [
+    /// A conversion needs no slot of its own, since it waits until no volume job runs. The log file waits for a
+    /// shared slot.
+    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 2;
+    pub(super) const ALL: [Self; 6] = [
         Self::Journal,
         Self::Upgrade,
         Self::VolumeJob,
         Self::Checksums,
         Self::Convert,
+        Self::LogFile,
     ];
 
     pub(super) fn tag(self) -> Tag {

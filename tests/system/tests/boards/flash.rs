@@ -1,6 +1,7 @@
 //! Cards for the Raspberry Pi 4: what `hearth flash` puts on them, and that a board boots it.
 
 use std::fs;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -48,6 +49,26 @@ fn flash(test: &str, text: &str, board: &[&str]) -> Image {
     assert!(output.status.success(), "{said}");
     assert!(said.contains("Raspberry Pi only"), "no licence: {said}");
     image
+}
+
+/// QEMU has no firmware: it is given what the firmware would load, from the card, with a random seed for this boot.
+fn boot_card(test: &str, image: &Image, machine: Machine, seed: u32) -> Board {
+    let card = SdCard::open(&image.0);
+    let boots = card.boots(false);
+    let config = card.config(boots);
+    let load = |option: &str, bytes: &[u8], file: &str| {
+        let copy = paths::results().join(format!("{test}-{file}"));
+        fs::write(&copy, bytes).expect("a file of the card");
+        [option.to_owned(), shown(&copy)]
+    };
+    let file = |name: &str| card.file(boots, name);
+    let tree = with_seed(&file(&config.device_tree), seed);
+    let mut more = load("-kernel", &file(&config.kernel), &config.kernel).to_vec();
+    more.extend(load("-dtb", &tree, &config.device_tree));
+    more.extend(load("-initrd", &file(&config.initramfs), &config.initramfs));
+    let drive = format!("if=sd,format=raw,file={}", shown(&image.0));
+    more.extend(["-drive".into(), drive]);
+    Board::boot_with(test, machine, None, &more)
 }
 
 #[test]
@@ -117,26 +138,7 @@ fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
     let path = shown(&image.0);
     hearth(&["volume", "create", &path, "data", "--size", "64M"]);
 
-    let card = SdCard::open(&image.0);
-    let boots = card.boots(false);
-    let config = card.config(boots);
-    // QEMU has no firmware: it is given what the firmware would load, from the card.
-    let load = |option: &str, bytes: &[u8], file: &str| {
-        let copy = paths::results().join(format!("{name}-{file}"));
-        fs::write(&copy, bytes).expect("a file of the card");
-        [option.to_owned(), shown(&copy)]
-    };
-    let file = |name: &str| card.file(boots, name);
-    // The firmware draws a random seed for each boot.
-    let boot = |seed: u32| {
-        let tree = with_seed(&file(&config.device_tree), seed);
-        let mut more = load("-kernel", &file(&config.kernel), &config.kernel).to_vec();
-        more.extend(load("-dtb", &tree, &config.device_tree));
-        more.extend(load("-initrd", &file(&config.initramfs), &config.initramfs));
-        more.extend(["-drive".into(), format!("if=sd,format=raw,file={path}")]);
-        Board::boot_with(name, Machine::raspi4b(), None, &more)
-    };
-
+    let boot = |seed| boot_card(name, &image, Machine::raspi4b(), seed);
     let mut killed = boot(1);
     killed.expect("board alpha of cluster tests", LIMIT);
     killed.expect("cluster: this board leads", LIMIT);
@@ -157,6 +159,31 @@ fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
         name,
         "killed after {flushed} files were flushed; then: {line}"
     );
+}
+
+/// The only voter is off. The board's instructions are counted, so its half minute of waiting passes quickly.
+#[test]
+fn a_pi_that_cannot_join_leaves_its_log_on_its_card() {
+    let name = "flash_log";
+    let package = Package::of([Guest::bare_metal("psci", 1)]).on(&["alpha", "beta"]);
+    let image = flash(name, &package.configuration(), &["--board", "beta"]);
+    let log = || String::from_utf8(SdCard::open(&image.0).file(1, "hearth.log")).expect("text");
+    // All that comes before the file: the partition table, and the file system's own structures.
+    let metadata = || {
+        let (mut bytes, card) = (vec![0; 8 << 20], fs::File::open(&image.0));
+        card.and_then(|it| it.read_exact_at(&mut bytes, 0)).unwrap();
+        bytes
+    };
+    assert!(log().starts_with("No board has written its log here yet."));
+    let before = metadata();
+    let mut board = boot_card(name, &image, Machine::raspi4b().counted(), 1);
+    board.expect("hearth.log on the SD card now has this log", LIMIT);
+    drop(board);
+    let log = log();
+    let log = log.trim_end();
+    assert!(log.contains("] board beta of cluster tests\n"), "{log}");
+    assert!(metadata() == before);
+    saw!(name, "{log}");
 }
 
 /// The number at the end of a line.
