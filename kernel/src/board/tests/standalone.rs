@@ -36,7 +36,7 @@ fn an_serror_outside_any_guest_is_reported_and_stops_none() {
     el2_hyp::arch::model::raise_error(0xbf00_0002);
     command(&mut lab, "s");
     let logged = |text| lab.boards[0].logged(text);
-    assert_eq!(logged("SError (ESR 0xbf000002) outside any guest"), 1);
+    assert_eq!(logged("alert Hardware: core 0 got an SError"), 1);
     assert!(lab.boards[0].runs("web"));
     assert_eq!(lab.boots(), 1);
 }
