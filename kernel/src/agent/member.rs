@@ -344,10 +344,12 @@ fn poll_archive(
         board,
         cluster: is_current.then_some(cluster),
         images: &mut turn.state.images,
-        summary: &mut turn.state.archived,
         pool: turn.host.pool(),
         damage: turn.host.damage(),
     });
+    if let Some(summary) = archive.take_summary() {
+        turn.state.archived = summary;
+    }
     for digest in &requests {
         agent.hold_image(now_micros(), digest, turn);
     }

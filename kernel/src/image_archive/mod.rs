@@ -58,8 +58,6 @@ pub struct ArchiveContext<'a> {
     pub cluster: Option<&'a BoardClusterState>,
     /// The images in RAM.
     pub images: &'a mut ImageStore,
-    /// Where the archive leaves its summary.
-    pub summary: &'a mut ArchiveSummary,
     /// The board's pool.
     pub pool: &'a BoardPool,
     /// What scrubs have found in it.
@@ -164,6 +162,7 @@ pub struct ImageArchive {
     /// The index of the cluster state for which nothing is left to do.
     settled_at: Option<Index>,
     paused_until: Micros,
+    new_summary: Option<ArchiveSummary>,
 }
 
 impl ImageArchive {
@@ -173,6 +172,7 @@ impl ImageArchive {
         transfer: None,
         settled_at: None,
         paused_until: Micros(0),
+        new_summary: None,
     };
 
     /// Whether to [`poll`](Self::poll), given the index of the cluster state.
@@ -208,7 +208,7 @@ impl ImageArchive {
             Some(_) => Vec::new(),
             None => {
                 let requests = self.survey(context);
-                *context.summary = self.summary();
+                self.new_summary = Some(self.summary());
                 requests
             }
         };
@@ -217,6 +217,11 @@ impl ImageArchive {
             None => SURVEY_PAUSE,
         });
         requests
+    }
+
+    /// The result of the last survey, once.
+    pub(crate) fn take_summary(&mut self) -> Option<ArchiveSummary> {
+        self.new_summary.take()
     }
 
     fn summary(&self) -> ArchiveSummary {
