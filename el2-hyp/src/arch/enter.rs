@@ -88,8 +88,11 @@ pub unsafe fn enter(frame: &mut Frame) -> Vector {
 /// its syndrome is lost.
 #[inline]
 pub fn take_error() -> Option<u64> {
-    // SAFETY: a barrier.
-    unsafe { instruction!("dsb sy") };
+    // SAFETY: two barriers. Without the second, the core could read ISR_EL1 before the first has completed.
+    unsafe {
+        instruction!("dsb sy");
+        instruction!("isb");
+    }
     regs::error_waits().then(|| {
         // SAFETY: the function changes only EL2's exception registers, which every entry loads from the frame.
         unsafe { hearth_take_error() };

@@ -82,8 +82,12 @@ impl Leak {
         if features[register] >> shift & 15 >= least {
             return standing;
         }
+        let needs_loop = self.call == BRANCH_HISTORY.call
+            && part_of_arm(midr).and_then(history_length).is_some();
         match firmware(self.call) {
             Some(answer::SUCCESS) => Mitigation::Held,
+            // Firmware says that its call is needless wherever the caller can overwrite the history itself.
+            Some(answer::NOT_ON_THIS_CORE) if needs_loop => Mitigation::Open,
             Some(answer::NOT_ON_THIS_CORE | answer::NOT_REQUIRED) => Mitigation::Free,
             _ => Mitigation::Open,
         }
@@ -315,6 +319,14 @@ mod tests {
     }
 
     #[test]
+    fn el2_overwrites_the_history_where_firmware_needs_no_call() {
+        for (midr, turns) in [(A72, 8), (A76, 24)] {
+            let (_, action) = Mitigations::of(midr, [CSV2, 0], |_| Some(1)).with_own(midr);
+            assert_eq!(action, ExitAction::OverwriteHistory(turns));
+        }
+    }
+
+    #[test]
     fn turning_mitigations_off_is_told_to_guests() {
         let off = |midr| Mitigations::of(midr, [0, 0], |_| Some(0)).turned_off();
         assert_eq!(standings(off(A72)), [Open; 3]);
@@ -330,7 +342,7 @@ mod tests {
             calls.map(|call| board.answer(call).unwrap())
         };
         assert_eq!(told(Some(0)), [0, -2, 0]);
-        assert_eq!(told(Some(1)), [1, -2, 1]);
+        assert_eq!(told(Some(1)), [1, -2, -1]);
         assert_eq!(told(None), [-1; 3]);
         let board = Mitigations::of(A72, [0, 0], |_| Some(0));
         assert_eq!(board.answer(0x8000_0000), None);

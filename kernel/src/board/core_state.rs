@@ -23,6 +23,8 @@ pub struct CoreState {
     pub timer_check_at: AtomicTicks,
     /// Set by the platform if the loaded vCPU's virtual timer would not fire by itself.
     pub is_timer_unreliable: AtomicBool,
+    /// Whether it has reported an SError outside any guest.
+    pub(super) has_reported_error: AtomicBool,
     /// The loaded vCPU plus one, or zero.
     loaded: AtomicU32,
     /// The time spent waiting for interrupts, with or without a loaded vCPU.
@@ -48,6 +50,7 @@ impl CoreState {
             is_shared: AtomicBool::new(false),
             timer_check_at: AtomicTicks::new(Ticks::NEVER),
             is_timer_unreliable: AtomicBool::new(false),
+            has_reported_error: AtomicBool::new(false),
             loaded: AtomicU32::new(0),
             idle: Meter::new(),
         }

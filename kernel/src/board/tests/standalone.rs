@@ -33,8 +33,10 @@ fn a_guest_reboots_after_a_reset_or_a_hang_and_stays_off_after_a_power_off() {
 #[test]
 fn an_serror_outside_any_guest_is_reported_and_stops_none() {
     let mut lab = board();
-    el2_hyp::arch::model::raise_error(0xbf00_0002);
-    command(&mut lab, "s");
+    for _ in 0..2 {
+        el2_hyp::arch::model::raise_error(0xbf00_0002);
+        command(&mut lab, "s");
+    }
     let logged = |text| lab.boards[0].logged(text);
     assert_eq!(logged("alert Hardware: core 0 got an SError"), 1);
     assert!(lab.boards[0].runs("web"));

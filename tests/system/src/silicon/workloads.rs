@@ -53,7 +53,11 @@ pub const WORKLOADS: [Workload; 8] = [
 
 impl Run {
     fn boot(&self, machine: Machine, guest: Guest, more: &[String]) -> Board {
-        let package = Package::of([guest]).pack(&self.name);
+        self.boot_package(machine, Package::of([guest]), more)
+    }
+
+    fn boot_package(&self, machine: Machine, package: Package, more: &[String]) -> Board {
+        let package = package.pack(&self.name);
         Board::boot_with(&self.name, machine.gic(2), Some(&package), more).allow(2 * LIMIT)
     }
 
@@ -137,7 +141,9 @@ fn lifecycle(run: &Run) {
 
 fn raspi4b(run: &Run) {
     let plugin = run.arguments(Some(("mailbox", MAILBOX)));
-    let mut board = run.boot(Machine::raspi4b(), counter(), &plugin);
+    // Each exit then turns the MMU off and on, as on a real board.
+    let package = Package::of([counter()]).mitigated();
+    let mut board = run.boot_package(Machine::raspi4b(), package, &plugin);
     ticks(&mut board);
     board.power_off();
 }
