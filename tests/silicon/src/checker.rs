@@ -6,7 +6,7 @@ use crate::cache::DataCache;
 use crate::decode::{Instruction, Operation};
 use crate::devices::RegisterAccess;
 use crate::lines::{LINE_BYTES, Line};
-use crate::machine::{Core, MAX_CORES, Machine, Register, exception_level};
+use crate::machine::{Core, MAX_CORES, Machine, Register, Zeroed, exception_level};
 use crate::options::Options;
 use crate::report::{Place, Report};
 use crate::rules::code::CodeRule;
@@ -210,7 +210,7 @@ impl Checker {
                     bytes: LINE_BYTES,
                     is_store: true,
                 };
-                self.access_memory(core, &access, machine);
+                self.access_memory(core, &access, &Zeroed(machine));
             }
             Operation::InvalidateCodeLine => self.code.invalidate(line),
             Operation::CleanToUnification => self.code.clean(core, line),

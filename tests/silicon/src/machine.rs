@@ -55,6 +55,19 @@ pub trait Machine {
     }
 }
 
+/// The board as it will be after a `DC ZVA`, as far as that line goes. QEMU reports the instruction before it runs.
+pub struct Zeroed<'a, M>(pub &'a M);
+
+impl<M: Machine> Machine for Zeroed<'_, M> {
+    fn register(&self, register: Register) -> u64 {
+        self.0.register(register)
+    }
+
+    fn read(&self, _: u64, bytes: &mut [u8]) {
+        bytes.fill(0);
+    }
+}
+
 /// A board whose registers and aligned words are zero until a test sets them.
 #[cfg(test)]
 #[derive(Default)]

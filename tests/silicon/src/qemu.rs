@@ -22,6 +22,14 @@ struct Array<T> {
     length: c_uint,
 }
 
+/// The beginning of what QEMU tells a plugin about itself.
+#[repr(C)]
+struct Information {
+    target: *const c_char,
+    oldest_version: c_int,
+    version: c_int,
+}
+
 #[repr(C)]
 struct RegisterDescriptor {
     handle: Handle,
@@ -36,6 +44,8 @@ struct Value {
     data: [std::mem::MaybeUninit<u64>; 2],
 }
 
+/// Later versions still load this plugin, but have changed how registers are described and read.
+const NEWEST_KNOWN_VERSION: c_int = 5;
 const NO_REGISTERS: c_int = 0;
 const READS_REGISTERS: c_int = 1;
 const LOADS_AND_STORES: c_int = 3;
@@ -89,14 +99,22 @@ fn plugin() -> MutexGuard<'static, Plugin> {
 /// QEMU's entry into the plugin.
 ///
 /// # Safety
-/// `arguments` points to `count` C strings.
+/// `information` is valid, and `arguments` points to `count` C strings.
 #[unsafe(no_mangle)]
 unsafe extern "C" fn qemu_plugin_install(
     id: u64,
-    _: Handle,
+    information: *const Information,
     count: c_int,
     arguments: *const *const c_char,
 ) -> c_int {
+    // SAFETY: the caller's promise.
+    let version = unsafe { (*information).version };
+    if version > NEWEST_KNOWN_VERSION {
+        eprintln!(
+            "silicon checker: QEMU's plugin interface {version} is too new. Use QEMU 9.2 to 10.2"
+        );
+        return 1;
+    }
     // SAFETY: the caller's promise.
     let argument = |n| unsafe { CStr::from_ptr(*arguments.offset(n)) }.to_string_lossy();
     let arguments: Vec<_> = (0..count as isize).map(argument).collect();

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// Distinct violations that are described for each rule. Further ones are only counted.
+/// Distinct violations that are described for each fault, by the image and by guests. Further ones are only counted.
 const DESCRIBED: usize = 16;
 
 /// A rule, in the order of its number.
@@ -89,7 +89,12 @@ impl Report {
         let tally = &mut self.0[violation.rule as usize];
         tally.violations += 1;
         let is_known = |it: &Violation| it.places == violation.places;
-        if tally.described.len() < DESCRIBED && !tally.described.iter().any(is_known) {
+        let kind = |it: &Violation| (it.fault, it.places[1].1.is_image());
+        let alike = tally
+            .described
+            .iter()
+            .filter(|it| kind(it) == kind(&violation));
+        if !tally.described.iter().any(is_known) && alike.count() < DESCRIBED {
             tally.described.push(violation);
         }
     }

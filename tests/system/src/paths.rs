@@ -103,7 +103,7 @@ fn made(path: &str) -> PathBuf {
     let path = project().join(path);
     assert!(
         path.exists(),
-        "{} is missing: scripts/build makes it",
+        "{} is missing: scripts/build makes it (see its --help)",
         path.display()
     );
     path

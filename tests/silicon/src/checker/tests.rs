@@ -107,6 +107,21 @@ fn a_guest_may_do_the_maintenance_for_code_that_el2_wrote() {
 }
 
 #[test]
+fn zeroing_a_live_stage_2_table_needs_an_invalidation() {
+    let mut scene = Scene::new();
+    scene.run(EL2, "eret dc-zva eret", 0x1000);
+    let faults = scene.checker.report().faults();
+    assert_eq!(faults, ["an entry is changed and not invalidated"]);
+}
+
+#[test]
+fn aes_at_el2_is_reported_without_any_control() {
+    let mut checker = Checker::default();
+    checker.fetch_el2(0x4e28_4820, EL2, EL2);
+    assert_eq!(checker.report().faults().len(), 1);
+}
+
+#[test]
 fn a_control_hides_only_its_own_instruction() {
     let mut checker = Checker::new(Options::parse(["reports=out", "ignore=dc-civac"]).unwrap());
     let seen = [0xd50b_7e20, 0xd50b_7a20].map(|word| checker.fetch_el2(word, EL2, EL2).is_some());

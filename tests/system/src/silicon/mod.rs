@@ -139,7 +139,8 @@ impl Control {
     pub fn run(&self) -> Result<u64, String> {
         let findings = self.workload.run_as(&self.name(), Some(self.argument));
         let violations = findings.of(self.rule).violations;
-        match violations > 0 && self.evidence.iter().all(|it| findings.text.contains(it)) {
+        let described = findings.described_by(self.rule);
+        match violations > 0 && self.evidence.iter().all(|it| described.contains(it)) {
             true => Ok(violations),
             false => Err(format!("{} is not caught:\n{}", self.name(), findings.text)),
         }
@@ -177,6 +178,13 @@ impl Findings {
             tally.violations += next();
         }
         tally
+    }
+
+    /// The lines in which one rule describes its violations.
+    fn described_by(&self, rule: &str) -> String {
+        let text = format!("\n{}", self.text);
+        let sections = text.split("\nrule ");
+        sections.filter(|it| it.starts_with(rule)).collect()
     }
 
     /// The violations of all rules.
