@@ -1,5 +1,7 @@
 //! Dispatches to the driver that the device tree calls for, without `dyn`.
 
+use core::task::Poll;
+
 use super::sd::{SdCard, SdError};
 use super::virtio::VirtioDisk;
 use super::{
@@ -102,6 +104,10 @@ impl Disk for AnyDisk {
 
     fn listen(&mut self) -> Result<bool, Fault> {
         either!(self, it => it.listen())
+    }
+
+    fn reconnect(&mut self) -> Poll<bool> {
+        either!(self, it => it.reconnect())
     }
 
     fn suppress(&mut self) {

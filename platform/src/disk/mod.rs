@@ -18,6 +18,7 @@ mod tests;
 pub mod virtio;
 
 use core::fmt;
+use core::task::Poll;
 
 pub use crate::virtio::Interrupts;
 use crate::virtio::queue;
@@ -70,7 +71,7 @@ pub enum SubmitError {
     Broken(Fault),
 }
 
-/// Why a driver has given up on its disk for good.
+/// Why a driver has given up on its disk. That lasts until [`Disk::reconnect`] succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// The device has violated the virtqueue rules.
@@ -176,6 +177,12 @@ pub trait Disk {
     /// # Errors
     /// [`Fault`]: the driver has given up on the disk.
     fn listen(&mut self) -> Result<bool, Fault>;
+
+    /// Takes a short step to find a disk again after a [`Fault`]. Call it every few milliseconds while it is pending.
+    /// True means that a disk takes requests. It may be another one, and may have lost what was not flushed.
+    fn reconnect(&mut self) -> Poll<bool> {
+        Poll::Ready(self.listen().is_ok())
+    }
 
     /// Disables the completion interrupt.
     fn suppress(&mut self);

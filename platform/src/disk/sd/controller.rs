@@ -31,6 +31,8 @@ const LEAST_VERSION: u32 = 2;
 const SLOW_HZ: u32 = 400_000;
 /// So many clocks.
 const CLOCKS_BETWEEN_WRITES: u32 = 4;
+/// The pause after each write until the clock is set, microseconds.
+const FIRST_PAUSE_US: u64 = 10;
 
 /// A word of registers.
 pub type RegisterWord<R> = LocalRegisterCopy<u32, R>;
@@ -103,15 +105,22 @@ impl<H: Host> Controller<H> {
         let mut controller = Self {
             host,
             base_hz,
-            pause: 10,
+            pause: FIRST_PAUSE_US,
             voltage,
         };
-        controller.reset(CLOCK::RESET_ALL::SET)?;
-        controller.set_bus(false, false);
-        controller.set_clock(hz)?;
-        controller.write(offset::SIGNALLED, 0);
-        controller.write(offset::NOTED, NOTED);
+        controller.restart(hz)?;
         Ok(controller)
+    }
+
+    /// Does that again, for a card that has to be identified again.
+    pub fn restart(&mut self, hz: u32) -> Result<(), ControllerError> {
+        self.pause = FIRST_PAUSE_US;
+        self.reset(CLOCK::RESET_ALL::SET)?;
+        self.set_bus(false, false);
+        self.set_clock(hz)?;
+        self.write(offset::SIGNALLED, 0);
+        self.write(offset::NOTED, NOTED);
+        Ok(())
     }
 
     /// The board below.

@@ -13,8 +13,6 @@ use crate::device::Host;
 pub const IDENTIFY_HZ: u32 = 400_000;
 const DEFAULT_HZ: u32 = 25_000_000;
 const HIGH_SPEED_HZ: u32 = 50_000_000;
-/// A card that fails is not slowed down further than this.
-pub const SLOWEST_HZ: u32 = 12_500_000;
 
 /// Supply and clock before the first command, microseconds.
 const POWER_UP_US: u64 = 2_000;
@@ -147,17 +145,60 @@ impl Identity {
     }
 }
 
-/// Brings up the card behind a controller that was just started.
+/// Brings up the card behind a controller that was just started, in steps of a few milliseconds at most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identification {
+    started_at: u64,
+    /// Whether the card has answered CMD8, once that has been sent.
+    knows_condition: Option<bool>,
+}
+
+impl Identification {
+    /// For a card that has just got its power.
+    pub fn new<H: Host>(controller: &Controller<H>) -> Self {
+        Self {
+            started_at: controller.host().now(),
+            knows_condition: None,
+        }
+    }
+
+    /// Takes the next step. Returns `None` until the card is ready.
+    pub fn step<H: Host>(
+        &mut self,
+        controller: &mut Controller<H>,
+    ) -> Result<Option<Identity>, IdentifyError> {
+        let elapsed = controller.host().now() - self.started_at;
+        if elapsed < POWER_UP_US {
+            return Ok(None);
+        }
+        let knows_condition = *self.knows_condition.get_or_insert_with(|| {
+            // There is no answer to fail.
+            let _ = controller.command(0, 0, ResponseKind::None);
+            let answer = controller.command(8, CONDITION, ResponseKind::Short);
+            answer.is_ok_and(|it| it[0] & 0xfff == CONDITION)
+        });
+        match is_awake(controller, knows_condition)? {
+            true => select(controller).map(Some),
+            false if elapsed > READY_US => Err(IdentifyError::NotReady),
+            false => Ok(None),
+        }
+    }
+}
+
+/// Takes all steps of an [`Identification`], and waits in between.
 pub fn identify<H: Host>(controller: &mut Controller<H>) -> Result<Identity, IdentifyError> {
-    controller.wait(POWER_UP_US);
+    let mut identification = Identification::new(controller);
+    loop {
+        controller.wait(READY_STEP_US);
+        if let Some(identity) = identification.step(controller)? {
+            return Ok(identity);
+        }
+    }
+}
+
+/// Gives a card that is awake its address, and the widest and fastest bus that it takes.
+fn select<H: Host>(controller: &mut Controller<H>) -> Result<Identity, IdentifyError> {
     let silent = |index| move |_: CommandError| IdentifyError::Silent(index);
-    // There is no answer to fail.
-    let _ = controller.command(0, 0, ResponseKind::None);
-    let knows_condition = controller.command(8, CONDITION, ResponseKind::Short);
-    wake(
-        controller,
-        knows_condition.is_ok_and(|it| it[0] & 0xfff == CONDITION),
-    )?;
     let cid = controller
         .command(2, 0, ResponseKind::Long)
         .map_err(silent(2))?;
@@ -198,27 +239,21 @@ pub fn identify<H: Host>(controller: &mut Controller<H>) -> Result<Identity, Ide
     })
 }
 
-/// Has the card begin, and waits until it has.
-fn wake<H: Host>(controller: &Controller<H>, knows_condition: bool) -> Result<(), IdentifyError> {
-    let end = controller.host().now() + READY_US;
-    loop {
-        let wished = if knows_condition {
-            WISHED
-        } else {
-            WISHED & !IN_BLOCKS
-        };
-        let answer = application_with(controller, 0, 41, wished, ResponseKind::Plain);
-        let condition = answer.map_err(|_| IdentifyError::Absent)?;
-        if condition[0] & READY != 0 {
-            return match condition[0] & IN_BLOCKS {
-                0 => Err(IdentifyError::Small),
-                _ => Ok(()),
-            };
-        }
-        if controller.host().now() > end {
-            return Err(IdentifyError::NotReady);
-        }
-        controller.wait(READY_STEP_US);
+/// Has the card begin, and returns true if it has.
+fn is_awake<H: Host>(
+    controller: &Controller<H>,
+    knows_condition: bool,
+) -> Result<bool, IdentifyError> {
+    let wished = if knows_condition {
+        WISHED
+    } else {
+        WISHED & !IN_BLOCKS
+    };
+    let answer = application_with(controller, 0, 41, wished, ResponseKind::Plain);
+    let [condition, ..] = answer.map_err(|_| IdentifyError::Absent)?;
+    match condition & (READY | IN_BLOCKS) {
+        READY => Err(IdentifyError::Small),
+        bits => Ok(bits & READY != 0),
     }
 }
 

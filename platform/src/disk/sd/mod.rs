@@ -9,11 +9,12 @@
 //! and has reported no error in any answer on the way. A card has no cache unless it is told to have one, which this
 //! driver does not, so no flush is needed: what has completed is as safe as the card's maker promises, and no safer.
 //!
-//! **Errors.** A command that fails is stopped and tried again, three times, the last time at half the clock. A card
-//! that does not answer any more is gone, and is not looked for again: another one could be in its place.
-//! [`SdCard::trouble`] has what is worth telling.
+//! **Errors.** A command that fails is stopped and sent again when the card is ready; `retry` says how often, and at
+//! which clock. A card that does not answer any more, or stays busy for [`STALL_TIMEOUT_US`], is gone until
+//! [`Disk::reconnect`] finds one. [`SdCard::take_error`] has what is worth telling.
 //!
-//! Read [`registers`] and [`controller`] first, then [`identify`], [`requests`], [`data`], [`steps`] and this file.
+//! Read [`registers`] and [`controller`] first, then [`identify`], [`requests`], [`data`], [`retry`], [`steps`] and
+//! this file.
 //!
 //! Source: SD Specifications, Part A2, SD Host Controller Simplified Specification 3.00.
 
@@ -23,9 +24,12 @@ mod error;
 mod identify;
 mod registers;
 mod requests;
+mod retry;
 mod steps;
 #[cfg(test)]
 mod tests;
+
+use core::task::Poll;
 
 use super::{
     Disk, Failure, Fault, Flush, Interrupts, Operation, SECTOR_BYTES, Sector, Segment, SubmitError,
@@ -37,8 +41,10 @@ use crate::tree::DmaWindow;
 use controller::Controller;
 use data::{Direction, Dma, DmaMemory};
 pub use error::SdError;
+use identify::Identification;
 pub use identify::{IdentifyError, Identity};
 use requests::Requests;
+use retry::Retries;
 
 /// Requests that a card has at a time.
 pub const SLOTS: usize = 16;
@@ -46,6 +52,9 @@ pub const SLOTS: usize = 16;
 pub const MOST_SEGMENTS: usize = 32;
 /// How much memory a card needs, pages. The controller has to reach it.
 pub const PAGES: usize = size_of::<DmaMemory>().div_ceil(PAGE_BYTES);
+
+/// How long a card may stall, in microseconds. The standard allows 500 ms, but a worn card collects garbage for seconds.
+pub const STALL_TIMEOUT_US: u64 = 10_000_000;
 
 /// A request that has ended, and how.
 type Completion = (Tag, Result<(), Failure>);
@@ -71,6 +80,14 @@ enum Step {
     },
 }
 
+/// Whether there is a card that takes requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Link {
+    Up,
+    Gone,
+    Identifying(Identification),
+}
+
 /// An SD card.
 pub struct SdCard<H = BoardHost> {
     controller: Controller<H>,
@@ -82,7 +99,8 @@ pub struct SdCard<H = BoardHost> {
     look_at: u64,
     last_error: Option<SdError>,
     troubles: u32,
-    gone: bool,
+    retries: Retries,
+    link: Link,
 }
 
 /// Brings up a controller and its card. The controller reaches memory through `window`, if it does at all; `pages`
@@ -116,7 +134,8 @@ pub fn open<H: Host>(
         look_at: u64::MAX,
         last_error: None,
         troubles: 0,
-        gone: false,
+        retries: Retries::new(identity.hz),
+        link: Link::Up,
     };
     card.signal(true);
     Ok(card)
@@ -188,7 +207,7 @@ impl<H: Host> Disk for SdCard<H> {
         if operation == Operation::Write && self.identity.read_only {
             return Err(SubmitError::ReadOnly);
         }
-        if self.gone {
+        if self.link != Link::Up {
             return Err(SubmitError::Broken(Fault::Gone));
         }
         self.requests
@@ -196,14 +215,14 @@ impl<H: Host> Disk for SdCard<H> {
     }
 
     fn flush(&mut self, _: Tag) -> Result<Flush, SubmitError> {
-        match self.gone {
-            true => Err(SubmitError::Broken(Fault::Gone)),
-            false => Ok(Flush::Needless),
+        match self.link {
+            Link::Up => Ok(Flush::Needless),
+            _ => Err(SubmitError::Broken(Fault::Gone)),
         }
     }
 
     fn kick(&mut self) {
-        if self.step == Step::Idle && !self.gone {
+        if self.step == Step::Idle && self.link == Link::Up {
             self.begin();
         }
     }
@@ -213,7 +232,7 @@ impl<H: Host> Disk for SdCard<H> {
         budget: usize,
         mut done: impl FnMut(Tag, Result<(), Failure>),
     ) -> Result<usize, Fault> {
-        if self.gone {
+        if self.link != Link::Up {
             return Err(Fault::Gone);
         }
         for count in 0..budget {
@@ -226,12 +245,38 @@ impl<H: Host> Disk for SdCard<H> {
     }
 
     fn listen(&mut self) -> Result<bool, Fault> {
-        if self.gone {
+        if self.link != Link::Up {
             return Err(Fault::Gone);
         }
         // What has come meanwhile raises the line as soon as it may.
         self.signal(true);
         Ok(false)
+    }
+
+    #[cold]
+    fn reconnect(&mut self) -> Poll<bool> {
+        match &mut self.link {
+            Link::Up => {}
+            Link::Gone if self.controller.restart(identify::IDENTIFY_HZ).is_err() => {}
+            Link::Gone => self.link = Link::Identifying(Identification::new(&self.controller)),
+            Link::Identifying(identification) => match identification.step(&mut self.controller) {
+                Ok(None) => {}
+                Ok(Some(identity)) => {
+                    (self.identity, self.retries) = (identity, Retries::new(identity.hz));
+                    self.link = Link::Up;
+                    self.controller.write(registers::offset::EVENTS, !0);
+                    self.signal(true);
+                }
+                Err(_) => {
+                    self.controller.stop();
+                    self.link = Link::Gone;
+                }
+            },
+        }
+        match self.link {
+            Link::Identifying(_) => Poll::Pending,
+            link => Poll::Ready(link == Link::Up),
+        }
     }
 
     fn suppress(&mut self) {

@@ -15,7 +15,6 @@ pub struct Request {
     pub sectors: u64,
     /// Sectors that are done.
     pub done: u64,
-    pub failures: u32,
     pub data: Vec<Segment, MOST_SEGMENTS>,
 }
 
@@ -26,7 +25,6 @@ impl Request {
         first: 0,
         sectors: 0,
         done: 0,
-        failures: 0,
         data: Vec::new(),
     };
 }
@@ -72,6 +70,11 @@ impl Requests {
         }
     }
 
+    /// Forgets all of them.
+    pub fn clear(&mut self) {
+        self.count = 0;
+    }
+
     /// Adds one behind the others: so many `sectors` from `first` on, whose memory is `data`.
     pub fn push_back(
         &mut self,
@@ -89,7 +92,7 @@ impl Requests {
         copied.map_err(|_| SubmitError::Shape)?;
         (place.tag, place.operation) = (tag, operation);
         (place.first, place.sectors) = (first, sectors);
-        (place.done, place.failures) = (0, 0);
+        place.done = 0;
         self.count += 1;
         Ok(())
     }

@@ -5,26 +5,22 @@ use tock_registers::fields::FieldValue;
 use super::controller::{DATA_TIMEOUT_MS, ResponseKind};
 use super::data::{self, Direction};
 use super::registers::{BLOCK, COMMAND, ERRORS, EVENTS, offset};
-use super::{Completion, SdCard, SdError, Step, identify};
+use super::retry::TIMED_OUT;
+use super::{Completion, Link, STALL_TIMEOUT_US, SdCard, SdError, Step};
 use crate::device::Host;
 use crate::disk::{Failure, Fault, Operation, SECTOR_BYTES, Sector};
 
-/// How often a command is tried.
-const TRIES: u32 = 3;
 /// How often a card is asked how it is, before it is given up.
 const QUESTIONS: u32 = 3;
 /// Blocks that a core moves before it looks for other work, where there is no DMA.
 const BLOCKS_AT_ONCE: u32 = 16;
-/// A card is busy for at most this (section 4.6.2.2), and then some, microseconds.
-const BUSY_US: u64 = 1_000_000;
 /// How soon a busy card is asked again, microseconds.
 const ASK_AGAIN_US: u64 = 200;
+/// During a stall that pause grows to the stall's length divided by this, so that the core is left to other work.
+const STALL_PER_PAUSE: u64 = 256;
 /// A command of which nothing is heard for so long has failed, microseconds. The controller's own limit is shorter.
 const SILENCE_US: u64 = 5_000_000;
 const _: () = assert!(2 * DATA_TIMEOUT_MS * 1_000 < SILENCE_US);
-
-/// What is reported of a command that the driver, not the controller, has stopped waiting for.
-const TIMED_OUT: u32 = EVENTS::DATA_TIMEOUT::SET.value;
 
 /// The card's status in an answer (section 4.10.1): errors, the state, whether it takes data.
 const CARD_ERRORS: u32 = 0xfdf9_0008;
@@ -50,6 +46,9 @@ impl<H: Host> SdCard<H> {
     pub(super) fn begin(&mut self) {
         // What the last one has left behind would raise the interrupt for ever.
         self.controller.write(offset::EVENTS, !0);
+        if self.retries.hz() != self.identity.hz {
+            self.change_clock();
+        }
         let Some(request) = self.requests.front() else {
             self.step = Step::Idle;
             self.look_at = u64::MAX;
@@ -83,8 +82,9 @@ impl<H: Host> SdCard<H> {
         let index = if writes { 25 } else { 18 };
         self.controller
             .send(index, first, ResponseKind::Short, mode);
-        self.step = Step::Data { sectors, way };
-        self.look_at = self.controller.host().now() + SILENCE_US;
+        let now = self.controller.host().now();
+        self.retries.note_attempt(now);
+        (self.step, self.look_at) = (Step::Data { sectors, way }, now + SILENCE_US);
     }
 
     /// Asks the card for its status (CMD13); the interrupt says that it has answered.
@@ -141,12 +141,8 @@ impl<H: Host> SdCard<H> {
                     // Reading the status clears its errors, so each answer counts, also that of a busy card.
                     if sectors > 0 && self.has_errors(status, sectors) {
                         return self.repair(0);
-                    } else if !ready && now - since < BUSY_US {
-                        self.step = Step::Rest { sectors, since };
-                        self.look_at = now + ASK_AGAIN_US;
-                        return Ok(None);
                     } else if !ready {
-                        return self.repair(TIMED_OUT);
+                        return self.rest(sectors, since, now).map(|()| None);
                     } else if let Some(ended) = self.advance(sectors) {
                         return Ok(Some(ended));
                     }
@@ -235,7 +231,8 @@ impl<H: Host> SdCard<H> {
     /// So many more sectors of the first request are done. Begins what comes next.
     fn advance(&mut self, sectors: u64) -> Option<Completion> {
         let mut ended = None;
-        if let Some(request) = self.requests.front_mut() {
+        if let Some(request) = self.requests.front_mut().filter(|_| sectors > 0) {
+            self.retries.note_success();
             request.done += sectors;
             if request.done == request.sectors {
                 ended = Some((request.tag, Ok(())));
@@ -246,11 +243,23 @@ impl<H: Host> SdCard<H> {
         ended
     }
 
+    /// Leaves a card that has been busy `since` then alone for a moment. One that stays busy takes no other command.
+    fn rest(&mut self, sectors: u64, since: u64, now: u64) -> Result<(), Fault> {
+        if now - since >= STALL_TIMEOUT_US {
+            return Err(self.disconnect());
+        }
+        self.step = Step::Rest { sectors, since };
+        self.look_at = now + ASK_AGAIN_US.max((now - since) / STALL_PER_PAUSE);
+        Ok(())
+    }
+
     /// A command has failed: stops it, and sees whether the card is still there.
+    #[cold]
     fn repair(&mut self, events: u32) -> Result<Option<Completion>, Fault> {
         let reset = self.controller.reset_lines().is_ok();
-        // A card that has stopped already does not answer this.
-        let _ = self.controller.command(12, 0, ResponseKind::Busy);
+        // A card that has stopped already does not answer this. The controller is not asked to wait while the card is
+        // busy, since it would report a timeout of its own in the middle of the questions that follow.
+        let _ = self.controller.command(12, 0, ResponseKind::Short);
         let address = self.identity.address;
         let answers = |_| {
             self.controller
@@ -258,42 +267,47 @@ impl<H: Host> SdCard<H> {
                 .is_ok()
         };
         if !reset || !(0..QUESTIONS).any(answers) {
-            self.gone = true;
-            self.look_at = u64::MAX;
-            // So that it leaves memory alone.
-            self.controller.stop();
-            return Err(Fault::Gone);
+            return Err(self.disconnect());
         }
-        let Some(request) = self.requests.front_mut() else {
-            self.begin();
-            return Ok(None);
-        };
-        request.failures += 1;
-        let lost = request.failures == TRIES;
-        self.troubles += 1;
-        self.last_error = Some(SdError {
-            operation: request.operation,
-            sector: Sector(request.first + request.done),
-            events: events & ERRORS,
-            lost,
-            count: self.troubles,
-        });
-        let ended = lost.then_some((request.tag, Err(Failure::Medium)));
-        if lost {
-            self.requests.pop_front();
-        } else if request.failures == TRIES - 1 {
-            self.slow_down();
+        let now = self.controller.host().now();
+        if let Step::Busy { sectors: 0, since } = self.step {
+            // Only a question has failed. The attempt before it has been counted.
+            return self.rest(0, since, now).map(|()| None);
+        }
+        let mut ended = None;
+        if let Some(request) = self.requests.front() {
+            let lost = self.retries.note_failure(events, now);
+            self.troubles += 1;
+            self.last_error = Some(SdError {
+                operation: request.operation,
+                sector: Sector(request.first + request.done),
+                events: events & ERRORS,
+                lost,
+                count: self.troubles,
+            });
+            if lost {
+                ended = Some((request.tag, Err(Failure::Medium)));
+                self.requests.pop_front();
+            }
         }
         // It may be busy with what it has got.
-        self.ask(0, self.controller.host().now());
+        self.ask(0, now);
         Ok(ended)
     }
 
-    /// Some cards, or their contacts, do not stand the fastest clock.
-    fn slow_down(&mut self) {
-        let half = self.identity.hz / 2;
-        if half >= identify::SLOWEST_HZ && self.controller.set_clock(half).is_ok() {
-            self.identity.hz = half;
-        }
+    /// Gives the card up, and stops the controller so that it leaves memory alone.
+    #[cold]
+    fn disconnect(&mut self) -> Fault {
+        (self.link, self.step, self.look_at) = (Link::Gone, Step::Idle, u64::MAX);
+        self.requests.clear();
+        self.controller.stop();
+        Fault::Gone
+    }
+
+    /// Call it between two commands. If the clock does not settle, the next command fails.
+    #[cold]
+    fn change_clock(&mut self) {
+        self.identity.hz = self.retries.hz();
+        let _ = self.controller.set_clock(self.identity.hz);
     }
 }

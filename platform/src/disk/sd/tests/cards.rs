@@ -16,6 +16,10 @@ pub enum Fate {
     Loses { bits: u32, busy: u32 },
     /// The card sends or takes no data, until the controller's own timeout ends.
     Stalls,
+    /// The card collects garbage for so many microseconds. It is busy during a write, and sends no data for a read.
+    Collects(u64),
+    /// The same behind a write that goes through.
+    CollectsAfter(u64),
     /// It goes through, and the card is busy for so many questions.
     Busy(u32),
     /// It goes through, when the controller had just given up waiting.

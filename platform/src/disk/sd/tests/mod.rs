@@ -2,6 +2,7 @@
 
 mod cards;
 mod model;
+mod stalls;
 
 use super::data::{BUFFER_SECTORS, MOST_SECTORS, segments};
 use super::registers::EVENTS;
@@ -64,7 +65,7 @@ fn run(
     unsafe { card.submit(Tag(first), operation, Sector(first), data) }.unwrap();
     card.kick();
     let mut ended = None;
-    for _ in 0..1000 {
+    for _ in 0..20_000 {
         card.suppress();
         card.completions(SLOTS, |tag, outcome| {
             assert_eq!(tag, Tag(first));
@@ -222,8 +223,8 @@ fn a_command_that_fails_is_tried_again_and_told() {
         let lost = run(&mut card, Operation::Read, 64, &data);
         assert_eq!(lost, Ok(Err(Failure::Medium)));
         assert!(card.take_error().is_some_and(|it| it.lost && it.count == 4));
-        assert_eq!(model.hz(), 25_000_000);
         assert_eq!(run(&mut card, Operation::Read, 64, &data), Ok(Ok(())));
+        assert_eq!(model.hz(), 25_000_000);
         assert!(look(&data) == written);
     }
 }

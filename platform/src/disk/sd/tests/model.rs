@@ -39,6 +39,10 @@ struct State {
     sectors: HashMap<u64, Vec<u8>>,
     application: bool,
     busy: u32,
+    /// Until when the card is busy, and until when it sends no data.
+    busy_until: u64,
+    mute_until: u64,
+    questions: u32,
     /// Error bits for the card's next status; reading clears them.
     errors: u32,
     /// Whether the card keeps what the current command writes.
@@ -88,6 +92,9 @@ impl Model {
                 sectors: HashMap::new(),
                 application: false,
                 busy: 0,
+                busy_until: 0,
+                mute_until: 0,
+                questions: 0,
                 errors: 0,
                 keeps: true,
                 times_out_at: None,
@@ -151,6 +158,16 @@ impl Model {
         }
     }
 
+    /// Puts a card into the slot.
+    pub fn insert(&self, card: Card) {
+        self.state.borrow_mut().card = Some(card);
+    }
+
+    /// How often the card was asked for its status.
+    pub fn questions(&self) -> u32 {
+        self.state.borrow().questions
+    }
+
     /// The card's clock, Hz.
     pub fn hz(&self) -> u32 {
         self.state.borrow().hz
@@ -180,7 +197,7 @@ impl State {
 
     /// The card's status: in the transfer state, or programming, with the errors since it was read last.
     fn status(&mut self) -> u32 {
-        let state = if self.busy > 0 {
+        let state = if self.busy > 0 || self.now < self.busy_until {
             7 << 9
         } else {
             4 << 9 | 1 << 8
@@ -223,7 +240,10 @@ impl State {
             return;
         };
         match (index, application) {
-            (0, _) => self.raise(EVENTS::COMMAND_DONE::SET.value),
+            (0, _) => {
+                self.busy_until = 0;
+                self.raise(EVENTS::COMMAND_DONE::SET.value);
+            }
             (8, _) => self.answer([argument, 0, 0, 0]),
             (55, _) => {
                 self.application = true;
@@ -263,12 +283,19 @@ impl State {
                 self.answer_status();
                 self.port(true, 0, 1, block, true);
             }
+            (12, _) if self.now < self.busy_until => {
+                if command.matches_all(COMMAND::RESPONSE::Busy) {
+                    self.times_out_at = Some(self.now + self.data_timeout());
+                }
+                self.answer_status();
+            }
             // Only in the middle of a transfer.
             (12, _) => self.raise(EVENTS::COMMAND_TIMEOUT::SET.value),
             (13, _) => {
                 assert_eq!(argument, ADDRESS);
                 self.answer_status();
                 self.busy = self.busy.saturating_sub(1);
+                self.questions += 1;
             }
             (18, _) => self.transfer(command, argument.into(), true),
             (25, _) => self.transfer(command, argument.into(), false),
@@ -282,7 +309,10 @@ impl State {
         sector: u64,
         reads: bool,
     ) {
-        assert_eq!(self.busy, 0, "the card is busy");
+        assert!(
+            self.busy == 0 && self.now >= self.busy_until,
+            "the card is busy"
+        );
         assert_eq!(command.is_set(COMMAND::READ), reads);
         let whole = COMMAND::DATA::SET + COMMAND::MULTIPLE::SET + COMMAND::COUNTED::SET;
         assert!(command.matches_all(whole + COMMAND::STOPS::SET));
@@ -290,7 +320,10 @@ impl State {
             LocalRegisterCopy::new(self.word(offset::BLOCK));
         assert_eq!(block.read(BLOCK::SIZE), 512);
         let count = block.read(BLOCK::COUNT);
-        let fate = self.fates.pop_front().unwrap_or(Fate::Good);
+        let fate = match self.now + self.data_timeout() < self.mute_until {
+            true => Fate::Stalls,
+            false => self.fates.pop_front().unwrap_or(Fate::Good),
+        };
         let mut started = self.status();
         let mut stopped = self.status();
         self.keeps = !matches!(fate, Fate::Refuses(_) | Fate::Loses { .. });
@@ -301,7 +334,13 @@ impl State {
             Fate::Complains(bits) => stopped |= bits,
             Fate::Refuses(bits) => started |= bits,
             Fate::Loses { bits, busy } => (self.errors, self.busy) = (bits, busy),
-            Fate::Stalls => {
+            Fate::CollectsAfter(us) => self.busy_until = self.now + us,
+            Fate::Stalls | Fate::Collects(_) => {
+                match fate {
+                    Fate::Collects(us) if reads => self.mute_until = self.now + us,
+                    Fate::Collects(us) => self.busy_until = self.now + us,
+                    _ => {}
+                }
                 self.times_out_at = Some(self.now + self.data_timeout());
                 return;
             }
