@@ -135,6 +135,13 @@ pub const JOURNAL_GROWTH: u32 = 296;
 /// Commands that a board that is not the leader keeps on their way at once.
 pub const FORWARDS: usize = 8;
 
+/// The longest stall of a disk that has no effect but a delay. A worn SD card collects garbage for this long.
+pub const DISK_STALL: Span = Span::millis(8_000);
+/// How long one step on a disk is waited for: a stall, and the commands that have queued up behind it.
+pub const DISK_TIMEOUT: Span = Span(DISK_STALL.0 + Span::millis(2_000).0);
+/// A wait for several steps, each of which may meet a stall of its own, takes at most this many timeouts.
+pub const STALLS_IN_A_ROW: u64 = 3;
+
 /// Between two heartbeats.
 pub const HEARTBEAT: Span = Span::millis(50);
 /// How long a lease runs from the sending of a promised heartbeat.

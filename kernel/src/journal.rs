@@ -23,7 +23,9 @@ use el2_hyp::volume::Sector;
 use el2_hyp::volume::table::JOURNAL_SECTORS;
 use platform::disk::{Flush, Operation, SubmitError};
 
-use crate::disk::{BoardDisk, BoardIo, BootError, DiskDriver, DmaBuffer, IoResult};
+use crate::disk::{
+    BoardDisk, BoardIo, BootError, DiskDriver, DmaBuffer, HANG_TIMEOUT_US, IoResult,
+};
 use crate::time::{self, Ticks};
 use crate::{random, warn};
 
@@ -32,8 +34,6 @@ const _: () = assert!(storage::label::JOURNAL_AREA_BYTES >= LARGE_AREA_BYTES as 
 
 /// The journal is given up after this many failed attempts to make the same sectors durable.
 const MAX_FAILURES: u32 = 3;
-/// The journal is given up if a request takes longer than this.
-const TIMEOUT_US: u64 = 30_000_000;
 
 /// The board's journal. It does nothing before it is [opened](Self::open).
 pub struct DiskJournal<D: 'static>(Mutex<Option<OpenJournal<D>>>);
@@ -240,7 +240,7 @@ impl<D: DiskDriver> OpenJournal<D> {
                 Step::Writing(_) | Step::Flushing(_) | Step::Lost { .. } => return,
             };
             match next {
-                Ok(step) => (self.step, self.deadline) = (step, time::after_us(TIMEOUT_US)),
+                Ok(step) => (self.step, self.deadline) = (step, time::after_us(HANG_TIMEOUT_US)),
                 // The next completion frees a slot and polls again.
                 Err(SubmitError::Full) => return,
                 Err(_) => return self.give_up(&"the disk refuses the request"),

@@ -58,8 +58,10 @@ use repairs::Repairs;
 use twin::TwinDetector;
 use upgrade_lock::UpgradeLock;
 
-/// How long a start waits without progress for an image, for a tool's upload, or for a busy host.
+/// How long a start waits without progress for an image, or for a tool's upload.
 const START_TIMEOUT: Span = Span::millis(5_000);
+/// How long a start waits for a busy host. The guest that it replaces may be waiting for its last disk requests.
+const BUSY_TIMEOUT: Span = Span(crate::limits::DISK_TIMEOUT.0 + START_TIMEOUT.0);
 /// The delay before a start is retried that the host answered with `Busy`.
 const BUSY_RETRY: Span = Span::millis(1);
 
@@ -443,7 +445,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (epoch, arrived) = (pending.epoch, pending.arrived);
         let file = arrived.filter(|id| id.is_of_file());
         let restored = file.map_or(RestoreProgress::All, |id| host.brought(guest, epoch, id));
-        let is_late = self.now.since(pending.since) >= START_TIMEOUT;
+        let is_late = self.now.since(pending.since) >= BUSY_TIMEOUT;
         let state = self.node.cluster_state();
         let is_current = state.guest(guest).is_some() && state.epoch(guest) == epoch;
         let missing = || images::first_missing(state, guest, host);

@@ -15,7 +15,7 @@ use super::fault::Fault;
 use super::pool::Dataset;
 use super::pool_messages::DamagedBlock;
 use super::queue::{RequestQueue, SectorRange};
-use super::status::{FollowerHealth, FollowerStatus, SLICE, Slice};
+use super::status::{DiskProgress, FollowerHealth, FollowerStatus, SLICE, Slice};
 use super::{Board, MAX_COMPARISONS, Position, ReplicaMetadata, SEGMENT, Tag};
 use crate::bulk::credit::Credit;
 use crate::bulk::frame::{Body, MAX_REPLY, StreamId, StreamKey};
@@ -195,6 +195,17 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 ));
             }
         }
+    }
+
+    /// Whether the owner has asked for the status since the last [`answer`](Self::answer).
+    #[must_use]
+    pub fn is_asked(&self) -> bool {
+        self.replica.tasks.is_answer_due
+    }
+
+    /// Tells a waiting owner how many `requests` this board's disk has completed, so that it can tell slow from hung.
+    pub fn send_disk_progress(&self, requests: u64, send: &mut dyn FnMut(&Body<'_>)) {
+        send(&Body::Word(&DiskProgress(requests).to_bytes()));
     }
 
     /// Tells the owner how many more chunks fit. A follower that keeps up sends no credits.

@@ -9,13 +9,9 @@ use super::queue::Entry;
 use super::request::RequestKind;
 use super::{Board, PEERS, ReplicaMetadata};
 use crate::bulk::Chunk;
-use crate::ids::{BoardId, Incarnation, Micros, Span};
+use crate::ids::{BoardId, Incarnation, Micros};
 use crate::state::ClusterState;
 use crate::state::types::{Replica, Replicas};
-
-/// How long a guest that starts waits for another replica to say that it has the same bytes. Without that it is brought
-/// up to date anew.
-pub(super) const HELLO_TIMEOUT: Span = Span::millis(1_000);
 
 /// What is known of the cluster.
 #[derive(Clone, Copy, Debug)]
@@ -101,12 +97,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             .since
             .unwrap_or(now)
             .max(self.membership.began);
-        // After a restart only another member can tell that this disk has gone back in time, so it gets longer.
-        let limit = match is_same_incarnation {
-            true => HELLO_TIMEOUT,
-            false => HELLO_TIMEOUT.max(self.membership.timeout),
-        };
-        let is_late = self.membership.is_open || now.since(since) >= limit;
+        // A former owner answers only when its disk has finished its requests, so the first answer may take as long as
+        // any other.
+        let is_late = self.membership.is_open || now.since(since) >= self.membership.timeout;
         self.membership.can_fail_over = false;
         for replica in &set.in_sync {
             let Some(at) = self.peer_index(replica.board) else {

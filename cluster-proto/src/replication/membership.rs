@@ -7,7 +7,7 @@
 use heapless::Vec;
 
 use super::fault::Mutation;
-use super::members::{ClusterView, HELLO_TIMEOUT};
+use super::members::ClusterView;
 use super::owner::Owner;
 use super::peer::{Peer, PoolResync, Progress, Scope};
 use super::staleness::Rounds;
@@ -112,12 +112,11 @@ impl SetMembership {
 
     /// When it is to be looked at again, if nothing happens.
     pub fn deadline(&self, now: Micros) -> Micros {
-        let greeted = self.since.unwrap_or(self.began).after(HELLO_TIMEOUT);
-        let timeout = now.after(self.timeout);
+        let greeted = self.since.unwrap_or(self.began).after(self.timeout);
         if greeted > now {
-            greeted.min(timeout)
+            greeted
         } else {
-            timeout
+            now.after(self.timeout)
         }
     }
 }
@@ -321,7 +320,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 stream.progress != Progress::None || stream.is_pruned() && self.membership.is_open;
             let takes = takes && !(stream.is_full && has_told_all);
             let is_replicated = incarnation == Some(stream.link.to);
-            let is_slow = now.since(stream.progress_at) >= self.membership.timeout;
+            let is_slow = stream.has_timed_out(now, self.membership.timeout);
             let is_over = stream.link.is_exhausted() || self.membership.given_up.has(stream.board);
             if !takes || !is_replicated || is_slow || is_over {
                 // One that has answered, and was sent nothing since, is only asked anew: two have to be heard at the

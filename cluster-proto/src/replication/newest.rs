@@ -5,13 +5,15 @@
 //! disks of all members name it. So a replica has everything if all whom its mark names answer, and none of them knows
 //! a later generation.
 
-use super::members::HELLO_TIMEOUT;
 use super::membership::OwnerError;
 use super::owner::Owner;
 use super::{Board, ReplicaMetadata};
 use crate::bulk::Chunk;
-use crate::ids::{BoardSet, Micros};
+use crate::ids::{BoardSet, Micros, Span};
 use crate::state::types::Replicas;
+
+/// How long a forced copy waits to hear the generations of the others. They are overwritten in any case.
+const FORCED_TIMEOUT: Span = Span::millis(1_000);
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Asks for a set of this replica alone, if it turns out to be the newest.
@@ -38,7 +40,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let may_say = self.peers.iter().filter(|it| it.connect_to.is_some());
             let may_say: BoardSet = may_say.filter_map(|it| it.board).collect();
             let since = self.membership.since.unwrap_or(now);
-            if heard.covers(may_say) || now.since(since) >= HELLO_TIMEOUT {
+            if heard.covers(may_say) || now.since(since) >= FORCED_TIMEOUT {
                 self.found(set);
             }
             return;

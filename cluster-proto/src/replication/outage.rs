@@ -11,6 +11,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let postpone = |since: &mut Micros| *since = since.after(outage).min(now);
         for stream in self.peers.iter_mut().filter_map(|it| it.stream.as_mut()) {
             postpone(&mut stream.progress_at);
+            postpone(&mut stream.disk_progress_at);
             stream.link.discount_outage(now, outage);
         }
         let waits = [self.membership.since.as_mut(), self.full.stalled_since()];

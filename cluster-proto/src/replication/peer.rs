@@ -9,7 +9,8 @@ use super::summary::ReplicaSummary;
 use super::{Position, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::bulk::frame::StreamKey;
-use crate::ids::{BoardId, Incarnation, Micros};
+use crate::ids::{BoardId, Incarnation, Micros, Span};
+use crate::limits::STALLS_IN_A_ROW;
 use crate::manifest::MAX_GUEST_VOLUMES;
 
 /// The stages through which a follower gets in sync.
@@ -173,6 +174,9 @@ pub(super) struct Stream<R> {
     pub began: Micros,
     /// When the follower last made progress or was idle. The replica timeout runs from here.
     pub progress_at: Micros,
+    /// The follower's last [`DiskProgress`](super::status::DiskProgress), and when that count last grew.
+    pub disk_requests: u64,
+    pub disk_progress_at: Micros,
     /// The bytes that the resync has compared.
     pub resync_compared: u64,
     /// The bytes that it has sent.
@@ -219,6 +223,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             barriers: 0,
             began: now,
             progress_at: now,
+            disk_requests: 0,
+            disk_progress_at: now,
             resync_compared: 0,
             resync_sent: 0,
             pool_resync: None,
@@ -263,6 +269,15 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     #[inline]
     pub fn awaits_answer(&self) -> bool {
         self.pool_resync.as_ref().is_some_and(|it| it.awaits_answer)
+    }
+
+    /// Whether the follower has kept the owner waiting for too long. A flush takes several commands, behind those of
+    /// other volumes, and each may meet a stall. So a disk that completes anything gets more time.
+    pub fn has_timed_out(&self, now: Micros, timeout: Span) -> bool {
+        let waited = now.since(self.progress_at);
+        waited >= timeout
+            && (now.since(self.disk_progress_at) >= timeout
+                || waited.0 >= STALLS_IN_A_ROW * timeout.0)
     }
 
     /// Whether the replica was at `position` when the stream began, with an identity that the predicate accepts.

@@ -6,7 +6,7 @@ use super::owner::Owner;
 use super::pool_messages::Answer;
 use super::queue::{Entry, RequestQueue};
 use super::request::{Request, RequestKind};
-use super::status::{Extension, FollowerStatus, Slice};
+use super::status::{DiskProgress, Extension, FollowerStatus, Slice};
 use crate::bulk::Chunk;
 use crate::bulk::credit::Credit;
 use crate::bulk::frame::{Body, StreamId};
@@ -69,6 +69,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let resync = stream.pool_resync.as_mut();
             if let Some(resync) = resync.filter(|it| it.awaits_answer && it.question == number) {
                 (resync.awaits_answer, resync.reply) = (false, Some(reply));
+            }
+        } else if let Some(DiskProgress(requests)) = DiskProgress::from_bytes(bytes) {
+            if requests > stream.disk_requests {
+                (stream.disk_requests, stream.disk_progress_at) = (requests, now);
             }
         } else if let Some(fetch) = &mut self.fetch {
             fetch.on_slice(stream.board, Slice::from_bytes(bytes));

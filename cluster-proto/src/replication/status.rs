@@ -117,6 +117,26 @@ record! {
     }
 }
 
+/// The first byte of a [`DiskProgress`].
+const DISK_PROGRESS_KIND: u8 = 0xfc;
+
+/// How many requests the disk of a busy follower has completed since its boot. Owners of earlier releases ignore it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct DiskProgress(pub u64);
+
+impl DiskProgress {
+    pub fn to_bytes(self) -> [u8; 9] {
+        let mut bytes = [DISK_PROGRESS_KIND; _];
+        bytes[1..].copy_from_slice(&self.0.to_le_bytes());
+        bytes
+    }
+
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let count = bytes.strip_prefix(&[DISK_PROGRESS_KIND])?;
+        Some(Self(u64::from_le_bytes(count.try_into().ok()?)))
+    }
+}
+
 /// The length of a slice, in bytes: half a sector, which passes any network unfragmented.
 pub const SLICE: usize = 256;
 /// The first byte of a slice. No status begins with it.

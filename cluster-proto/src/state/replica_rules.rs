@@ -1,7 +1,7 @@
 //! The operator's replication policy for a guest's volumes, and the reasons for which a board declines a replica.
 
 use crate::ids::{BoardId, Span};
-use crate::limits::{MIN_REPLICAS, REPLICAS};
+use crate::limits::{DISK_TIMEOUT, MIN_REPLICAS, REPLICAS};
 use crate::wire::codec::{choice, record};
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +48,8 @@ impl ReplicaRules {
         Span::millis(self.patience_s as u64 * 1000)
     }
 }
+
+const _: () = assert!(ReplicaRules::DEFAULT.timeout().0 >= DISK_TIMEOUT.0);
 
 choice! {
     /// Why a board of the cluster cannot hold a replica.

@@ -1,6 +1,7 @@
 //! Holds a halt back until the board's disk has nothing left to do (`docs/internals/shutdown.md`).
 
 use cluster_proto::ids::Span;
+use cluster_proto::limits::{DISK_TIMEOUT, STALLS_IN_A_ROW};
 use cluster_proto::node::Halt;
 
 use super::host::MemberHost;
@@ -8,7 +9,7 @@ use crate::time::now_micros;
 use crate::warn;
 
 /// How long a board that is to halt waits for its replicas, volume jobs and journal.
-const DRAIN_TIMEOUT: Span = Span::millis(10_000);
+const DRAIN_TIMEOUT: Span = Span(STALLS_IN_A_ROW * DISK_TIMEOUT.0);
 
 /// True if the board may halt now. What is still in flight after the timeout ends as in a power cut.
 #[cold]

@@ -102,6 +102,9 @@ impl<H: MemberHost> Turn<'_, H> {
         if cluster.replicas(guest).is_some()
             && let Err(error) = replication.prepare(cluster, guest)
         {
+            if replication.is_draining(guest) {
+                return Err(Reason::Busy);
+            }
             warn!("guest {guest} cannot be started: its volumes: {error}");
             return Err(if error.is_absent() {
                 Reason::NoVolume

@@ -24,12 +24,10 @@ use super::buffer::DmaBuffer;
 use super::pool_boot;
 use super::queue::submit;
 use super::tags::BoardIo;
-use super::{DiskDriver, DiskHooks, IoResult};
+use super::{DiskDriver, DiskHooks, HANG_TIMEOUT_US, IoResult};
 use crate::{cores, info, time};
 use growth::FoundPool;
 
-/// How long one request may take. The SD driver tries a bad sector three times, for up to 5 s each.
-const TIMEOUT_US: u64 = 20_000_000;
 const SECTORS_PER_MIB: u64 = (1 << 20) / SECTOR_BYTES;
 
 /// Why the disk cannot be used at boot.
@@ -319,7 +317,7 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
     /// Starts the only request and polls until it completes.
     fn wait(&mut self) -> Result<IoResult, BootError> {
         self.driver.kick();
-        let deadline = time::after_us(TIMEOUT_US);
+        let deadline = time::after_us(HANG_TIMEOUT_US);
         loop {
             (self.hooks.while_blocked)();
             let mut completed = None;

@@ -32,6 +32,7 @@ mod tests;
 use core::fmt;
 use core::sync::atomic::{AtomicBool, Ordering};
 
+use cluster_proto::limits::{DISK_STALL, DISK_TIMEOUT, STALLS_IN_A_ROW};
 use cluster_proto::service::datasets::PoolReport;
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::lock::{Mutex, MutexGuard};
@@ -39,7 +40,7 @@ use el2_hyp::volume::metadata::{self, MetadataTable, PAYLOAD_BYTES};
 use el2_hyp::volume::table::{JOURNAL_START, Table};
 use el2_hyp::volume::{Extent, Label, Sector};
 use platform::disk::any::AnyDisk;
-use platform::disk::sd::SdError;
+use platform::disk::sd::{STALL_TIMEOUT_US, SdError};
 use platform::disk::{Disk, Failure, Tag};
 
 use crate::damage::DamageReports;
@@ -54,6 +55,10 @@ pub use queue::{Completion, DiskBatch, DiskStats};
 use queue::{Counters, MAX_DEFERRED_FLUSHES};
 pub use reports::BlockReports;
 pub use tags::{BoardIo, ReplicaIo, Requester};
+
+/// A disk that has not completed a request after this time is hung. The SD driver may send one command several times.
+pub(crate) const HANG_TIMEOUT_US: u64 = STALLS_IN_A_ROW * DISK_TIMEOUT.0;
+const _: () = assert!(DISK_STALL.0 < STALL_TIMEOUT_US && 2 * STALL_TIMEOUT_US < HANG_TIMEOUT_US);
 
 /// How the disk completed a request.
 pub type IoResult = Result<(), Failure>;

@@ -65,6 +65,8 @@ pub struct Counters {
     /// Reads, then writes.
     directions: [Direction; 2],
     errors: AtomicU64,
+    /// Of all users. Only the housekeeping core changes it.
+    completions: AtomicU64,
 }
 
 #[derive(Default)]
@@ -338,6 +340,8 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.timeout_at
             .store(driver.timeout_at(), Ordering::Relaxed);
         drop(driver);
+        let count = self.completions() + completions.len() as u64;
+        self.counters.completions.store(count, Ordering::Relaxed);
         self.start_deferred_flushes();
         if let Some(error) = sd_error {
             alert!(DiskErrors, "the SD card: {error}");
@@ -378,6 +382,12 @@ impl<D> BoardDisk<D> {
         let direction = &self.counters.directions[usize::from(operation == Operation::Write)];
         direction.requests.fetch_add(1, Ordering::Relaxed);
         direction.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// How many requests the disk has completed since the board's parts have started.
+    #[inline]
+    pub(crate) fn completions(&self) -> u64 {
+        self.counters.completions.load(Ordering::Relaxed)
     }
 
     /// Where to report the state of volumes' blocks.

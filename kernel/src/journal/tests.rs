@@ -134,9 +134,9 @@ fn repeated_failures_lose_the_journal_once() {
 fn a_hung_disk_loses_the_journal() {
     let board = Board::voting();
     board.medium.state().is_hung = true;
-    advance_us(TIMEOUT_US / 2);
+    advance_us(HANG_TIMEOUT_US / 2);
     assert_eq!(board.complete_requests(1), Ok(0));
-    advance_us(TIMEOUT_US);
+    advance_us(HANG_TIMEOUT_US);
     assert_eq!(board.complete_requests(1), Err(JournalLost));
     assert!(log().contains("the disk does not answer"));
 }

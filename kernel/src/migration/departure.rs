@@ -14,6 +14,7 @@ use core::ops::Range;
 
 use cluster_proto::bulk::{ReceiverStatus, Refusal, SaveSummary};
 use cluster_proto::ids::{BoardId, Span};
+use cluster_proto::limits::DISK_TIMEOUT;
 use cluster_proto::service::progress::Step as ProgressStep;
 use cluster_proto::state::types::Reason;
 use el2_hyp::migration::sender::{SendError, Step};
@@ -35,11 +36,14 @@ const CHECK_INTERVAL: Span = Span::millis(20);
 const SNAPSHOT_POLL_US: u64 = 200;
 /// The fewest round trips of a handover: to propose it, to commit it, and to inform the destination.
 const HANDOVER_ROUND_TRIPS: u64 = 3;
-/// How often the guest is paused before a slow disk makes it stay. An SD card stalls for half a second now and then.
-/// All of a save's pauses and waits have to fit into the ten seconds for which tools wait for a chunk.
-const MAX_PAUSES: u8 = 5;
-/// How long the guest runs between two of these pauses.
+/// How often the guest is paused before a slow disk makes it stay.
+const MAX_PAUSES: u64 = 7;
+/// How long the guest runs after the first of these pauses. Each further one adds as much.
 const PAUSE_RETRY_US: u64 = 1_000_000;
+const _: () = assert!(
+    MAX_PAUSES * (MAX_PAUSES - 1) / 2 * PAUSE_RETRY_US >= 2 * DISK_TIMEOUT.0,
+    "the waits outlast a stall of the owner's disk, and then one of the follower's"
+);
 
 /// Why the guest stays on this board.
 enum DepartureError {
@@ -115,7 +119,7 @@ pub(crate) struct Departure {
     /// The operator has set a hard limit on the downtime, which has to cover the handover too.
     has_hard_limit: bool,
     /// The pauses that were given up because of the disk.
-    failed_pauses: u8,
+    failed_pauses: u64,
     /// When the record last advanced, and whether the network has been down since.
     advanced_at: Ticks,
     was_interrupted: bool,
@@ -252,7 +256,7 @@ impl Departure {
     fn postpone(&mut self, guest: &StreamedGuest) {
         self.failed_pauses += 1;
         self.precopy.record.postpone_pause(guest);
-        self.phase = Phase::Postponed(time::after_us(PAUSE_RETRY_US));
+        self.phase = Phase::Postponed(time::after_us(self.failed_pauses * PAUSE_RETRY_US));
         info!(
             "guest {} resumes, and is paused again later: {}",
             guest.name(),

@@ -11,9 +11,12 @@ use super::scrub::{Finding, belongs_to};
 use crate::disk::BlockReports;
 use crate::time::{self, AT_ONCE, Ticks};
 
-/// How often, and how many times in a row, a repair that cannot start is asked for again.
+/// How often a repair that cannot start is asked for again.
 const REPAIR_RETRY_US: u64 = 20_000;
-const REPAIR_RETRIES: u32 = 50;
+/// How many times in a row, while there may be no other copy to ask.
+pub(super) const FIRST_REPAIR_RETRIES: u32 = 50;
+/// The same after a repair has started. That one may be waiting for a disk.
+const REPAIR_RETRIES: u32 = (cluster_proto::limits::DISK_TIMEOUT.0 / REPAIR_RETRY_US) as u32;
 
 /// The answer to a request for a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,7 +41,7 @@ pub trait ScrubHost {
 pub struct BadRange {
     dataset: Name,
     blocks: Range<u32>,
-    retries: u32,
+    retries_left: u32,
     pub due: Ticks,
 }
 
@@ -49,11 +52,12 @@ impl BadRange {
             reports.damaged(&self.dataset, block);
         }
         match host.repair(&self.dataset, block) {
-            Repair::Later if self.retries < REPAIR_RETRIES => {
-                (self.retries, self.due) = (self.retries + 1, time::after_us(REPAIR_RETRY_US));
+            Repair::Later if self.retries_left > 0 => {
+                self.retries_left -= 1;
+                self.due = time::after_us(REPAIR_RETRY_US);
                 return;
             }
-            Repair::Started => self.retries = 0,
+            Repair::Started => self.retries_left = REPAIR_RETRIES,
             Repair::Later | Repair::Impossible => {}
         }
         (self.blocks.start, self.due) = (self.blocks.start + 1, AT_ONCE);
@@ -67,7 +71,7 @@ impl BoardPool {
         if let Some(open) = self.open().as_deref_mut() {
             open.scrubber
                 .request(&mut open.queue, volume.and_then(Label::new));
-            open.repair_retries = 0;
+            open.repair_retries = FIRST_REPAIR_RETRIES;
             self.wake();
         }
     }
@@ -88,7 +92,7 @@ impl BoardPool {
         if let Some(mut bad) = bad {
             bad.step(host, reports);
             let mut open = lock.lock();
-            open.repair_retries = bad.retries;
+            open.repair_retries = bad.retries_left;
             open.bad_range = Some(bad).filter(|it| !it.blocks.is_empty());
             return;
         }
@@ -98,7 +102,7 @@ impl BoardPool {
                 open.bad_range = Some(BadRange {
                     dataset,
                     blocks,
-                    retries: open.repair_retries,
+                    retries_left: open.repair_retries,
                     due: AT_ONCE,
                 });
             }

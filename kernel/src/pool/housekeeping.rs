@@ -8,7 +8,7 @@ use storage::requests::BLOCK_SECTORS;
 use super::local::Finished;
 use super::{BoardPool, OpenPool, ScrubHost};
 use crate::damage::listed_name;
-use crate::disk::{BlockReports, BoardDisk, DiskDriver, Requester};
+use crate::disk::{BlockReports, BoardDisk, DiskDriver, HANG_TIMEOUT_US, Requester};
 use crate::guests::{DeviceAddress, GuestHost};
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::{alert, cores, warn};
@@ -19,8 +19,6 @@ const POLL_ROUNDS: usize = 4;
 const SEAL_AFTER_US: u64 = 2_000_000;
 /// How often a write to a full pool is tried again.
 const RETRY_US: u64 = 100_000;
-/// How long a shutdown waits for the disk.
-const SHUTDOWN_TIMEOUT_US: u64 = 10_000_000;
 
 impl BoardPool {
     /// Does a bounded amount of work. Call it on the housekeeping core with no lock held, when it is due and after each
@@ -139,7 +137,7 @@ impl BoardPool {
         let Some(lock) = self.open.get() else { return };
         let (end, deadline) = (
             lock.lock().queue.pool().end(),
-            time::after_us(SHUTDOWN_TIMEOUT_US),
+            time::after_us(HANG_TIMEOUT_US),
         );
         let mut deliver = |requester, completions: &[_]| {
             if requester == Requester::Pool {

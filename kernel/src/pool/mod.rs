@@ -69,7 +69,7 @@ struct OpenPool {
     volumes: Vec<LocalVolume>,
     scrubber: Scrubber,
     bad_range: Option<BadRange>,
-    /// Carried from one range to the next, so that an absent peer delays the scrub only once.
+    /// The retries that are left. Carried from one range to the next, so that an absent peer delays the scrub only once.
     repair_retries: u32,
     /// When to retry parked writes and to announce new sizes.
     guests_due: Ticks,
@@ -113,7 +113,7 @@ impl BoardPool {
             volumes: Vec::new(),
             scrubber: Scrubber::new(&pool),
             bad_range: None,
-            repair_retries: 0,
+            repair_retries: findings::FIRST_REPAIR_RETRIES,
             guests_due: Ticks::NEVER,
             seal_due: AT_ONCE,
             seen_end: pool.end(),

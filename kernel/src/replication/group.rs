@@ -9,9 +9,10 @@ mod roles;
 use alloc::boxed::Box;
 
 use cluster_proto::bulk::Chunk;
-use cluster_proto::bulk::frame::{Addressee, StreamId, StreamKey};
+use cluster_proto::bulk::frame::{Addressee, Body, StreamId, StreamKey};
 use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, Span};
+use cluster_proto::limits::DISK_TIMEOUT;
 use cluster_proto::replication::Position;
 use cluster_proto::replication::fault::{Fault, Mutation};
 use cluster_proto::replication::follower::{Follower, may_follow};
@@ -30,7 +31,9 @@ const STREAM_CHUNKS: usize = 64;
 /// The longest time between two polls, except for an idle follower.
 const POLL_INTERVAL: Span = Span::millis(100);
 /// How long a stopped guest's last writes may take to reach all replicas. If they do, its next start needs no resync.
-const FINAL_WRITES_TIMEOUT: Span = Span::millis(1_000);
+const FINAL_WRITES_TIMEOUT: Span = DISK_TIMEOUT;
+/// The same if no other replica is in sync or the pool is full, so that waiting for a disk would gain nothing.
+const ABANDON_TIMEOUT: Span = Span::millis(1_000);
 
 /// The heap for one end of a stream. The allocator rounds up to powers of two.
 const STREAM_HEAP_BYTES: usize = (STREAM_CHUNKS * size_of::<Chunk>()).next_power_of_two();
@@ -336,11 +339,15 @@ impl<S: Store> ReplicaGroup<S> {
             return;
         }
         let since = *self.orphaned_at.get_or_insert(now);
-        // The guest's memory is not freed before its requests end, so do not wait long for a silent follower.
-        if let Role::Owner(owner) = &mut self.role
-            && (now.since(since) >= FINAL_WRITES_TIMEOUT || owner.error().is_some())
-        {
-            owner.close();
+        // The guest's memory is not freed before its requests end, so the wait has to end.
+        if let Role::Owner(owner) = &mut self.role {
+            let timeout = match owner.in_sync().is_empty() || owner.is_full() {
+                true => ABANDON_TIMEOUT,
+                false => FINAL_WRITES_TIMEOUT,
+            };
+            if now.since(since) >= timeout || owner.error().is_some() {
+                owner.close();
+            }
         }
         self.requests
             .fail_pending(matches!(self.role, Role::Owner(_)), host);
@@ -416,7 +423,14 @@ impl<S: Store> ReplicaGroup<S> {
                 host.report(GroupEvent::FollowerFailed);
             }
             if let Some(stream) = self.stream.as_ref().filter(|it| host.can_reach(it.sender)) {
-                follower.answer(&mut |body| host.send(stream.sender, &stream.key, body));
+                let is_awaited =
+                    follower.is_asked() && !(follower.is_drained() && self.store.is_idle());
+                let requests = is_awaited.then(|| host.disk_completions()).flatten();
+                let send = &mut |body: &Body<'_>| host.send(stream.sender, &stream.key, body);
+                if let Some(requests) = requests {
+                    follower.send_disk_progress(requests, send);
+                }
+                follower.answer(send);
             }
         }
         if !self.is_idle() {

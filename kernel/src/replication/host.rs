@@ -53,6 +53,10 @@ pub trait GroupHost {
     fn next_stream_number(&mut self) -> u32;
     /// A random number.
     fn random(&mut self) -> u32;
+    /// How many requests the board's disk has completed for all its users, if that is known.
+    fn disk_completions(&self) -> Option<u64> {
+        None
+    }
     /// Takes an event.
     fn report(&mut self, event: GroupEvent);
 

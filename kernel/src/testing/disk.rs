@@ -18,7 +18,7 @@ use super::machine::advance_us;
 use crate::disk::{BoardDisk, DiskContents, DiskDriver, DiskHooks, IoResult};
 use crate::info;
 use crate::pool::{BoardPool, checksum};
-use crate::time::Ticks;
+use crate::time::{self, Ticks};
 
 const SECTOR: usize = 512;
 const SECTORS: u64 = 16 * UNIT_SECTORS;
@@ -44,6 +44,10 @@ pub struct DiskState {
     pub worn: std::ops::Range<u64>,
     /// Nothing completes.
     pub is_hung: bool,
+    /// The next commands each stall for so many microseconds, and all others wait behind them.
+    pub stalls: VecDeque<u64>,
+    /// When the first started command's stall ends, if it has one.
+    stalled_until: Option<Ticks>,
     /// The next request finds the queue full, as if another core emptied it just afterwards.
     pub is_full_once: bool,
     pub is_gone: bool,
@@ -170,8 +174,8 @@ impl FakeDisk {
     }
 
     pub fn has_completions(&self) -> bool {
-        let state = self.state();
-        !state.started.is_empty() && !state.is_hung && !state.is_gone
+        let mut state = self.state();
+        !state.is_gone && state.can_complete()
     }
 
     fn queue(&self, tag: Tag, request: Request) -> Result<(), SubmitError> {
@@ -184,6 +188,21 @@ impl FakeDisk {
 }
 
 impl DiskState {
+    /// Returns true until the last of the [`stalls`](Self::stalls) is over.
+    pub fn is_stalling(&self) -> bool {
+        self.stalled_until.is_some() || !self.stalls.is_empty()
+    }
+
+    fn can_complete(&mut self) -> bool {
+        if self.started.is_empty() || self.is_hung {
+            return false;
+        }
+        if self.stalled_until.is_none() {
+            self.stalled_until = self.stalls.pop_front().map(time::after_us);
+        }
+        self.stalled_until.is_none_or(|it| it <= time::now())
+    }
+
     fn sector(&self, at: u64) -> [u8; SECTOR] {
         self.cached
             .get(&at)
@@ -267,12 +286,10 @@ impl Disk for FakeDisk {
         if state.is_gone {
             return Err(Fault::Gone);
         }
-        let count = if state.is_hung {
-            0
-        } else {
-            budget.min(state.started.len())
-        };
-        for (tag, request) in Vec::from_iter(state.started.drain(..count)) {
+        let mut count = 0;
+        while count < budget && state.can_complete() {
+            let (tag, request) = state.started.pop_front().unwrap();
+            (state.stalled_until, count) = (None, count + 1);
             done(tag, state.execute(request));
         }
         Ok(count)

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster_proto::limits::{DISK_TIMEOUT, STALLS_IN_A_ROW};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,9 @@ use crate::{Client, ClusterView, Code, Progress, Result};
 
 /// The pause between two polls.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+/// How long a board may take for something that needs its disk, which may stall more than once.
+pub(crate) const DISK_WAIT: Duration = Duration::from_micros(STALLS_IN_A_ROW * DISK_TIMEOUT.0);
 
 /// Whether a request waits for its effect.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -7,6 +7,7 @@ mod power;
 mod reclaiming;
 mod recovery;
 mod slow_disks;
+mod stalls;
 
 use std::cell::Cell;
 use std::task::Poll;

@@ -114,6 +114,10 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
         }
     }
 
+    fn disk_completions(&self) -> Option<u64> {
+        Some(self.parts.disk.completions())
+    }
+
     fn is_guest_gone(&self) -> bool {
         self.guest.is_none_or(Guest::is_stopping)
     }

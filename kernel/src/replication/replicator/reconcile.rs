@@ -175,6 +175,13 @@ impl<D: DiskDriver> Replicator<D> {
         self.create_group(state, guest, None)
     }
 
+    /// Returns true while a guest's previous group is waiting for the disk to finish its requests.
+    #[cold]
+    pub(crate) fn is_draining(&self, guest: GuestId) -> bool {
+        let index = self.index_of(guest);
+        index.and_then(|index| self.with(index, |it| it.group.is_retired())) == Some(true)
+    }
+
     /// Creates the group for a guest's volumes, unless it exists. If the guest is running in `guest_slot` with these
     /// volumes as local ones, its requests switch over to the group.
     #[cold]

@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use cluster_proto::ids::{Micros, Span};
+use cluster_proto::limits::DISK_TIMEOUT;
 
 use super::Replicator;
 use crate::damage::listed_name;
@@ -15,8 +16,8 @@ use crate::time::now_micros;
 
 /// The most ranges that wait. It exceeds the findings of a damage log.
 const MAX_RANGES: usize = 64;
-/// A range is given up when no repair could start for this long.
-const START_TIMEOUT: Span = Span::millis(5_000);
+/// A range is given up when no repair could start for this long. The one before may be waiting for a disk.
+const START_TIMEOUT: Span = DISK_TIMEOUT;
 
 struct DamagedRange {
     dataset: storage::Name,

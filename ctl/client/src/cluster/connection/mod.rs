@@ -58,6 +58,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// How long to wait for the outcome of an operation, or for a page of the cluster state.
 const TIMEOUT: Duration = Duration::from_secs(15);
+const _: () = assert!(TIMEOUT.as_micros() > cluster_proto::limits::DISK_TIMEOUT.0 as u128);
 
 /// The capacity of the queue of received bulk frames.
 const MAX_BULK: usize = 2 * MAX_RING;

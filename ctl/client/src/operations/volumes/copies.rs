@@ -26,7 +26,7 @@ use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
 
 /// How long a migrated guest's new board may take to get the last of its snapshots.
-const SNAPSHOTS_TIMEOUT: Duration = Duration::from_secs(10);
+const SNAPSHOTS_TIMEOUT: Duration = crate::cluster::wait::DISK_WAIT;
 
 /// Asks for another number of copies of all volumes of a guest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

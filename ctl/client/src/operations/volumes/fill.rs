@@ -84,7 +84,7 @@ pub fn fill(
             .and_then(has_ended)
             .is_none()
         {
-            if started.elapsed() > TIMEOUT {
+            if started.elapsed() > crate::cluster::wait::DISK_WAIT {
                 return Err(unresponsive(client, *board));
             }
         }

@@ -26,7 +26,7 @@ use crate::cluster::words::listed;
 use crate::{Client, ClusterView, Code, Result, Wait};
 
 /// How long a board may take to close a volume that its guest no longer uses.
-pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+pub const RELEASE_TIMEOUT: Duration = crate::cluster::wait::DISK_WAIT;
 
 /// What a job does with its volume.
 pub enum Task {

@@ -19,6 +19,7 @@ use crate::{Client, ClusterView, Code, Result, WithCode as _};
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a change of snapshots may take. Its callers cannot be cancelled meanwhile.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
+const _: () = assert!(SNAPSHOT_TIMEOUT.as_secs() >= crate::cluster::wait::DISK_WAIT.as_secs());
 /// A stream of which nothing arrives for this long is taken to be blocked.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a job is polled at first. Most take one flush of the disk.

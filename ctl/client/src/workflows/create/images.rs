@@ -13,7 +13,7 @@ use crate::cluster::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Result};
 
 /// How long it may take until the cluster state records an upload.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
+const RECORD_TIMEOUT: Duration = crate::cluster::wait::DISK_WAIT;
 
 /// Uploads images of a guest to a board that may run it, and waits until the cluster state records them.
 pub fn upload_images(

@@ -40,7 +40,7 @@ fn a_stall_only_delays_the_migration() {
 fn a_disk_that_stays_slow_keeps_the_guest_where_it_is() {
     let (mut lab, disk, write) = migrating_with_hung_write();
     lab.cluster.run_until_logged(0, GIVEN_UP);
-    assert_eq!(lab.cluster.boards[0].logged(POSTPONED), 4);
+    assert_eq!(lab.cluster.boards[0].logged(POSTPONED), 6);
     disk.state().is_hung = false;
     lab.cluster.wait_for(write).unwrap();
     lab.expect(8, 2);

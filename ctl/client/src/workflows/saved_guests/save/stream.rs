@@ -16,8 +16,8 @@ use crate::{Client, Code, Error, Result};
 /// The request is repeated after this much silence. A board that has dropped a guest's standby for the save needs a
 /// request at least every 500 ms.
 const REQUEST_INTERVAL: Span = Span::millis(250);
-/// How long the board may be silent.
-const TIMEOUT: Span = Span::millis(10_000);
+/// How long the board may be silent. It sends nothing while the guest's disk requests or its snapshot wait for a disk.
+const TIMEOUT: Span = Span(crate::cluster::wait::DISK_WAIT.as_micros() as u64);
 /// How long to wait for a board that is busy.
 const BUSY_TIMEOUT: Span = Span::millis(60_000);
 /// How often the final ack is sent, since nothing confirms it.
