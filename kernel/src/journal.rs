@@ -27,7 +27,7 @@ use crate::disk::{
     BoardDisk, BoardIo, BootError, DiskDriver, DmaBuffer, HANG_TIMEOUT_US, IoResult,
 };
 use crate::time::{self, Ticks};
-use crate::{random, warn};
+use crate::{info, random, warn};
 
 const _: () = assert!(JOURNAL_SECTORS == AREA_SECTORS as u64);
 const _: () = assert!(storage::label::JOURNAL_AREA_BYTES >= LARGE_AREA_BYTES as u64);
@@ -46,10 +46,21 @@ enum Step {
     Writing(Write),
     FlushDue(Write),
     Flushing(Write),
-    /// The journal was given up, and stays so until the board restarts.
+    /// The journal was given up, and stays so until it is [retried](DiskJournal::retry).
     Lost {
         is_reported: bool,
     },
+}
+
+/// How far a journal that was given up has come back.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Recovery {
+    /// It takes the agent's records, or has just been given up.
+    None,
+    /// It finishes the interrupted writes. That tests the disk, and leaves the areas as the writer knows them.
+    Finishing,
+    /// The agent has yet to begin a new journal.
+    Finished,
 }
 
 struct OpenJournal<D: 'static> {
@@ -59,6 +70,11 @@ struct OpenJournal<D: 'static> {
     buffer: DmaBuffer,
     area_bytes: usize,
     step: Step,
+    /// Where a journal that was given up can go on. One that has outgrown its area cannot.
+    interrupted: Option<Step>,
+    recovery: Recovery,
+    /// The disk has the buffer, even if the journal no longer waits for it.
+    is_in_flight: bool,
     failures: u32,
     /// When the request in flight times out.
     deadline: Ticks,
@@ -148,6 +164,9 @@ impl<D: DiskDriver> DiskJournal<D> {
             area_bytes,
             buffer,
             step: Step::Idle,
+            interrupted: None,
+            recovery: Recovery::None,
+            is_in_flight: false,
             failures: 0,
             deadline: Ticks::NEVER,
             durable: 0,
@@ -159,9 +178,10 @@ impl<D: DiskDriver> DiskJournal<D> {
     pub fn write(&self, position: Journal, record: &[u8]) {
         if let Some(journal) = &mut *self.0.lock()
             && !matches!(journal.step, Step::Lost { .. })
+            && journal.recovery == Recovery::None
             && let Err(full) = journal.writer.write(position, record)
         {
-            journal.give_up(&full);
+            journal.overflow(&full);
         }
     }
 
@@ -184,7 +204,9 @@ impl<D: DiskDriver> DiskJournal<D> {
     pub fn has_progress(&self) -> bool {
         let journal = self.0.lock();
         journal.as_ref().is_some_and(|it| {
-            it.durable > 0 || matches!(it.step, Step::Lost { is_reported: false })
+            it.durable > 0
+                || it.recovery == Recovery::Finished
+                || matches!(it.step, Step::Lost { is_reported: false })
         })
     }
 
@@ -214,7 +236,48 @@ impl<D: DiskDriver> DiskJournal<D> {
     pub fn lose_disk(&self) {
         if let Some(journal) = &mut *self.0.lock() {
             journal.give_up(&"the disk is broken");
+            // A broken disk completes nothing, and a hung one is not used before it has.
+            journal.is_in_flight = false;
         }
+    }
+
+    /// Returns true if the journal was given up because of its disk.
+    pub(crate) fn can_recover(&self) -> bool {
+        let journal = self.0.lock();
+        journal.as_ref().is_some_and(|it| it.interrupted.is_some())
+    }
+
+    /// Returns true from a [`retry`](Self::retry) until the agent has the journal back, or it is given up again.
+    pub(crate) fn is_recovering(&self) -> bool {
+        let journal = self.0.lock();
+        (journal.as_ref()).is_some_and(|it| it.recovery != Recovery::None)
+    }
+
+    /// Tries to bring back a journal that was given up. The disk must be known to be the same.
+    #[cold]
+    pub(crate) fn retry(&self) {
+        if let Some(journal) = &mut *self.0.lock()
+            && matches!(journal.step, Step::Lost { is_reported: true })
+            && !journal.is_in_flight
+            && let Some(step) = journal.interrupted.take()
+        {
+            (journal.step, journal.recovery) = (step, Recovery::Finishing);
+            journal.failures = 0;
+            journal.poll();
+        }
+    }
+
+    /// Returns true, once, when a retry has succeeded. The next record must begin a new journal.
+    pub(crate) fn take_recovery(&self) -> bool {
+        let mut journal = self.0.lock();
+        let finished = journal.as_mut();
+        let Some(journal) = finished.filter(|it| it.recovery == Recovery::Finished) else {
+            return false;
+        };
+        journal.recovery = Recovery::None;
+        journal.disk.damage().metadata_repaired(Subject::Journal);
+        info!("cluster: this board writes its journal again");
+        true
     }
 }
 
@@ -224,8 +287,9 @@ impl<D: DiskDriver> OpenJournal<D> {
             let next = match self.step {
                 Step::Idle => match self.writer.next(self.buffer.bytes(self.area_bytes)) {
                     Ok(Some(write)) => Ok(Step::WriteDue(write)),
-                    Ok(None) => return,
-                    Err(full) => return self.give_up(&full),
+                    Ok(None) if self.recovery == Recovery::None => return,
+                    Ok(None) => return self.recovery = Recovery::Finished,
+                    Err(full) => return self.overflow(&full),
                 },
                 Step::WriteDue(write) => self.submit(write).map(|()| Step::Writing(write)),
                 Step::FlushDue(write) => {
@@ -240,7 +304,10 @@ impl<D: DiskDriver> OpenJournal<D> {
                 Step::Writing(_) | Step::Flushing(_) | Step::Lost { .. } => return,
             };
             match next {
-                Ok(step) => (self.step, self.deadline) = (step, time::after_us(HANG_TIMEOUT_US)),
+                Ok(step) => {
+                    (self.step, self.deadline) = (step, time::after_us(HANG_TIMEOUT_US));
+                    self.is_in_flight = matches!(step, Step::Writing(_) | Step::Flushing(_));
+                }
                 // The next completion frees a slot and polls again.
                 Err(SubmitError::Full) => return,
                 Err(_) => return self.give_up(&"the disk refuses the request"),
@@ -261,6 +328,7 @@ impl<D: DiskDriver> OpenJournal<D> {
     }
 
     fn complete(&mut self, result: IoResult) {
+        self.is_in_flight = false;
         self.step = match (self.step, result) {
             (Step::Writing(write), Ok(())) => Step::FlushDue(write),
             (Step::Flushing(_), Ok(())) => self.finish_write(),
@@ -276,15 +344,33 @@ impl<D: DiskDriver> OpenJournal<D> {
 
     fn finish_write(&mut self) -> Step {
         self.failures = 0;
-        self.durable += self.writer.done();
+        let records = self.writer.done();
+        if self.recovery == Recovery::None {
+            self.durable += records;
+        }
         Step::Idle
     }
 
+    #[cold]
     fn give_up(&mut self, reason: &dyn Display) {
-        if !matches!(self.step, Step::Lost { .. }) {
-            warn!("cluster: this board no longer writes its journal: {reason}");
-            self.step = Step::Lost { is_reported: false };
-            self.disk.damage().metadata_damaged(Subject::Journal);
-        }
+        self.interrupted = Some(match self.step {
+            Step::Lost { .. } => return,
+            Step::Idle => Step::Idle,
+            Step::WriteDue(write)
+            | Step::Writing(write)
+            | Step::FlushDue(write)
+            | Step::Flushing(write) => Step::WriteDue(write),
+        });
+        warn!("cluster: this board no longer writes its journal: {reason}");
+        // During a recovery the agent still takes the journal for lost.
+        let is_reported = core::mem::replace(&mut self.recovery, Recovery::None) != Recovery::None;
+        self.step = Step::Lost { is_reported };
+        self.disk.damage().metadata_damaged(Subject::Journal);
+    }
+
+    /// Gives the journal up for good.
+    fn overflow(&mut self, reason: &dyn Display) {
+        self.give_up(reason);
+        self.interrupted = None;
     }
 }

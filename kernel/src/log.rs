@@ -34,7 +34,7 @@ macro_rules! warn {
     ($($argument:tt)*) => { $crate::log::line(format_args!("warning: {}", format_args!($($argument)*))) };
 }
 
-/// Logs a problem that lasts until the board reboots, and shows it in `hearth status`. The first argument names its
+/// Logs a lasting problem, and shows it in `hearth status`. The first argument names its
 /// [`AlertKind`].
 #[macro_export]
 macro_rules! alert {

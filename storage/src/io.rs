@@ -2,7 +2,6 @@
 
 pub use crate::codec::Checksum;
 use crate::error::Error;
-use crate::layout::SECTOR_BYTES;
 
 /// The most requests that the checkpoint's writer and the node cache each have in flight.
 pub(crate) const DEPTH: usize = 8;
@@ -77,21 +76,4 @@ pub(crate) enum Purpose {
     Repair,
     /// A read or repair of the node in this cache slot.
     Node(u16),
-}
-
-/// Reads up to 64 sectors, one by one if they fail together. Returns a bit for each unreadable one, which is zeroed.
-pub fn read_salvaging(device: &mut dyn Device, offset: u64, buffer: &mut [u8]) -> u64 {
-    let mut unreadable = 0;
-    if device.read(offset, buffer).is_err() {
-        for (at, sector) in buffer.chunks_mut(SECTOR_BYTES).enumerate() {
-            if device
-                .read(offset + (at * SECTOR_BYTES) as u64, sector)
-                .is_err()
-            {
-                sector.fill(0);
-                unreadable |= 1 << at;
-            }
-        }
-    }
-    unreadable
 }

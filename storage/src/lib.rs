@@ -5,7 +5,7 @@
 //! that cannot proceed returns [`Error::Busy`] without effect, and is repeated after [`Pool::poll`] or a completion.
 //!
 //! In reading order:
-//! - `layout`, `io`: the disk, and how it is reached.
+//! - `layout`, `io`, `async_io`: the disk, and how it is reached.
 //! - `record`, `log`, `log_map`, `journal`: recent operations, in RAM and on disk.
 //! - `node`, `cache`, `space`, `store`, `probe`: the trees, and the space that they occupy.
 //! - `catalog`, `superblock`: the datasets, and the root of everything.
@@ -20,6 +20,7 @@
 
 extern crate alloc;
 
+mod async_io;
 mod cache;
 mod catalog;
 mod checkpoint;
@@ -44,6 +45,7 @@ mod store;
 mod superblock;
 pub mod takeover;
 
+pub use async_io::{AsyncDevice, MAX_OPENING_BYTES};
 pub use catalog::{
     DatasetId, Kind, METADATA_BYTES, NAME_BYTES, Name, POOL_METADATA_BYTES, Properties,
 };
@@ -55,6 +57,7 @@ pub use layout::{
 };
 pub use pool::{
     Audit, Changed, DatasetInfo, Extent, Health, MAX_GROUP, OpenMode, Pool, Read, Reclaimable,
-    Rollback, ScrubCursor, ScrubScope, Scrubbed, Snapshot, StoredChecksum, Update, Usage, Write,
+    ReopenError, Reopening, Rollback, ScrubCursor, ScrubScope, Scrubbed, Snapshot, StoredChecksum,
+    Update, Usage, Write,
 };
 pub use record::Lsn;

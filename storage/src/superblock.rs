@@ -2,10 +2,12 @@
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::pin::pin;
 
+use crate::async_io::{AsyncDevice, Blocking, run_blocking};
 use crate::codec::{Reader, Writer, stamp, verify};
 use crate::error::{Error, Result, ensure};
-use crate::io::{Checksum, Device, read_salvaging};
+use crate::io::{Checksum, Device};
 use crate::layout::{
     BLOCK_BYTES, Geometry, Layout, PAGE_SLOTS, SUPERBLOCK_BYTES, SUPERBLOCK_SLOTS,
     superblock_copies,
@@ -89,6 +91,15 @@ impl Superblock {
         expected: Option<Expected<'_>>,
         checksum: Checksum,
     ) -> Result<Self> {
+        run_blocking(pin!(Self::find(&mut Blocking(device), expected, checksum)))
+    }
+
+    /// Like [`Self::newest`], without blocking.
+    pub async fn find(
+        device: &mut dyn AsyncDevice,
+        expected: Option<Expected<'_>>,
+        checksum: Checksum,
+    ) -> Result<Self> {
         let mut newest: Result<Self> = Err(expected.map_or(Error::NoPool, |_| Error::Damaged));
         let mirrored = expected.map_or(0, |it| it.layout.mirrored);
         let mut slot = vec![0; SUPERBLOCK_BYTES];
@@ -97,7 +108,7 @@ impl Superblock {
             .flat_map(|it| superblock_copies(mirrored, it))
             .filter(|it| it + SUPERBLOCK_BYTES as u64 <= size)
         {
-            let is_readable = read_salvaging(device, offset, &mut slot) == 0;
+            let is_readable = device.read_salvaging(offset, &mut slot).await == 0;
             match Self::decode(&slot, expected, checksum) {
                 Err(Error::Unsupported) => return Err(Error::Unsupported),
                 Err(Error::NoPool) if is_readable => {}

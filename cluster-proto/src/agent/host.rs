@@ -98,6 +98,11 @@ pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B
         Ok(0)
     }
 
+    /// True, once, when a lost journal can be written again. Only the records from then on are counted as durable.
+    fn take_journal_recovery(&mut self) -> bool {
+        false
+    }
+
     /// The start of the digest of the hypervisor image that the board runs; 0 for a witness.
     fn image(&self) -> u64 {
         0

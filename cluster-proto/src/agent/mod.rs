@@ -388,8 +388,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let mut written = false;
         loop {
             let progress = host.persisted();
+            let has_recovered = progress == Ok(0) && host.take_journal_recovery();
             let (node, out) = node_and_out!(self, host);
             match progress {
+                Ok(0) if has_recovered => node.resume_journal(self.now, out),
                 Ok(0) => return written,
                 Ok(count) => node.persisted(self.now, count, out),
                 Err(JournalLost) => node.lose_journal(self.now, out),

@@ -133,6 +133,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
+    /// A [lost](Self::lose_journal) journal can be written again. The driver must not report the records from before as
+    /// durable.
+    ///
+    /// The new journal begins with all that this voter remembers, under whichever storage ID it has now. Until that is
+    /// durable a reboot brings back an earlier ID, or what this one had written; from then on it answers as any voter
+    /// with a journal.
+    pub fn resume_journal(&mut self, now: Micros, out: &mut dyn Sink) {
+        let acknowledged = self.durable_log();
+        (self.journaled, self.stable) = (true, Stable::NEW);
+        if !self.era.is_blank() {
+            self.restart_journal(out);
+            // An acknowledgement that went back would look like an old journal to the leader.
+            self.stable.log = acknowledged;
+        }
+        self.advance_clock(now, out);
+        self.finish_input(out);
+    }
+
     /// Gives up a memory that is not written any more: this voter goes on under another name, and the others let it in
     /// as a newcomer that remembers nothing. Its guests run on. It waits until the others are enough without it. If
     /// they can never be, though all are there, or if there is no leader for want of its vote, the cluster returns as

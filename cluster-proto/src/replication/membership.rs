@@ -52,6 +52,8 @@ pub(super) struct SetMembership {
     pub is_open: bool,
     /// An operator has chosen this copy, which may have been written outside the cluster.
     pub was_forced: bool,
+    /// The disk may have lost unflushed writes without a restart of the board, and no set has been committed since.
+    pub assumes_restart: bool,
     /// The boards for which writes wait.
     pub required: BoardSet,
     /// The set has fewer members than the guest may go on with: it is answered nothing, and nothing more is taken.
@@ -85,6 +87,7 @@ impl SetMembership {
             is_wanted: false,
             is_open: false,
             was_forced: false,
+            assumes_restart: false,
             // A former owner may have asked to go on without anybody.
             required: BoardSet::ALL,
             lacks_copies: false,
@@ -137,7 +140,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if standing.is_wanted && standing.since.is_none() {
             standing.since = Some(now);
         }
-        standing.proposed.take_if(|it| it.from != set.generation);
+        if let Some(proposed) = standing.proposed.take_if(|it| it.from != set.generation) {
+            standing.assumes_restart &= proposed.to != set.generation;
+        }
         if standing.admitting.0 != set.generation {
             standing.admitting = (set.generation, BoardSet(0));
         }
@@ -179,7 +184,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 self.membership.error = Some(OwnerError::Lost);
             }
             Some(own)
-                if own.incarnation != self.setup.incarnation
+                if !self.is_same_incarnation(own)
                     && self.metadata.is_stale(set)
                     && !self.queue.fault.is(Mutation::StaleMarkCounts) =>
             {
@@ -187,6 +192,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
             Some(own) => self.act_on_set(now, own, view, board),
         }
+    }
+
+    /// Whether this board's replica, `own`, still has the unflushed writes that it had as a member.
+    fn is_same_incarnation(&self, own: &Replica) -> bool {
+        own.incarnation == self.setup.incarnation && !self.membership.assumes_restart
     }
 
     /// The set is known, and has this board's replica, `own`.
@@ -212,7 +222,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 return;
             }
         }
-        let is_same_incarnation = own.incarnation == self.setup.incarnation;
+        let is_same_incarnation = self.is_same_incarnation(own);
         let others = self.check_members(now, view, metadata, is_same_incarnation, board);
         if others.is_ahead && self.membership.proposed.is_none() {
             return self.defer(board);

@@ -234,6 +234,17 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.membership.error = Some(OwnerError::DiskFailed);
     }
 
+    /// Has a new owner start as after a restart of its board, because its disk has failed and recovered.
+    pub fn assume_restart(&mut self) {
+        self.membership.assumes_restart = true;
+    }
+
+    /// Whether that still holds, because the cluster has not yet agreed on a set that this owner has asked for.
+    #[must_use]
+    pub fn assumes_restart(&self) -> bool {
+        self.membership.assumes_restart
+    }
+
     /// The peer index and the incarnation of `to`, if a stream to it has to be opened.
     #[inline]
     fn wanted_link(&self, to: BoardId) -> Option<(usize, Incarnation)> {

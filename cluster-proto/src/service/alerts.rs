@@ -139,7 +139,7 @@ impl Alert {
     }
 }
 
-/// The alerts that last until a board reboots, in the order in which they were raised.
+/// The newest alert of each kind, in the order in which they were raised.
 #[derive(Debug, Default)]
 pub struct Alerts(heapless::Vec<Alert, MAX_ALERTS>);
 
@@ -150,11 +150,19 @@ impl Alerts {
         Self(heapless::Vec::new())
     }
 
-    /// Raises an alert, unless there is one of that kind: the first names the cause.
+    /// Raises an alert, unless one of that kind still lasts: the first names the cause.
     pub fn raise(&mut self, kind: Kind, now: Micros, message: fmt::Arguments<'_>) {
+        (self.0).retain(|it| it.kind != kind.describe().0 || it.cleared_at.is_none());
         if self.0.iter().all(|it| it.kind != kind.describe().0) {
             let has_space = self.0.push(Alert::new(kind, now, message)).is_ok();
             assert!(has_space, "there is a slot for each kind");
+        }
+    }
+
+    /// Ends the alert of that kind, if there is one.
+    pub fn clear(&mut self, kind: Kind, now: Micros) {
+        if let Some(alert) = self.0.iter_mut().find(|it| it.kind == kind.describe().0) {
+            alert.cleared_at.get_or_insert(now);
         }
     }
 
@@ -180,6 +188,19 @@ mod tests {
         let told = told.each_ref().map(|it| (it.text.as_str(), it.is_failure));
         assert_eq!(told, [("number 1", true), ("number 3", false)]);
         assert_eq!(alerts.get(2), None);
+    }
+
+    #[test]
+    fn a_cleared_alert_stays_until_its_kind_is_raised_again() {
+        let mut alerts = Alerts::new();
+        alerts.raise(Kind::Disk, Micros(1), format_args!("first"));
+        alerts.clear(Kind::Disk, Micros(2));
+        alerts.clear(Kind::Disk, Micros(3));
+        assert_eq!(alerts.get(0).unwrap().cleared_at, Some(Micros(2)));
+        alerts.raise(Kind::Disk, Micros(4), format_args!("second"));
+        let alert = alerts.get(0).unwrap();
+        assert_eq!((alert.text.as_str(), alert.cleared_at), ("second", None));
+        assert_eq!(alerts.get(1), None);
     }
 
     #[test]

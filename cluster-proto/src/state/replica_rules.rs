@@ -58,7 +58,7 @@ choice! {
         NoDisk = 0,
         /// Its disk has too little free space.
         NoRoom = 1,
-        /// Its disk has failed to write since the board started.
+        /// Its disk has failed to write, and has not recovered.
         DiskFailed = 2,
         /// It has an unrelated volume of the same name.
         NameTaken = 3,

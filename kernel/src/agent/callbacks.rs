@@ -484,6 +484,10 @@ impl<H: MemberHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.host.journal().write(position, record);
     }
 
+    fn take_journal_recovery(&mut self) -> bool {
+        self.host.journal().take_recovery()
+    }
+
     fn persisted(&mut self) -> Result<u32, JournalLost> {
         self.host.journal().progress()
     }

@@ -12,6 +12,7 @@ use cluster_proto::node::{Halt, Path};
 use cluster_proto::package::Package;
 use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::time::Source;
+use cluster_proto::state::types::Reason;
 use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::Version;
@@ -169,6 +170,21 @@ impl Member {
                 .fetch_add(after.wrapping_sub(before).into(), Ordering::Relaxed);
         }
         halt.filter(|it| halt::is_ready(it, host))
+    }
+
+    /// Destroys a guest whose local volume has failed it, so that the cluster starts it again.
+    #[cold]
+    pub(crate) fn restart_guest(&self, host: &impl MemberHost, slot: usize) {
+        if let Some(copy) = &mut self.locked.lock().state.copies[slot] {
+            copy.reason = Reason::OldVolumes;
+        }
+        host.guests().destroy(host, slot);
+    }
+
+    /// Has the image archive read the catalog again, because the pool may have lost its last changes.
+    #[cold]
+    pub(crate) fn reset_archive(&self) {
+        self.locked.lock().archive = ImageArchive::NEW;
     }
 
     pub(crate) fn log_status(&self) {

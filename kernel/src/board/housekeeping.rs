@@ -4,7 +4,6 @@
 //! other.
 
 use el2_hyp::device::virtio::block::disk::Tag;
-use platform::disk::Failure;
 
 use super::core::Core;
 use super::parts::Platform;
@@ -112,14 +111,7 @@ impl<P: Platform> Core<P> {
             }
             self.resume_disks();
         } else {
-            board.volumes.complete_job_io(Err(Failure::Medium));
-            board.journal.lose_disk();
-            board.pool.lose_disk();
-            board
-                .guests
-                .all()
-                .for_each(|slot| slot.guest.lose_disk(self));
-            board.replication.lose_disk();
+            self.on_disk_fault();
         }
     }
 
@@ -134,11 +126,11 @@ impl<P: Platform> Core<P> {
     #[inline(never)]
     fn poll_pool(&self) {
         let board = self.board();
-        if board
-            .disk
-            .get()
-            .is_some_and(|disk| board.pool.poll(self, disk))
-        {
+        let Some(disk) = board.disk.get() else { return };
+        if board.pool.is_recovery_due() {
+            board.pool.recover(self, disk);
+        }
+        if board.pool.poll(self, disk) {
             board.volumes.poll_job();
             board.replication.resume();
         }
@@ -185,6 +177,7 @@ impl<P: Platform> Core<P> {
                     file.complete(disk, board.log, result);
                 }
             }
+            Requester::Board(BoardIo::Recovery) => board.pool.complete_recovery_io(result),
             Requester::Board(BoardIo::Upgrade) => board.upgrade.complete(result),
             Requester::Board(BoardIo::VolumeJob) => board.volumes.complete_job_io(result),
             Requester::Board(BoardIo::Checksums) => board.replication.complete_checksum_io(result),

@@ -6,13 +6,14 @@
 //! - `parts`: [`Board`], the list of parts, and [`Platform`], the hardware below them.
 //! - `core`: [`Core`], the board as one core sees it. `core_state`: what each core keeps.
 //! - `core_loop`: sharing a core between vCPUs, background `work` and `housekeeping`.
-//! - `vcpu_host` and `wiring`: the host traits by which the parts reach each other.
+//! - `vcpu_host` and `wiring`: the host traits by which the parts reach each other. `disk_recovery`: one more.
 //! - `operator`: the commands of the board's serial console. `probe`: a hook for one of them.
 
 mod core;
 mod core_loop;
 mod core_state;
 mod device_disk;
+mod disk_recovery;
 mod halt;
 mod housekeeping;
 mod operator;

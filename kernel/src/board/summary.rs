@@ -2,6 +2,7 @@
 
 use core::fmt::{self, Write};
 
+use cluster_proto::service::alerts::RESTART_PREFIX;
 use smoltcp::wire::EthernetAddress;
 
 use super::parts::{Board, Platform};
@@ -43,8 +44,11 @@ impl<P: Platform> Board<P> {
             out.write_str("Trouble: the disk has damaged blocks; see `hearth status`\n")?;
         }
         for alert in (0..=u8::MAX).map_while(|index| self.log.alert(index)) {
-            // Only the reason for the last restart has ended.
-            let label = alert.cleared_at.map_or("Trouble:", |_| "Boot:   ");
+            let label = match alert.cleared_at {
+                None => "Trouble:",
+                Some(_) if alert.kind.starts_with(RESTART_PREFIX) => "Boot:   ",
+                Some(_) => continue,
+            };
             writeln!(out, "{label} {}", alert.text)?;
         }
         Ok(())

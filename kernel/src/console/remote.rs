@@ -95,6 +95,11 @@ impl RemoteLog {
         self.alerts.lock().raise(kind, now_micros(), message);
     }
 
+    /// Ends an alert.
+    pub fn clear(&self, kind: Kind) {
+        self.alerts.lock().clear(kind, now_micros());
+    }
+
     /// The alert with that index. The reason for the last restart comes first.
     pub fn alert(&self, index: u8) -> Option<Alert> {
         match (self.last_restart(), index.checked_sub(1)) {

@@ -31,6 +31,7 @@ mod tests;
 
 use core::fmt;
 use core::sync::atomic::{AtomicBool, Ordering};
+use core::task::Poll;
 
 use cluster_proto::limits::{DISK_STALL, DISK_TIMEOUT, STALLS_IN_A_ROW};
 use cluster_proto::service::datasets::PoolReport;
@@ -43,6 +44,7 @@ use platform::disk::any::AnyDisk;
 use platform::disk::sd::{STALL_TIMEOUT_US, SdError};
 use platform::disk::{Disk, Failure, Tag};
 
+use crate::alert;
 use crate::damage::DamageReports;
 use crate::time::{self, AtomicTicks, Ticks};
 use boot::BlockingIo;
@@ -50,7 +52,7 @@ pub use boot::{BootError, DiskContents};
 pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
-pub(crate) use pool_boot::fits_in_memory;
+pub(crate) use pool_boot::{fits_in_memory, grow_heap_by};
 pub use queue::{Completion, DiskBatch, DiskStats};
 use queue::{Counters, MAX_DEFERRED_FLUSHES};
 pub use reports::BlockReports;
@@ -112,6 +114,10 @@ pub struct BoardDisk<D> {
     holders: Mutex<Holders>,
     metadata: Mutex<MetadataTable>,
     has_failed: AtomicBool,
+    /// The disk has gone or hangs. Whatever answers in its place gets no request but a recovery's.
+    is_lost: AtomicBool,
+    /// The driver's free slots while it has no request.
+    depth: usize,
     limits: Limits,
     /// Completions may be waiting.
     is_woken: AtomicBool,
@@ -169,6 +175,7 @@ impl<D: DiskDriver> BoardDisk<D> {
                 pieces: driver.most_segments(),
                 flush: true,
             },
+            depth: driver.room(),
             driver: Mutex::new(driver),
             hooks,
             start: contents.partition.map_or(Sector(0), |it| it.first()),
@@ -180,6 +187,7 @@ impl<D: DiskDriver> BoardDisk<D> {
             holders: Mutex::new(Holders::new(hooks.on_direct_access)),
             metadata: Mutex::new(contents.metadata),
             has_failed: AtomicBool::new(false),
+            is_lost: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
             timeout_at: AtomicTicks::new(Ticks::NEVER),
             deferred_flushes: Mutex::new(heapless::Deque::new()),
@@ -264,7 +272,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         written.or_else(|| metadata.write(name, payload, is_replica))
     }
 
-    /// Records that writing a replica or a new volume has failed. The disk gets no new ones until the board restarts.
+    /// Records that writing a replica or a new volume has failed. The disk gets no new ones until it has recovered.
     pub fn note_failure(&self) {
         self.has_failed.store(true, Ordering::Relaxed);
     }
@@ -272,6 +280,40 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// Returns true after [`note_failure`](Self::note_failure).
     pub fn has_failed(&self) -> bool {
         self.has_failed.load(Ordering::Relaxed)
+    }
+
+    /// Undoes [`note_failure`](Self::note_failure).
+    pub(crate) fn note_recovery(&self) {
+        self.has_failed.store(false, Ordering::Relaxed);
+    }
+
+    /// Returns true if the disk has gone or hangs, and has not been verified since.
+    pub(crate) fn is_lost(&self) -> bool {
+        self.is_lost.load(Ordering::Relaxed)
+    }
+
+    /// Shuts out the journal and the upgrade, whose writes must not reach another disk, and raises an alert.
+    #[cold]
+    pub(crate) fn lose(&self, reason: &dyn fmt::Display) {
+        self.note_failure();
+        if !self.is_lost.swap(true, Ordering::Relaxed) {
+            alert!(Disk, "the disk is not used any more: {reason}");
+        }
+    }
+
+    /// Undoes [`lose`](Self::lose), because the disk has turned out to be the same.
+    pub(crate) fn note_verified(&self) {
+        self.is_lost.store(false, Ordering::Relaxed);
+    }
+
+    /// See [`Disk::reconnect`].
+    pub(crate) fn reconnect(&self) -> Poll<bool> {
+        self.driver.lock().reconnect()
+    }
+
+    /// Returns true if the driver has no request.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.driver.lock().room() == self.depth
     }
 
     /// Returns true if the medium is write-protected.

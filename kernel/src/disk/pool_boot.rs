@@ -1,5 +1,7 @@
 //! Opens a disk's pool at boot, after formatting a new card or converting a disk with extents.
 
+use alloc::vec::Vec;
+
 use cluster_proto::service::damage::Subject;
 use el2_hyp::addr::PAGE_SIZE;
 use el2_hyp::volume::metadata::MetadataTable;
@@ -17,15 +19,25 @@ const PROGRESS_GIB: u64 = 16;
 /// A conversion or growth lets a pool take at most this fraction of a board's memory.
 const MEMORY_PER_POOL: usize = 2;
 
-/// The sizes of the blocks that the heap, a buddy allocator, needs for a pool's tables.
-fn heap_blocks(label: &PoolLabel) -> impl Iterator<Item = usize> {
-    let sizes = label.large_allocations();
-    sizes.map(|bytes| bytes.next_power_of_two().max(PAGE_SIZE as usize))
+/// The size of the block that the heap, a buddy allocator, needs for one of a pool's tables.
+fn heap_block(bytes: usize) -> usize {
+    bytes.next_power_of_two().max(PAGE_SIZE as usize)
+}
+
+/// The memory by which the heap grows for these allocations.
+fn heap_mib(allocations: &mut dyn Iterator<Item = usize>) -> usize {
+    allocations.map(heap_block).sum::<usize>().div_ceil(1 << 20)
 }
 
 /// The memory by which the heap grows for a pool.
 fn pool_heap_mib(label: &PoolLabel) -> usize {
-    heap_blocks(label).sum::<usize>().div_ceil(1 << 20)
+    heap_mib(&mut label.large_allocations())
+}
+
+/// Adds the memory for these allocations to the heap. Returns false if the board has too little.
+pub fn grow_heap_by(allocations: &[usize]) -> bool {
+    let grow = |bytes: &usize| memory::grow_heap(heap_block(*bytes)).is_some();
+    heap_mib(&mut allocations.iter().copied()) < memory::free_mib() && allocations.iter().all(grow)
 }
 
 /// True if the board can afford to get such a pool.
@@ -36,8 +48,7 @@ pub fn fits_in_memory(label: &PoolLabel) -> bool {
 /// Adds the memory for a pool to the heap. Returns false, with an alert, if the board has too little.
 pub(super) fn grow_heap(label: &PoolLabel) -> bool {
     let mib = pool_heap_mib(label);
-    let has_grown =
-        mib < memory::free_mib() && heap_blocks(label).all(|it| memory::grow_heap(it).is_some());
+    let has_grown = grow_heap_by(&Vec::from_iter(label.large_allocations()));
     if !has_grown {
         alert!(
             Disk,

@@ -268,6 +268,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         buffer: &mut DmaBuffer,
         length: usize,
     ) -> Result<(), SubmitError> {
+        self.admit(user)?;
         let mut driver = self.driver.lock();
         let submitted = submit(
             &mut *driver,
@@ -285,7 +286,15 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// # Errors
     /// The driver has refused the request, and no completion will come.
     pub fn flush(&self, user: BoardIo) -> Result<Flush, SubmitError> {
+        self.admit(user)?;
         self.start_flush(user.tag())
+    }
+
+    fn admit(&self, user: BoardIo) -> Result<(), SubmitError> {
+        match self.is_lost() && user != BoardIo::Recovery {
+            true => Err(SubmitError::Broken(Fault::Gone)),
+            false => Ok(()),
+        }
     }
 
     fn start_flush(&self, tag: Tag) -> Result<Flush, SubmitError> {
@@ -360,7 +369,7 @@ impl<D: DiskDriver> BoardDisk<D> {
             deliver(requester, run);
         }
         if let Err(fault) = polled {
-            alert!(Disk, "the disk is not used any more: {fault}");
+            self.lose(&fault);
         }
         polled.map(drop)
     }

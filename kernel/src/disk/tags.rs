@@ -56,6 +56,8 @@ pub enum BoardIo {
     Convert,
     /// Finding and writing the log file.
     LogFile,
+    /// Opening the pool again after the disk has failed.
+    Recovery,
 }
 
 impl ReplicaIo {
@@ -64,15 +66,16 @@ impl ReplicaIo {
 
 impl BoardIo {
     /// A conversion needs no slot of its own, since it waits until no volume job runs. The log file waits for a
-    /// shared slot.
-    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 2;
-    pub(super) const ALL: [Self; 6] = [
+    /// shared slot. A recovery takes that of the checksums, which a disk with a pool does not cache.
+    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 3;
+    pub(super) const ALL: [Self; 7] = [
         Self::Journal,
         Self::Upgrade,
         Self::VolumeJob,
         Self::Checksums,
         Self::Convert,
         Self::LogFile,
+        Self::Recovery,
     ];
 
     pub(super) fn tag(self) -> Tag {

@@ -34,6 +34,8 @@ impl OpenPool {
                     bytes: command.buffer.len() as u32,
                 };
                 // SAFETY: the buffers are never freed, and the queue leaves a command's range alone until it completes.
+                // If the disk hangs, the queue fails it before that. A late transfer then reaches only these buffers
+                // and blocks that nothing durable refers to, and no pool is opened until the driver is idle.
                 unsafe { batch.transfer(tag, operation, first, segment) }.map(|()| true)
             };
             if is_in_flight != Ok(true) {
@@ -49,7 +51,10 @@ impl OpenPool {
 impl BoardPool {
     /// Takes the completions of [`Requester::Pool`]. Call [`poll`](Self::poll) afterwards.
     pub fn complete(&self, completions: &[Completion]) {
-        if let Some(mut open) = self.open() {
+        // The commands of a disk that hung have been failed already, and their tags may be in use again.
+        if let Some(mut open) = self.open()
+            && !open.queue.is_disk_lost()
+        {
             open.queue.complete_all(
                 completions
                     .iter()
@@ -63,9 +68,7 @@ impl BoardPool {
     #[cold]
     pub fn lose_disk(&self) {
         if let Some(mut guard) = self.lock() {
-            while let Some(volume) = guard.open.volumes.pop() {
-                guard.close_client(volume.client);
-            }
+            guard.open.orphan_volumes();
             guard.lose_disk();
         }
     }

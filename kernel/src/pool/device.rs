@@ -54,7 +54,8 @@ impl BoardPool {
             .open_client(OnFailure::Continue)
             .ok_or(VolumeError::Memory)?;
         let dataset = open.queue.pool().find(name).expect("it was just found");
-        let volume = LocalVolume::new(address, label, &dataset, client, buffers);
+        let mut volume = LocalVolume::new(address, label, &dataset, client, buffers);
+        volume.written_at = open.queue.pool().end();
         let extent = Extent::new(Sector(0), volume.sectors).expect("a volume is not empty");
         open.volumes.push(volume);
         open.guests_due = AT_ONCE;
@@ -69,6 +70,7 @@ impl BoardPool {
             for volume in &mut guard.open.volumes {
                 volume.is_detached |= volume.address.guest == guest;
             }
+            guard.open.orphans.retain(|it| it.address.guest != guest);
             guard.open.guests_due = AT_ONCE;
             self.wake();
         }
@@ -136,7 +138,11 @@ impl<'a, D: DiskDriver> LocalDevice<'a, D> {
             .volumes
             .iter_mut()
             .find(|it| it.address == self.address && !it.is_detached);
-        start(volume.ok_or(Refused)?, &mut open.queue);
+        let Some(volume) = volume else {
+            open.note_refusal(self.address);
+            return Err(Refused);
+        };
+        start(volume, &mut open.queue);
         self.has_submitted = true;
         Ok(())
     }

@@ -74,7 +74,8 @@ impl BoardPool {
             open = lock.lock();
         }
         open.watch(now, disk);
-        self.due.store(open.next_due(), Ordering::SeqCst);
+        let due = open.next_due().min(self.recovery.next_due());
+        self.due.store(due, Ordering::SeqCst);
         has_progressed
     }
 
@@ -236,10 +237,7 @@ impl OpenPool {
         let seen = core::mem::replace(&mut self.seen_health, health);
         if let (None, Some(error)) = (seen.failure, health.failure) {
             disk.note_failure();
-            alert!(
-                Disk,
-                "the pool is read-only until the board restarts: {error}"
-            );
+            alert!(Disk, "the pool is read-only: {error}");
         }
         if health.dropped_sync && !seen.dropped_sync {
             alert!(

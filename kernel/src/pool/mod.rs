@@ -7,11 +7,12 @@
 //! - `housekeeping`: completions for guests, timers, and the last sync.
 //! - `scrub`: when the pool is verified. `findings`: what becomes of bad blocks.
 //! - `eviction`: what is deleted when the pool is full. `growth`: the request for a larger pool.
+//! - `recovery`: how a disk that has failed is taken back.
 //! - `memory`: copying and summing.
 //!
 //! **Cores.** Any core submits. The housekeeping core takes the completions and does the background work.
 //!
-//! **Lock order.** A guest's device, a client's own locks, the pool, the disk's driver.
+//! **Lock order.** A guest's device, the recovery or a client's own locks, the pool, the disk's driver.
 
 mod commands;
 mod device;
@@ -22,6 +23,7 @@ mod housekeeping;
 mod local;
 mod memory;
 mod plugs;
+mod recovery;
 mod scrub;
 
 use alloc::boxed::Box;
@@ -45,6 +47,8 @@ pub use findings::{Repair, ScrubHost};
 pub(crate) use growth::take_growth_request;
 use local::LocalVolume;
 pub use plugs::{Plug, Plugs};
+pub(crate) use recovery::RecoveryHost;
+use recovery::{Orphan, Recovery};
 use scrub::Scrubber;
 pub use scrub::volume_of;
 pub use takeover::checksum;
@@ -56,6 +60,7 @@ pub struct BoardPool {
     /// The housekeeping core is about to check `due`, and need not be woken.
     is_batching: AtomicBool,
     wants_restart: AtomicBool,
+    recovery: Recovery,
     /// Batches the small writes to its volumes.
     pub plugs: Plugs,
 }
@@ -67,9 +72,11 @@ struct OpenPool {
     /// The physical address of the queue's buffers.
     buffers: u64,
     volumes: Vec<LocalVolume>,
+    /// The local volumes that were attached when the disk was lost.
+    orphans: Vec<Orphan>,
     scrubber: Scrubber,
     bad_range: Option<BadRange>,
-    /// The retries that are left. Carried from one range to the next, so that an absent peer delays the scrub only once.
+    /// Those left are carried from one range to the next, so that an absent peer delays the scrub only once.
     repair_retries: u32,
     /// When to retry parked writes and to announce new sizes.
     guests_due: Ticks,
@@ -94,6 +101,7 @@ impl BoardPool {
             due: AtomicTicks::new(Ticks::NEVER),
             is_batching: AtomicBool::new(false),
             wants_restart: AtomicBool::new(false),
+            recovery: Recovery::new(),
             plugs: Plugs::new(),
         }
     }
@@ -111,6 +119,7 @@ impl BoardPool {
             start,
             buffers: buffers.segment(0, BUFFER_BYTES).address,
             volumes: Vec::new(),
+            orphans: Vec::new(),
             scrubber: Scrubber::new(&pool),
             bad_range: None,
             repair_retries: findings::FIRST_REPAIR_RETRIES,

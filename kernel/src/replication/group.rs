@@ -81,6 +81,8 @@ pub struct ReplicaGroup<S> {
     is_retired: bool,
     /// A write to the disk has failed, so the replica is incomplete until it is resynced.
     has_disk_failed: bool,
+    /// The disk has recovered from a failure since the boot, so the board's incarnation says nothing about the replica.
+    has_disk_recovered: bool,
     last_change: Option<LastChange>,
     /// What was last reported about the pool.
     was_full: bool,
@@ -116,6 +118,7 @@ impl<S: Store> ReplicaGroup<S> {
             has_era_changed: false,
             is_retired: false,
             has_disk_failed: false,
+            has_disk_recovered: false,
             last_change: None,
             was_full: false,
             fault,

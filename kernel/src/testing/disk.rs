@@ -3,6 +3,7 @@
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
+use std::task::Poll;
 
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::{Table, UNIT_SECTORS};
@@ -38,6 +39,8 @@ pub struct DiskState {
     started: VecDeque<(Tag, Request)>,
     /// So many of the next requests fail. A failed flush loses the cache.
     pub failures: usize,
+    /// All writes fail.
+    pub refuses_writes: bool,
     /// Writes succeed and change nothing.
     pub drops_writes: bool,
     /// The same for these sectors only.
@@ -150,6 +153,18 @@ impl FakeDisk {
         image
     }
 
+    /// Puts what is durable on `other` in this disk's place.
+    pub fn replace_with(&self, other: &Self) {
+        let image = other.image();
+        *self.state() = image.0.take();
+    }
+
+    /// Returns true if both have the same bytes, flushed or not.
+    pub fn equals(&self, other: &Self) -> bool {
+        let (one, other) = (self.state(), other.state());
+        one.durable == other.durable && one.cached == other.cached
+    }
+
     pub fn read(&self, first: u64, sectors: u64) -> Vec<u8> {
         (first..first + sectors)
             .flat_map(|at| self.state().sector(at))
@@ -214,6 +229,8 @@ impl DiskState {
     fn execute(&mut self, request: Request) -> IoResult {
         let fails = self.failures > 0;
         self.failures -= usize::from(fails);
+        let is_write = matches!(request, Request::Transfer(Operation::Write, ..));
+        let fails = fails || is_write && self.refuses_writes;
         match request {
             Request::Flush if fails => self.cached.clear(),
             Request::Flush => self.durable.extend(std::mem::take(&mut self.cached)),
@@ -284,6 +301,9 @@ impl Disk for FakeDisk {
     ) -> Result<usize, Fault> {
         let mut state = self.state();
         if state.is_gone {
+            state.cached.clear();
+            state.queued.clear();
+            state.started.clear();
             return Err(Fault::Gone);
         }
         let mut count = 0;
@@ -297,6 +317,10 @@ impl Disk for FakeDisk {
 
     fn listen(&mut self) -> Result<bool, Fault> {
         Ok(false)
+    }
+
+    fn reconnect(&mut self) -> Poll<bool> {
+        Poll::Ready(!self.state().is_gone)
     }
 
     fn suppress(&mut self) {}

@@ -92,6 +92,11 @@ impl Checkpoint {
         }
     }
 
+    /// The pool's ID.
+    pub fn pool_id(&self) -> u64 {
+        self.superblock.id
+    }
+
     pub fn memory_bytes(&self) -> usize {
         self.catalog.memory_bytes()
             + self.applier.memory_bytes()

@@ -1,16 +1,18 @@
 //! Formats a pool, and loads its last committed state.
 
+use alloc::boxed::Box;
 use alloc::vec;
 
 use super::Pool;
 use super::repair::Repair;
 use super::replay::Repairs;
 use super::scrub::Scrubber;
+use crate::async_io::{AsyncDevice, Blocking, run_blocking};
 use crate::cache::Cache;
 use crate::catalog::{Catalog, Dataset};
 use crate::checkpoint::Checkpoint;
 use crate::error::{Error, Result, ensure};
-use crate::io::{Checksum, Device, read_salvaging};
+use crate::io::{Checksum, Device};
 use crate::journal::Journal;
 use crate::layout::{BLOCK_BYTES, Copies, Geometry, Layout, PAGE_SLOTS, SUPERBLOCK_SLOTS};
 use crate::log::Log;
@@ -105,7 +107,29 @@ impl Pool {
         checksum: Checksum,
         mode: OpenMode,
     ) -> Result<Self> {
+        let device: &mut dyn AsyncDevice = &mut Blocking(device);
         let is_salvage = mode == OpenMode::Salvage;
+        let recovery = Self::recover(device, superblock, checksum, is_salvage);
+        let (mut pool, repairs) = run_blocking(Box::pin(recovery).as_mut())?;
+        if mode != OpenMode::ReadWrite {
+            (pool.failure, pool.store.may_repair) = (Some(Error::DiskFailed), false);
+            return Ok(*pool);
+        }
+        match run_blocking(core::pin::pin!(repairs.carry_out(device))) {
+            Ok(repaired) => pool.store.repaired = repaired,
+            Err(error) => pool.failure = Some(error),
+        }
+        Ok(*pool)
+    }
+
+    /// Reads the last committed state, and replays the journal. The pool must not be changed before the repairs have
+    /// been carried out.
+    pub(super) async fn recover(
+        device: &mut dyn AsyncDevice,
+        superblock: Superblock,
+        checksum: Checksum,
+        is_salvage: bool,
+    ) -> Result<(Box<Self>, Repairs)> {
         let mut repairs = Repairs::default();
         let Superblock {
             id,
@@ -126,7 +150,8 @@ impl Pool {
             &mut found,
             &mut repairs,
             &|it| it == expected,
-        )?;
+        )
+        .await?;
 
         // Only the superblock can have been in flight. Its table pages were flushed before it.
         let torn_copies = repairs.count();
@@ -139,24 +164,29 @@ impl Pool {
         } else {
             0
         };
+        let mut bytes = Box::new([0; BLOCK_BYTES]);
         for (page, stored) in superblock.pages.iter().enumerate().skip(first_page) {
-            let (mut bytes, mut is_lost) = ([0; BLOCK_BYTES], false);
+            let mut is_lost = false;
+            bytes.fill(0);
             if let Some(stored) = stored {
                 let is_good = |it: &[u8]| checksum(it) == stored.checksum;
                 is_lost = read_mirrored(
                     device,
                     layout.page(page, stored.slot),
-                    &mut bytes,
+                    &mut *bytes,
                     &mut repairs,
                     &is_good,
                 )
+                .await
                 .is_err();
                 if is_lost && is_salvage {
                     // The previous version has no checksum any more, but the nodes that it leads to have theirs.
                     let previous = layout.page(page, (stored.slot + PAGE_SLOTS - 1) % PAGE_SLOTS);
-                    _ = previous
-                        .into_iter()
-                        .any(|offset| read_salvaging(device, offset, &mut bytes) == 0);
+                    for offset in previous {
+                        if device.read_salvaging(offset, &mut *bytes).await == 0 {
+                            break;
+                        }
+                    }
                 }
             }
             let loaded = match page.checked_sub(layout.space_pages()) {
@@ -175,7 +205,7 @@ impl Pool {
             )?;
         }
 
-        let mut pool = Self {
+        let mut pool = Box::new(Self {
             store,
             log: Log::new(layout.geometry.log_blocks, start, id),
             log_map: LogMap::new(),
@@ -197,33 +227,28 @@ impl Pool {
             lost_copies: 0,
             scrubber: Scrubber::default(),
             repair: Repair::Idle,
-        };
-        pool.replay(device, id, &mut repairs, is_salvage)?;
+        });
+        pool.replay(device, id, &mut repairs, is_salvage).await?;
         pool.adopt_trees();
         pool.lost_copies = repairs.lost_copies;
-        if mode != OpenMode::ReadWrite {
-            (pool.failure, pool.store.may_repair) = (Some(Error::DiskFailed), false);
-            return Ok(pool);
-        }
-        match repairs.carry_out(device) {
-            Ok(repaired) => pool.store.repaired = repaired,
-            Err(error) => pool.failure = Some(error),
-        }
-        Ok(pool)
+        Ok((pool, repairs))
     }
 }
 
 /// Fills `buffer` from a good copy, and notes the other for repair if it is bad.
-fn read_mirrored(
-    device: &mut dyn Device,
+async fn read_mirrored(
+    device: &mut dyn AsyncDevice,
     copies: Copies,
     buffer: &mut [u8],
     repairs: &mut Repairs,
     is_good: &dyn Fn(&[u8]) -> bool,
 ) -> Result<()> {
     let mut second = vec![0; buffer.len()];
-    let mut read = |offset, to: &mut [u8]| read_salvaging(device, offset, to) == 0 && is_good(to);
-    match [read(copies[0], buffer), read(copies[1], &mut second)] {
+    let mut are_good = [false; 2];
+    for (copy, to) in [&mut *buffer, &mut second].into_iter().enumerate() {
+        are_good[copy] = device.read_salvaging(copies[copy], to).await == 0 && is_good(to);
+    }
+    match are_good {
         [true, true] => {}
         [true, false] => repairs.restore(copies[1], buffer),
         [false, true] => {

@@ -4,10 +4,10 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::Pool;
+use crate::async_io::AsyncDevice;
 use crate::catalog::Change;
 use crate::codec::Reader;
 use crate::error::{Error, Result, ensure};
-use crate::io::{Device, read_salvaging};
 use crate::journal::{HEADER_BYTES, Header, MAX_UNSYNCED, RUN_SECTORS, SECTOR_RECORDS};
 use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, SECTOR_BYTES, offset_of};
 use crate::log::{MAX_CHANGES, MAX_DISCARDS, Mark};
@@ -33,22 +33,26 @@ impl Repairs {
         self.restores.push((offset, good.into()));
     }
 
+    pub fn erase(&mut self, offsets: [u64; 2]) {
+        self.erasures.extend(offsets);
+    }
+
     /// The number of copies that are to be restored.
     pub fn count(&self) -> u64 {
         self.restores.len() as u64
     }
 
     /// Returns the number of restored copies.
-    pub fn carry_out(self, device: &mut dyn Device) -> Result<u64> {
+    pub async fn carry_out(self, device: &mut dyn AsyncDevice) -> Result<u64> {
         // After a restart without a power cut, what has been read may be in the disk's cache only.
-        device.flush()?;
+        device.flush().await?;
         for (offset, bytes) in &self.restores {
-            device.write(*offset, bytes)?;
+            device.write(*offset, bytes).await?;
         }
         for offset in &self.erasures {
-            device.write(*offset, &[0; SECTOR_BYTES])?;
+            device.write(*offset, &[0; SECTOR_BYTES]).await?;
         }
-        device.flush()?;
+        device.flush().await?;
         Ok(self.count())
     }
 }
@@ -100,10 +104,9 @@ impl Pool {
         ensure(is_intact || is_salvage, Error::Damaged)
     }
 
-    #[cold]
-    pub(super) fn replay(
+    pub(super) async fn replay(
         &mut self,
-        device: &mut dyn Device,
+        device: &mut dyn AsyncDevice,
         id: u64,
         repairs: &mut Repairs,
         is_salvage: bool,
@@ -122,8 +125,9 @@ impl Pool {
             let at = sequence % RUN_SECTORS;
             if sequence == start || at == 0 {
                 let copies = layout.journal_sector(sequence - at);
-                unreadable =
-                    [0, 1].map(|copy| read_salvaging(device, copies[copy], &mut runs[copy]));
+                for copy in 0..2 {
+                    unreadable[copy] = device.read_salvaging(copies[copy], &mut runs[copy]).await;
+                }
             }
             let copies = layout.journal_sector(sequence);
             let sectors = runs
@@ -176,7 +180,7 @@ impl Pool {
         }
         repairs.erasures = current.repairs.erasures;
         match unproven {
-            Some(last) if last.is_sealed || self.has_data(device, &last.records) => {
+            Some(last) if last.is_sealed || self.has_data(device, &last.records).await => {
                 self.restore_sync(last, repairs, is_salvage)?
             }
             Some(torn) => {
@@ -192,16 +196,22 @@ impl Pool {
 
     /// False if a block has other contents than its record names. An unreadable block is no sign of a torn sync: it
     /// stays an error, since dropping the sync could replace durable data with older data.
-    fn has_data(&self, device: &mut dyn Device, records: &[Record]) -> bool {
+    async fn has_data(&self, device: &mut dyn AsyncDevice, records: &[Record]) -> bool {
         let mut block = vec![0; BLOCK_BYTES];
-        records
-            .iter()
-            .filter(|it| it.is_write() && !it.has(Record::LOST))
-            .all(|record| {
-                record.address / CHUNK_BLOCKS < self.store.layout.data.end
-                    && (read_salvaging(device, offset_of(record.address), &mut block) != 0
-                        || (self.store.checksum)(&block) == record.checksum)
-            })
+        for record in records {
+            if !record.is_write() || record.has(Record::LOST) {
+                continue;
+            }
+            if record.address / CHUNK_BLOCKS >= self.store.layout.data.end {
+                return false;
+            }
+            let offset = offset_of(record.address);
+            let is_readable = device.read_salvaging(offset, &mut block).await == 0;
+            if is_readable && (self.store.checksum)(&block) != record.checksum {
+                return false;
+            }
+        }
+        true
     }
 
     fn restore_sync(&mut self, sync: Sync, repairs: &mut Repairs, is_salvage: bool) -> Result<()> {

@@ -7,6 +7,7 @@ use super::Requests;
 use super::commands::{Command, CommandKind, IoWithoutBuffers, MAX_TRANSFERS, Transfer};
 use crate::error::Error;
 use crate::io::{Device, DiskError, MAX_REQUESTS, Purpose, Tag};
+use crate::pool::Pool;
 
 impl Requests {
     /// Returns true if [`Self::next_command`] has something.
@@ -125,6 +126,38 @@ impl Requests {
         self.is_disk_lost = true;
         self.io.commands.queued.clear();
         (0..MAX_TRANSFERS as u16).for_each(|tag| self.complete(tag, Err(DiskError)));
+    }
+
+    /// Returns true if the pool has requests of its own that are queued or in flight.
+    #[must_use]
+    pub fn has_own_commands(&self) -> bool {
+        let own = &self.io.commands.entries[..MAX_REQUESTS];
+        own.iter().any(|it| it.transfer.is_some())
+    }
+
+    /// The number of open clients.
+    #[must_use]
+    pub fn open_clients(&self) -> usize {
+        self.clients.states.iter().filter(|it| it.is_open).count()
+    }
+
+    /// Returns true if no request and no command is left.
+    #[must_use]
+    pub fn is_drained(&self) -> bool {
+        self.free.len() == self.requests.len() && !self.has_own_commands()
+    }
+
+    /// Goes on with a [reopened](Pool::reopening) pool, and leaves the old one in its place.
+    ///
+    /// # Panics
+    /// If a client is open or the queue is not [drained](Self::is_drained), since dataset IDs and LSNs are reused.
+    #[cold]
+    pub fn swap_pool(&mut self, pool: &mut Pool) {
+        assert!(self.open_clients() == 0 && self.is_drained());
+        core::mem::swap(&mut self.pool, pool);
+        self.expendable.clear();
+        (self.is_disk_lost, self.needs_poll) = (false, true);
+        self.changes += 1;
     }
 
     /// Returns true if there were any.

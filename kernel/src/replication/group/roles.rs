@@ -62,6 +62,20 @@ impl<S: Store> ReplicaGroup<S> {
         self.is_retired
     }
 
+    /// Retires a group whose disk has failed, so that a new one can take its place. That has to wait while another
+    /// board's guest counts on this replica: it could migrate here, and would find writes missing.
+    pub(crate) fn retire_failed(&mut self) {
+        let is_counted_on = self.view.as_ref().is_some_and(|it| {
+            it.owner.is_some() && !it.is_owned_here() && it.replicas.on(it.local.board).is_some()
+        });
+        self.is_retired |= !self.is_attached && !is_counted_on;
+    }
+
+    /// Tells a new group that its disk may have lost unflushed writes since the boot.
+    pub(crate) fn note_disk_recovery(&mut self) {
+        self.has_disk_recovered = true;
+    }
+
     /// Returns true if this replica is in the in-sync set, and its writes wait for space.
     pub fn is_full_member(&self) -> bool {
         let view = self.view.as_ref();
@@ -175,7 +189,7 @@ impl<S: Store> ReplicaGroup<S> {
                 if !owner.is_drained() {
                     return false;
                 }
-                self.position = match self.has_disk_failed {
+                self.position = match self.has_disk_failed || owner.assumes_restart() {
                     true => Position::UNKNOWN,
                     false => owner.position(),
                 };
@@ -233,6 +247,10 @@ impl<S: Store> ReplicaGroup<S> {
                 };
                 let mut owner = boxed(|| Owner::new(setup, &sizes, now));
                 owner.mutate(self.fault);
+                // The position is known after a resync, or once an owner has had its set committed.
+                if self.has_disk_recovered && self.position == Position::UNKNOWN {
+                    owner.assume_restart();
+                }
                 self.role = Role::Owner(owner);
                 host.report(GroupEvent::BecameOwner);
             }

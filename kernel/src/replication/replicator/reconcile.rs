@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use core::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::StreamSecret;
@@ -46,6 +46,8 @@ pub struct Reconciler {
     /// How much the heap has been grown for groups. It cannot shrink.
     heap_bytes: AtomicUsize,
     repairs: Mutex<Option<Box<PendingRepairs>>>,
+    /// The disk has recovered from a failure since the boot.
+    has_disk_recovered: AtomicBool,
 }
 
 impl Reconciler {
@@ -56,6 +58,7 @@ impl Reconciler {
             bitmap_bytes: [const { AtomicUsize::new(0) }; _],
             heap_bytes: AtomicUsize::new(0),
             repairs: Mutex::new(None),
+            has_disk_recovered: AtomicBool::new(false),
         }
     }
 }
@@ -202,6 +205,9 @@ impl<D: DiskDriver> Replicator<D> {
             return is_usable.then_some(()).ok_or(VolumeError::Taken);
         }
         let parts = self.parts.get().ok_or(VolumeError::NoTable)?;
+        if parts.pool.lock().is_some_and(|it| it.is_disk_lost()) {
+            return Err(VolumeError::NoTable);
+        }
         let index = self.existing.load(Ordering::Relaxed).trailing_ones() as usize;
         if index >= MAX_GROUPS {
             return Err(VolumeError::TooManyReplicas);
@@ -247,6 +253,9 @@ impl<D: DiskDriver> Replicator<D> {
             must_announce_sizes: false,
             must_seal: false,
         });
+        if guest.is_none() && self.reconciler.has_disk_recovered.load(Ordering::Relaxed) {
+            replica.group.note_disk_recovery();
+        }
         if let Some(guest) = guest
             && let Err(error) = self.attach_guest(index, &mut replica, guest.id)
         {
@@ -338,6 +347,24 @@ impl<D: DiskDriver> Replicator<D> {
         self.wake(1 << group);
         self.with(group, |replica| replica.group.release())
             .unwrap_or(true)
+    }
+
+    /// Retires the groups whose disk has failed, as far as that is safe now, and returns true if none is left.
+    /// [`reconcile`](Self::reconcile) creates new ones when the pool has its disk.
+    #[cold]
+    pub(crate) fn replace_failed_groups(&self) -> bool {
+        (self.reconciler.has_disk_recovered).store(true, Ordering::Relaxed);
+        self.reconciler.reconciled.store(0, Ordering::Relaxed);
+        let mut is_finished = true;
+        for index in self.existing() {
+            self.with(index, |Replica { group, .. }| {
+                if group.has_disk_failed() {
+                    group.retire_failed();
+                    is_finished = false;
+                }
+            });
+        }
+        is_finished
     }
 
     /// Returns false if the [prepared](Self::prepare) replica is known to be stale, so that booting here is pointless.

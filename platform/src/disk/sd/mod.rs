@@ -53,7 +53,7 @@ pub const MOST_SEGMENTS: usize = 32;
 /// How much memory a card needs, pages. The controller has to reach it.
 pub const PAGES: usize = size_of::<DmaMemory>().div_ceil(PAGE_BYTES);
 
-/// How long a card may stall, in microseconds. The standard allows 500 ms, but a worn card collects garbage for seconds.
+/// How long a card may stall, in microseconds. The standard allows 500 ms, but a worn card takes seconds.
 pub const STALL_TIMEOUT_US: u64 = 10_000_000;
 
 /// A request that has ended, and how.

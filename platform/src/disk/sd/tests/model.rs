@@ -234,10 +234,11 @@ impl State {
         let application = std::mem::take(&mut self.application);
         let index = command.read(COMMAND::INDEX);
         let Some(card) = self.card else {
-            if index != 0 {
-                self.raise(EVENTS::COMMAND_TIMEOUT::SET.value);
-            }
-            return;
+            // CMD0 has no answer to wait for.
+            return self.raise(match index {
+                0 => EVENTS::COMMAND_DONE::SET.value,
+                _ => EVENTS::COMMAND_TIMEOUT::SET.value,
+            });
         };
         match (index, application) {
             (0, _) => {

@@ -1,0 +1,82 @@
+//! Tells the disk's users that it has failed, and brings them back when it has recovered.
+
+use platform::disk::Failure;
+
+use super::core::Core;
+use super::parts::Platform;
+use crate::pool::RecoveryHost;
+use crate::system::AlertKind;
+use crate::warn;
+
+impl<P: Platform> Core<P> {
+    /// The driver has given the disk up, and will complete none of its requests.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn on_disk_fault(&self) {
+        let board = self.board();
+        board.volumes.complete_job_io(Err(Failure::Medium));
+        board.upgrade.complete(Err(Failure::Medium));
+        self.lose_journal();
+        self.lose_pool();
+        board.pool.note_fault();
+    }
+}
+
+impl<P: Platform> RecoveryHost for Core<P> {
+    fn lose_pool(&self) {
+        let board = self.board();
+        board.pool.lose_disk();
+        for slot in board.guests.all() {
+            slot.guest.lose_disk(self);
+        }
+        board.replication.lose_disk();
+    }
+
+    fn lose_journal(&self) {
+        self.board().journal.lose_disk();
+    }
+
+    fn is_journal_lost(&self) -> bool {
+        self.board().journal.can_recover()
+    }
+
+    fn retry_journal(&self) {
+        self.board().journal.retry();
+    }
+
+    fn is_journal_recovering(&self) -> bool {
+        self.board().journal.is_recovering()
+    }
+
+    fn replace_failed_replicas(&self) -> bool {
+        self.board().replication.replace_failed_groups()
+    }
+
+    fn is_running(&self, guest: usize) -> bool {
+        self.board().guests.is_running(guest)
+    }
+
+    fn restart_guest(&self, guest: usize) {
+        let board = self.board();
+        let Some(slot) = board.guests.find(guest) else {
+            return;
+        };
+        warn!(
+            "guest {} is restarted: the disk has failed its requests, or lost writes that it had not flushed",
+            slot.guest.name
+        );
+        match board.member.has_joined() {
+            true => board.member.restart_guest(self, guest),
+            false => board.standalone.recreate(self, slot),
+        }
+    }
+
+    fn on_pool_reopened(&self) {
+        self.board().member.reset_archive();
+        self.board().replication.request_reconcile();
+    }
+
+    fn clear_alert(&self) {
+        self.board().log.clear(AlertKind::Disk);
+    }
+}

@@ -1,0 +1,281 @@
+//! Disks that fail and answer again.
+
+use cluster_proto::service::alerts::Kind as AlertKind;
+use cluster_proto::state::types::Wanted;
+
+use super::*;
+use crate::disk::HANG_TIMEOUT_US;
+
+const RECOVERED: &str = "alert DiskErrors: the disk had failed and is in use again";
+const RESTARTED: &str = "guest db is restarted";
+const IO_ERROR: u8 = 1;
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    /// The disk is unplugged, and loses its cache.
+    Gone,
+    RefusesWrites,
+    Hangs,
+}
+
+const FAULTS: [Fault; 3] = [Fault::Gone, Fault::RefusesWrites, Fault::Hangs];
+
+impl Lab {
+    /// The third board has a volume of the same name, and so does not take a copy over.
+    fn with_two_copies() -> Self {
+        Self::replicated(|_| pool())
+    }
+
+    fn set(&mut self, board: usize, fault: Fault, is_faulty: bool) {
+        let disk = self.disk(board);
+        match fault {
+            Fault::Gone => disk.state().is_gone = is_faulty,
+            Fault::RefusesWrites => disk.state().refuses_writes = is_faulty,
+            Fault::Hangs => disk.state().is_hung = is_faulty,
+        }
+        self.cluster.step();
+    }
+
+    /// Lets a disk fail while the guest writes to sector 16 and flushes, and waits until the board has noticed.
+    fn fail_under_load(&mut self, board: usize, fault: Fault) {
+        self.set(board, fault, true);
+        self.drive.start(Io::Write(16, vec![9; BLOCK_BYTES]));
+        self.drive.start(Io::Flush);
+        if let Fault::Hangs = fault {
+            self.cluster.run_ms(HANG_TIMEOUT_US / 1_000 - 1_000);
+            assert_eq!(self.cluster.boards[board].logged("alert Disk:"), 0);
+        }
+        self.wait_for_log(board, "alert Disk:", 1);
+    }
+
+    fn wait_for_log(&mut self, board: usize, text: &str, count: usize) {
+        self.cluster
+            .run_until(text, |it| it.boards[board].logged(text) >= count);
+    }
+
+    fn flush(&mut self) {
+        self.cluster.io(self.drive, Io::Flush).unwrap();
+    }
+}
+
+#[test]
+fn a_replica_rejoins_and_its_guest_keeps_every_write() {
+    for (fault, board) in FAULTS.into_iter().flat_map(|it| [(it, 0), (it, 1)]) {
+        let mut lab = Lab::with_two_copies();
+        lab.write(8, 2);
+        lab.cluster.run_ms(5);
+        lab.set(board, fault, true);
+        lab.drive.start(Io::Write(16, vec![9; BLOCK_BYTES]));
+        lab.drive.start(Io::Flush);
+        lab.cluster.run_ms(match fault {
+            Fault::Hangs => HANG_TIMEOUT_US / 1_000 + 3_000,
+            _ => 3_000,
+        });
+        let other = 1 - board;
+        lab.wait_for_members(&[other as u8]);
+        lab.write(24, 3);
+        assert_eq!(lab.cluster.boards[board].logged(RECOVERED), 0);
+        lab.set(board, fault, false);
+        lab.wait_for_log(board, RECOVERED, 1);
+        lab.wait_for_members(&[0, 1]);
+        let starts = lab.cluster.boards[other].logged("is to start here");
+        assert_eq!((lab.cluster.owner("db"), starts), (Some(other), 1));
+        lab.cluster.boards[other].kill();
+        lab.expect(8, 2);
+        lab.expect(24, 3);
+        assert_eq!(lab.cluster.owner("db"), Some(board), "{fault:?}");
+    }
+}
+
+#[test]
+fn a_sole_replica_starts_again_with_what_was_flushed() {
+    let mut lab = Lab::with_two_copies();
+    lab.cluster.boards[1].kill();
+    lab.write(8, 2);
+    lab.flush();
+    lab.write(8, 3);
+    lab.set(0, Fault::Gone, true);
+    lab.cluster
+        .run_until("the guest stops", |it| it.owner("db").is_none());
+    lab.set(0, Fault::Gone, false);
+    lab.wait_for_log(0, RECOVERED, 1);
+    lab.cluster.run_ms(3_000);
+    lab.expect(8, 2);
+    lab.cluster.reboot(1);
+    lab.wait_for_members(&[0, 1]);
+}
+
+#[test]
+fn a_member_that_has_lost_writes_leaves_the_guest_to_one_that_has_them() {
+    let mut lab = Lab::with_two_copies();
+    lab.flush();
+    lab.write(8, 2);
+    // Board 0 stops the guest, but has no time to flush its write.
+    lab.set(0, Fault::Hangs, true);
+    let want = |wanted| Operation::Want { guest: DB, wanted };
+    lab.cluster.execute(want(Wanted::Stopped));
+    lab.cluster.run_ms(500);
+    lab.set(0, Fault::Gone, true);
+    lab.set(0, Fault::Hangs, false);
+    lab.set(0, Fault::Gone, false);
+    lab.wait_for_log(0, RECOVERED, 1);
+    assert_eq!(lab.byte_of(0, "data", 1), Some(0));
+    lab.cluster.execute(want(Wanted::Running));
+    lab.cluster.run_ms(3_000);
+    lab.expect(8, 2);
+    lab.wait_for_members(&[0, 1]);
+    assert_eq!(lab.byte_of(0, "data", 1), Some(2));
+}
+
+#[test]
+fn a_guest_with_a_local_volume_is_restarted_after_an_error() {
+    for (fault, boards) in FAULTS.into_iter().flat_map(|it| [(it, 1), (it, 3)]) {
+        let mut lab = Lab::with_boards(boards, &[local("data")], |_| pool());
+        lab.flush();
+        lab.fail_under_load(0, fault);
+        let write = Io::Write(8, vec![3; BLOCK_BYTES]);
+        assert_eq!(lab.cluster.io(lab.drive, write), Err(IO_ERROR));
+        lab.set(0, fault, false);
+        lab.wait_for_log(0, RECOVERED, 1);
+        lab.cluster.run_ms(1_000);
+        assert_eq!(lab.cluster.boards[0].logged(RESTARTED), 1, "{fault:?}");
+        lab.expect(0, 1);
+        lab.write(8, 2);
+        lab.flush();
+        lab.cluster.reboot(0);
+        lab.expect(8, 2);
+    }
+}
+
+#[test]
+fn a_guest_that_noticed_nothing_goes_on_unless_it_has_lost_a_write() {
+    for is_flushed in [true, false] {
+        let mut lab = Lab::boot(&[local("data")], |_| pool());
+        lab.cluster.run_ms(3_000);
+        lab.write(8, 2);
+        if is_flushed {
+            lab.flush();
+        }
+        lab.set(0, Fault::Gone, true);
+        lab.set(0, Fault::Gone, false);
+        lab.wait_for_log(0, RECOVERED, 1);
+        lab.cluster.run_ms(1_000);
+        assert_eq!(lab.cluster.boards[0].logged(RESTARTED) == 0, is_flushed);
+        lab.expect(8, if is_flushed { 2 } else { 0 });
+        lab.write(8, 3);
+    }
+}
+
+#[test]
+fn another_an_older_or_a_changed_disk_is_refused_and_left_alone() {
+    let mut lab = Lab::boot(&[local("data")], |_| pool());
+    lab.flush();
+    let (disk, older) = (lab.disk(0).clone(), lab.disk(0).image());
+    lab.write(0, 2);
+    lab.flush();
+    lab.set(0, Fault::Gone, true);
+    let right = disk.image();
+    let mut another = FakeDisk::with_pool();
+    let label = storage::label::PoolLabel::new(storage::Device::bytes(&another), 0, 2).unwrap();
+    label.format(&mut another, crate::pool::checksum).unwrap();
+    for (wrong, reason) in [
+        (another, "since it is another disk"),
+        (older, "since it lacks writes that had been flushed"),
+        (
+            right.image().with_volume("new", Kind::Thin, 1),
+            "since it has been written to elsewhere",
+        ),
+    ] {
+        disk.replace_with(&wrong);
+        lab.wait_for_log(0, reason, 1);
+        lab.cluster.run_ms(500);
+        assert!(disk.equals(&wrong), "{reason}");
+        assert_eq!(lab.cluster.io(lab.drive, Io::Read(0, 512)), Err(IO_ERROR));
+    }
+    disk.replace_with(&right);
+    lab.wait_for_log(0, RECOVERED, 1);
+    lab.cluster.run_ms(1_000);
+    lab.expect(0, 2);
+}
+
+#[test]
+fn a_disk_that_only_reads_keeps_serving_reads() {
+    let mut lab = Lab::boot(&[local("data")], |_| pool());
+    lab.flush();
+    lab.write(8, 2);
+    lab.fail_under_load(0, Fault::RefusesWrites);
+    lab.cluster.run_ms(10_000);
+    let refusal = "alert Disk: the disk has failed and is not taken back";
+    assert_eq!(lab.cluster.boards[0].logged(refusal), 1);
+    lab.expect(0, 1);
+    assert_eq!(lab.cluster.boards[0].logged(RESTARTED), 0);
+}
+
+#[test]
+fn the_journals_come_back_and_the_alert_ends() {
+    let mut lab = Lab::with_two_copies();
+    for board in 0..3 {
+        let log = lab.cluster.boards[board].parts.log;
+        // The rig only logs alerts.
+        log.raise(AlertKind::Disk, format_args!("the disk is gone"));
+        lab.set(board, Fault::Gone, true);
+        lab.cluster.run_ms(500);
+        assert!(log.alert(0).unwrap().cleared_at.is_none());
+        lab.set(board, Fault::Gone, false);
+        lab.wait_for_log(board, RECOVERED, 1);
+        assert!(log.alert(0).unwrap().cleared_at.is_some());
+        lab.wait_for_members(&[0, 1]);
+        let findings = lab.cluster.boards[board].parts.damage.page(0).findings;
+        assert!(findings.iter().all(|it| it.outcome == Outcome::Repaired));
+    }
+    lab.cluster.execute(Operation::Want {
+        guest: DB,
+        wanted: Wanted::Stopped,
+    });
+    lab.cluster.run_ms(1_000);
+    let era = |lab: &Lab| (lab.cluster.boards[0].parts.member).inspect(|it| it.node().era());
+    let before = era(&lab);
+    (0..3).for_each(|board| lab.cluster.reboot(board));
+    // With their old storage IDs the voters would have to begin a new era.
+    lab.cluster.run_ms(3_000);
+    assert_eq!(era(&lab), before);
+    assert!(lab.cluster.owner("db").is_none());
+    lab.cluster.execute(Operation::Want {
+        guest: DB,
+        wanted: Wanted::Running,
+    });
+    lab.expect(0, 1);
+}
+
+#[test]
+fn a_disk_that_keeps_failing_is_taken_back_ever_later() {
+    let mut lab = Lab::with_boards(1, &[local("data")], |_| pool());
+    for (count, pause_ms) in (1..).zip([1_000, 4_000, 16_000]) {
+        lab.set(0, Fault::Gone, true);
+        lab.set(0, Fault::Gone, false);
+        lab.cluster.run_ms(pause_ms - 100);
+        assert_eq!(lab.cluster.boards[0].logged(RECOVERED), count - 1);
+        lab.cluster.run_ms(1_100);
+        assert_eq!(lab.cluster.boards[0].logged(RECOVERED), count);
+    }
+}
+
+#[test]
+fn a_stall_or_a_fault_during_the_recovery_fences_nobody() {
+    let mut lab = Lab::with_two_copies();
+    lab.set(1, Fault::Gone, true);
+    lab.set(1, Fault::Gone, false);
+    let disk = lab.disk(1).clone();
+    disk.state()
+        .stalls
+        .extend([0, 0, 0, 5_000_000, 0, 60_000_000]);
+    lab.cluster.run_ms(8_000);
+    assert_eq!(lab.cluster.boards[1].logged(RECOVERED), 0);
+    lab.set(1, Fault::Gone, true);
+    disk.replace_with(&disk.image());
+    lab.wait_for_log(1, RECOVERED, 1);
+    lab.wait_for_members(&[0, 1]);
+    assert_eq!(lab.cluster.boards[1].logged("no lease"), 0);
+    lab.cluster.boards[0].kill();
+    lab.expect(0, 1);
+}

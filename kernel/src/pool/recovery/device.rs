@@ -1,0 +1,112 @@
+//! The disk as a pool that is being reopened sees it: one request at a time, through a buffer of its own.
+
+use core::task::{Poll, ready};
+
+use el2_hyp::lock::Mutex;
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use platform::disk::{Flush, Operation, SubmitError};
+use storage::{AsyncDevice, DiskError};
+
+use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult};
+
+/// The request in flight. It outlives an attempt that is abandoned, since a hung disk may still use the buffer.
+pub struct Transfer {
+    pub buffer: Option<DmaBuffer>,
+    pub result: Option<IoResult>,
+}
+
+pub struct RecoveryDevice<D: 'static> {
+    disk: &'static BoardDisk<D>,
+    partition: Extent,
+    transfer: &'static Mutex<Transfer>,
+    is_in_flight: bool,
+    /// True until a flush has turned out to be needless.
+    has_write_cache: bool,
+}
+
+impl<D: DiskDriver> RecoveryDevice<D> {
+    /// `transfer` must have a buffer, and no request in flight.
+    pub fn new(
+        disk: &'static BoardDisk<D>,
+        partition: Extent,
+        transfer: &'static Mutex<Transfer>,
+    ) -> Self {
+        transfer.lock().result = None;
+        Self {
+            disk,
+            partition,
+            transfer,
+            is_in_flight: false,
+            has_write_cache: true,
+        }
+    }
+
+    /// Takes the result of the request in flight, or has `submit` start one.
+    fn poll(
+        &mut self,
+        submit: &mut dyn FnMut(&mut DmaBuffer) -> Result<Flush, SubmitError>,
+    ) -> Poll<Result<(), DiskError>> {
+        let Transfer { buffer, result } = &mut *self.transfer.lock();
+        if let Some(result) = result.take() {
+            self.is_in_flight = false;
+            return Poll::Ready(result.map_err(|_| DiskError));
+        }
+        if !self.is_in_flight {
+            match submit(buffer.as_mut().ok_or(DiskError)?) {
+                Ok(Flush::Underway) => self.is_in_flight = true,
+                Ok(Flush::Needless) => {
+                    self.has_write_cache = false;
+                    return Poll::Ready(Ok(()));
+                }
+                Err(SubmitError::Full) => {}
+                Err(_) => return Poll::Ready(Err(DiskError)),
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Reads `length` bytes into the buffer, or writes `data` if there is any.
+    fn poll_transfer(
+        &mut self,
+        offset: u64,
+        length: usize,
+        data: Option<&[u8]>,
+    ) -> Poll<Result<(), DiskError>> {
+        let disk = self.disk;
+        let first = Sector(self.partition.first().0 + offset / SECTOR_BYTES);
+        self.poll(&mut |buffer| {
+            let operation = data.map_or(Operation::Read, |data| {
+                buffer.bytes(length).copy_from_slice(data);
+                Operation::Write
+            });
+            let submitted = disk.transfer(BoardIo::Recovery, operation, first, buffer, length);
+            submitted.map(|()| Flush::Underway)
+        })
+    }
+}
+
+impl<D: DiskDriver> AsyncDevice for RecoveryDevice<D> {
+    fn bytes(&self) -> u64 {
+        self.partition.sectors() * SECTOR_BYTES
+    }
+
+    fn has_write_cache(&self) -> bool {
+        self.has_write_cache
+    }
+
+    fn poll_read(&mut self, offset: u64, to: &mut [u8]) -> Poll<Result<(), DiskError>> {
+        ready!(self.poll_transfer(offset, to.len(), None))?;
+        let transfer = self.transfer.lock();
+        to.copy_from_slice(transfer.buffer.as_ref().ok_or(DiskError)?.read(0, to.len()));
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_write(&mut self, offset: u64, data: &[u8]) -> Poll<Result<(), DiskError>> {
+        self.poll_transfer(offset, data.len(), Some(data))
+    }
+
+    fn poll_flush(&mut self) -> Poll<Result<(), DiskError>> {
+        let disk = self.disk;
+        self.poll(&mut |_| disk.flush(BoardIo::Recovery))
+    }
+}

@@ -1,0 +1,310 @@
+//! Notices a disk that hangs, and takes back one that has failed (`docs/internals/disk-failures.md`).
+//!
+//! `device` carries the requests of the pool that is being reopened, and `orphans` puts that pool in place. All of it
+//! runs on the housekeeping core, in short steps.
+
+mod device;
+mod orphans;
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::fmt::Display;
+use core::future::Future;
+use core::pin::Pin;
+use core::sync::atomic::Ordering;
+use core::task::{Context, Poll, Waker};
+
+use el2_hyp::lock::Mutex;
+use storage::{MAX_OPENING_BYTES, Pool, ReopenError};
+
+use super::BoardPool;
+use crate::disk::{BoardDisk, DiskDriver, DmaBuffer, HANG_TIMEOUT_US, IoResult, grow_heap_by};
+use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
+use crate::{alert, info};
+use device::{RecoveryDevice, Transfer};
+pub(super) use orphans::Orphan;
+
+/// How often a working disk is checked, and an absent one is looked for.
+const CHECK_US: u64 = 1_000_000;
+/// Between two steps of a recovery that waits for the driver or for the pool's users.
+const STEP_US: u64 = 10_000;
+/// The longest pause between two attempts to open the pool. It doubles from [`CHECK_US`] on.
+const MAX_RETRY_US: u64 = 60_000_000;
+/// Each relapse makes the pause before the first attempt four times as long, this many times: up to 17 minutes.
+const MAX_RELAPSES: u32 = 5;
+/// A failure is a relapse if the disk has worked for less than this since the last one.
+const RELAPSE_US: u64 = 3_600_000_000;
+/// The heap for a second pool's small tables, and for the records that opening holds.
+const SMALL_HEAP_BYTES: usize = 2 << 20;
+
+/// The disk's other users.
+pub trait RecoveryHost {
+    /// Fails the requests of the pool and of all its clients.
+    fn lose_pool(&self);
+    /// Gives the journal up.
+    fn lose_journal(&self);
+    /// Returns true if the journal was given up because of the disk.
+    fn is_journal_lost(&self) -> bool;
+    /// Tries to bring it back.
+    fn retry_journal(&self);
+    /// Returns true until that has succeeded or failed.
+    fn is_journal_recovering(&self) -> bool;
+    /// Retires the replica groups that the disk has failed, and returns true if none is left.
+    fn replace_failed_replicas(&self) -> bool;
+    /// Returns true if the guest in this slot has started.
+    fn is_running(&self, guest: usize) -> bool;
+    /// Has that guest boot again.
+    fn restart_guest(&self, guest: usize);
+    /// The pool has been replaced by one that may lack its last changes.
+    fn on_pool_reopened(&self);
+    /// Ends the alert about the disk.
+    fn clear_alert(&self);
+}
+
+/// A pool that is being opened.
+struct Opening(Pin<Box<dyn Future<Output = Result<Box<Pool>, ReopenError>>>>);
+
+// SAFETY: only the housekeeping core creates, polls and drops it.
+unsafe impl Send for Opening {}
+
+enum Phase {
+    Working,
+    /// Something has failed. The next attempt is made at that time.
+    Waiting(Ticks),
+    Opening(Opening),
+    /// The disk is the same and works. The old pool still has clients.
+    Releasing(Box<Pool>),
+    /// The pool works. The journal and the replicas are coming back.
+    Rejoining,
+}
+
+pub(super) struct Recovery {
+    due: AtomicTicks,
+    state: Mutex<State>,
+    transfer: Mutex<Transfer>,
+}
+
+struct State {
+    phase: Phase,
+    /// The disk's completions at the last check, when the next is due, and how many in a row have found it stuck.
+    completions: u64,
+    check_at: Ticks,
+    silent_checks: u64,
+    /// When the last recovery ended, and how many before it were followed by a relapse.
+    recovered_at: Option<Ticks>,
+    relapses: u32,
+    retry_us: u64,
+    /// Why the last attempt failed.
+    error: Option<ReopenError>,
+    /// The heap has room for a second pool. It cannot shrink, and the old pool's memory serves the next recovery.
+    has_heap: bool,
+}
+
+impl Recovery {
+    pub const fn new() -> Self {
+        Self {
+            due: AtomicTicks::new(AT_ONCE),
+            state: Mutex::new(State {
+                phase: Phase::Working,
+                completions: 0,
+                check_at: AT_ONCE,
+                silent_checks: 0,
+                recovered_at: None,
+                relapses: 0,
+                retry_us: CHECK_US,
+                error: None,
+                has_heap: false,
+            }),
+            transfer: Mutex::new(Transfer {
+                buffer: None,
+                result: None,
+            }),
+        }
+    }
+
+    #[inline]
+    pub fn next_due(&self) -> Ticks {
+        self.due.load(Ordering::Relaxed)
+    }
+}
+
+impl State {
+    /// Counts checks rather than time, since a board that was stopped as a whole has not given its disk a chance.
+    fn is_hung(&mut self, disk: &BoardDisk<impl DiskDriver>) -> bool {
+        if self.check_at <= time::now() {
+            let before = core::mem::replace(&mut self.completions, disk.completions());
+            let is_stuck = before == self.completions && !disk.is_idle() && !disk.is_lost();
+            self.silent_checks = if is_stuck { self.silent_checks + 1 } else { 0 };
+            self.check_at = time::after_us(CHECK_US);
+        }
+        self.silent_checks * CHECK_US >= HANG_TIMEOUT_US
+    }
+
+    /// Starts over after a failure, unless a recovery is waiting to begin anyway.
+    fn note_failure(&mut self) {
+        let is_recent = |at: Ticks| time::now().since(at) < time::ticks(RELAPSE_US);
+        match self.phase {
+            Phase::Waiting(_) => return,
+            Phase::Working if !self.recovered_at.is_some_and(is_recent) => self.relapses = 0,
+            _ => self.relapses = MAX_RELAPSES.min(self.relapses + 1),
+        }
+        self.phase = Phase::Waiting(time::after_us(CHECK_US << (2 * self.relapses)));
+        (self.retry_us, self.error) = (CHECK_US, None);
+    }
+
+    fn retry_later(&mut self) {
+        self.retry_us = MAX_RETRY_US.min(2 * self.retry_us);
+        self.phase = Phase::Waiting(time::after_us(self.retry_us));
+    }
+}
+
+/// Replaces the alert about the disk, whose cause is no longer what keeps it out of use.
+fn refuse(host: &dyn RecoveryHost, reason: &dyn Display) {
+    host.clear_alert();
+    alert!(
+        Disk,
+        "the disk has failed and is not taken back, since {reason}: restart the board to use it as it is"
+    );
+}
+
+impl BoardPool {
+    /// Returns true if [`recover`](Self::recover) has work now.
+    #[inline]
+    pub(crate) fn is_recovery_due(&self) -> bool {
+        self.recovery.next_due() <= time::now()
+    }
+
+    /// Takes the completion of a [`BoardIo::Recovery`](crate::disk::BoardIo::Recovery) request.
+    #[cold]
+    pub(crate) fn complete_recovery_io(&self, result: IoResult) {
+        self.recovery.transfer.lock().result = Some(result);
+        self.recovery.due.store(AT_ONCE, Ordering::Relaxed);
+    }
+
+    /// Abandons a recovery that has begun, because the driver has given the disk up again.
+    #[cold]
+    pub(crate) fn note_fault(&self) {
+        self.recovery.state.lock().note_failure();
+    }
+
+    /// Checks the disk, or takes the next step of its recovery. Call it with no lock held, and
+    /// [`poll`](Self::poll) afterwards.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn recover(
+        &'static self,
+        host: &dyn RecoveryHost,
+        disk: &'static BoardDisk<impl DiskDriver>,
+    ) {
+        let state = &mut *self.recovery.state.lock();
+        if state.is_hung(disk) {
+            disk.lose(&"it has stopped completing requests");
+            host.lose_journal();
+            host.lose_pool();
+            state.silent_checks = 0;
+            state.note_failure();
+        }
+        let has_pool_failed = self.open().is_some_and(|it| {
+            it.queue.is_disk_lost() || it.queue.pool().health().failure.is_some()
+        });
+        match &mut state.phase {
+            Phase::Working if disk.is_read_only() => {}
+            Phase::Working if has_pool_failed || disk.has_failed() || host.is_journal_lost() => {
+                state.note_failure()
+            }
+            Phase::Working => {}
+            Phase::Waiting(until) if time::now() < *until => {}
+            Phase::Waiting(_) if has_pool_failed => self.begin_opening(state, host, disk),
+            Phase::Waiting(_) => {
+                host.retry_journal();
+                state.phase = Phase::Rejoining;
+            }
+            Phase::Opening(Opening(opening)) => {
+                match opening
+                    .as_mut()
+                    .poll(&mut Context::from_waker(Waker::noop()))
+                {
+                    Poll::Pending => {}
+                    Poll::Ready(Ok(pool)) => {
+                        info!("disk: it works again and has its pool; recovering");
+                        disk.note_verified();
+                        host.lose_pool();
+                        host.retry_journal();
+                        state.phase = Phase::Releasing(pool);
+                    }
+                    Poll::Ready(Err(error)) => {
+                        if state.error.replace(error) != Some(error) {
+                            refuse(host, &error);
+                        }
+                        state.retry_later();
+                    }
+                }
+            }
+            Phase::Releasing(pool) => {
+                // Commands that were failed while in flight may still be using the queue's buffers.
+                if host.replace_failed_replicas() && disk.is_idle() && self.swap(pool, host) {
+                    host.on_pool_reopened();
+                    state.phase = Phase::Rejoining;
+                }
+            }
+            Phase::Rejoining if has_pool_failed => state.note_failure(),
+            Phase::Rejoining if !host.replace_failed_replicas() || host.is_journal_recovering() => {
+            }
+            Phase::Rejoining => {
+                disk.note_recovery();
+                host.clear_alert();
+                if !host.is_journal_lost() {
+                    alert!(
+                        DiskErrors,
+                        "the disk had failed and is in use again: replace it if this recurs"
+                    );
+                }
+                (state.phase, state.recovered_at) = (Phase::Working, Some(time::now()));
+            }
+        }
+        let due = match state.phase {
+            Phase::Working => state.check_at,
+            Phase::Waiting(until) => until.min(state.check_at),
+            _ => time::after_us(STEP_US),
+        };
+        self.recovery.due.store(due, Ordering::Relaxed);
+    }
+
+    /// Begins to open the pool again, if there is a disk and no earlier write can reach it any more.
+    fn begin_opening(
+        &'static self,
+        state: &mut State,
+        host: &dyn RecoveryHost,
+        disk: &'static BoardDisk<impl DiskDriver>,
+    ) {
+        let wait = |microseconds| Phase::Waiting(time::after_us(microseconds));
+        match disk.reconnect() {
+            Poll::Pending => return state.phase = wait(STEP_US),
+            Poll::Ready(false) => return state.phase = wait(CHECK_US),
+            Poll::Ready(true) => {}
+        }
+        let (Some(open), Some(partition)) = (self.open(), disk.partition()) else {
+            return;
+        };
+        let (queue, reopening) = (&open.queue, open.queue.pool().reopening());
+        if queue.has_own_commands() || queue.is_disk_lost() && !disk.is_idle() {
+            return state.phase = wait(STEP_US);
+        }
+        drop(open);
+        let transfer = &self.recovery.transfer;
+        let mut locked = transfer.lock();
+        if locked.buffer.is_none() {
+            locked.buffer = DmaBuffer::new(MAX_OPENING_BYTES as u32);
+        }
+        let allocations = Vec::from_iter(reopening.large_allocations().chain([SMALL_HEAP_BYTES]));
+        state.has_heap = state.has_heap || locked.buffer.is_some() && grow_heap_by(&allocations);
+        drop(locked);
+        if !state.has_heap {
+            refuse(host, &"the board has no memory to open its pool again");
+            return state.retry_later();
+        }
+        let mut device = RecoveryDevice::new(disk, partition, transfer);
+        let opening = async move { reopening.open(&mut device).await };
+        state.phase = Phase::Opening(Opening(Box::pin(opening)));
+    }
+}

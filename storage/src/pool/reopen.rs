@@ -1,0 +1,94 @@
+//! Opens a pool again after its disk has failed, but only if the disk still has what the pool had made durable.
+
+use alloc::boxed::Box;
+use core::fmt;
+
+use super::Pool;
+use crate::async_io::AsyncDevice;
+use crate::error::Error;
+use crate::io::Checksum;
+use crate::layout::Layout;
+use crate::record::Lsn;
+use crate::superblock::{Expected, Superblock};
+
+/// Why a disk cannot take the place of the one that has failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReopenError {
+    /// No superblock of the pool can be read. It may be another disk.
+    Missing,
+    /// It lacks operations that were durable.
+    Older,
+    /// It has operations that were made elsewhere.
+    Changed,
+    /// It is damaged, or cannot be written.
+    Failed(Error),
+}
+
+impl fmt::Display for ReopenError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Missing => "it is another disk, or its pool cannot be read",
+            Self::Older => "it lacks writes that had been flushed",
+            Self::Changed => "it has been written to elsewhere",
+            Self::Failed(error) => return error.fmt(f),
+        })
+    }
+}
+
+/// What a disk must hold to be that of a pool which has failed.
+pub struct Reopening {
+    id: u64,
+    layout: Layout,
+    checksum: Checksum,
+    durable: Lsn,
+    end: Lsn,
+}
+
+impl Pool {
+    /// Prepares to open this pool again. It must have failed or lost its disk, with no write of its own in flight.
+    #[must_use]
+    pub fn reopening(&self) -> Reopening {
+        Reopening {
+            id: self.checkpoint.pool_id(),
+            layout: self.store.layout.clone(),
+            checksum: self.checksum(),
+            durable: self.durable(),
+            end: self.end(),
+        }
+    }
+}
+
+impl Reopening {
+    /// The sizes of the new pool's large allocations, as [for a label](crate::label::PoolLabel::large_allocations).
+    pub fn large_allocations(&self) -> impl Iterator<Item = usize> {
+        Pool::large_allocations(&self.layout).into_iter()
+    }
+
+    /// Recovers the pool as after a power cut, and tests that the disk takes writes.
+    ///
+    /// # Errors
+    /// [`ReopenError`]. Nothing is written to a disk that is not the right one.
+    pub async fn open(&self, device: &mut dyn AsyncDevice) -> Result<Box<Pool>, ReopenError> {
+        // This shows whether the disk has a write cache. If it fails, so will the flushes below.
+        let _ = device.flush().await;
+        let expected = Expected {
+            id: self.id,
+            layout: &self.layout,
+        };
+        let superblock = Superblock::find(device, Some(expected), self.checksum).await;
+        let superblock = superblock.map_err(|_| ReopenError::Missing)?;
+        let recovered = Pool::recover(device, superblock, self.checksum, false).await;
+        let (mut pool, mut repairs) = recovered.map_err(ReopenError::Failed)?;
+        // A sync that was reported as failed may have reached the disk all the same.
+        if pool.end() < self.durable {
+            return Err(ReopenError::Older);
+        } else if pool.end() > self.end {
+            return Err(ReopenError::Changed);
+        }
+        // The test writes where the next sync will. A worn card that only reads must not pass for one that works.
+        repairs.erase(self.layout.journal_sector(pool.journal.durable.sector));
+        let repaired = repairs.carry_out(device).await;
+        pool.store.repaired = repaired.map_err(ReopenError::Failed)?;
+        Ok(pool)
+    }
+}
