@@ -9,6 +9,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use crate::async_io::AsyncDevice;
 use crate::codec::{Reader, Writer, stamp, verify};
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, Device};
@@ -121,6 +122,25 @@ impl PoolLabel {
             has_table |= from.array() == TABLE_MAGIC && from.u32() != TABLE_VERSION;
         }
         (!has_table).then(|| Self::find_tail(device, checksum))?
+    }
+
+    /// True if a label at the start of the disk names the pool `id`, and none names another.
+    pub(crate) async fn names_only(
+        id: u64,
+        device: &mut dyn AsyncDevice,
+        checksum: Checksum,
+    ) -> bool {
+        let (mut sector, mut is_named) = ([0; SECTOR_BYTES], false);
+        for offset in TABLE_OFFSETS {
+            device
+                .read_salvaging(offset + TABLE_LABEL.start as u64, &mut sector)
+                .await;
+            match Self::decode(&sector, offset, checksum) {
+                Some(label) if label.id != id => return false,
+                label => is_named |= label.is_some(),
+            }
+        }
+        is_named
     }
 
     fn find_tail(device: &mut dyn Device, checksum: Checksum) -> Option<Self> {

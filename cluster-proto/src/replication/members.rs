@@ -97,9 +97,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             .since
             .unwrap_or(now)
             .max(self.membership.began);
-        // A former owner answers only when its disk has finished its requests, so the first answer may take as long as
-        // any other.
-        let is_late = self.membership.is_open || now.since(since) >= self.membership.timeout;
+        // After a restart only another member can tell that this disk has gone back in time, so it may get longer.
+        let limit = match is_same_incarnation {
+            true => self.membership.hello_timeout(),
+            false => self.membership.timeout,
+        };
+        let is_late = self.membership.is_open || now.since(since) >= limit;
         self.membership.can_fail_over = false;
         for replica in &set.in_sync {
             let Some(at) = self.peer_index(replica.board) else {

@@ -15,6 +15,7 @@ use super::status::{FollowerHealth as Takes, Tail};
 use super::{Board, PEERS, ReplicaMetadata, SECTOR};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
+use crate::limits::DISK_TIMEOUT;
 use crate::state::types::{Replica, ReplicaRules, Replicas, SetChange};
 
 /// After so long another stream is tried where one was refused.
@@ -113,9 +114,15 @@ impl SetMembership {
         }
     }
 
+    /// How long a guest that starts waits for a member's first answer. A former owner gives that only when its disk has
+    /// finished its requests, and a member that lacks a volume never does.
+    pub fn hello_timeout(&self) -> Span {
+        self.timeout.min(DISK_TIMEOUT)
+    }
+
     /// When it is to be looked at again, if nothing happens.
     pub fn deadline(&self, now: Micros) -> Micros {
-        let greeted = self.since.unwrap_or(self.began).after(self.timeout);
+        let greeted = self.since.unwrap_or(self.began).after(self.hello_timeout());
         if greeted > now {
             greeted
         } else {

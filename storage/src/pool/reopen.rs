@@ -7,6 +7,7 @@ use super::Pool;
 use crate::async_io::AsyncDevice;
 use crate::error::Error;
 use crate::io::Checksum;
+use crate::label::PoolLabel;
 use crate::layout::Layout;
 use crate::record::Lsn;
 use crate::superblock::{Expected, Superblock};
@@ -14,7 +15,7 @@ use crate::superblock::{Expected, Superblock};
 /// Why a disk cannot take the place of the one that has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReopenError {
-    /// No superblock of the pool can be read. It may be another disk.
+    /// No label or no superblock of the pool can be read. It may be another disk.
     Missing,
     /// It lacks operations that were durable.
     Older,
@@ -71,6 +72,10 @@ impl Reopening {
     pub async fn open(&self, device: &mut dyn AsyncDevice) -> Result<Box<Pool>, ReopenError> {
         // This shows whether the disk has a write cache. If it fails, so will the flushes below.
         let _ = device.flush().await;
+        // Flashing or growing a card changes its label, and leaves the old pool intact for a while.
+        if !PoolLabel::names_only(self.id, device, self.checksum).await {
+            return Err(ReopenError::Missing);
+        }
         let expected = Expected {
             id: self.id,
             layout: &self.layout,

@@ -113,7 +113,7 @@ pub(crate) fn cause(why: Reason) -> &'static str {
         }
         Reason::Needed => "its demand for CPU changed",
         Reason::OldVolumes => {
-            "the board's copy of its volumes may be out of date, or its disk was swapped"
+            "the board's copy of its volumes may be out of date, or its disk has failed or was swapped"
         }
         Reason::NotRestored => "the saved state arrived incomplete, or was rejected",
         other => reason(other),

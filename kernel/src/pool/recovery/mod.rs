@@ -31,6 +31,7 @@ const STEP_US: u64 = 10_000;
 /// The longest pause between two attempts to open the pool. It doubles from [`CHECK_US`] on.
 const MAX_RETRY_US: u64 = 60_000_000;
 /// Each relapse makes the pause before the first attempt four times as long, this many times: up to 17 minutes.
+/// After that, a pool that fails on a disk which still reads is left read-only.
 const MAX_RELAPSES: u32 = 5;
 /// A failure is a relapse if the disk has worked for less than this since the last one.
 const RELAPSE_US: u64 = 3_600_000_000;
@@ -76,6 +77,8 @@ enum Phase {
     Releasing(Box<Pool>),
     /// The pool works. The journal and the replicas are coming back.
     Rejoining,
+    /// The pool keeps failing after a recovery, and each one restarts guests that could go on reading.
+    GivenUp,
 }
 
 pub(super) struct Recovery {
@@ -145,6 +148,8 @@ impl State {
         let is_recent = |at: Ticks| time::now().since(at) < time::ticks(RELAPSE_US);
         match self.phase {
             Phase::Waiting(_) => return,
+            // Nothing had recovered. The operator may just have pulled a wrong card.
+            Phase::Opening(_) => return self.retry_later(),
             Phase::Working if !self.recovered_at.is_some_and(is_recent) => self.relapses = 0,
             _ => self.relapses = MAX_RELAPSES.min(self.relapses + 1),
         }
@@ -212,7 +217,13 @@ impl BoardPool {
             Phase::Working if has_pool_failed || disk.has_failed() || host.is_journal_lost() => {
                 state.note_failure()
             }
-            Phase::Working => {}
+            Phase::Working | Phase::GivenUp => {}
+            Phase::Waiting(_)
+                if has_pool_failed && state.relapses == MAX_RELAPSES && !disk.is_lost() =>
+            {
+                refuse(host, &"it fails again after each recovery");
+                state.phase = Phase::GivenUp;
+            }
             Phase::Waiting(until) if time::now() < *until => {}
             Phase::Waiting(_) if has_pool_failed => self.begin_opening(state, host, disk),
             Phase::Waiting(_) => {
@@ -263,7 +274,7 @@ impl BoardPool {
             }
         }
         let due = match state.phase {
-            Phase::Working => state.check_at,
+            Phase::Working | Phase::GivenUp => state.check_at,
             Phase::Waiting(until) => until.min(state.check_at),
             _ => time::after_us(STEP_US),
         };

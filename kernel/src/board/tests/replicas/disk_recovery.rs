@@ -178,16 +178,25 @@ fn another_an_older_or_a_changed_disk_is_refused_and_left_alone() {
     let mut another = FakeDisk::with_pool();
     let label = storage::label::PoolLabel::new(storage::Device::bytes(&another), 0, 2).unwrap();
     label.format(&mut another, crate::pool::checksum).unwrap();
-    for (wrong, reason) in [
-        (another, "since it is another disk"),
-        (older, "since it lacks writes that had been flushed"),
+    let mut reflashed = right.image();
+    let bytes = storage::Device::bytes(&reflashed);
+    let blank = storage::label::PoolLabel::blank(bytes, 0).unwrap();
+    for (offset, label) in &blank.copies(bytes, crate::pool::checksum)[1..] {
+        storage::Device::write(&mut reflashed, *offset, label).unwrap();
+    }
+    storage::Device::flush(&mut reflashed).unwrap();
+    for (wrong, reason, times) in [
+        (another, "since it is another disk", 1),
+        (older, "since it lacks writes that had been flushed", 1),
+        (reflashed, "since it is another disk", 2),
         (
             right.image().with_volume("new", Kind::Thin, 1),
             "since it has been written to elsewhere",
+            1,
         ),
     ] {
         disk.replace_with(&wrong);
-        lab.wait_for_log(0, reason, 1);
+        lab.wait_for_log(0, reason, times);
         lab.cluster.run_ms(500);
         assert!(disk.equals(&wrong), "{reason}");
         assert_eq!(lab.cluster.io(lab.drive, Io::Read(0, 512)), Err(IO_ERROR));
