@@ -55,19 +55,21 @@ extern "C" fn fault(registers: &Registers) -> ! {
         2 => "fast interrupt",
         _ => "system error",
     };
-    stop(Ending::Fault, &|out| {
+    stop(Ending::Fault, &|out, audience| {
         writeln!(
             out,
             "hearth: FAULT at EL2 on core {}: {what}, class {:#x}, ESR {esr:#x}, FAR {far:#x}, ELR {elr:#x}, SPSR {spsr:#x}",
             this_core(),
             esr >> 26,
         )?;
-        for (n, pair) in registers.x.chunks(4).enumerate() {
-            write!(out, "hearth: ")?;
-            for (m, value) in pair.iter().enumerate() {
-                write!(out, "x{:<2} {value:016x} ", n * 4 + m)?;
+        if audience == Audience::SerialLine {
+            for (n, pair) in registers.x.chunks(4).enumerate() {
+                write!(out, "hearth: ")?;
+                for (m, value) in pair.iter().enumerate() {
+                    write!(out, "x{:<2} {value:016x} ", n * 4 + m)?;
+                }
+                writeln!(out)?;
             }
-            writeln!(out)?;
         }
         writeln!(out, "hearth: sp  {:016x}", registers.sp)?;
         backtrace(out, elr, registers.x[29]);
@@ -84,7 +86,7 @@ fn panic(info: &PanicInfo<'_>) -> ! {
     unsafe {
         asm!("mov {}, x29", "adr {}, .", out(reg) frame, out(reg) here, options(nomem, nostack, preserves_flags))
     };
-    stop(Ending::Panic, &|out| {
+    stop(Ending::Panic, &|out, _| {
         let (core, message) = (this_core(), info.message());
         // A message that cannot be formatted must not cost the backtrace.
         let _ = writeln!(out, "hearth: PANIC on core {core}: {message}");
@@ -141,25 +143,34 @@ fn backtrace(out: &mut dyn Write, pc: u64, mut frame: u64) {
     }
 }
 
+/// Who reads a report. Registers may hold parts of a key or of a guest's memory.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Audience {
+    /// Whoever has a cable on the board.
+    SerialLine,
+    /// Whoever is sent a photo of the screen, or the log.
+    Public,
+}
+
 /// Writes the report to each output in turn, the most trusted first, so that a second fault costs only the later ones.
-fn stop(ending: Ending, report: &dyn Fn(&mut dyn Write) -> fmt::Result) -> ! {
+fn stop(ending: Ending, report: &dyn Fn(&mut dyn Write, Audience) -> fmt::Result) -> ! {
     let manager = power::manager();
     let what = manager.map_or("has stopped", |_| "restarts");
-    let write_to = |out: &mut dyn Write| {
+    let write_to = |out: &mut dyn Write, audience| {
         // None of the outputs can fail.
-        let _ = report(out).and_then(|()| writeln!(out, "hearth: the board {what}"));
+        let _ = report(out, audience).and_then(|()| writeln!(out, "hearth: the board {what}"));
     };
     restart::record(ending);
     let _ = writeln!(emergency());
-    write_to(&mut emergency());
+    write_to(&mut emergency(), Audience::SerialLine);
     interrupts::kick_others();
     if let Some(mut log) = LOG.retained() {
         // The fault may have cut a line short.
         let _ = writeln!(log);
-        write_to(&mut log);
+        write_to(&mut log, Audience::Public);
     }
     if let Some(mut overlay) = screen::emergency() {
-        write_to(&mut overlay);
+        write_to(&mut overlay, Audience::Public);
     }
     if let Some(manager) = manager {
         screen::hold();

@@ -42,12 +42,14 @@ fn explain(
         (Some(Ending::Restart), _) => ("ordered", "restarted as ordered"),
         (Some(Ending::PowerOff), _) => ("ordered", "was switched on after an ordered shutdown"),
         (Some(Ending::None), Some(Watchdog)) => ("watchdog", "hung, and its watchdog restarted it"),
-        (Some(Ending::None), Some(PowerOn)) => ("power", "restarted after a power loss"),
+        (Some(Ending::None), Some(PowerOn)) => {
+            ("power", "lost power briefly, or was reset from outside")
+        }
         (Some(Ending::None), None) => ("unknown", "was reset while it ran; the cause is unknown"),
         (None, Some(PowerOn)) => ("power", "was switched on, or had lost power"),
         (None, Some(Watchdog)) => (
             "unknown",
-            "restarted without losing power; the cause is unknown, since its log was lost",
+            "restarted without losing power; the cause is unknown",
         ),
         (None, None) => return None,
     })
