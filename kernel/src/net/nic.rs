@@ -96,7 +96,6 @@ impl<N: NicDriver> Nic<N> {
         let now = time::now();
         let now_us = time::microseconds(now);
         let mut control = self.control.lock();
-        let before = control.link();
         let next_us = control.tend(now_us);
         let (link, mbit_per_s) = (control.link(), control.speed());
         drop(control);
@@ -105,10 +104,11 @@ impl<N: NicDriver> Nic<N> {
             next_us => now.after(time::ticks(next_us.saturating_sub(now_us))),
         };
         self.carrier_at.store(due, Ordering::Relaxed);
-        if link == before {
+        // A virtio NIC's link changes by itself, and not in `tend`.
+        let is_up = link == Link::Up;
+        if self.has_carrier.swap(is_up, Ordering::Relaxed) == is_up {
             return None;
         }
-        self.has_carrier.store(link == Link::Up, Ordering::Relaxed);
         Some(match link {
             Link::Up => Carrier::Up { mbit_per_s },
             Link::Down | Link::Broken => Carrier::Down,
