@@ -89,6 +89,9 @@ pub const OUTAGES: [Figure; 4] = [
     figure("resume_ms", 600.0, 0),
 ];
 
+/// The figure of `bench stalls`.
+pub const STALL_FAILURES: Figure = figure("stall_failures", 0.0, 0);
+
 /// The figures of `bench silicon`.
 pub const SILICON: &[Figure] = &[
     figure("violations", 0.0, 0),
@@ -96,6 +99,7 @@ pub const SILICON: &[Figure] = &[
         digits: 0,
         ..at_least("controls_caught", 5.0)
     },
+    STALL_FAILURES,
 ];
 
 /// The figures of `bench crypto`. A handshake's step has to fit into the margin before a heartbeat.

@@ -48,7 +48,7 @@ use figures::{
 use io_linux::Clock;
 use measure::{Measured, Value};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|fleet|outages|silicon|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
+const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|fleet|outages|silicon|stalls|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
 
 /// What can be counted.
 struct Subject {
@@ -57,7 +57,7 @@ struct Subject {
     measure: fn() -> Measured,
 }
 
-const SUBJECTS: [Subject; 27] = [
+const SUBJECTS: [Subject; 28] = [
     Subject {
         command: "boot",
         figures: &BOOT,
@@ -196,6 +196,11 @@ const SUBJECTS: [Subject; 27] = [
         command: "silicon",
         figures: figures::SILICON,
         measure: silicon::all,
+    },
+    Subject {
+        command: "stalls",
+        figures: &[figures::STALL_FAILURES],
+        measure: silicon::stalls::all,
     },
 ];
 

@@ -1,6 +1,7 @@
 //! The figures of `bench silicon`: what a real Raspberry Pi 4 would hold against the image, and QEMU does not.
 
 mod checker;
+pub mod stalls;
 
 use crate::measure::Measured;
 
@@ -9,5 +10,5 @@ use crate::measure::Measured;
 /// # Panics
 /// If a board does not do what it should.
 pub fn all() -> Measured {
-    checker::all()
+    checker::all().and(stalls::all())
 }
