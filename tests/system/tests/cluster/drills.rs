@@ -60,6 +60,22 @@ const SERVICES: [&str; 7] = [
     "service-protect",
 ];
 
+/// Failovers, outages, migrations, upgrades and backups, which a long run repeats with `--profile pi4`.
+const LIKE_A_PI: [&str; 12] = [
+    "kill-owner",
+    "cut-board",
+    "two-and-witness",
+    "power-cut-all",
+    "migrate",
+    "rolling-upgrade",
+    "protect",
+    "pi4-failover",
+    "pi4-outage",
+    "pi4-migrate",
+    "pi4-upgrade",
+    "pi4-backup",
+];
+
 #[test]
 fn boards_that_are_lost_cost_a_pause_and_nothing_else() {
     let drills: Vec<_> = some(&DRILLS, SAMPLE)
@@ -67,19 +83,25 @@ fn boards_that_are_lost_cost_a_pause_and_nothing_else() {
         .chain(some(&SERVICES, 0))
         .copied()
         .collect();
-    all_pass("drills", &drills);
+    all_pass("drills", &drills, &[]);
 }
 
 #[test]
 fn an_eavesdropper_finds_nothing_of_a_guest() {
-    all_pass("eavesdropper", &["eavesdropper"]);
+    all_pass("eavesdropper", &["eavesdropper"], &[]);
 }
 
-fn all_pass(test: &str, drills: &[&str]) {
+#[test]
+fn the_drills_pass_on_the_links_and_sd_cards_of_a_pi() {
+    all_pass("drills_pi4", &LIKE_A_PI, &["--profile=pi4"]);
+}
+
+fn all_pass(test: &str, drills: &[&str], options: &[&str]) {
     let _slots = slots::take(drills.len().min(2));
     let output = paths::results().join(test);
     let run = Command::new(paths::project().join("scripts/drill"))
         .args(drills)
+        .args(options)
         .args(["--seed", &seed().to_string(), "--jobs", "2", "--output"])
         .arg(&output)
         .output()
