@@ -1,6 +1,7 @@
 //! The lab, its clock, a first start of the tool, and its server.
 
 mod lab;
+mod profile;
 mod quick;
 mod time;
 mod web;
