@@ -221,17 +221,19 @@ pub fn plugs(lab: &str) -> Result<Vec<Plugs>, String> {
     Ok(plugs.collect())
 }
 
-/// Waits until no link of a lab is still coming up, and calls `on_wait` first if one is.
+/// Waits until no link of a lab is still coming up, and calls `on_wait` first if one is. It gives up after ten
+/// seconds, since the link of a board that keeps resetting never comes up.
 ///
 /// # Errors
 /// If the lab does not tell.
 pub fn wait_for_links(lab: &str, on_wait: impl FnOnce()) -> Result<(), String> {
     const POLL_INTERVAL_MS: u64 = 100;
+    const MAX_POLLS: u32 = 100;
     let mut on_wait = Some(on_wait);
-    loop {
+    for _ in 0..MAX_POLLS {
         let state: protocol::LinksState = client::get(lab, protocol::Request::Links)?;
         if !state.links.iter().any(|link| link.coming_up) {
-            return Ok(());
+            break;
         }
         if let Some(tell) = on_wait.take() {
             tell();
@@ -239,6 +241,7 @@ pub fn wait_for_links(lab: &str, on_wait: impl FnOnce()) -> Result<(), String> {
         let time_ms = POLL_INTERVAL_MS;
         client::get::<protocol::Done>(lab, protocol::Request::Sleep { time_ms })?;
     }
+    Ok(())
 }
 
 /// Cuts the link of a board's first NIC, or joins it again. Its other faults stay.

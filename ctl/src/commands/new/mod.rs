@@ -36,7 +36,8 @@ const DEFAULT_BOARDS: u8 = 3;
 /// Added to `[cluster]`, since any cluster may come to have a single board.
 const CLUSTER_OF_ONE: &str = "standalone = false         # a single board is a cluster too, and `hearth board add` grows it\n";
 /// Added to `[lab]`, so that a rehearsal feels like the real boards.
-const PROFILE: &str = "profile = \"pi4\"            # links and SD cards as slow as a Raspberry Pi 4's; remove it for speed\n";
+const PROFILE: &str =
+    "profile = \"pi4\"            # links and SD cards as slow as a Raspberry Pi 4's\n";
 
 /// Added to a configuration with two boards.
 const WITNESS: &str = "\
