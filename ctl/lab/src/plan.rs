@@ -223,7 +223,8 @@ pub struct Plan {
 
 impl Emulated {
     /// QEMU's arguments for the board of this name, with these descriptors for console and control, and the addresses
-    /// and descriptors of its NIC and of its second one. With the socket of a model SD card, QEMU does not open the disk file.
+    /// and descriptors of its NIC and of its second one. With the socket of a model SD card, QEMU does not open the
+    /// disk file.
     pub fn arguments(
         &self,
         name: &str,

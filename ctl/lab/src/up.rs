@@ -55,7 +55,7 @@ pub struct Arguments {
     /// True if the caller applies the file's changes to a resumed cluster.
     #[arg(skip)]
     pub(crate) is_applied_later: bool,
-    /// The hardware that the lab imitates. Other options, and the keys of [lab], win over it.
+    /// The hardware that the lab imitates. Other options, and the other keys of [lab], win over it.
     #[arg(env = "HEARTH_PROFILE", long)]
     profile: Option<Profile>,
     /// The random seed for injected faults.

@@ -1,9 +1,9 @@
 //! A board's disk file with the timing of an SD card.
 //!
 //! QEMU gets the disk as a Network Block Device on an unnamed socket ([`nbd`]). The supervisor's thread asks the
-//! [`model`] when each command completes, and carries it out on the file at that time of the lab's clock. So a power cut
-//! loses the queued writes and no completed one. That thread also advances the clock, so the lab's time stands still
-//! while the host's disk works, and the host's speed does not show.
+//! [`model`] when each command completes, and carries it out on the file at that time of the lab's clock. So a power
+//! cut loses the queued writes and no completed one. That thread also advances the clock, so the lab's time stands
+//! still while the host's disk works, and the host's speed does not show.
 
 mod model;
 mod nbd;
@@ -199,8 +199,8 @@ fn carry_out(file: &File, command: Command) -> io::Result<Vec<u8>> {
     Ok(read)
 }
 
-/// Keeps other labs and `hearth volume` off the file, as QEMU's own lock would. The lock belongs to the open file, since
-/// a process loses its own locks whenever it closes any descriptor of that file.
+/// Keeps other labs and `hearth volume` off the file, as QEMU's own lock would. The lock belongs to the open file,
+/// since a process loses its own locks whenever it closes any descriptor of that file.
 fn lock(file: &File) -> io::Result<()> {
     let whole = libc::flock {
         l_type: libc::F_WRLCK as _,
