@@ -1,33 +1,21 @@
 //! The worst data cache that the architecture allows: it is infinite, and writes nothing back until it is told to.
 
-use crate::lines::{Line, Lines};
-use crate::machine::{Core, MAX_CORES};
+use crate::lines::{InFlight, Line, Lines};
+use crate::machine::Core;
 use crate::report::Place;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum State {
-    #[default]
-    Clean,
-    Dirty(Place),
-    /// A core has started to clean it, and has not waited for that yet.
-    Cleaning(Place),
-}
 
 /// The cores' coherent data caches, up to the point of coherency.
 #[derive(Debug, Default)]
 pub struct DataCache {
-    lines: Lines<State>,
-    /// The lines that each core is cleaning.
-    cleaning: [Vec<Line>; MAX_CORES],
+    /// Who has written to each dirty line.
+    lines: Lines<Option<Place>>,
+    cleaning: InFlight,
 }
 
 impl DataCache {
     /// Who wrote to a line, if memory may still lack that.
     pub fn dirtied_by(&self, line: Line) -> Option<Place> {
-        match self.lines.get(line) {
-            State::Clean => None,
-            State::Dirty(writer) | State::Cleaning(writer) => Some(writer),
-        }
+        self.lines.get(line)
     }
 
     /// A store with caches on. A guest's store does not hide that EL2 has left the line dirty.
@@ -37,31 +25,28 @@ impl DataCache {
             true => writer,
             false => of_el2().unwrap_or(writer),
         };
-        self.lines.set(line, State::Dirty(writer));
+        self.lines.set(line, Some(writer));
+        self.cleaning.cancel(line);
     }
 
     /// Starts to clean a line.
     pub fn clean(&mut self, core: Core, line: Line) {
-        if let Some(writer) = self.dirtied_by(line) {
-            self.lines.set(line, State::Cleaning(writer));
-            self.cleaning[core].push(line);
+        if self.dirtied_by(line).is_some() {
+            self.cleaning.start(core, line);
         }
     }
 
     /// Drops a line, so that it is no longer dirty.
     pub fn discard(&mut self, line: Line) {
         if self.dirtied_by(line).is_some() {
-            self.lines.set(line, State::Clean);
+            self.lines.set(line, None);
         }
     }
 
-    /// A barrier completes what this core has started.
+    /// A barrier that reaches beyond the cores completes what this core has started.
     pub fn complete(&mut self, core: Core) {
-        for line in self.cleaning[core].drain(..) {
-            if matches!(self.lines.get(line), State::Cleaning(_)) {
-                self.lines.set(line, State::Clean);
-            }
-        }
+        self.cleaning
+            .complete(core, |line| self.lines.set(line, None));
     }
 }
 

@@ -106,7 +106,8 @@ impl Checker {
             Operation::Zero => !self.options.devices.is_empty(),
             Operation::InvalidateTlb(_)
             | Operation::StoreBarrier
-            | Operation::FullBarrier
+            | Operation::InnerBarrier
+            | Operation::OuterBarrier
             | Operation::SetControl
             | Operation::Return
             | Operation::Wait => false,
@@ -125,17 +126,24 @@ impl Checker {
         let operand = || machine.register(instruction.operand);
         let is_el2 = place.is_image();
         match instruction.operation {
-            Operation::InvalidateAllCode => self.code.invalidate_all(),
-            // HCR_EL2.FB broadcasts a guest's.
-            Operation::InvalidateLocalCode if !is_el2 => self.code.invalidate_all(),
-            Operation::InvalidateLocalCode => {}
+            Operation::InvalidateAllCode if is_el2 => self.code.invalidate_all(core),
+            Operation::InvalidateLocalCode if is_el2 => {}
+            // HCR_EL2.FB broadcasts a guest's, and its barriers are its own concern.
+            Operation::InvalidateAllCode | Operation::InvalidateLocalCode => {
+                self.code.invalidate_all(core);
+                self.code.complete(core);
+            }
             Operation::InvalidateTlb(invalidation) => {
                 let vttbr = machine.register(Register::Stage2Table);
                 self.stage2.invalidate(core, vttbr, invalidation, operand());
             }
             Operation::StoreBarrier => self.stage2.publish(core),
-            Operation::FullBarrier => {
-                self.complete_cleaning(core);
+            Operation::InnerBarrier => {
+                self.code.complete(core);
+                self.stage2.complete(core);
+            }
+            Operation::OuterBarrier => {
+                self.complete_cache_maintenance(core);
                 self.stage2.complete(core);
             }
             Operation::SetGuestControl => {
@@ -155,14 +163,15 @@ impl Checker {
                 if let Some(line) = self.guest_line(core, operand(), machine) {
                     self.maintain(core, by_address, line, place, machine);
                     // A guest's barriers are its own concern.
-                    self.complete_cleaning(core);
+                    self.complete_cache_maintenance(core);
                 }
             }
         }
     }
 
-    fn complete_cleaning(&mut self, core: Core) {
+    fn complete_cache_maintenance(&mut self, core: Core) {
         self.cache.complete(core);
+        self.dma.complete(core);
         self.code.complete(core);
     }
 
@@ -212,19 +221,19 @@ impl Checker {
                 };
                 self.access_memory(core, &access, &Zeroed(machine));
             }
-            Operation::InvalidateCodeLine => self.code.invalidate(line),
+            Operation::InvalidateCodeLine => self.code.invalidate(core, line),
             Operation::CleanToUnification => self.code.clean(core, line),
             // Under stage 2 a guest's invalidation cleans as well.
             Operation::Invalidate if place.is_image() => {
                 self.dma.discard(line, place, &self.cache, &mut self.report);
                 self.cache.discard(line);
-                self.dma.invalidate(line);
+                self.dma.invalidate(core, line);
             }
             _ => {
                 self.cache.clean(core, line);
                 self.code.clean(core, line);
                 if operation != Operation::Clean {
-                    self.dma.invalidate(line);
+                    self.dma.invalidate(core, line);
                 }
             }
         }

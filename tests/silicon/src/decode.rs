@@ -27,7 +27,9 @@ pub enum Operation {
     /// Waits until this core's stores are visible to all cores.
     StoreBarrier,
     /// Waits until this core's accesses and maintenance are complete on all cores.
-    FullBarrier,
+    InnerBarrier,
+    /// Waits until they are also complete for devices, and for accesses that bypass the caches.
+    OuterBarrier,
     /// Writes SCTLR_EL1.
     SetGuestControl,
     /// Writes SCTLR_EL2.
@@ -77,9 +79,9 @@ const KNOWN: [(&str, u32, Operation); 22] = {
         ("dsb-oshst", 0xd503_3280, StoreBarrier),
         ("dsb-ishst", 0xd503_3a80, StoreBarrier),
         ("dsb-st", 0xd503_3e80, StoreBarrier),
-        ("dsb-osh", 0xd503_3380, FullBarrier),
-        ("dsb-ish", 0xd503_3b80, FullBarrier),
-        ("dsb-sy", 0xd503_3f80, FullBarrier),
+        ("dsb-osh", 0xd503_3380, OuterBarrier),
+        ("dsb-ish", 0xd503_3b80, InnerBarrier),
+        ("dsb-sy", 0xd503_3f80, OuterBarrier),
         ("msr-sctlr_el1", 0xd518_1000, SetGuestControl),
         ("msr-sctlr_el2", 0xd51c_1000, SetControl),
         ("eret", 0xd69f_03e0, Return),

@@ -2,6 +2,8 @@
 
 use std::ops::Range;
 
+use crate::machine::{Core, MAX_CORES};
+
 /// The length of a Cortex-A72's cache lines.
 pub const LINE_BYTES: u64 = 64;
 /// Lines whose values are allocated together: those of 2 MiB.
@@ -62,6 +64,41 @@ impl<T: Copy + Default> Lines<T> {
     }
 }
 
+/// Maintenance of one kind that cores have started, and that no barrier has completed.
+#[derive(Debug, Default)]
+pub struct InFlight {
+    /// A bit for each core whose maintenance of the line still counts.
+    cores: Lines<u8>,
+    started: [Vec<Line>; MAX_CORES],
+}
+
+const _: () = assert!(MAX_CORES <= u8::BITS as usize);
+
+impl InFlight {
+    /// A core starts to maintain a line.
+    pub fn start(&mut self, core: Core, line: Line) {
+        self.cores.set(line, self.cores.get(line) | 1 << core);
+        self.started[core].push(line);
+    }
+
+    /// The line changes, so the maintenance that has been started came too early.
+    pub fn cancel(&mut self, line: Line) {
+        if self.cores.get(line) != 0 {
+            self.cores.set(line, 0);
+        }
+    }
+
+    /// A core executes a barrier. `done` gets each line whose maintenance that completes.
+    pub fn complete(&mut self, core: Core, mut done: impl FnMut(Line)) {
+        for line in self.started[core].drain(..) {
+            if self.cores.get(line) & 1 << core != 0 {
+                self.cores.set(line, 0);
+                done(line);
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -70,6 +107,19 @@ mod tests {
     fn an_unaligned_range_covers_every_line_that_it_touches() {
         let lines: Vec<_> = Line::covering(0x3f..0x81).map(Line::address).collect();
         assert_eq!(lines, [0, 0x40, 0x80]);
+    }
+
+    #[test]
+    fn a_barrier_does_not_complete_what_another_core_has_started_again() {
+        let (mut in_flight, line) = (InFlight::default(), Line::of(0));
+        in_flight.start(0, line);
+        in_flight.cancel(line);
+        in_flight.start(1, line);
+        let mut completed_by = Vec::new();
+        for core in 0..2 {
+            in_flight.complete(core, |_| completed_by.push(core));
+        }
+        assert_eq!(completed_by, [1]);
     }
 
     #[test]

@@ -1,5 +1,6 @@
 use super::*;
 use crate::machine::FakeMachine;
+use crate::rules::dma::{Buffer, Handover};
 
 const EL2: Place = Place::image(4);
 const GUEST: Place = Place::guest(8);
@@ -48,6 +49,20 @@ impl Scene {
             is_store,
         };
         self.checker.access(0, &access, || 0, &self.machine);
+        self
+    }
+
+    /// Has a device write to the line at [`RAM`].
+    fn transfer(&mut self) -> &mut Self {
+        let buffer = Buffer {
+            range: PHYSICAL + RAM..PHYSICAL + RAM + LINE_BYTES,
+            device_writes: true,
+        };
+        let Checker {
+            dma, cache, report, ..
+        } = &mut self.checker;
+        dma.hand_over(Handover::ToDevice(buffer.clone()), EL2, cache, report);
+        dma.hand_over(Handover::ToDriver(buffer), EL2, cache, report);
         self
     }
 
@@ -126,4 +141,41 @@ fn a_control_hides_only_its_own_instruction() {
     let mut checker = Checker::new(Options::parse(["reports=out", "ignore=dc-civac"]).unwrap());
     let seen = [0xd50b_7e20, 0xd50b_7a20].map(|word| checker.fetch_el2(word, EL2, EL2).is_some());
     assert_eq!(seen, [false, true]);
+}
+
+#[test]
+fn maintenance_for_a_device_needs_a_barrier_that_reaches_it() {
+    for (barrier, violations) in [
+        ("dsb-sy", 0),
+        ("dsb-osh", 0),
+        ("dsb-ish dsb-sy", 0),
+        ("dsb-ish", 1),
+        ("dsb-st", 1),
+    ] {
+        let mut scene = Scene::new();
+        scene.run(EL2, "dc-zva dc-cvac", PHYSICAL + RAM);
+        scene.run(EL2, barrier, 0).transfer();
+        assert_eq!(scene.violations(), violations, "cleaning, {barrier}");
+
+        let mut scene = Scene::new();
+        scene.transfer().run(EL2, "dc-ivac", PHYSICAL + RAM);
+        scene.run(EL2, barrier, 0).access(EL2, RAM, false);
+        assert_eq!(scene.violations(), violations, "invalidating, {barrier}");
+    }
+}
+
+#[test]
+fn maintenance_for_code_needs_only_the_inner_shareable_domain() {
+    for (place, names, violations) in [
+        (EL2, "ic-ialluis dsb-ish", 0),
+        (EL2, "ic-ialluis", 1),
+        (EL2, "ic-iallu dsb-ish", 1),
+        (GUEST, "ic-iallu", 0),
+    ] {
+        let mut scene = Scene::new();
+        scene.run(EL2, "dc-zva dc-cvau dsb-ish", PHYSICAL + RAM);
+        let checker = &mut scene.run(place, names, 0).checker;
+        checker.fetch_guest_line(Line::of(PHYSICAL + RAM), GUEST, CACHED);
+        assert_eq!(scene.violations(), violations, "{names}");
+    }
 }

@@ -3,7 +3,7 @@
 //!
 //! Either side may do that. When EL2 acts as a disk, it is the guest's duty, as after any DMA.
 
-use crate::lines::{Line, Lines};
+use crate::lines::{InFlight, Line, Lines};
 use crate::machine::{Core, MAX_CORES};
 use crate::report::{Place, Report, Rule, Violation};
 
@@ -14,9 +14,7 @@ enum State {
     Current,
     /// The new bytes are only in the data cache.
     Written(Place),
-    /// A core has started to clean the line, and has not waited for that yet.
-    Cleaning(Place),
-    /// It was clean after this many invalidations of whole instruction caches.
+    /// It became clean when this many invalidations of whole instruction caches had been started.
     Cleaned(Place, u32),
 }
 
@@ -24,54 +22,62 @@ enum State {
 #[derive(Debug, Default)]
 pub struct CodeRule {
     lines: Lines<State>,
-    cleaning: [Vec<Line>; MAX_CORES],
-    invalidations: u32,
+    cleaning: InFlight,
+    invalidating: InFlight,
+    /// Invalidations of whole instruction caches are numbered from 1. This is the last one that was started.
+    started: u32,
+    /// The last one that each core has started.
+    started_by: [u32; MAX_CORES],
+    /// The latest one that a barrier has completed.
+    completed: u32,
 }
 
 impl CodeRule {
     /// EL2 stores to a line.
     pub fn write(&mut self, line: Line, writer: Place) {
         self.lines.set(line, State::Written(writer));
+        self.cleaning.cancel(line);
+        self.invalidating.cancel(line);
     }
 
     /// A core starts to clean a line, at least to the point of unification.
     pub fn clean(&mut self, core: Core, line: Line) {
-        if let State::Written(writer) | State::Cleaning(writer) = self.lines.get(line) {
-            self.lines.set(line, State::Cleaning(writer));
-            self.cleaning[core].push(line);
+        if let State::Written(_) = self.lines.get(line) {
+            self.cleaning.start(core, line);
         }
     }
 
     /// A barrier completes what this core has started.
     pub fn complete(&mut self, core: Core) {
-        for line in self.cleaning[core].drain(..) {
-            if let State::Cleaning(writer) = self.lines.get(line) {
-                self.lines
-                    .set(line, State::Cleaned(writer, self.invalidations));
+        self.cleaning.complete(core, |line| {
+            if let State::Written(writer) = self.lines.get(line) {
+                self.lines.set(line, State::Cleaned(writer, self.started));
             }
-        }
+        });
+        self.invalidating
+            .complete(core, |line| self.lines.set(line, State::Current));
+        self.completed = self.completed.max(self.started_by[core]);
     }
 
-    /// Every instruction cache drops a line.
-    pub fn invalidate(&mut self, line: Line) {
+    /// A core starts to invalidate a line in every instruction cache.
+    pub fn invalidate(&mut self, core: Core, line: Line) {
         if let State::Cleaned(..) = self.lines.get(line) {
-            self.lines.set(line, State::Current);
+            self.invalidating.start(core, line);
         }
     }
 
-    /// Every instruction cache drops all its lines.
-    pub fn invalidate_all(&mut self) {
-        self.invalidations += 1;
+    /// A core starts to invalidate all lines of every instruction cache.
+    pub fn invalidate_all(&mut self, core: Core) {
+        self.started += 1;
+        self.started_by[core] = self.started;
     }
 
     /// Checks that a guest may fetch from a line.
     pub fn fetch(&self, line: Line, place: Place, report: &mut Report) {
         report.count(Rule::Code);
         let (fault, writer) = match self.lines.get(line) {
-            State::Written(writer) | State::Cleaning(writer) => {
-                ("a guest runs code that is still in the data cache", writer)
-            }
-            State::Cleaned(writer, after) if after == self.invalidations => (
+            State::Written(writer) => ("a guest runs code that is still in the data cache", writer),
+            State::Cleaned(writer, after) if after >= self.completed => (
                 "a guest runs code whose line may be stale in an instruction cache",
                 writer,
             ),
@@ -92,7 +98,8 @@ mod tests {
 
     const LINE: Line = Line::of(0x1000);
 
-    /// Whether a guest may run a line after these steps: write, clean, barrier, invalidate the line or all.
+    /// Whether a guest may run a line after these steps: write, clean, barrier, another core's barrier, invalidate
+    /// the line or all.
     fn may_run(steps: &str) -> bool {
         let (mut rule, mut report) = (CodeRule::default(), Report::default());
         for step in steps.chars() {
@@ -100,8 +107,9 @@ mod tests {
                 'w' => rule.write(LINE, Place::image(4)),
                 'c' => rule.clean(0, LINE),
                 'b' => rule.complete(0),
-                'l' => rule.invalidate(LINE),
-                _ => rule.invalidate_all(),
+                'o' => rule.complete(1),
+                'l' => rule.invalidate(0, LINE),
+                _ => rule.invalidate_all(0),
             }
         }
         rule.fetch(LINE, Place::guest(8), &mut report);
@@ -109,11 +117,18 @@ mod tests {
     }
 
     #[test]
+    fn an_invalidation_needs_a_barrier_on_its_own_core() {
+        for steps in ["wcba", "wcbl", "wcbao", "wcblo", "wcbawcb", "wcblwcb"] {
+            assert!(!may_run(steps), "{steps}");
+        }
+    }
+
+    #[test]
     fn code_is_cleaned_waited_for_and_invalidated_in_that_order() {
-        for steps in ["", "wcba", "wcbl", "wcbacb"] {
+        for steps in ["", "wcbab", "wcblb", "wcbacb"] {
             assert!(may_run(steps), "{steps}");
         }
-        for steps in ["w", "wa", "wcb", "wacb", "wcab", "wclb", "wcwba", "wcbaw"] {
+        for steps in ["w", "wa", "wcb", "wacb", "wcab", "wclb", "wcwbab", "wcbabw"] {
             assert!(!may_run(steps), "{steps}");
         }
     }

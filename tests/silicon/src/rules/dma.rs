@@ -6,7 +6,8 @@
 use std::ops::Range;
 
 use crate::cache::DataCache;
-use crate::lines::{Line, Lines};
+use crate::lines::{InFlight, Line, Lines};
+use crate::machine::Core;
 use crate::report::{Place, Report, Rule, Violation};
 
 /// Memory that a device accesses past the caches.
@@ -40,7 +41,10 @@ struct State {
 
 /// Who owns each line.
 #[derive(Debug, Default)]
-pub struct DmaRule(Lines<State>);
+pub struct DmaRule {
+    lines: Lines<State>,
+    invalidating: InFlight,
+}
 
 fn violation(fault: &'static str, line: Line, places: [(&'static str, Place); 2]) -> Violation {
     Violation {
@@ -72,30 +76,41 @@ impl DmaRule {
                             places,
                         ));
                     }
-                    let mut state = self.0.get(line);
+                    let mut state = self.lines.get(line);
                     state.doorbell = place;
                     state.owners += 1;
                     state.is_stale |= buffer.device_writes;
-                    self.0.set(line, state);
+                    if buffer.device_writes {
+                        self.invalidating.cancel(line);
+                    }
+                    self.lines.set(line, state);
                 }
             }
             Handover::ToDriver(buffer) => {
                 for line in Line::covering(buffer.range) {
-                    let mut state = self.0.get(line);
+                    let mut state = self.lines.get(line);
                     state.owners -= 1;
-                    self.0.set(line, state);
+                    self.lines.set(line, state);
                 }
             }
         }
     }
 
-    /// A core invalidates a line, with or without cleaning it.
-    pub fn invalidate(&mut self, line: Line) {
-        let mut state = self.0.get(line);
+    /// A core starts to invalidate a line, with or without cleaning it.
+    pub fn invalidate(&mut self, core: Core, line: Line) {
+        let state = self.lines.get(line);
         if state.is_stale && state.owners == 0 {
-            state.is_stale = false;
-            self.0.set(line, state);
+            self.invalidating.start(core, line);
         }
+    }
+
+    /// A barrier that reaches beyond the cores completes what this core has started.
+    pub fn complete(&mut self, core: Core) {
+        self.invalidating.complete(core, |line| {
+            let mut state = self.lines.get(line);
+            state.is_stale = false;
+            self.lines.set(line, state);
+        });
     }
 
     /// Checks that invalidating a line without cleaning it loses nothing.
@@ -108,7 +123,7 @@ impl DmaRule {
 
     /// Checks a core's access with caches on.
     pub fn access(&self, line: Line, is_store: bool, place: Place, report: &mut Report) {
-        let state = self.0.get(line);
+        let state = self.lines.get(line);
         if state.doorbell == Place::default() {
             return;
         }
@@ -133,8 +148,8 @@ mod tests {
     const LINE: Line = Line::of(0x1000);
     const PLACE: Place = Place::image(4);
 
-    /// Whether these steps are sound: write, read, clean, barrier, invalidate, give to the device, take back. The
-    /// buffer is only a part of the line.
+    /// Whether these steps are sound: write, read, clean, barrier, another core's barrier, invalidate, give to the
+    /// device, take back. The buffer is only a part of the line.
     fn is_sound(steps: &str, device_writes: bool) -> bool {
         let (mut rule, mut cache, mut report) = <(DmaRule, DataCache, Report)>::default();
         let buffer = || Buffer {
@@ -149,10 +164,14 @@ mod tests {
                 }
                 'r' => rule.access(LINE, false, PLACE, &mut report),
                 'c' => cache.clean(0, LINE),
-                'b' => cache.complete(0),
+                'b' => {
+                    cache.complete(0);
+                    rule.complete(0);
+                }
+                'o' => rule.complete(1),
                 'i' => {
                     rule.discard(LINE, PLACE, &cache, &mut report);
-                    rule.invalidate(LINE);
+                    rule.invalidate(0, LINE);
                 }
                 'g' => rule.hand_over(Handover::ToDevice(buffer()), PLACE, &cache, &mut report),
                 _ => rule.hand_over(Handover::ToDriver(buffer()), PLACE, &cache, &mut report),
@@ -177,8 +196,15 @@ mod tests {
 
     #[test]
     fn only_an_invalidation_after_the_transfer_makes_its_bytes_readable() {
-        assert!(is_sound("gtirw", true));
-        for steps in ["gr", "gtr", "gtw", "igtr", "gitr", "gtirgtr"] {
+        assert!(is_sound("gtibrw", true));
+        for steps in ["gr", "gtr", "gtw", "igtbr", "gitbr", "gtibrgtr"] {
+            assert!(!is_sound(steps, true), "{steps}");
+        }
+    }
+
+    #[test]
+    fn an_invalidation_needs_a_barrier_on_its_own_core() {
+        for steps in ["gtir", "gtbir", "gtior", "gtigtbr"] {
             assert!(!is_sound(steps, true), "{steps}");
         }
     }

@@ -53,6 +53,8 @@ struct OldEntry {
     is_broken: bool,
     /// One invalidation by address does not cover all the pages below a table.
     was_table: bool,
+    /// The tables that were unlinked with it.
+    tables: Vec<u64>,
     core: Core,
     place: Place,
     step: Step,
@@ -76,11 +78,11 @@ const fn vmid_of(vttbr: u64) -> u16 {
     (vttbr >> 48) as u16
 }
 
-fn violation(fault: &'static str, ipa: u64, places: [(&'static str, Place); 2]) -> Violation {
+fn violation(fault: &'static str, subject: u64, places: [(&'static str, Place); 2]) -> Violation {
     Violation {
         rule: Rule::Stage2,
         fault,
-        subject: ipa,
+        subject,
         places,
     }
 }
@@ -93,6 +95,8 @@ pub struct Stage2Rule {
     /// For each VMID its root table, and where it was first entered.
     roots: BTreeMap<u16, (u64, Place)>,
     old: Vec<OldEntry>,
+    /// The tables that a walker may still reach through an old entry, and where each was unlinked.
+    unlinked: BTreeMap<u64, Place>,
     /// The VMID of the guest that each core is in.
     running: [Option<u16>; MAX_CORES],
     /// The VMIDs that each core is invalidating as a whole.
@@ -140,6 +144,9 @@ impl Stage2Rule {
     /// A core goes on to a guest or to sleep, so it must have invalidated what it changed.
     pub fn finish(&mut self, core: Core, place: Place, report: &mut Report) {
         for old in self.old.extract_if(.., |it| it.core == core) {
+            for table in &old.tables {
+                self.unlinked.remove(table);
+            }
             let places = [("changed", old.place), ("left", place)];
             report.add(violation(
                 "an entry is changed and not invalidated",
@@ -176,7 +183,17 @@ impl Stage2Rule {
         machine: &impl Machine,
         report: &mut Report,
     ) {
-        if self.tables.contains_key(&(range.start & OUTPUT_ADDRESS)) {
+        let page = range.start & OUTPUT_ADDRESS;
+        if let Some(&unlinked) = self.unlinked.get(&page) {
+            report.count(Rule::Stage2);
+            let places = [("unlinked", unlinked), ("written", place)];
+            report.add(violation(
+                "an unlinked table is written before its invalidation",
+                range.start,
+                places,
+            ));
+        }
+        if self.tables.contains_key(&page) {
             for address in (range.start & !7..range.end).step_by(8) {
                 self.write_entry(core, address, place, machine, report);
             }
@@ -201,6 +218,12 @@ impl Stage2Rule {
         let (vmid, shift) = (table.vmid, table.shift);
         let ipa = table.first_ipa + (index << shift);
         let ipas = ipa..ipa + (1 << shift);
+        let [unlinked, linked] = [old, new].map(|it| next_table(it, shift));
+        let mut tables = Vec::new();
+        if unlinked != linked {
+            unlinked.inspect(|&table| tables = self.drop_table(table));
+            linked.inspect(|&table| self.copy_table(table, vmid, ipa, shift - 9, machine));
+        }
         match (old & VALID != 0, new & VALID != 0) {
             (false, true) => self.check_make(vmid, &ipas, place, report),
             (true, true) if (old ^ new) & !(ALLOWS | FORBIDS | SOFTWARE) != 0 => {
@@ -214,11 +237,13 @@ impl Stage2Rule {
             (true, is_valid)
                 if !is_valid || old & !new & ALLOWS != 0 || new & !old & FORBIDS != 0 =>
             {
+                self.unlinked.extend(tables.iter().map(|&it| (it, place)));
                 self.old.push(OldEntry {
                     vmid,
                     ipas,
                     is_broken: !is_valid,
-                    was_table: next_table(old, shift).is_some(),
+                    was_table: unlinked.is_some(),
+                    tables,
                     core,
                     place,
                     step: Step::Stored,
@@ -226,11 +251,6 @@ impl Stage2Rule {
             }
             // A TLB that lacks a new permission only causes another fault.
             _ => {}
-        }
-        let [unlinked, linked] = [old, new].map(|it| next_table(it, shift));
-        if unlinked != linked {
-            unlinked.inspect(|&table| self.drop_table(table));
-            linked.inspect(|&table| self.copy_table(table, vmid, ipa, shift - 9, machine));
         }
     }
 
@@ -283,8 +303,10 @@ impl Stage2Rule {
     pub fn complete(&mut self, core: Core) {
         self.publish(core);
         self.advance(core, Step::InvalidatingAddress, Step::AddressInvalidated);
-        self.old
-            .retain(|it| it.core != core || it.step != Step::InvalidatingRest);
+        let is_gone = |it: &mut OldEntry| it.core == core && it.step == Step::InvalidatingRest;
+        for table in self.old.extract_if(.., is_gone).flat_map(|it| it.tables) {
+            self.unlinked.remove(&table);
+        }
         while let Some(vmid) = self.invalidating[core].pop() {
             if !self.running.contains(&Some(vmid)) {
                 self.forget(vmid);
@@ -331,14 +353,19 @@ impl Stage2Rule {
         );
     }
 
-    fn drop_table(&mut self, address: u64) {
-        if let Some(table) = self.tables.remove(&address) {
-            let below = table
-                .entries
-                .iter()
-                .filter_map(|&it| next_table(it, table.shift));
-            below.for_each(|next| self.drop_table(next));
-        }
+    /// Drops the copies of a table and of those below it, and returns their addresses.
+    fn drop_table(&mut self, address: u64) -> Vec<u64> {
+        let Some(table) = self.tables.remove(&address) else {
+            return Vec::new();
+        };
+        let below = table
+            .entries
+            .iter()
+            .filter_map(|&it| next_table(it, table.shift));
+        below
+            .flat_map(|next| self.drop_table(next))
+            .chain([address])
+            .collect()
     }
 
     fn forget(&mut self, vmid: u16) {

@@ -179,3 +179,16 @@ fn addresses_are_translated_by_the_copy() {
         .map(|ipa| scene.enter(0, VTTBR).rule.translate(0, ipa));
     assert_eq!(found, [Some(0x4000_1234), Some(0x5000_0234), None, None]);
 }
+
+#[test]
+fn an_unlinked_table_is_not_written_until_its_invalidation_is_complete() {
+    // The root's entry unlinks the table of pages together with the one above it.
+    for entry in [TABLE_ENTRY, 0x1000] {
+        for (steps, is_sound) in [("sgb", true), ("", false), ("sg", false), ("b", false)] {
+            let mut scene = Scene::new();
+            scene.store(entry, 0).run(steps, VTTBR, 0);
+            scene.store(0x3010, 0x6003).run("sgb", VTTBR, 0);
+            assert_eq!(scene.is_sound(), is_sound, "{entry:#x}, {steps}");
+        }
+    }
+}
