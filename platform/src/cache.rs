@@ -75,8 +75,8 @@ pub fn clean(at: u64, bytes: u64, lines: Lines) {
     maintain!("cvac", at, bytes, lines);
 }
 
-/// Forgets the lines of a range: a core may have read ahead while a device wrote there. What a core reads behind it is
-/// what is in memory then, without any barrier between.
+/// Forgets the lines of a range: a core may have read ahead while a device wrote there. The caller
+/// [waits](crate::dma::barrier::complete) before it reads the range.
 ///
 /// # Safety
 /// The range is memory, no reference to it lives, and no core has written to its lines since they were

@@ -74,7 +74,7 @@ impl<H: Host> GenetReceive<H> {
         Ok(claimed)
     }
 
-    /// The next frame, if it is sound.
+    /// The next frame, if it is sound. Its status block has been invalidated.
     #[inline]
     fn next(&mut self) -> Option<&[u8]> {
         let buffer = &self.frames[usize::from(self.taken) % DESCRIPTORS];
@@ -82,10 +82,7 @@ impl<H: Host> GenetReceive<H> {
         self.taken = self.taken.wrapping_add(1);
         // SAFETY: the controller has moved its index past the buffer, and gets it back by the driver's index, when no
         // borrow of it is left. No core ever writes to it.
-        let [a, b, c, d, ..] = *unsafe {
-            self.host.invalidate(at, FRAME_AT as u64);
-            buffer.bytes()
-        };
+        let [a, b, c, d, ..] = *unsafe { buffer.bytes() };
         let status =
             LocalRegisterCopy::<u32, Descriptor::Register>::new(u32::from_le_bytes([a, b, c, d]));
         let end = status.read(Descriptor::LENGTH) as usize;
@@ -98,7 +95,7 @@ impl<H: Host> GenetReceive<H> {
         // SAFETY: as above.
         let bytes = unsafe {
             let rest = (end - FRAME_AT) as u64;
-            self.host.invalidate(at + FRAME_AT as u64, rest);
+            self.host.take(at + FRAME_AT as u64, rest);
             &*buffer.bytes()
         };
         Some(&bytes[RECEIVED_AT..end])
@@ -112,6 +109,13 @@ impl<H: Host> Receive for GenetReceive<H> {
             return Ok(0);
         }
         // Nothing of a buffer is looked at before the index that gives it.
+        self.host.settle();
+        // One barrier completes the invalidation of all status blocks.
+        for index in (usize::from(self.taken)..).take(count) {
+            let at = dma::address(&self.frames[index % DESCRIPTORS]);
+            // SAFETY: the controller has moved its index past the buffer, and no core ever writes to it.
+            unsafe { self.host.invalidate(at, FRAME_AT as u64) };
+        }
         self.host.settle();
         for _ in 0..count {
             if let Some(frame) = self.next() {

@@ -23,6 +23,8 @@ pub struct Memory {
     lines: HashMap<usize, Line>,
     /// Cleaned, but nobody has waited for it.
     pending: Vec<(usize, Bytes)>,
+    /// Invalidated, but nobody has waited for it.
+    invalidated: Vec<usize>,
 }
 
 /// What the caches hold of a line.
@@ -49,10 +51,7 @@ impl Memory {
             };
             self.lines.insert(at, line);
         }
-    }
-
-    pub fn invalidate(&mut self, start: usize, bytes: usize) {
-        for at in lines(start, bytes) {
+        for at in self.invalidated.drain(..) {
             let line = self
                 .lines
                 .get_mut(&at)
@@ -62,6 +61,10 @@ impl Memory {
             // SAFETY: as in `cached`.
             unsafe { (at as *mut Bytes).write_volatile(line.memory) };
         }
+    }
+
+    pub fn invalidate(&mut self, start: usize, bytes: usize) {
+        self.invalidated.extend(lines(start, bytes));
     }
 
     /// The device reads. What was never written back are old bytes.
