@@ -82,12 +82,10 @@ impl Leak {
         if features[register] >> shift & 15 >= least {
             return standing;
         }
-        let needs_loop = self.call == BRANCH_HISTORY.call
-            && part_of_arm(midr).and_then(history_length).is_some();
         match firmware(self.call) {
             Some(answer::SUCCESS) => Mitigation::Held,
             // Firmware says that its call is needless wherever the caller can overwrite the history itself.
-            Some(answer::NOT_ON_THIS_CORE) if needs_loop => Mitigation::Open,
+            Some(answer::NOT_ON_THIS_CORE) if self.call == BRANCH_HISTORY.call => Mitigation::Open,
             Some(answer::NOT_ON_THIS_CORE | answer::NOT_REQUIRED) => Mitigation::Free,
             _ => Mitigation::Open,
         }
@@ -324,6 +322,13 @@ mod tests {
             let (_, action) = Mitigations::of(midr, [CSV2, 0], |_| Some(1)).with_own(midr);
             assert_eq!(action, ExitAction::OverwriteHistory(turns));
         }
+    }
+
+    #[test]
+    fn a_core_whose_loop_is_unknown_is_not_called_unaffected() {
+        const A78: u64 = 0x411f_d411;
+        let (board, _) = Mitigations::of(A78, [CSV2, 0], |_| Some(1)).with_own(A78);
+        assert_eq!(board.branch_history, Open);
     }
 
     #[test]
