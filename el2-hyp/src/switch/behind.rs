@@ -52,7 +52,11 @@ impl Station {
 /// Stations behind a card.
 pub type Stations = Vec<Station, MAX_BEHIND>;
 
-/// The stations behind one card. Changed under a lock of the switch, and read without one.
+/// The key of a removed station that has others after it. No station has it, since a VLAN's key has only 13 bits.
+const REMOVED: u64 = u64::MAX;
+
+/// The stations behind one card. Changed under a lock of the switch, and read without one. An entry never moves, or a
+/// search on another core could miss it.
 pub(super) struct NestedStations {
     /// As [`Station::key`] has them; zero is none, and there is none behind the first zero.
     stations: [AtomicU64; MAX_BEHIND],
@@ -97,9 +101,9 @@ impl NestedStations {
 
     /// Adds a station that is not there; whether there was room.
     pub(super) fn add(&self, station: Station, second: u16) -> bool {
-        let silent = |place: usize| self.age(place, second) > AGE_SECONDS;
-        let count = self.keys().count();
-        let free = (0..count).find(|place| silent(*place)).unwrap_or(count);
+        let is_taken =
+            |&(place, key): &(usize, u64)| key != REMOVED && self.age(place, second) <= AGE_SECONDS;
+        let free = self.keys().enumerate().take_while(is_taken).count();
         let Some(key) = self.stations.get(free) else {
             return false;
         };
@@ -115,23 +119,20 @@ impl NestedStations {
 
     /// Removes those that are `such`.
     pub(super) fn remove_all(&self, such: impl Fn(Station) -> bool) {
-        // From the last on, since the last takes the place of one that goes.
-        for place in (0..self.keys().count()).rev() {
-            let key = self.stations[place].load(Ordering::Relaxed);
-            if such(Station::from_key(key)) {
-                let last = self.keys().count() - 1;
-                let heard = self.heard[last].load(Ordering::Relaxed);
-                self.heard[place].store(heard, Ordering::Relaxed);
-                let key = self.stations[last].load(Ordering::Relaxed);
-                self.stations[place].store(key, Ordering::Relaxed);
-                self.stations[last].store(0, Ordering::Relaxed);
+        let mut is_last = true;
+        for entry in self.stations[..self.keys().count()].iter().rev() {
+            let key = entry.load(Ordering::Relaxed);
+            if key == REMOVED || such(Station::from_key(key)) {
+                entry.store(if is_last { 0 } else { REMOVED }, Ordering::Relaxed);
+            } else {
+                is_last = false;
             }
         }
     }
 
     /// Those that were heard of late.
     pub(super) fn fresh(&self, second: u16) -> Stations {
-        let all = self.keys().enumerate();
+        let all = self.keys().enumerate().filter(|(_, key)| *key != REMOVED);
         let fresh = all.filter(|(place, _)| self.age(*place, second) <= AGE_SECONDS);
         fresh.map(|(_, key)| Station::from_key(key)).collect()
     }
@@ -139,5 +140,23 @@ impl NestedStations {
     /// Seconds since the station at a place was heard.
     fn age(&self, place: usize, second: u16) -> u16 {
         second.wrapping_sub(self.heard[place].load(Ordering::Relaxed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removed_entry_is_not_listed_and_is_used_again() {
+        let station = |number| Station::from(Mac::from_number(2 + 2 * number as u64));
+        let table = NestedStations::new();
+        assert!((0..MAX_BEHIND).all(|number| table.add(station(number), 0)));
+        table.remove(station(1));
+        assert_eq!(table.fresh(0).len(), MAX_BEHIND - 1);
+        assert!(table.add(station(MAX_BEHIND), 0) && !table.add(station(1), 0));
+        table.remove(station(2));
+        table.remove_all(|it| it != station(0));
+        assert_eq!(table.keys().count(), 1);
     }
 }
