@@ -84,8 +84,8 @@ pub unsafe fn enter(frame: &mut Frame) -> Vector {
 /// Waits for this core's accesses to complete. If an SError is pending then, takes it and returns its syndrome.
 ///
 /// An SError is asynchronous and EL2 masks it, so it would otherwise hit whichever guest is entered next. This is
-/// called where the core passes from a guest's work to the board's or back. The last exit must have been handled, since
-/// its syndrome is lost.
+/// called where the core passes from a guest's work to the board's. The last exit must have been handled, since its
+/// syndrome is lost.
 #[inline]
 pub fn take_error() -> Option<u64> {
     // SAFETY: two barriers. Without the second, the core could read ISR_EL1 before the first has completed.
@@ -93,6 +93,12 @@ pub fn take_error() -> Option<u64> {
         instruction!("dsb sy");
         instruction!("isb");
     }
+    take_pending_error()
+}
+
+/// Like [`take_error`], but does not wait for accesses that are in flight.
+#[inline]
+pub fn take_pending_error() -> Option<u64> {
     regs::error_waits().then(|| {
         // SAFETY: the function changes only EL2's exception registers, which every entry loads from the frame.
         unsafe { hearth_take_error() };

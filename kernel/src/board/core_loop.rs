@@ -140,7 +140,7 @@ impl<P: Platform> Core<P> {
     /// Takes an SError that the board's own work has caused, which would otherwise stop the next guest that is entered.
     /// Only a core's first is reported, since a recurring one would push its cause out of the log.
     fn report_own_error(&self) {
-        if let Some(esr) = enter::take_error()
+        if let Some(esr) = enter::take_pending_error()
             && !self
                 .state()
                 .has_reported_error
