@@ -67,6 +67,8 @@ impl<P: Platform> Core<P> {
                 // Work that keeps deferring itself would otherwise keep the core from its interrupts.
                 self.poll_interrupts();
             }
+            // A core that reschedules itself gets no interrupt, and work may have taken that of another core.
+            None if self.is_asked() => self.take_interrupts(),
             None => {
                 self.rearm();
                 self.rest(&Meter::new());
@@ -181,10 +183,15 @@ impl<P: Platform> Core<P> {
     }
 
     fn poll_interrupts(&self) {
+        self.take_interrupts();
+        self.do_housekeeping();
+    }
+
+    #[inline(always)]
+    fn take_interrupts(&self) {
         while regs::interrupt_waits() {
             self.take_interrupt();
         }
-        self.do_housekeeping();
     }
 
     /// Takes an interrupt while no vCPU is loaded.

@@ -1,5 +1,6 @@
 //! A board with one model core, and a fake UART, NIC and disk.
 
+use core::sync::atomic::Ordering;
 use std::cell::Cell;
 
 use cluster_proto::bulk::Chunk;
@@ -226,7 +227,11 @@ impl Platform for ModelCore {
     fn activate(&self, _: u32) {}
     fn deactivate(&self, _: u32) {}
     fn kick(&self, _: u8) {}
-    fn wait_for_interrupt(&self) {}
+    fn wait_for_interrupt(&self) {
+        let is_asked = self.state().needs_reschedule.load(Ordering::Relaxed);
+        assert!(!is_asked, "the core sleeps through a reschedule request");
+    }
+
     fn track_timer_of(&self, _: Option<&Guest>) {}
 
     /// The core loop asks after each step of work. Charging a little time here makes its slices end.
