@@ -12,6 +12,7 @@
 //! | layer | modules |
 //! |---|---|
 //! | the machine | [`limits`], [`time`], [`frame_pool`], [`system`], [`memory`], [`cores`], [`random`], [`log`] |
+//! | announcing work to another core | `wakeup` |
 //! | what outlives a reset | [`restart`] |
 //! | simple parts | [`console`], [`run_queue`], [`images`], [`wall_clock`], [`led`], [`health`], [`damage`] |
 //! | diagnostics, on top of those | [`screen`] |
@@ -70,4 +71,5 @@ pub mod testing;
 pub mod time;
 pub mod upgrade;
 pub mod volumes;
+mod wakeup;
 pub mod wall_clock;

@@ -13,12 +13,12 @@ use core::sync::atomic::{AtomicU32, Ordering};
 
 use el2_hyp::lock::Mutex;
 
-use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::migration::{Arrival, Departure, MigrationHost};
 use crate::protection::{ProtectionHost, Protector, StandbyTask};
 use crate::stream::{Poll, Role, Route, Streams};
-use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
+use crate::time::{self, AT_ONCE, Ticks};
+use crate::wakeup::Deadline;
 
 /// How long a task may keep its core while another one waits.
 const TIME_SLICE_US: u64 = 2_000;
@@ -79,7 +79,7 @@ struct Parked {
 pub struct StreamTasks {
     parked: [Mutex<Option<Parked>>; MAX_BOARD_GUESTS],
     /// No parked task is due earlier.
-    next_due: AtomicTicks,
+    next_due: Deadline,
     /// Where the round-robin search starts. Otherwise two tasks that wake each other could starve a third.
     next_slot: AtomicU32,
 }
@@ -95,7 +95,7 @@ impl StreamTasks {
     pub const fn new() -> Self {
         Self {
             parked: [const { Mutex::new(None) }; MAX_BOARD_GUESTS],
-            next_due: AtomicTicks::new(Ticks::NEVER),
+            next_due: Deadline::never(),
             next_slot: AtomicU32::new(0),
         }
     }
@@ -103,7 +103,7 @@ impl StreamTasks {
     /// The earliest deadline of a parked task.
     #[inline]
     pub fn next_due(&self) -> Ticks {
-        self.next_due.load(Ordering::Relaxed)
+        self.next_due.get()
     }
 
     /// True if a task needs a core.
@@ -141,13 +141,13 @@ impl StreamTasks {
     }
 
     fn wake_due(&self, streams: &Streams, now: Ticks) {
-        self.next_due.store(Ticks::NEVER, Ordering::SeqCst);
+        self.next_due.reset(Ticks::NEVER);
         for (slot, parked) in self.parked.iter().enumerate() {
             if let Some(parked) = parked.lock().as_ref() {
                 if parked.due <= now {
                     streams.inboxes.mark_runnable(slot);
                 } else {
-                    self.next_due.fetch_min(parked.due, Ordering::SeqCst);
+                    self.next_due.bring_forward(parked.due);
                 }
             }
         }
@@ -165,9 +165,8 @@ impl StreamTasks {
         drop(parked);
         if has_work {
             streams.inboxes.mark_runnable(slot);
-        } else if self.next_due.fetch_min(due, Ordering::SeqCst) > due {
-            // That core's timer covers the deadlines, and has to be armed earlier now.
-            cores::reschedule(HOUSEKEEPING_CORE);
+        } else {
+            self.next_due.bring_forward(due);
         }
     }
 }

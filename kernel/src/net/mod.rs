@@ -56,6 +56,7 @@ use platform::nic::{Control as _, Link};
 
 use crate::guests::{DeviceAddress, GuestHost, Guests};
 use crate::time::{self, AT_ONCE, AtomicTicks};
+use crate::wakeup::WorkSet;
 use crate::wall_clock::{TimeSample, WallClock};
 use crate::{info, random};
 pub use batch::Batch;
@@ -182,7 +183,7 @@ pub struct Network<N: NicDriver> {
     station: Mutex<Station>,
     station_due: AtomicTicks,
     /// Set when a frame is put into the station's inbox.
-    is_station_woken: AtomicBool,
+    woken: WorkSet,
     /// The last NTP reply, until the agent takes it.
     ntp_sample: Mutex<Option<TimeSample>>,
     is_ntp_awaited: AtomicBool,
@@ -225,7 +226,7 @@ impl<N: NicDriver> Network<N> {
             keyring: leaked_keyring(),
             station: Mutex::new(Station::new(mac.0, addresses.ipv4, queues)),
             station_due: AtomicTicks::new(AT_ONCE),
-            is_station_woken: AtomicBool::new(true),
+            woken: WorkSet::new(),
             ntp_sample: Mutex::new(None),
             is_ntp_awaited: AtomicBool::new(false),
             local: address.map(local),

@@ -21,6 +21,8 @@ use crate::{alert, info, warn};
 pub(super) const RECEIVE_BUDGET: usize = 64;
 /// The pause after a poll that used up its budget, so that a flood cannot starve the vCPUs on this core.
 pub(super) const FLOOD_PAUSE_US: u64 = 100;
+/// The only bit of [`Network::woken`].
+const STATION: u64 = 1;
 
 impl<N: NicDriver> Network<N> {
     fn nics(&self) -> impl Iterator<Item = (Path, &Nic<N>)> {
@@ -43,7 +45,7 @@ impl<N: NicDriver> Network<N> {
     /// When [`poll`](Self::poll) must be called next.
     pub fn next_due(&self) -> Ticks {
         // Only the first wake-up kicks the core, so the flag has to keep it from sleeping.
-        if self.is_station_woken.load(Ordering::Acquire) {
+        if self.woken.peek() != 0 {
             return AT_ONCE;
         }
         let uplink = self.nic.as_deref().map_or(Ticks::NEVER, Nic::next_due);
@@ -72,7 +74,7 @@ impl<N: NicDriver> Network<N> {
             }
         }
         let is_due = self.station_due.load(Ordering::Relaxed) <= now();
-        if self.is_station_woken.swap(false, Ordering::AcqRel) || is_due {
+        if self.woken.take_all() != 0 || is_due {
             self.poll_station(host);
         }
     }
@@ -173,7 +175,7 @@ impl<N: NicDriver> Network<N> {
     }
 
     pub(super) fn wake_station(&self) {
-        if !self.is_station_woken.swap(true, Ordering::AcqRel) {
+        if self.woken.add(STATION) == 0 {
             cores::reschedule(HOUSEKEEPING_CORE);
         }
     }

@@ -41,6 +41,7 @@ use crate::extents::{BoardExtents, ChecksumCache, ExtentStore};
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::net::{Network, NicDriver};
 use crate::time::{AT_ONCE, AtomicTicks, Ticks, now_micros};
+use crate::wakeup::WorkSet;
 pub use changes::VolumeChange;
 use conversion::Conversion;
 pub use device::ReplicatedDevice;
@@ -90,7 +91,7 @@ pub struct Replicator<D: 'static> {
     attached: AtomicU64,
     /// The groups that had unfinished work after their last poll.
     busy: AtomicU64,
-    woken: AtomicU64,
+    woken: WorkSet,
     due: AtomicTicks,
     last_stream_number: AtomicU32,
     poller: Mutex<Poller>,
@@ -128,7 +129,7 @@ impl<D: DiskDriver> Replicator<D> {
             existing: AtomicU64::new(0),
             attached: AtomicU64::new(0),
             busy: AtomicU64::new(0),
-            woken: AtomicU64::new(0),
+            woken: WorkSet::new(),
             due: AtomicTicks::new(Ticks(0)),
             last_stream_number: AtomicU32::new(0),
             poller: Mutex::new(Poller::NEW),
@@ -170,7 +171,7 @@ impl<D: DiskDriver> Replicator<D> {
 
     #[inline]
     fn wake(&self, groups: u64) {
-        if self.woken.fetch_or(groups | RESCHEDULED, Ordering::SeqCst) & RESCHEDULED == 0 {
+        if self.woken.add(groups | RESCHEDULED) & RESCHEDULED == 0 {
             cores::reschedule(HOUSEKEEPING_CORE);
         }
     }
@@ -179,7 +180,7 @@ impl<D: DiskDriver> Replicator<D> {
     /// reschedule would only add a pass with nothing to do.
     #[inline]
     fn wake_in_pass(&self, groups: u64) {
-        self.woken.fetch_or(groups, Ordering::SeqCst);
+        self.woken.add(groups);
     }
 
     /// Makes [`poll`](Self::poll) due at once, because something that a group may be waiting for has happened.
@@ -191,7 +192,7 @@ impl<D: DiskDriver> Replicator<D> {
     #[inline]
     pub fn resume(&self) {
         let busy = self.busy.load(Ordering::Relaxed);
-        if busy & !self.woken.load(Ordering::Relaxed) != 0 {
+        if busy & !self.woken.peek() != 0 {
             self.wake(busy);
         }
     }
@@ -216,7 +217,7 @@ impl<D: DiskDriver> Replicator<D> {
     /// When [`poll`](Self::poll) has work.
     #[inline]
     pub fn next_due(&self) -> Ticks {
-        match self.woken.load(Ordering::SeqCst) {
+        match self.woken.peek() {
             0 => self.due.load(Ordering::Relaxed),
             _ => AT_ONCE,
         }

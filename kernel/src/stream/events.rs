@@ -1,50 +1,34 @@
 //! Events from stream tasks, on any core, to the agent on the housekeeping core. On a board without a cluster,
 //! [`crate::rehearsal`] handles them instead.
 
-use core::sync::atomic::{AtomicBool, Ordering};
-
 use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::node::Local;
 use cluster_proto::state::types::Reason;
-use el2_hyp::lock::Mutex;
-use heapless::Deque;
 
-use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::limits::MAX_BOARD_GUESTS;
+use crate::wakeup::Mailbox;
 
 /// A stream reports only a few events in its life, and the agent drains the queue in every turn.
 const MAX_EVENTS: usize = 4 * MAX_BOARD_GUESTS;
 
 /// The events that the agent has not handled yet.
 #[derive(Default)]
-pub struct Events {
-    queue: Mutex<Deque<Local, MAX_EVENTS>>,
-    /// Lets the core loop check the queue without its lock.
-    has_any: AtomicBool,
-}
+pub struct Events(Mailbox<Local, MAX_EVENTS>);
 
 impl Events {
     pub(super) const fn new() -> Self {
-        Self {
-            queue: Mutex::new(Deque::new()),
-            has_any: AtomicBool::new(false),
-        }
+        Self(Mailbox::new())
     }
 
     /// True if no event is queued.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        !self.has_any.load(Ordering::Acquire)
+        self.0.is_empty()
     }
 
     /// Takes the oldest event.
     pub fn pop(&self) -> Option<Local> {
-        if self.is_empty() {
-            return None;
-        }
-        let mut queue = self.queue.lock();
-        self.has_any.store(queue.len() > 1, Ordering::Release);
-        queue.pop_front()
+        self.0.pop()
     }
 
     /// Reports that the destination has the whole guest, so that ownership can be handed over.
@@ -78,9 +62,7 @@ impl Events {
     }
 
     fn push(&self, event: Local) {
-        let pushed = self.queue.lock().push_back(event);
-        assert!(pushed.is_ok(), "a stream reports only a few events");
-        self.has_any.store(true, Ordering::Release);
-        cores::reschedule(HOUSEKEEPING_CORE);
+        let is_queued = self.0.push(event);
+        assert!(is_queued, "a stream reports only a few events");
     }
 }

@@ -8,7 +8,7 @@
 //! **Lock order.** No other lock is taken while an inbox is locked.
 
 use alloc::boxed::Box;
-use core::sync::atomic::{AtomicU16, AtomicU32, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use cluster_proto::agent::RestoreProgress;
 use cluster_proto::bulk::MAX_RING;
@@ -21,6 +21,7 @@ use el2_hyp::record::intake::GuestState;
 use super::frame_queue::{FrameQueue, ReceivedFrame};
 use crate::cores;
 use crate::limits::MAX_BOARD_GUESTS;
+use crate::wakeup::WorkSet;
 
 /// Chunks queued for a receiving task: one full window.
 const QUEUED_CHUNKS: usize = MAX_RING;
@@ -90,7 +91,7 @@ pub struct Inboxes {
     /// The [`tag`] of each slot's stream, so that a frame finds its inbox without locking the others.
     tags: [AtomicU32; MAX_BOARD_GUESTS],
     /// One bit for each slot whose task needs a core.
-    runnable: AtomicU16,
+    runnable: WorkSet,
     /// For each slot, the microseconds of network outage that its task has yet to take off its timeouts.
     outages: [AtomicU64; MAX_BOARD_GUESTS],
 }
@@ -106,7 +107,7 @@ impl Inboxes {
         Self {
             slots: [const { Mutex::new(None) }; MAX_BOARD_GUESTS],
             tags: [const { AtomicU32::new(NO_STREAM) }; MAX_BOARD_GUESTS],
-            runnable: AtomicU16::new(0),
+            runnable: WorkSet::new(),
             outages: [const { AtomicU64::new(0) }; MAX_BOARD_GUESTS],
         }
     }
@@ -374,7 +375,7 @@ impl Inboxes {
     }
 
     pub(crate) fn mark_runnable(&self, slot: usize) {
-        if self.runnable.fetch_or(1 << slot, Ordering::SeqCst) & 1 << slot == 0 {
+        if self.runnable.add(1 << slot) & 1 << slot == 0 {
             cores::reschedule_all();
         }
     }
@@ -382,12 +383,12 @@ impl Inboxes {
     /// One bit for each slot whose task needs a core.
     #[inline]
     pub(crate) fn runnable(&self) -> u16 {
-        self.runnable.load(Ordering::SeqCst)
+        self.runnable.peek() as u16
     }
 
     /// Clears the slot's runnable bit. Returns false if another core was faster.
     pub(crate) fn claim(&self, slot: usize) -> bool {
-        self.runnable.fetch_and(!(1 << slot), Ordering::SeqCst) & 1 << slot != 0
+        self.runnable.take(1 << slot)
     }
 }
 

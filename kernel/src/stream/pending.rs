@@ -3,14 +3,11 @@
 //! A sender opens a stream by repeating its first chunk until that is acknowledged. The chunk waits here for the agent,
 //! which authenticates it and checks the cluster state before any memory is set aside for the guest.
 
-use core::sync::atomic::{AtomicBool, Ordering};
-
 use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::MAX_FRAME;
-use el2_hyp::lock::Mutex;
-use heapless::{Deque, Vec};
+use heapless::Vec;
 
-use crate::cores::{self, HOUSEKEEPING_CORE};
+use crate::wakeup::Mailbox;
 
 /// The capacity of the queue. Further frames are dropped, and their senders repeat them.
 const MAX_PENDING: usize = 4;
@@ -23,46 +20,29 @@ pub(crate) struct PendingStream {
 
 /// The streams that wait for the agent to accept or refuse them.
 #[derive(Default)]
-pub struct PendingStreams {
-    queue: Mutex<Deque<PendingStream, MAX_PENDING>>,
-    /// Lets the core loop check the queue without its lock.
-    has_any: AtomicBool,
-}
+pub struct PendingStreams(Mailbox<PendingStream, MAX_PENDING>);
 
 impl PendingStreams {
     pub(super) const fn new() -> Self {
-        Self {
-            queue: Mutex::new(Deque::new()),
-            has_any: AtomicBool::new(false),
-        }
+        Self(Mailbox::new())
     }
 
     /// True if the agent has nothing to answer.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        !self.has_any.load(Ordering::Acquire)
+        self.0.is_empty()
     }
 
     #[cold]
     #[inline(never)]
     pub(super) fn push(&self, from: Endpoint, frame: &[u8]) {
-        let mut queue = self.queue.lock();
-        if !queue.is_full()
-            && let Ok(frame) = Vec::from_slice(frame)
-            && queue.push_back(PendingStream { from, frame }).is_ok()
-        {
-            self.has_any.store(true, Ordering::Release);
-            cores::reschedule(HOUSEKEEPING_CORE);
+        if let Ok(frame) = Vec::from_slice(frame) {
+            self.0.push(PendingStream { from, frame });
         }
     }
 
     pub(crate) fn pop(&self) -> Option<PendingStream> {
-        if self.is_empty() {
-            return None;
-        }
-        let mut queue = self.queue.lock();
-        self.has_any.store(queue.len() > 1, Ordering::Release);
-        queue.pop_front()
+        self.0.pop()
     }
 }
 

@@ -53,7 +53,7 @@ impl<D: DiskDriver> Replicator<D> {
 
     #[inline(never)]
     fn poll_groups(&self, host: &impl NetHost) {
-        let mut woken = self.woken.swap(0, Ordering::SeqCst) & !RESCHEDULED;
+        let mut woken = self.woken.take_all() & !RESCHEDULED;
         let Some(parts) = self.parts.get() else {
             return self.due.store(Ticks::NEVER, Ordering::Relaxed);
         };

@@ -18,6 +18,7 @@ use crate::net::datagram::FrameBuffer;
 use crate::net::{MAX_REPLICATION_WORKERS as MAX_WORKERS, NetHost, Network, NicDriver};
 use crate::replication::bits::each_bit;
 use crate::time::{self, AtomicTicks, Ticks, now_micros, ticks_at};
+use crate::wakeup::WorkSet;
 
 /// The most frames that one step opens.
 const FRAMES_PER_STEP: usize = 16;
@@ -31,9 +32,9 @@ pub(super) struct Workers {
     /// Zero if the housekeeping core polls all groups.
     count: AtomicU8,
     /// The cores whose groups have work, a bit each.
-    waiting: AtomicU8,
+    waiting: WorkSet,
     /// The woken groups of each worker.
-    woken: [AtomicU64; MAX_WORKERS],
+    woken: [WorkSet; MAX_WORKERS],
     /// The groups that only the housekeeping core polls for now, since their guest's devices are being changed.
     pinned: AtomicU64,
     /// When the housekeeping core looks for workers that are held up.
@@ -46,8 +47,8 @@ impl Workers {
     pub const fn new() -> Self {
         Self {
             count: AtomicU8::new(0),
-            waiting: AtomicU8::new(0),
-            woken: [const { AtomicU64::new(0) }; _],
+            waiting: WorkSet::new(),
+            woken: [const { WorkSet::new() }; _],
             pinned: AtomicU64::new(0),
             check_at: AtomicTicks::new(Ticks::NEVER),
             frames: [const { Mutex::new(FrameBuffer::EMPTY) }; _],
@@ -80,7 +81,7 @@ impl Workers {
     pub fn delegate(&self, groups: u64) -> u64 {
         for group in each_bit(groups) {
             if let Some(worker) = self.of(group) {
-                self.woken[worker].fetch_or(1 << group, Ordering::SeqCst);
+                self.woken[worker].add(1 << group);
                 self.call(worker);
             }
         }
@@ -93,7 +94,7 @@ impl Workers {
 
     fn call(&self, worker: usize) {
         let bit = 2 << worker;
-        if self.waiting.fetch_or(bit, Ordering::SeqCst) & bit == 0 {
+        if self.waiting.add(bit) & bit == 0 {
             cores::reschedule(worker + 1);
         }
     }
@@ -110,7 +111,7 @@ impl<D: DiskDriver> Replicator<D> {
     /// Whether this core has to call [`work`](Self::work).
     #[inline]
     pub fn has_work_for(&self, core: u8) -> bool {
-        self.workers.waiting.load(Ordering::SeqCst) >> core & 1 != 0
+        self.workers.waiting.peek() >> core & 1 != 0
     }
 
     /// Takes one step for the groups of the calling core, which must [have work](Self::has_work_for). Returns true if
@@ -138,15 +139,14 @@ impl<D: DiskDriver> Replicator<D> {
     #[inline(never)]
     pub(super) fn relieve_workers(&self, host: &impl NetHost) {
         let workers = &self.workers;
-        for worker in each_bit(u64::from(workers.waiting.load(Ordering::SeqCst) >> 1)) {
+        for worker in each_bit(workers.waiting.peek() >> 1) {
             if let Some(mut frame) = workers.frames[worker].try_lock() {
                 self.take_step(host, worker, &mut frame);
             }
         }
         // A worker in the middle of a step does not count as waiting, but it may leave frames behind.
         let inboxes = &host.net().queues().replication_inboxes;
-        let is_done = workers.waiting.load(Ordering::SeqCst) == 0
-            && inboxes.iter().all(|inbox| inbox.is_empty());
+        let is_done = workers.waiting.peek() == 0 && inboxes.iter().all(|inbox| inbox.is_empty());
         let next = match is_done {
             true => Ticks::NEVER,
             false => time::after_us(RELIEF_INTERVAL_US),
@@ -157,8 +157,8 @@ impl<D: DiskDriver> Replicator<D> {
     #[inline(never)]
     fn take_step(&self, host: &impl NetHost, worker: usize, frame: &mut FrameBuffer) {
         let (workers, net) = (&self.workers, host.net());
-        workers.waiting.fetch_and(!(2 << worker), Ordering::SeqCst);
-        let woken = workers.woken[worker].swap(0, Ordering::SeqCst);
+        workers.waiting.take(2 << worker);
+        let woken = workers.woken[worker].take_all();
         let mut delivered = 0;
         let inbox = &net.queues().replication_inboxes[worker];
         if inbox.drain(FRAMES_PER_STEP, &mut |datagram| {
