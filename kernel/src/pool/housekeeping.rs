@@ -1,7 +1,5 @@
 //! What the housekeeping core does for the pool. Guests are called with the pool unlocked.
 
-use core::sync::atomic::Ordering;
-
 use cluster_proto::service::damage::Subject;
 use storage::requests::BLOCK_SECTORS;
 
@@ -75,7 +73,7 @@ impl BoardPool {
         }
         open.watch(now, disk);
         let due = open.next_due().min(self.recovery.next_due());
-        self.due.store(due, Ordering::SeqCst);
+        self.due.reset(due);
         has_progressed
     }
 

@@ -37,9 +37,9 @@ use spin::Once;
 use storage::requests::{BUFFER_BYTES, Requests};
 use storage::{Health, Lsn, Pool};
 
-use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{DiskContents, DmaBuffer, VolumeError};
-use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
+use crate::time::{self, AT_ONCE, Ticks};
+use crate::wakeup::Deadline;
 pub use device::LocalDevice;
 pub(crate) use eviction::{add_tombstone, backed_up_volume};
 use findings::BadRange;
@@ -56,9 +56,7 @@ pub use takeover::checksum;
 /// The board's pool, shared by all cores. It stays empty if the disk has extents, or there is no disk.
 pub struct BoardPool {
     open: Once<Box<Mutex<OpenPool>>>,
-    due: AtomicTicks,
-    /// The housekeeping core is about to check `due`, and need not be woken.
-    is_batching: AtomicBool,
+    due: Deadline,
     wants_restart: AtomicBool,
     recovery: Recovery,
     /// Batches the small writes to its volumes.
@@ -98,8 +96,7 @@ impl BoardPool {
     pub const fn new() -> Self {
         Self {
             open: Once::new(),
-            due: AtomicTicks::new(Ticks::NEVER),
-            is_batching: AtomicBool::new(false),
+            due: Deadline::never(),
             wants_restart: AtomicBool::new(false),
             recovery: Recovery::new(),
             plugs: Plugs::new(),
@@ -141,7 +138,7 @@ impl BoardPool {
             .evicting(eviction::evict),
         }));
         self.open.call_once(|| open);
-        self.due.store(AT_ONCE, Ordering::SeqCst);
+        self.due.reset(AT_ONCE);
         Ok(())
     }
 
@@ -179,7 +176,7 @@ impl BoardPool {
     /// When [`poll`](Self::poll) must be called next.
     #[inline]
     pub fn next_due(&self) -> Ticks {
-        self.due.load(Ordering::SeqCst)
+        self.due.get()
     }
 
     /// Returns true if [`poll`](Self::poll) has work now.
@@ -192,9 +189,7 @@ impl BoardPool {
     /// Runs clients on the housekeeping core without waking it again. It must check [`is_due`](Self::is_due) next.
     #[inline(always)]
     pub fn batch(&self, clients: impl FnOnce()) {
-        self.is_batching.store(true, Ordering::SeqCst);
-        clients();
-        self.is_batching.store(false, Ordering::SeqCst);
+        self.due.batch(clients);
     }
 
     /// Asks the housekeeping core to [sync](Self::sync_before_shutdown) and then to restart the board.
@@ -215,11 +210,7 @@ impl BoardPool {
 
     #[inline(never)]
     fn wake(&self) {
-        if self.due.swap(AT_ONCE, Ordering::SeqCst) != AT_ONCE
-            && !self.is_batching.load(Ordering::SeqCst)
-        {
-            cores::reschedule(HOUSEKEEPING_CORE);
-        }
+        self.due.expire();
     }
 }
 
