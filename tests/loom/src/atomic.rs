@@ -163,11 +163,11 @@ macro_rules! atomic {
 }
 
 atomic!(AtomicBool, bool, swap);
-atomic!(AtomicU8, u8);
+atomic!(AtomicU8, u8, fetch_or);
 atomic!(AtomicU16, u16, swap, fetch_or);
 atomic!(AtomicU32, u32);
 atomic!(
-    AtomicU64, u64, swap, fetch_or, fetch_add, fetch_min, fetch_max
+    AtomicU64, u64, swap, fetch_or, fetch_and, fetch_add, fetch_min, fetch_max
 );
 atomic!(AtomicUsize, usize, swap);
 

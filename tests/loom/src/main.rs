@@ -23,7 +23,7 @@ mod stand_ins;
 
 use std::panic;
 use std::process::ExitCode;
-use std::{array, fmt, ops, ptr};
+use std::{array, fmt, marker, ops, ptr};
 
 use models::{MODELS, Model};
 use shipped::*;

@@ -7,11 +7,89 @@ pub mod relax {
 }
 
 pub mod lock {
+    use std::cell::{Cell, OnceCell};
+
+    /// Loom's lock is created at the first use, as its atomics are.
+    pub struct Mutex<T>(Cell<Option<T>>, OnceCell<loom::sync::Mutex<T>>);
+
+    impl<T> Mutex<T> {
+        pub const fn new(value: T) -> Self {
+            Self(Cell::new(Some(value)), OnceCell::new())
+        }
+
+        pub fn lock(&self) -> loom::sync::MutexGuard<'_, T> {
+            let create = || loom::sync::Mutex::new(self.0.take().unwrap());
+            self.1.get_or_init(create).lock().unwrap()
+        }
+    }
+
     pub struct Yield;
 
     impl super::relax::RelaxStrategy for Yield {
         fn relax() {
             loom::thread::yield_now();
+        }
+    }
+}
+
+pub mod cores {
+    use crate::core_state::CoreState;
+
+    pub const HOUSEKEEPING_CORE: usize = 0;
+
+    loom::lazy_static! {
+        pub static ref HOUSEKEEPER: CoreState = CoreState::new();
+    }
+
+    pub fn reschedule(core: usize) {
+        assert_eq!(core, HOUSEKEEPING_CORE);
+        HOUSEKEEPER.request_reschedule();
+    }
+}
+
+pub mod limits {
+    pub const MAX_BOARD_GUESTS: usize = 1;
+    pub const MAX_CORES: usize = 2;
+}
+
+pub mod machine {
+    pub const VIRTIO_SLOTS: u8 = 2;
+}
+
+pub mod guests {
+    #[derive(Clone, Copy)]
+    pub struct DeviceAddress {
+        pub guest: usize,
+        pub device: usize,
+    }
+}
+
+pub mod frame {
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct Mac(u64);
+
+    impl Mac {
+        pub const fn number(self) -> u64 {
+            self.0
+        }
+
+        pub const fn from_number(number: u64) -> Self {
+            Self(number << 16 >> 16)
+        }
+    }
+
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub struct Vlan(u16);
+
+    impl Vlan {
+        pub const NONE: Self = Self(0);
+
+        pub const fn key(self) -> u16 {
+            self.0
+        }
+
+        pub const fn from_key(key: u16) -> Self {
+            Self(key)
         }
     }
 }
@@ -23,6 +101,17 @@ pub mod sched {
 pub mod time {
     use crate::atomic::{AtomicU64, Ordering};
     pub use crate::gate::Ticks;
+
+    pub const AT_ONCE: Ticks = Ticks(0);
+
+    /// Every deadline has passed by the time that it is checked.
+    pub fn now() -> Ticks {
+        Ticks(Ticks::NEVER.0 - 1)
+    }
+
+    pub fn after_us(microseconds: u64) -> Ticks {
+        Ticks(microseconds)
+    }
 
     pub struct AtomicTicks(AtomicU64);
 
@@ -39,6 +128,11 @@ pub mod time {
         #[track_caller]
         pub fn store(&self, value: Ticks, order: Ordering) {
             self.0.store(value.0, order);
+        }
+
+        #[track_caller]
+        pub fn swap(&self, value: Ticks, order: Ordering) -> Ticks {
+            Ticks(self.0.swap(value.0, order))
         }
 
         #[track_caller]

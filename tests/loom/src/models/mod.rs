@@ -2,6 +2,9 @@
 //!
 //! Each model first uses every atomic that both will use (see [`crate::atomic`]).
 
+mod switch;
+mod wakeups;
+
 use std::cell::RefCell;
 use std::iter;
 use std::rc::Rc;
@@ -11,6 +14,8 @@ use loom::cell::Cell;
 use loom::sync::Mutex;
 use loom::sync::atomic::{AtomicBool, fence};
 
+use self::switch::*;
+use self::wakeups::*;
 use super::addr::{BLOCK_2M, Ipa, PAGE_SIZE, Pa};
 use super::attention::Attention;
 use super::blocks::Blocks;
@@ -52,6 +57,17 @@ pub const MODELS: &[Model] = models![
     a_permit_never_mixes_two_epochs 4,
     an_available_buffer_is_seen_or_notified 2,
     a_used_buffer_is_seen_or_interrupts 2,
+    the_first_work_in_a_set_is_served 4,
+    further_work_in_a_set_is_served 2,
+    a_deadline_that_is_being_recomputed_reaches_the_timer 0,
+    recomputing_a_deadline_keeps_a_new_one 0,
+    a_deadline_that_expires_during_a_batch_is_seen 3,
+    a_mailbox_is_emptied 0,
+    a_plugged_device_is_resumed_or_has_a_deadline 0,
+    // Each entry of these tables is one word, so they have no orderings.
+    a_nic_is_found_while_others_come_and_go 0,
+    a_station_behind_a_nic_is_found_while_others_come_and_go 0,
+    a_remote_station_is_known_while_others_come_and_go 0,
 ];
 
 /// Runs two functions at the same time, and returns their results.
