@@ -225,7 +225,7 @@ pub struct BlockingIo<'a, D> {
 }
 
 impl<'a, D: DiskDriver> BlockingIo<'a, D> {
-    pub(super) fn new(driver: &'a mut D, hooks: DiskHooks) -> Self {
+    pub(crate) fn new(driver: &'a mut D, hooks: DiskHooks) -> Self {
         Self {
             driver,
             hooks,
@@ -333,7 +333,11 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
     }
 
     /// Fills `bytes` from the disk, or with zeros if the read fails.
-    fn read_or_zero(&mut self, first: Sector, bytes: &mut [u8]) -> Result<IoResult, BootError> {
+    pub(crate) fn read_or_zero(
+        &mut self,
+        first: Sector,
+        bytes: &mut [u8],
+    ) -> Result<IoResult, BootError> {
         let mut buffer = DmaBuffer::new(bytes.len() as u32).ok_or(BootError::NoMemory)?;
         let result = self.transfer(Operation::Read, first, &mut buffer, bytes.len())?;
         match result {
@@ -344,7 +348,7 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
         Ok(result)
     }
 
-    fn write(&mut self, first: Sector, bytes: &[u8]) -> Result<IoResult, BootError> {
+    pub(crate) fn write(&mut self, first: Sector, bytes: &[u8]) -> Result<IoResult, BootError> {
         let mut buffer = DmaBuffer::new(bytes.len() as u32).ok_or(BootError::NoMemory)?;
         buffer.bytes(bytes.len()).copy_from_slice(bytes);
         let result = self.transfer(Operation::Write, first, &mut buffer, bytes.len())?;

@@ -47,7 +47,7 @@ use platform::disk::{Disk, Failure, Tag};
 use crate::alert;
 use crate::damage::DamageReports;
 use crate::time::{self, AtomicTicks, Ticks};
-use boot::BlockingIo;
+pub(crate) use boot::BlockingIo;
 pub use boot::{BootError, DiskContents};
 pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
