@@ -1,39 +1,63 @@
 //! Leaves the log in a [file on the SD card](el2_hyp::volume::log_file) when nobody could fetch it over the network.
 //!
-//! The file is written at most once a boot. The board looks for it right before that, and not at boot, since the card
-//! may have been in another computer meanwhile. The housekeeping core does all the work, one disk request at a time and
-//! without blocking.
+//! The file has two parts, and a boot writes at most one of them, once:
+//! - The report on the last crash comes first. The boot after the crash writes it with blocking I/O, before it starts
+//!   anything else that could crash again.
+//! - The log of the last stranded boot follows. The housekeeping core writes it, one disk request at a time and without
+//!   blocking.
+//!
+//! The board looks for the file right before it writes, since the card may have been in another computer meanwhile.
 //!
 //! **Lock order.** The file, then the disk or the log.
 
 #[cfg(test)]
 mod tests;
 
+use alloc::vec;
+
 use cluster_proto::service::log::{LOG_BYTES, PREVIOUS_BOOT};
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::log_file::{self, MAX_READ_BYTES, NAME, Progress, Search};
 use el2_hyp::volume::{SECTOR_BYTES, Sector};
 use platform::disk::{Flush, Operation};
+use platform::dma::PAGE_BYTES;
 
 use crate::console::RemoteLog;
-use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult};
+use crate::disk::{BlockingIo, BoardDisk, BoardIo, DiskDriver, DiskHooks, DmaBuffer, IoResult};
 use crate::info;
-use crate::restart::LastRestart;
+use crate::restart::{LastRestart, Phase, RetainedLog};
 use crate::time::{self, Ticks};
 
 /// How long a board is outside its cluster before it writes. A link and an election take a few seconds.
 const STRANDED_US: u64 = 30_000_000;
 const POLL_US: u64 = 1_000_000;
-/// The part of the file that is written. It has space for the headings, and the logs of this boot and the one before.
-const WRITTEN_BYTES: usize = LOG_BYTES + (16 << 10);
-const _: () = assert!(MAX_READ_BYTES <= WRITTEN_BYTES as u64);
+/// The first part of the file. It has space for a heading, the reason for the restart, and the retained log.
+const CRASH_BYTES: usize = (RetainedLog::TEXT_BYTES + HEADINGS_BYTES).next_multiple_of(PAGE_BYTES);
+/// The second part. It has space for the same, and for the log of this boot.
+const STRANDED_BYTES: usize = CRASH_BYTES + LOG_BYTES;
+const HEADINGS_BYTES: usize = 1024;
+const _: () = assert!(MAX_READ_BYTES <= STRANDED_BYTES as u64);
+
+const CRASH_HEADING: &str = "\
+== The last crash ==
+This report stays until the next crash. If the board has ever been unable to join its cluster, that log is further down.
+Each message begins with the seconds since power-on.
+
+This board ";
+const STRANDED_HEADING: &str = "\
+== The last boot that could not join its cluster ==
+Each message begins with the seconds since power-on.
+
+";
+const PREVIOUS_HEADING: &str = "\n-- What has survived of the boot before it --\n";
 
 /// The state of the file.
 pub struct LogFile(Mutex<State>);
 
 enum State {
-    /// The board has no such card, or this boot has had its attempt.
-    Idle,
+    Disabled,
+    /// This boot has had its attempt.
+    Done,
     /// The file is written at that time, unless the board joins its cluster before.
     Waiting(Ticks),
     InFlight(Request, DmaBuffer),
@@ -53,37 +77,83 @@ impl Default for LogFile {
 }
 
 impl LogFile {
-    /// Does nothing until it is [enabled](Self::enable).
+    /// Does nothing about a stranded board until it is [enabled](Self::enable).
     pub const fn new() -> Self {
-        Self(Mutex::new(State::Idle))
+        Self(Mutex::new(State::Disabled))
+    }
+
+    /// Writes the report if the previous boot has crashed, and only then calls `open_card`. It blocks, so call it early
+    /// in the boot. A card that has stopped answering may be left with a request.
+    pub fn save_crash_report<D: DiskDriver>(
+        &self,
+        log: &RemoteLog,
+        hooks: DiskHooks,
+        open_card: impl FnOnce() -> Option<D>,
+    ) {
+        let restart = log.last_restart().filter(|it| it.needs_report());
+        let Some((restart, retained)) = restart.zip(log.retained()) else {
+            return;
+        };
+        retained.enter(Phase::SavingReport);
+        if let Some(card) = &mut open_card() {
+            let outcome = self.write_report(&mut BlockingIo::new(card, hooks), restart);
+            info!("{NAME} {}", outcome.unwrap_or(REFUSED));
+        }
+        retained.enter(Phase::Normal);
+    }
+
+    /// Returns the outcome, or `None` if a request has failed.
+    fn write_report(
+        &self,
+        io: &mut BlockingIo<'_, impl DiskDriver>,
+        restart: &LastRestart,
+    ) -> Option<&'static str> {
+        let mut search = Search::new(io.sectors());
+        let file = loop {
+            let mut bytes = vec![0; length(&search)];
+            io.read_or_zero(search.wanted.first(), &mut bytes)
+                .ok()?
+                .ok()?;
+            match search.advance(&bytes) {
+                Some(Progress::Searching(next)) => search = next,
+                Some(Progress::Found(file)) => break file,
+                None => return Some(MISSING),
+            }
+        };
+        let mut part = vec![0; CRASH_BYTES];
+        log_file::blank(&mut part);
+        let heading = [CRASH_HEADING, &restart.alert().text, "\n\n"];
+        restart.read(PREVIOUS_BOOT, heading.into_iter().fold(&mut part[..], put));
+        *self.0.lock() = State::Done;
+        io.write(file.first(), &part).ok()?.ok()?;
+        io.flush().ok()?.ok()?;
+        Some(REPORTED)
     }
 
     /// Call it once, on a board that may have booted from an SD card.
     pub fn enable(&self) {
-        *self.0.lock() = State::Waiting(time::after_us(STRANDED_US));
+        if let state @ State::Disabled = &mut *self.0.lock() {
+            *state = State::Waiting(time::after_us(STRANDED_US));
+        }
     }
 
-    /// Starts writing once the board has been stranded for long enough: it should be in a cluster, and is not. After a
-    /// crash it starts at once, since the next one may come soon. Returns when to call again.
+    /// Starts writing once the board has been stranded for long enough: it should be in a cluster, and is not. Returns
+    /// when to call again.
     #[inline(never)]
-    pub fn poll(
-        &self,
-        disk: &BoardDisk<impl DiskDriver>,
-        log: &RemoteLog,
-        is_stranded: bool,
-    ) -> Ticks {
+    pub fn poll(&self, disk: &BoardDisk<impl DiskDriver>, is_stranded: bool) -> Ticks {
         let mut state = self.0.lock();
         match *state {
-            State::Idle => return Ticks::NEVER,
+            State::Disabled | State::Done => return Ticks::NEVER,
             State::InFlight(..) => {}
+            State::Waiting(_) if !is_stranded => {
+                *state = State::Waiting(time::after_us(STRANDED_US))
+            }
             State::Waiting(due) => {
-                if has_crashed(log) || is_stranded && due <= time::now() {
-                    if let Some(buffer) = DmaBuffer::new(WRITTEN_BYTES as u32) {
-                        let search = Search::new(disk.blocking(|io| io.sectors()));
-                        *state = submit(disk, Request::Read(search), buffer);
-                    }
-                } else if !is_stranded {
-                    *state = State::Waiting(time::after_us(STRANDED_US));
+                if due <= time::now()
+                    && let Some(buffer) = DmaBuffer::new(STRANDED_BYTES as u32)
+                {
+                    let search = Search::new(disk.blocking(|io| io.sectors()));
+                    *state = submit(disk, Request::Read(search), buffer);
                 }
             }
         }
@@ -94,7 +164,7 @@ impl LogFile {
     #[inline(never)]
     pub fn complete(&self, disk: &BoardDisk<impl DiskDriver>, log: &RemoteLog, result: IoResult) {
         let mut state = self.0.lock();
-        let State::InFlight(request, mut buffer) = core::mem::replace(&mut *state, State::Idle)
+        let State::InFlight(request, mut buffer) = core::mem::replace(&mut *state, State::Done)
         else {
             return;
         };
@@ -104,14 +174,13 @@ impl LogFile {
                 Some(Progress::Searching(next)) => submit(disk, Request::Read(next), buffer),
                 Some(Progress::Found(file)) => {
                     // Waiting for the other boards logs nothing by itself.
-                    if !has_crashed(log) {
-                        info!(
-                            "this board has not been in a cluster for {} s",
-                            STRANDED_US / 1_000_000
-                        );
-                    }
-                    compose(log, buffer.bytes(WRITTEN_BYTES));
-                    submit(disk, Request::Write(file.first()), buffer)
+                    info!(
+                        "this board has not been in a cluster for {} s",
+                        STRANDED_US / 1_000_000
+                    );
+                    compose_stranded(log, buffer.bytes(STRANDED_BYTES));
+                    let first = Sector(file.first().0 + CRASH_BYTES as u64 / SECTOR_BYTES);
+                    submit(disk, Request::Write(first), buffer)
                 }
                 None => end(buffer, MISSING),
             },
@@ -122,12 +191,9 @@ impl LogFile {
 }
 
 const WRITTEN: &str = "on the SD card now has this log";
+const REPORTED: &str = "on the SD card now has the crash report";
 const MISSING: &str = "is not on the SD card as `hearth flash` made it, so it is not written";
 const REFUSED: &str = "cannot be written: the SD card refuses";
-
-fn has_crashed(log: &RemoteLog) -> bool {
-    log.last_restart().is_some_and(LastRestart::is_crash)
-}
 
 fn length(search: &Search) -> usize {
     (search.wanted.sectors() * SECTOR_BYTES) as usize
@@ -136,14 +202,14 @@ fn length(search: &Search) -> usize {
 fn end(buffer: DmaBuffer, outcome: &str) -> State {
     buffer.free();
     info!("{NAME} {outcome}");
-    State::Idle
+    State::Done
 }
 
 #[inline(never)]
 fn submit(disk: &BoardDisk<impl DiskDriver>, request: Request, mut buffer: DmaBuffer) -> State {
     let transfer = match request {
         Request::Read(search) => Some((Operation::Read, search.wanted.first(), length(&search))),
-        Request::Write(first) => Some((Operation::Write, first, WRITTEN_BYTES)),
+        Request::Write(first) => Some((Operation::Write, first, STRANDED_BYTES)),
         Request::Flush => None,
     };
     // No slot of the queue is reserved for this. An SD card's flush needs none.
@@ -165,22 +231,18 @@ fn submit(disk: &BoardDisk<impl DiskDriver>, request: Request, mut buffer: DmaBu
     }
 }
 
-fn compose(log: &RemoteLog, file: &mut [u8]) {
-    log_file::blank(file);
-    let mut at = 0;
-    let mut add = |heading: &str, from: u64| {
-        file[at..][..heading.len()].copy_from_slice(heading.as_bytes());
-        at += heading.len();
-        at += log.read(from, &mut file[at..]).length;
-    };
-    add(
-        "-- The boot that wrote this file. Each line begins with the seconds since power-on. --\n",
-        0,
-    );
-    if log.last_restart().is_some() {
-        add(
-            "-- What has survived of the boot before it --\n",
-            PREVIOUS_BOOT,
-        );
+/// Copies `text` to the start of `space`, and returns the rest.
+fn put<'a>(space: &'a mut [u8], text: &str) -> &'a mut [u8] {
+    let (start, rest) = space.split_at_mut(text.len());
+    start.copy_from_slice(text.as_bytes());
+    rest
+}
+
+fn compose_stranded(log: &RemoteLog, part: &mut [u8]) {
+    log_file::blank(part);
+    let rest = put(part, STRANDED_HEADING);
+    let length = log.read(0, rest).length;
+    if let Some(restart) = log.last_restart() {
+        restart.read(PREVIOUS_BOOT, put(&mut rest[length..], PREVIOUS_HEADING));
     }
 }

@@ -16,9 +16,9 @@ const LARGE: u64 = 300 << 20;
 /// Bytes of a file system's name, filled up with spaces.
 const LABEL_BYTES: usize = 11;
 
-/// What the log file says until a board writes it.
-const NO_LOG_YET: &str = "\
-No board has written its log here yet. A board does so when it has been outside its cluster for 30 s, or after a crash.
+/// What the log file says until a crash report replaces it.
+const NO_CRASH_YET: &str = "\
+The board has reported no crash. If it has ever been unable to join its cluster for 30 s, that log is further down.
 Copy this file as you like. If it is changed or deleted, the board no longer writes it.
 ";
 
@@ -101,7 +101,7 @@ pub fn add_log_file(image: &File, extent: Extent, written: u64) -> io::Result<u6
     let gap = free.next_multiple_of(log_file::BYTES) - free;
     let mut contents = vec![0; log_file::BYTES as usize];
     log_file::blank(&mut contents);
-    contents[..NO_LOG_YET.len()].copy_from_slice(NO_LOG_YET.as_bytes());
+    contents[..NO_CRASH_YET.len()].copy_from_slice(NO_CRASH_YET.as_bytes());
     {
         let system = FileSystem::new(&mut part, FsOptions::new().time_provider(&FixedTime))?;
         let root = system.root_dir();

@@ -116,6 +116,14 @@ fn open_sd_card(host: &SdHost) -> Option<Opened<AnyDisk>> {
     }
 }
 
+/// The same, for a few polled requests before [`open`], which resets the controller again and reports any error.
+/// Without DMA the driver depends on less hardware, and can be dropped at any time.
+#[inline(never)]
+pub fn open_sd_card_without_dma(host: &SdHost) -> Option<AnyDisk> {
+    let card = sd::open(driver_host(host.region, host.coherent), None, || &mut []);
+    card.ok().map(AnyDisk::Card)
+}
+
 #[inline(never)]
 fn open_virtio(slot: &VirtioSlot, has_link: bool, found: &mut Devices) -> Result<(), OpenError> {
     // SAFETY: the final map holds the slots of the tree, and this is their only user.

@@ -15,11 +15,12 @@ use kernel::time::Ticks;
 use kernel::upgrade::{BootControl, Upgrade};
 use kernel::volumes::Volumes;
 use platform::disk::any::AnyDisk;
+use platform::tree::Tree;
 use spin::Once;
 
 use crate::devices::Opened;
 use crate::hardware::IS_STANDALONE;
-use crate::{console, health, led, power};
+use crate::{console, devices, health, led, power, restart};
 
 pub type BoardDisk = kernel::disk::BoardDisk<AnyDisk>;
 
@@ -44,23 +45,36 @@ pub fn initialise(opened: Option<Opened<AnyDisk>>, on_direct_access: fn(&Label))
     let Some(Opened { mut device, .. }) = opened else {
         return;
     };
-    let hooks = DiskHooks {
-        damage: &DAMAGE,
-        while_blocked: power::feed_watchdog,
-        on_direct_access,
-    };
+    let hooks = hooks(on_direct_access);
     let mut contents = DiskContents::load(&mut device, hooks);
     POOL.install_from(&mut contents);
     DISK.call_once(|| BoardDisk::new(device, contents, hooks));
+}
+
+fn hooks(on_direct_access: fn(&Label)) -> DiskHooks {
+    DiskHooks {
+        damage: &DAMAGE,
+        while_blocked: power::feed_watchdog,
+        on_direct_access,
+    }
+}
+
+/// Writes the report to the SD card if the previous boot has crashed. Not inlined, since a driver is large.
+#[inline(never)]
+pub fn save_crash_report(tree: &Tree) {
+    LOG_FILE.save_crash_report(&console::LOG, hooks(|_| {}), || {
+        tree.card_hosts
+            .iter()
+            .find_map(devices::open_sd_card_without_dma)
+    });
+    power::feed_watchdog();
 }
 
 /// Writes the log file when that is due, and returns when to check next.
 pub fn poll_log_file() -> Ticks {
     let is_stranded =
         led::STATUS.role() == ClusterRole::Outside && !IS_STANDALONE.load(Ordering::Relaxed);
-    disk().map_or(Ticks::NEVER, |disk| {
-        LOG_FILE.poll(disk, &console::LOG, is_stranded)
-    })
+    disk().map_or(Ticks::NEVER, |disk| LOG_FILE.poll(disk, is_stranded))
 }
 
 /// Restarts the board for an upgrade.
@@ -68,6 +82,7 @@ pub struct Firmware;
 
 impl BootControl for Firmware {
     fn request_trial_boot(&self) -> bool {
+        restart::record_trial_request();
         health::request_trial_boot()
     }
 

@@ -72,9 +72,9 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     let framebuffer = handover
         .framebuffer
         .filter(|it| memory::is_unused(&tree, it.region()));
-    let retained = restart::region(&tree)
-        .filter(|it| framebuffer.is_none_or(|other| !other.region().overlaps(*it)));
-    memory::initialise(&tree, &[framebuffer.map(|it| it.region()), retained]);
+    let pixels = framebuffer.map(|it| it.region());
+    let retained = restart::region(&tree, pixels);
+    memory::initialise(&tree, &[pixels, retained]);
     restart::initialise(retained, handover.reset_cause);
     // From here on a fault restarts a board that can do so by itself.
     power::initialise(&tree);
@@ -93,6 +93,8 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     }
     restart::log_reason();
     power::start_watchdog(&tree);
+    // This comes before all other devices, since whatever ended the previous boot may end this one too.
+    disk::save_crash_report(&tree);
     screen::initialise(&tree, framebuffer);
     errata::initialise(&tree);
     if let Err(error) = interrupts::initialise(&tree) {

@@ -1,23 +1,19 @@
 //! Sets RAM aside for the log that outlives a reset, and reports why the board restarted.
 
 use kernel::info;
-use kernel::restart::{Ending, RetainedLog};
+use kernel::restart::{Ending, Phase, RetainedLog};
 use platform::tree::{Region, ResetCause, Tree};
 
 use crate::console::LOG;
 use crate::memory;
 
-/// Where that log lies, from the start of RAM. It must be the same for every image and package. Linux keeps its own
-/// crash log there on a Raspberry Pi, so the firmware is known to leave it alone.
-const OFFSET: u64 = 176 << 20;
-
-/// The log's memory, unless the board has too little or the loader has put something there.
-pub fn region(tree: &Tree) -> Option<Region> {
+/// The log's memory, unless the loader has put something in each of its places.
+pub fn region(tree: &Tree, framebuffer: Option<Region>) -> Option<Region> {
     let ram = tree.memory.iter().min_by_key(|it| it.base())?;
-    let region = Region::new(ram.base().checked_add(OFFSET)?, RetainedLog::BYTES as u64)?;
-    let is_reserved = tree.reserved.iter().any(|it| it.region.overlaps(region));
-    let is_free = region.end() <= ram.end() && !is_reserved && memory::is_unused(tree, region);
-    Some(region).filter(|_| is_free && region.base().is_multiple_of(8))
+    RetainedLog::places(*ram, tree.initrd.map_or(0, |it| it.size())).find(|place| {
+        let mut taken = tree.reserved.iter().map(|it| it.region).chain(framebuffer);
+        !taken.any(|it| it.overlaps(*place)) && memory::is_unused(tree, *place)
+    })
 }
 
 /// Reads the previous boot's log, and starts this one's. `region` was set aside when the map was built.
@@ -28,10 +24,22 @@ pub fn initialise(region: Option<Region>, cause: Option<ResetCause>) {
     LOG.recall(words, cause);
 }
 
-/// Logs the reason, if one is known.
+/// Logs the reason, if one is known, and says so if the next boot will not know it.
 pub fn log_reason() {
     if let Some(restart) = LOG.last_restart() {
         info!("this board {}", restart.alert().text);
+    }
+    if LOG.retained().is_none() {
+        info!(
+            "this log will not survive a restart: the boot loader has left no memory free for it"
+        );
+    }
+}
+
+/// Lets the image that is tried next know that this log is that of the boot before it.
+pub fn record_trial_request() {
+    if let Some(log) = LOG.retained() {
+        log.enter(Phase::TrialRequested);
     }
 }
 

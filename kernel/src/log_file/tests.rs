@@ -1,10 +1,11 @@
 use std::fmt::Write as _;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use el2_hyp::volume::slots::BOOT_TYPE;
+use platform::tree::ResetCause;
 
 use super::*;
-use crate::restart::{Ending, RetainedLog};
+use crate::restart::Ending;
 use crate::testing::{FakeDisk, advance_us};
 
 /// The first partition has one reserved sector and one table. Its clusters are a sector, and the first is the root.
@@ -15,6 +16,7 @@ const FILE: u64 = 8_192;
 const FIRST_CLUSTER: u64 = FILE - ROOT + 2;
 const LAST_CLUSTER: u64 = FIRST_CLUSTER + 8_191;
 const SECTORS: u64 = 20_000;
+const WRITTEN_BYTES: usize = CRASH_BYTES + STRANDED_BYTES;
 
 fn patch(card: &FakeDisk, sector: u64, at: u64, bytes: &[u8]) {
     let sector = sector + at / 512;
@@ -49,6 +51,21 @@ fn card() -> FakeDisk {
     card
 }
 
+fn ram() -> &'static [AtomicU64] {
+    Vec::from_iter((0..RetainedLog::BYTES / 8).map(|_| AtomicU64::new(0))).leak()
+}
+
+/// What a boot leaves that fills its log and panics.
+fn ram_after_panic(message: &str) -> &'static [AtomicU64] {
+    let (ram, log) = (ram(), Box::<RemoteLog>::default());
+    log.recall(Some(ram), None);
+    (0..500).for_each(|n| log.append(format_args!("old {n}")));
+    let mut retained = log.retained().unwrap();
+    retained.record(Ending::Panic);
+    writeln!(retained, "hearth: PANIC: {message}").unwrap();
+    ram
+}
+
 struct Board {
     disk: &'static BoardDisk<FakeDisk>,
     log: Box<RemoteLog>,
@@ -57,18 +74,36 @@ struct Board {
 
 impl Board {
     fn boot(card: &FakeDisk) -> Self {
+        Self::boot_with(card, ram(), || Some(card.clone()))
+    }
+
+    fn boot_with(
+        card: &FakeDisk,
+        ram: &'static [AtomicU64],
+        open_card: impl FnOnce() -> Option<FakeDisk>,
+    ) -> Self {
         let board = Self {
             disk: card.boot(),
             log: Box::default(),
             file: LogFile::new(),
         };
+        let hooks = DiskHooks {
+            damage: Box::leak(Box::default()),
+            while_blocked: || advance_us(100),
+            on_direct_access: |_| {},
+        };
+        let has_run = ram[0].load(Relaxed) != 0;
+        board
+            .log
+            .recall(Some(ram), has_run.then_some(ResetCause::Watchdog));
+        board.file.save_crash_report(&board.log, hooks, open_card);
         board.file.enable();
         board
     }
 
     fn run(&self, seconds: u64, is_stranded: bool) {
         for _ in 0..seconds {
-            self.file.poll(self.disk, &self.log, is_stranded);
+            self.file.poll(self.disk, is_stranded);
             for _ in 0..10 {
                 let polled = self.disk.poll(|_, done| {
                     self.file.complete(self.disk, &self.log, done[0].result);
@@ -101,27 +136,61 @@ fn a_stranded_board_writes_its_log_once_and_nothing_else() {
     board.run(10, true);
     board.log.append(format_args!("too late"));
     board.run(100, true);
-    assert_eq!(board.file.poll(board.disk, &board.log, true), Ticks::NEVER);
+    assert_eq!(board.file.poll(board.disk, true), Ticks::NEVER);
     card.cut_power();
     assert!(text(&card).ends_with("] nobody leads"), "{}", text(&card));
     assert!(around() == before);
 }
 
 #[test]
-fn after_a_crash_two_full_logs_are_written_at_once() {
-    let ram = &*Vec::from_iter((0..RetainedLog::BYTES / 8).map(|_| AtomicU64::new(0))).leak();
-    let (card, crashed) = (card(), Box::<RemoteLog>::default());
-    let board = Board::boot(&card);
-    crashed.recall(Some(ram), None);
-    (0..3_000).for_each(|n| crashed.append(format_args!("old {n}")));
-    let mut retained = crashed.retained().unwrap();
-    retained.record(Ending::Panic);
-    writeln!(retained, "hearth: PANIC").unwrap();
-    board.log.recall(Some(ram), None);
-    (0..3_000).for_each(|n| board.log.append(format_args!("new {n}")));
-    board.run(1, false);
+fn crashes_and_stranded_boots_do_not_overwrite_each_other() {
+    let card = card();
+    let crash = |message| Board::boot_with(&card, ram_after_panic(message), || Some(card.clone()));
+    // The report is durable although this boot never reaches its core loop.
+    crash("first");
+    card.cut_power();
+    let report = text(&card);
+    assert!(report.contains("\nThis board restarted after a bug in Hearth: PANIC: first\n"));
+    assert!(report.ends_with("] old 499\nhearth: PANIC: first"));
+
+    let stranded = Board::boot(&card);
+    stranded.log.append(format_args!("nobody leads"));
+    stranded.run(40, true);
+    assert!(text(&card).starts_with(&report));
+
+    // A boot writes only once, even if it is stranded after a crash.
+    crash("second").run(40, true);
     let text = text(&card);
-    assert!(text.contains("] new 2999\n-- ") && text.ends_with("] old 2999\nhearth: PANIC"));
+    assert!(text.contains("PANIC: second") && !text.contains("first"));
+    assert!(text.contains(&format!("\n{STRANDED_HEADING}")) && text.ends_with("] nobody leads"));
+}
+
+#[test]
+fn a_report_that_could_not_be_saved_follows_the_full_log_of_a_stranded_boot() {
+    let card = card();
+    let board = Board::boot_with(&card, ram_after_panic("lost"), || {
+        card.state().failures = 1;
+        Some(card.clone())
+    });
+    (0..3_000).for_each(|n| board.log.append(format_args!("new {n}")));
+    board.run(40, true);
+    let text = text(&card);
+    assert!(text.contains("] new 2999\n\n-- ") && text.ends_with("] old 499\nhearth: PANIC: lost"));
+}
+
+#[test]
+fn a_hang_while_saving_a_report_is_not_repeated() {
+    let (card, ram) = (card(), ram_after_panic("first"));
+    let mut at_hang = Vec::new();
+    Board::boot_with(&card, ram, || {
+        at_hang.extend(ram.iter().map(|it| AtomicU64::new(it.load(Relaxed))));
+        None
+    });
+    Board::boot_with(&card, at_hang.leak(), || panic!("the card is opened again"));
+
+    // A hang at any later time is reported.
+    Board::boot_with(&card, ram, || Some(card.clone()));
+    assert!(text(&card).contains("This board hung"));
 }
 
 #[test]
@@ -150,8 +219,9 @@ fn sectors_that_are_no_longer_the_files_are_left_alone() {
         patch(&card, sector, at, bytes);
         let before = card.read(0, SECTORS);
         board.run(20, true);
+        Board::boot_with(&card, ram_after_panic(what), || Some(card.clone()));
         assert!(card.read(0, SECTORS) == before, "{what}");
-        let is_over = board.file.poll(board.disk, &board.log, true) == Ticks::NEVER;
+        let is_over = board.file.poll(board.disk, true) == Ticks::NEVER;
         assert!(is_over, "{what}");
     }
 }

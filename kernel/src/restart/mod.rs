@@ -16,7 +16,7 @@ use cluster_proto::service::log::{LogRange, PREVIOUS_BOOT};
 use platform::tree::ResetCause;
 
 use crate::time::now_micros;
-pub use retained::{Ending, Remains, RetainedLog};
+pub use retained::{Ending, Phase, Remains, RetainedLog};
 
 /// What begins each line of a fault report.
 const REPORT_PREFIX: &[u8] = b"hearth: ";
@@ -24,7 +24,7 @@ const REPORT_PREFIX: &[u8] = b"hearth: ";
 /// What is known about the end of the previous boot.
 pub struct LastRestart {
     alert: Alert,
-    is_crash: bool,
+    needs_report: bool,
     text: Vec<u8>,
     dropped: u64,
 }
@@ -34,14 +34,16 @@ fn explain(
     ending: Option<Ending>,
     cause: Option<ResetCause>,
 ) -> Option<(&'static str, &'static str)> {
-    use ResetCause::{PowerOn, Watchdog};
+    use ResetCause::{PowerOn, Trial, Watchdog};
     Some(match (ending, cause) {
         (Some(Ending::Panic), _) => ("panic", "restarted after a bug in Hearth"),
         (Some(Ending::Fault), _) => ("fault", "restarted after a bug in Hearth"),
         (Some(Ending::FailedBoot), _) => ("failed", "restarted because it could not run guests"),
-        (Some(Ending::Restart), _) => ("ordered", "restarted as ordered"),
+        (Some(Ending::Restart), _) | (None, Some(Trial)) => ("ordered", "restarted as ordered"),
         (Some(Ending::PowerOff), _) => ("ordered", "was switched on after an ordered shutdown"),
-        (Some(Ending::None), Some(Watchdog)) => ("watchdog", "hung, and its watchdog restarted it"),
+        (Some(Ending::None), Some(Watchdog | Trial)) => {
+            ("watchdog", "hung, and its watchdog restarted it")
+        }
         (Some(Ending::None), Some(PowerOn)) => {
             ("power", "lost power briefly, or was reset from outside")
         }
@@ -76,6 +78,12 @@ impl LastRestart {
     /// Weighs the witnesses. Returns `None` if there is neither, as on an emulator that has just been started.
     #[inline(never)]
     pub fn new(remains: Option<Remains>, cause: Option<ResetCause>) -> Option<Self> {
+        // A log that did not ask for this trial is stale: a release that keeps no log has run since.
+        let remains = remains
+            .filter(|it| cause != Some(ResetCause::Trial) || it.phase == Phase::TrialRequested);
+        let was_saving = remains
+            .as_ref()
+            .is_some_and(|it| it.phase == Phase::SavingReport);
         let ending = remains.as_ref().map(|it| it.ending);
         let (reason, sentence) = explain(ending, cause)?;
         let (text, dropped, mark) =
@@ -90,8 +98,8 @@ impl LastRestart {
         write!(alert.kind, "{RESTART_PREFIX}{reason}").expect("the reasons' names are short");
         Some(Self {
             alert,
-            is_crash: has_report
-                || (ending, cause) == (Some(Ending::None), Some(ResetCause::Watchdog)),
+            needs_report: matches!(reason, "panic" | "fault" | "failed" | "watchdog")
+                && !was_saving,
             text,
             dropped,
         })
@@ -102,9 +110,10 @@ impl LastRestart {
         &self.alert
     }
 
-    /// Whether the previous boot ended in a panic, a fault or a hang.
-    pub fn is_crash(&self) -> bool {
-        self.is_crash
+    /// Whether the previous boot crashed, hung or failed, so that its log belongs on the SD card. That is not so if it
+    /// was saving a report itself: trying again could keep the board from ever booting.
+    pub(crate) fn needs_report(&self) -> bool {
+        self.needs_report
     }
 
     /// Copies the previous boot's log into `to`. Its positions count from [`PREVIOUS_BOOT`].

@@ -8,6 +8,15 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
+use platform::tree::Region;
+
+/// Where the log usually lies, from the start of RAM. Linux keeps its own crash log there on a Raspberry Pi, so the
+/// firmware is known to leave it alone.
+const USUAL_OFFSET: u64 = 176 << 20;
+/// The largest boot package that fits below that together with any image. The firmware reads the package into low
+/// memory and may then move it, so a larger one overwrites the log even if the device tree shows it elsewhere.
+const MAX_PACKAGE_BYTES_BELOW: u64 = 128 << 20;
+
 /// With this number, the majority is the top bit of a five-bit count.
 const COPIES: usize = 31;
 const COPY_WORDS: usize = 1024;
@@ -17,12 +26,13 @@ const ENDING_AT: usize = 1;
 /// The position at which the [`Ending`] was recorded, and the one after the last whole line.
 const MARK_AT: usize = 2;
 const END_AT: usize = 3;
-const TEXT_AT: usize = 4;
+const PHASE_AT: usize = 4;
+const TEXT_AT: usize = 5;
 const TEXT_WORDS: u64 = (COPY_WORDS - TEXT_AT) as u64;
 /// The word that is being filled has lost its old bytes.
 const KEPT_BYTES: u64 = (TEXT_WORDS - 1) * 8;
 /// The next image may be of another release, so another layout needs another number.
-const MAGIC: u64 = u64::from_le_bytes(*b"HEARTHL1");
+const MAGIC: u64 = u64::from_le_bytes(*b"HEARTHL2");
 /// If more of the magic number's bits have flipped, which is one in eight, the majority is no longer reliable.
 const MAX_FLIPPED_BITS: u32 = COPIES as u32 * u64::BITS / 8;
 
@@ -54,9 +64,25 @@ impl Ending {
     ];
 }
 
+/// What a boot is doing, where that matters to the next one however this one ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Phase {
+    /// It does neither of the following.
+    Normal = 0,
+    /// It writes the previous boot's crash report to the SD card.
+    SavingReport = 1,
+    /// It has asked the boot loader to try another image next.
+    TrialRequested = 2,
+}
+
+impl Phase {
+    const ALL: [Self; 3] = [Self::Normal, Self::SavingReport, Self::TrialRequested];
+}
+
 /// What the previous boot has left.
 pub struct Remains {
     pub(super) ending: Ending,
+    pub(super) phase: Phase,
     /// The end of its log, and how many bytes came before.
     pub(super) text: Vec<u8>,
     pub(super) dropped: u64,
@@ -77,6 +103,20 @@ impl RetainedLog {
     /// The memory that it needs.
     pub const BYTES: usize = COPIES * COPY_WORDS * size_of::<u64>();
 
+    /// The most text that it keeps.
+    pub(crate) const TEXT_BYTES: usize = KEPT_BYTES as usize;
+
+    /// The places for it in the lowest bank of RAM, the best first. The caller takes the first that is free. They do
+    /// not depend on the image, so that the log survives an upgrade.
+    pub fn places(ram: Region, package_bytes: u64) -> impl Iterator<Item = Region> {
+        let bytes = Self::BYTES as u64;
+        let usual = (package_bytes <= MAX_PACKAGE_BYTES_BELOW).then_some(USUAL_OFFSET);
+        let offsets = usual.into_iter().chain(ram.size().checked_sub(bytes));
+        offsets
+            .filter_map(move |offset| Region::new(ram.base().checked_add(offset)?, bytes))
+            .filter(move |it| it.end() <= ram.end() && it.base().is_multiple_of(8))
+    }
+
     /// Reads what the previous boot has left in `memory`, and starts an empty log there. Stores to it must reach the
     /// RAM without cache maintenance. Returns `None` if it is smaller than [`BYTES`](Self::BYTES).
     pub fn open(memory: &'static [AtomicU64]) -> Option<(Self, Option<Remains>)> {
@@ -88,6 +128,7 @@ impl RetainedLog {
         let remains = log.recover();
         log.store(END_AT, 0);
         log.record(Ending::None);
+        log.enter(Phase::Normal);
         log.store(MAGIC_AT, MAGIC);
         Some((log, remains))
     }
@@ -96,6 +137,11 @@ impl RetainedLog {
     pub fn record(&self, ending: Ending) {
         self.store(MARK_AT, self.end.load(Relaxed));
         self.store(ENDING_AT, ending as u64);
+    }
+
+    /// Records what this boot is doing.
+    pub fn enter(&self, phase: Phase) {
+        self.store(PHASE_AT, phase as u64);
     }
 
     #[inline(never)]
@@ -142,6 +188,7 @@ impl RetainedLog {
         let mark = Some(self.majority(MARK_AT)).filter(|mark| (dropped..=end).contains(mark));
         Some(Remains {
             ending,
+            phase: *Phase::ALL.get(self.majority(PHASE_AT) as usize)?,
             text,
             dropped,
             mark: mark.map(|mark| (mark - dropped) as usize),

@@ -1,6 +1,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use platform::tree::ResetCause::{PowerOn, Watchdog};
+use platform::tree::Region;
+use platform::tree::ResetCause::{PowerOn, Trial, Watchdog};
 
 use super::*;
 use crate::console::RemoteLog;
@@ -75,8 +76,8 @@ fn no_reason_is_claimed_that_the_witnesses_do_not_give() {
             let log = boot(ram, cause);
             assert_eq!(reason(&log).as_deref(), expected, "{ending:?} {cause:?}");
             assert_eq!(
-                log.last_restart().is_some_and(LastRestart::is_crash),
-                matches!(expected, Some("watchdog" | "panic" | "fault"))
+                log.last_restart().is_some_and(LastRestart::needs_report),
+                matches!(expected, Some("watchdog" | "panic" | "fault" | "failed"))
             );
         }
     }
@@ -132,7 +133,7 @@ fn a_forged_log_yields_only_printable_text() {
         let ram = ram();
         boot(ram, None);
         for copy in ram.chunks(1024) {
-            let values = [Ending::Panic as u64, 1 << 40, end].into_iter();
+            let values = [Ending::Panic as u64, 1 << 40, end, Phase::Normal as u64].into_iter();
             let values = values.chain(std::iter::repeat(0x1b1b_1b1b_ff00_1b1b));
             let words = copy[1..].iter().zip(values);
             words.for_each(|(word, value)| word.store(value, Relaxed));
@@ -141,4 +142,36 @@ fn a_forged_log_yields_only_printable_text() {
         assert_eq!(text.is_empty(), end == u64::MAX);
         assert!(text.bytes().all(|byte| byte == b'?'));
     }
+}
+
+#[test]
+fn a_trial_boot_believes_only_the_log_that_asked_for_it() {
+    // The first trial panics. The release to which the board falls back leaves the RAM alone, and starts another.
+    let ram = ram();
+    panic(&boot(ram, Some(Trial)));
+    let second = boot(ram, Some(Trial));
+    assert_eq!(reason(&second).unwrap(), "ordered");
+    assert_eq!(previous(&second), (0, String::new()));
+
+    second.retained().unwrap().enter(Phase::TrialRequested);
+    panic(&second);
+    let third = boot(ram, Some(Trial));
+    assert_eq!(reason(&third).unwrap(), "panic");
+
+    // A request counts for one boot.
+    panic(&third);
+    assert_eq!(reason(&boot(ram, Some(Trial))).unwrap(), "ordered");
+}
+
+#[test]
+fn a_large_package_or_little_ram_moves_the_log_to_the_end_of_the_bank() {
+    let offsets_mib = |ram_mib: u64, package_mib: u64| {
+        let ram = Region::new(1 << 30, ram_mib << 20).unwrap();
+        let places = RetainedLog::places(ram, package_mib << 20);
+        Vec::from_iter(places.map(|it| (it.base() - ram.base()) >> 20))
+    };
+    assert_eq!(offsets_mib(948, 128), [176, 947]);
+    assert_eq!(offsets_mib(948, 129), [947]);
+    assert_eq!(offsets_mib(176, 1), [175]);
+    assert!(offsets_mib(0, 0).is_empty());
 }

@@ -1,7 +1,7 @@
 //! What the firmware leaves behind for diagnostics.
 //!
 //! Source: Linux' binding display/simple-framebuffer.yaml; the Raspberry Pi's documentation for
-//! `/chosen/bootloader/rsts`.
+//! `rsts` and `tryboot` in `/chosen/bootloader`.
 
 use super::blob::Blob;
 use super::node::{Node, Nodes};
@@ -25,6 +25,8 @@ pub enum ResetCause {
     PowerOn,
     /// The watchdog ran out, which is also how software restarts the board.
     Watchdog,
+    /// The previous boot asked for a trial of this image.
+    Trial,
 }
 
 impl ResetCause {
@@ -49,7 +51,10 @@ impl Handover {
             if found.framebuffer.is_none() && node.base_name() == "framebuffer" {
                 found.framebuffer = framebuffer(&node);
             } else if node.level() == 2 && node.name() == "bootloader" {
-                found.reset_cause = node.cell("rsts").and_then(ResetCause::from_status);
+                found.reset_cause = match node.cell("tryboot") {
+                    Some(1) => Some(ResetCause::Trial),
+                    _ => node.cell("rsts").and_then(ResetCause::from_status),
+                };
             }
         }
         found

@@ -43,16 +43,21 @@ fn a_simple_framebuffer_is_found_unless_it_is_unusable() {
 }
 
 #[test]
-fn the_watchdog_bit_outweighs_an_earlier_power_on() {
-    for (status, expected) in [
-        (0x1000, Some(ResetCause::PowerOn)),
-        (0x20, Some(ResetCause::Watchdog)),
-        (0x1020, Some(ResetCause::Watchdog)),
-        (0, None),
+fn a_trial_outweighs_the_watchdog_bit_and_that_an_earlier_power_on() {
+    for (status, tryboot, expected) in [
+        (0x1000, 0, Some(ResetCause::PowerOn)),
+        (0x20, 0, Some(ResetCause::Watchdog)),
+        (0x1020, 0, Some(ResetCause::Watchdog)),
+        (0x1020, 1, Some(ResetCause::Trial)),
+        (0, 0, None),
     ] {
         let bytes = tree(1, |fdt| {
             node(fdt, "chosen", &[], |fdt| {
-                leaf(fdt, "bootloader", &[("rsts", Cells(&[status]))]);
+                leaf(
+                    fdt,
+                    "bootloader",
+                    &[("rsts", Cells(&[status])), ("tryboot", Cells(&[tryboot]))],
+                );
             });
         });
         assert_eq!(Handover::read(&bytes).reset_cause, expected);

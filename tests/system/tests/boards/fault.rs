@@ -138,11 +138,13 @@ fn a_pi_shows_a_fault_on_its_screen_and_remembers_it() {
     let core = catch_in_el2(&mut debugger, Machine::raspi4b().cores());
     debugger.jump(core, NOWHERE);
     debugger.run();
-    let registers = board.expect("hearth: x28 ", LIMIT);
+    board.expect("hearth: x28 ", LIMIT);
     let frame = board.expect("hearth:   #1 image+0x", LIMIT);
     let fault = format!("hearth: FAULT at EL2 on core {core}");
-    let shown = [&fault, &registers, &frame, "hearth: the board restarts"];
-    monitor.expect(&mut board, &shown, LIMIT);
+    let shown = [&fault, &frame, "hearth: the board restarts"];
+    let screen = monitor.expect(&mut board, &shown, LIMIT);
+    // Registers may hold parts of the key, and users pass photos of the screen on.
+    assert!(!screen.contains("hearth: x"), "{screen}");
     let reason = format!("restarted after a bug in Hearth: FAULT at EL2 on core {core}");
     board.expect(&reason, LIMIT);
     board.expect(BOOTED, LIMIT);
@@ -201,4 +203,17 @@ fn a_board_restarts_by_its_firmware() {
     board.expect("hearth: this board restarted as ordered", LIMIT);
     board.expect(BOOTED, LIMIT);
     board.power_off();
+}
+
+#[test]
+fn the_log_survives_a_restart_although_the_package_covers_its_usual_place() {
+    const NAME: &str = "the_log_survives_beside_a_large_package";
+    let package = Package::of([Guest::bare_metal("bench", 1).with("rounds=1000000000")]).pack(NAME);
+    let file = fs::File::options().write(true).open(&package);
+    file.and_then(|it| it.set_len(200 << 20))
+        .expect("the package padded");
+    let mut board = Board::boot_with(NAME, Machine::raspi4b(), Some(&package), &[]);
+    board.expect("first guest entered", LIMIT);
+    board.send(&[ESCAPE, b'b']);
+    board.expect("hearth: this board restarted as ordered", LIMIT);
 }

@@ -7,7 +7,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use system::card::SdCard;
-use system::loader::with_seed;
+use system::loader::{with_reset_status, with_seed};
+use system::monitor::Monitor;
 use system::programs::{hearth, is_clean};
 use system::writer::Writer;
 use system::{Board, Guest, Machine, Package, paths, saw};
@@ -16,6 +17,7 @@ use system::{Board, Guest, Machine, Package, paths, saw};
 const LIMIT: Duration = Duration::from_secs(240);
 /// The board dies when its guest has said so often that all is on its disk.
 const FLUSHES: u32 = 12;
+const REPORTED: &str = "hearth.log on the SD card now has the crash report";
 
 /// The image of a card, until it is dropped.
 struct Image(PathBuf);
@@ -53,6 +55,17 @@ fn flash(test: &str, text: &str, board: &[&str]) -> Image {
 
 /// QEMU has no firmware: it is given what the firmware would load, from the card, with a random seed for this boot.
 fn boot_card(test: &str, image: &Image, machine: Machine, seed: u32) -> Board {
+    boot_card_with(test, image, machine, |tree| with_seed(tree, seed), &[])
+}
+
+/// The same with any change to the device tree, and with more arguments for QEMU.
+fn boot_card_with(
+    test: &str,
+    image: &Image,
+    machine: Machine,
+    change_tree: impl FnOnce(&[u8]) -> Vec<u8>,
+    arguments: &[String],
+) -> Board {
     let card = SdCard::open(&image.0);
     let boots = card.boots(false);
     let config = card.config(boots);
@@ -62,12 +75,13 @@ fn boot_card(test: &str, image: &Image, machine: Machine, seed: u32) -> Board {
         [option.to_owned(), shown(&copy)]
     };
     let file = |name: &str| card.file(boots, name);
-    let tree = with_seed(&file(&config.device_tree), seed);
+    let tree = change_tree(&file(&config.device_tree));
     let mut more = load("-kernel", &file(&config.kernel), &config.kernel).to_vec();
     more.extend(load("-dtb", &tree, &config.device_tree));
     more.extend(load("-initrd", &file(&config.initramfs), &config.initramfs));
     let drive = format!("if=sd,format=raw,file={}", shown(&image.0));
     more.extend(["-drive".into(), drive]);
+    more.extend_from_slice(arguments);
     Board::boot_with(test, machine, None, &more)
 }
 
@@ -163,7 +177,7 @@ fn a_pi_boots_from_its_card_and_finds_there_what_it_left() {
 
 /// The only voter is off. The board's instructions are counted, so its half minute of waiting passes quickly.
 #[test]
-fn a_pi_that_cannot_join_leaves_its_log_on_its_card() {
+fn a_pi_that_crashes_or_cannot_join_leaves_its_logs_on_its_card() {
     let name = "flash_log";
     let package = Package::of([Guest::bare_metal("psci", 1)]).on(&["alpha", "beta"]);
     let image = flash(name, &package.configuration(), &["--board", "beta"]);
@@ -174,16 +188,64 @@ fn a_pi_that_cannot_join_leaves_its_log_on_its_card() {
         card.and_then(|it| it.read_exact_at(&mut bytes, 0)).unwrap();
         bytes
     };
-    assert!(log().starts_with("No board has written its log here yet."));
+    assert!(log().starts_with("The board has reported no crash."));
     let before = metadata();
+
+    let mut looping = boot_card_with(name, &image, Machine::raspi4b(), with_faulting_gic, &[])
+        .tolerate("FAULT at EL2");
+    for line in ["hearth: FAULT at EL2", REPORTED, "hearth: FAULT at EL2"] {
+        looping.expect(line, LIMIT);
+    }
+    drop(looping);
+    let report = log().trim_end().to_owned();
+    for text in [
+        "This board restarted after a bug in Hearth: FAULT",
+        "#1 image+0x",
+    ] {
+        assert!(report.contains(text), "{report}");
+    }
+    assert!(!report.contains("hearth: x"), "it has registers: {report}");
+
     let mut board = boot_card(name, &image, Machine::raspi4b().counted(), 1);
     board.expect("hearth.log on the SD card now has this log", LIMIT);
     drop(board);
     let log = log();
     let log = log.trim_end();
     assert!(log.contains("] board beta of cluster tests\n"), "{log}");
+    assert!(log.starts_with(&report), "{log}");
     assert!(metadata() == before);
     saw!(name, "{log}");
+}
+
+/// QEMU's watchdog cannot wait, so the test resets the board, and its device tree says that the watchdog did.
+#[test]
+fn a_pi_opens_its_pool_after_it_has_reported_a_hang() {
+    let name = "flash_hang";
+    let package = Package::of([Guest::bare_metal("psci", 1)]).on(&["alpha", "beta"]);
+    let image = flash(name, &package.configuration(), &["--board", "beta"]);
+    let monitor = Monitor::new(name);
+    let tree = |tree: &[u8]| with_reset_status(&with_seed(tree, 1), 0x20);
+    let mut board = boot_card_with(name, &image, Machine::raspi4b(), tree, &monitor.arguments());
+    board.expect("4 cores", LIMIT);
+    monitor.execute("system_reset", &serde_json::json!({}));
+    for line in [REPORTED, "volumes in a pool", "4 cores"] {
+        board.expect(line, LIMIT);
+    }
+}
+
+/// Moves the GIC's distributor to an address without a device, so that every boot faults long before it opens its disk.
+/// Without the mailbox there is no screen, and so no pause for reading it.
+fn with_faulting_gic(tree: &[u8]) -> Vec<u8> {
+    let mut tree = tree.to_vec();
+    let [distributor, nowhere] = [0x4004_1000, 0x4014_1000].map(u32::to_be_bytes);
+    for (old, new) in [
+        (&distributor[..], &nowhere[..]),
+        (b"brcm,bcm2835-mbox\0", b"no,"),
+    ] {
+        let place = tree.windows(old.len()).position(|it| it == old);
+        tree[place.expect("the device")..][..new.len()].copy_from_slice(new);
+    }
+    tree
 }
 
 /// The number at the end of a line.
