@@ -65,6 +65,11 @@ pub fn routes() -> Vec<Route> {
                 Ok(log::read(client, call.name("board"))?)
             })
             .summary("Get what a board has logged since it booted"),
+        route("previous_board_log", "GET /boards/{board}/log/previous")
+            .asking(Cluster(Viewer), |call, client| {
+                Ok(log::read_previous(client, call.name("board"))?)
+            })
+            .summary("Get why a board restarted, and the end of its log from before"),
         route("drain_board", "POST /boards/{board}/drain")
             .planned(Cluster(Operator), plan_drain)
             .summary("Drain {board}")

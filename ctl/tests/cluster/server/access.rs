@@ -21,7 +21,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "viewer",
         false,
         "explain board_load top inventory metrics board_log get_balance list_volumes list_templates list_services \
-         list_groups list_notifications list_all_backups",
+         list_groups list_notifications list_all_backups previous_board_log",
     ),
     (
         "operator",

@@ -69,6 +69,7 @@ fn guests_and_boards_are_operated() {
     admin.does("POST /cluster/balance", json!({}));
     site.well();
     assert_eq!(admin.get("/boards/alpha/log")["answers"], true);
+    assert_eq!(admin.get("/boards/alpha/log/previous")["reason"], "unknown");
     assert_eq!(admin.get("/top")["guests"].as_array().unwrap().len(), 3);
     assert_eq!(
         admin.get("/inventory")["_meta"]["hostvars"]["db"]["ansible_host"],
