@@ -93,6 +93,19 @@ const MISSING: *mut Page = ptr::dangling_mut();
 static CLOCK: AtomicPtr<Page> = AtomicPtr::new(null_mut());
 /// The rate of this process' time, in parts per million of the lab's. It is set before [`CLOCK`], and is never zero.
 static RATE: AtomicU64 = AtomicU64::new(MILLION);
+/// The lab's time when this process first asked for it, or zero before that.
+static ORIGIN: AtomicU64 = AtomicU64::new(0);
+
+/// This process' time. The rate applies from [`ORIGIN`] on, and not to this machine's uptime before it, because the
+/// system compares absolute deadlines with its own clock.
+fn own_time(lab: u64) -> u64 {
+    if ORIGIN.load(Ordering::Relaxed) == 0 {
+        // Another thread may be quicker.
+        let _ = ORIGIN.compare_exchange(0, lab, Ordering::Relaxed, Ordering::Relaxed);
+    }
+    let origin = ORIGIN.load(Ordering::Relaxed);
+    origin + scale(lab.saturating_sub(origin), RATE.load(Ordering::Relaxed), MILLION)
+}
 
 fn clock() -> Clock {
     let mut page = CLOCK.load(Ordering::Acquire);
@@ -188,7 +201,7 @@ fn real() -> u64 {
 pub unsafe extern "C" fn clock_gettime(which: c_int, time: *mut Timespec) -> c_int {
     match clock() {
         Clock::Page(page) if STEADY.contains(&which) && !time.is_null() => {
-            let lab = scale(page.timebase().at(real()), RATE.load(Ordering::Relaxed), MILLION);
+            let lab = own_time(page.timebase().at(real()));
             // SAFETY: the caller's promise.
             unsafe {
                 time.write(Timespec {

@@ -57,3 +57,40 @@ pub fn follow(command: &mut Command, clock: BorrowedFd<'_>) -> io::Result<[Owned
     command.env(PRELOAD, libraries).env(variable, clock);
     Ok(inherited)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Stdio;
+    use std::time::Duration;
+    use std::{env, thread};
+
+    use super::*;
+    use crate::instant::real;
+    use crate::{Clock, Pace};
+
+    /// The test runs itself again as the program that follows the clock.
+    #[test]
+    fn a_rate_applies_from_the_start_of_the_program() {
+        const STARTED_AT: &str = "HEARTH_TEST_STARTED_AT";
+        const PAUSE: Duration = Duration::from_millis(2);
+        if let Ok(started_at) = env::var(STARTED_AT) {
+            let first = real();
+            assert!(first >= started_at.parse().unwrap());
+            thread::sleep(PAUSE);
+            assert!(Duration::from_nanos(real() - first) < PAUSE);
+            return;
+        }
+        let mut command = Command::new(env::current_exe().unwrap());
+        command
+            .arg("a_rate_applies")
+            .env(STARTED_AT, real().to_string())
+            .stdout(Stdio::piped());
+        set_rate(&mut command, 1);
+        let clock = Clock::new(Pace::Real).unwrap();
+        let output = spawn(&mut command, clock.file())
+            .and_then(Child::wait_with_output)
+            .unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(text.contains("ok. 1 passed"), "{text}");
+    }
+}
