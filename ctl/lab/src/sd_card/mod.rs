@@ -27,6 +27,8 @@ use nbd::{Command, Request, Session, Stop};
 
 /// The commands that may wait for the card. QEMU sends 16 at a time.
 const MAX_QUEUED: usize = 64;
+/// QEMU also closes the connection when it exits, so that is a failure only if it still runs after this time.
+const EXIT_GRACE: Duration = Duration::from_secs(2);
 
 /// A board's SD card. Its wear and its counters outlast the board's restarts.
 #[derive(Debug)]
@@ -37,6 +39,8 @@ pub struct SdCard {
     stalls: u64,
     /// Present while the board has power.
     connection: Option<Connection>,
+    /// When to report that the connection has dropped, and why it has.
+    disconnect: Option<(Duration, &'static str)>,
 }
 
 #[derive(Debug)]
@@ -56,6 +60,7 @@ impl SdCard {
             writes: 0,
             stalls: 0,
             connection: None,
+            disconnect: None,
         }
     }
 
@@ -82,7 +87,7 @@ impl SdCard {
 
     /// Drops the queued commands, and releases the file.
     pub fn power_off(&mut self) {
-        self.connection = None;
+        (self.connection, self.disconnect) = (None, None);
     }
 
     /// [`Self::exchange`] is to be called whenever this becomes readable or writable.
@@ -96,11 +101,11 @@ impl SdCard {
         let Some(connection) = &mut self.connection else {
             return stalls;
         };
-        // It ends with `WouldBlock`, or because QEMU has exited, which the supervisor learns by a signal.
-        let _ = connection.socket.read_to_end(&mut connection.session.input);
+        let read = connection.socket.read_to_end(&mut connection.session.input);
+        let is_open = read.is_err_and(|it| it.kind() == io::ErrorKind::WouldBlock);
         let stop = loop {
             let request = match connection.session.next_request() {
-                Ok(_) if connection.queue.len() == MAX_QUEUED => break Stop::Closed,
+                Ok(_) if connection.queue.len() == MAX_QUEUED => break Stop::Invalid,
                 Ok(request) => request,
                 Err(stop) => break stop,
             };
@@ -119,17 +124,35 @@ impl SdCard {
             };
             connection.queue.push_back((done, request));
         };
-        match stop {
-            Stop::Incomplete => connection.send(),
-            Stop::Closed => self.power_off(),
+        self.disconnect = match stop {
+            Stop::Incomplete if is_open => None,
+            Stop::Incomplete | Stop::Closed => {
+                Some((now + EXIT_GRACE, "QEMU has closed the NBD connection"))
+            }
+            Stop::Invalid => Some((
+                now,
+                "QEMU has sent an NBD request that the lab cannot accept",
+            )),
+        };
+        match self.disconnect {
+            None => connection.send(),
+            Some(_) => self.connection = None,
         }
         self.stalls += stalls.len() as u64;
         stalls
     }
 
-    /// When [`Self::poll`] is to be called next.
+    /// When [`Self::poll`] and [`Self::take_disconnect`] are to be called next.
     pub fn next_due(&self) -> Option<Duration> {
-        Some(self.connection.as_ref()?.queue.front()?.0)
+        match &self.connection {
+            Some(connection) => connection.queue.front().map(|it| it.0),
+            None => self.disconnect.map(|it| it.0),
+        }
+    }
+
+    /// Returns once why a board that still has power has lost its card.
+    pub fn take_disconnect(&mut self, now: Duration) -> Option<&'static str> {
+        self.disconnect.take_if(|it| it.0 <= now).map(|it| it.1)
     }
 
     /// Carries out and answers the commands that complete by `now`.

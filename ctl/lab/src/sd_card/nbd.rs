@@ -20,6 +20,7 @@ const REQUEST_MAGIC: u32 = 0x2560_9513;
 const REPLY_MAGIC: u32 = 0x6744_6698;
 const READ: u16 = 0;
 const WRITE: u16 = 1;
+const DISCONNECT: u16 = 2;
 const FLUSH: u16 = 3;
 const EIO: u32 = 5;
 
@@ -46,8 +47,10 @@ pub struct Request {
 pub enum Stop {
     /// More bytes have to arrive first.
     Incomplete,
-    /// The client has disconnected, or has broken the protocol.
+    /// The client has disconnected.
     Closed,
+    /// The client has broken the protocol, or exceeded a limit.
+    Invalid,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -163,13 +166,13 @@ impl<'a> Fields<'a> {
                 data: self.payload(bytes)?.to_vec(),
             },
             FLUSH => Command::Flush,
-            // The client may send nothing else but `NBD_CMD_DISC`.
-            _ => return Err(Stop::Closed),
+            DISCONNECT => return Err(Stop::Closed),
+            _ => return Err(Stop::Invalid),
         };
         Ok(Request { cookie, command })
     }
 }
 
 fn require(condition: bool) -> Result<(), Stop> {
-    condition.then_some(()).ok_or(Stop::Closed)
+    condition.then_some(()).ok_or(Stop::Invalid)
 }

@@ -1,4 +1,5 @@
 use std::fs;
+use std::net::Shutdown;
 
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use tempfile::NamedTempFile;
@@ -10,6 +11,7 @@ const START: Duration = Duration::ZERO;
 const LATER: Duration = Duration::from_secs(60);
 const READ: u16 = 0;
 const WRITE: u16 = 1;
+const DISCONNECT: u16 = 2;
 
 /// A card with a client that has completed the handshake.
 struct Rig {
@@ -155,5 +157,28 @@ fn a_client_that_breaks_the_protocol_is_disconnected() {
         let mut rig = Rig::new();
         wrong(&mut rig);
         assert!(rig.card.socket().is_none(), "case {number}");
+        assert!(rig.card.take_disconnect(START).is_some(), "case {number}");
+    }
+}
+
+#[test]
+fn a_closed_connection_is_reported_once_unless_the_emulator_exits() {
+    let closes: [fn(&mut Rig); 2] = [
+        |rig| rig.request(DISCONNECT, 0, 0),
+        |rig| rig.client.shutdown(Shutdown::Both).unwrap(),
+    ];
+    for close in closes {
+        for exits in [false, true] {
+            let mut rig = Rig::new();
+            close(&mut rig);
+            rig.card.exchange(START);
+            assert_eq!(rig.card.take_disconnect(START), None);
+            assert_eq!(rig.card.next_due(), Some(EXIT_GRACE));
+            if exits {
+                rig.card.power_off();
+            }
+            assert_eq!(rig.card.take_disconnect(LATER).is_none(), exits);
+            assert_eq!(rig.card.next_due(), None);
+        }
     }
 }

@@ -54,6 +54,12 @@ impl Supervisor<'_> {
                 let text = format!("the disk file of {} fails: {error}", entry.plan.name);
                 self.note(&text);
             }
+            let card = self.boards[board].sd_card.as_mut();
+            if let Some(why) = card.and_then(|it| it.take_disconnect(now))
+                && self.ending.is_none()
+            {
+                self.note(&disconnected(&self.boards[board].plan.name, why));
+            }
         }
     }
 
@@ -75,6 +81,9 @@ impl Supervisor<'_> {
         let card = entry.sd_card.as_mut().ok_or_else(|| {
             format!("{name} has no model SD card. Set `disk_size` and `profile = \"pi4\"` under [lab], and start the lab again")
         })?;
+        if entry.process.is_some() && card.socket().is_none() {
+            return Err(disconnected(name, "its NBD connection has dropped"));
+        }
         let stall = change.stall.map(|it| Duration::from_nanos(it.nanos()));
         if let Some(length) = stall {
             card.stall(now, length);
@@ -96,4 +105,10 @@ impl Supervisor<'_> {
         let name = &self.boards[board].plan.name;
         self.note(&format!("the SD card of {name} stalls for {length:?}"));
     }
+}
+
+fn disconnected(board: &str, why: &str) -> String {
+    format!(
+        "the SD card of {board} is disconnected: {why}. `hearth lab restart {board}` connects it again"
+    )
 }
