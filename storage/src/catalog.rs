@@ -113,7 +113,7 @@ impl Properties {
 }
 
 /// A change of one slot of the catalog.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// An empty volume, a snapshot of the volume `origin`, or a clone of the snapshot `origin`.
     Create {

@@ -48,7 +48,7 @@ impl Operation {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     pub operation: Operation,
     /// A combination of [`Self::FIRST`], [`Self::GROWS`] and [`Self::LOST`].

@@ -8,9 +8,9 @@ use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
 use storage::DatasetId;
 use storage::requests::{OnFailure, Requests};
 
-use super::BoardPool;
 use super::local::{Action, LocalVolume};
 use super::memory::GuestBuffers;
+use super::{BoardPool, OpenPool};
 use crate::disk::{BoardDisk, DiskDriver, VolumeError};
 use crate::guests::DeviceAddress;
 use crate::time::AT_ONCE;
@@ -43,24 +43,12 @@ impl BoardPool {
         address: DeviceAddress,
         name: &str,
     ) -> Result<(Extent, bool), VolumeError> {
-        let mut guard = self.lock().ok_or(VolumeError::NoTable)?;
-        let open = &mut *guard.open;
-        let label = Label::new(name).ok_or(VolumeError::Unknown)?;
-        let dataset = open.queue.pool().find(name).ok_or(VolumeError::Unknown)?;
-        let is_read_only = dataset.metadata().is_read_only;
-        let buffers = GuestBuffers::new().ok_or(VolumeError::Memory)?;
-        let client = open
-            .queue
-            .open_client(OnFailure::Continue)
-            .ok_or(VolumeError::Memory)?;
-        let dataset = open.queue.pool().find(name).expect("it was just found");
-        let mut volume = LocalVolume::new(address, label, &dataset, client, buffers);
-        volume.written_at = open.queue.pool().end();
-        let extent = Extent::new(Sector(0), volume.sectors).expect("a volume is not empty");
-        open.volumes.push(volume);
-        open.guests_due = AT_ONCE;
+        let attached = self
+            .open()
+            .ok_or(VolumeError::NoTable)?
+            .attach(address, name);
         self.wake();
-        Ok((extent, is_read_only))
+        attached
     }
 
     /// Undoes [`attach`](Self::attach) for all devices of the guest in a slot. Requests in flight still complete.
@@ -105,6 +93,31 @@ impl BoardPool {
                 .iter()
                 .any(|it| it.dataset == volume && it.waits_for_space())
         })
+    }
+}
+
+impl OpenPool {
+    /// See [`BoardPool::attach`].
+    #[cold]
+    pub(super) fn attach(
+        &mut self,
+        address: DeviceAddress,
+        name: &str,
+    ) -> Result<(Extent, bool), VolumeError> {
+        let label = Label::new(name).ok_or(VolumeError::Unknown)?;
+        let dataset = self.queue.pool().find(name).ok_or(VolumeError::Unknown)?;
+        let is_read_only = dataset.metadata().is_read_only;
+        let buffers = GuestBuffers::new().ok_or(VolumeError::Memory)?;
+        let client = self
+            .queue
+            .open_client(OnFailure::Continue)
+            .ok_or(VolumeError::Memory)?;
+        let dataset = self.queue.pool().find(name).expect("it was just found");
+        let volume = LocalVolume::new(address, label, &dataset, client, buffers);
+        let extent = Extent::new(Sector(0), volume.sectors).expect("a volume is not empty");
+        self.volumes.push(volume);
+        self.guests_due = AT_ONCE;
+        Ok((extent, is_read_only))
     }
 }
 

@@ -8,7 +8,7 @@ use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::Tag;
 use el2_hyp::volume::{Label, SECTOR_BYTES};
 use storage::requests::{BLOCK_SECTORS, Busy, Client, Requests, Sectors};
-use storage::{CHUNK_BYTES, DatasetId, DatasetInfo, Error, Lsn};
+use storage::{CHUNK_BYTES, DatasetId, DatasetInfo, Error};
 
 use super::memory::GuestBuffers;
 use crate::disk::BlockReports;
@@ -53,9 +53,7 @@ pub struct LocalVolume {
     pub announced_sectors: u64,
     /// It takes no new requests, and is dropped when it is idle.
     pub is_detached: bool,
-    /// The guest's completed writes and discards are in the log up to here.
-    pub written_at: Lsn,
-    /// The guest has had an I/O error because the disk has failed.
+    /// The guest has had an I/O error because the whole pool has failed.
     pub has_failed: bool,
     /// Marks its writes as outside any replicated stream, in case it has been a replica or becomes one.
     position: u64,
@@ -85,7 +83,6 @@ impl LocalVolume {
             sectors: u64::from(dataset.properties.blocks) * BLOCK_SECTORS,
             announced_sectors: 0,
             is_detached: false,
-            written_at: Lsn(0),
             has_failed: false,
             position: Lineage::read(&dataset.metadata().replication[Lineage::OFFSET..])
                 .outside_stamp(dataset.position),
@@ -188,7 +185,7 @@ impl LocalVolume {
                     .write(part.data),
                 Err(error) => {
                     self.report_bad_blocks(tag, offset, part.bad, reports);
-                    self.stop(tag, offset, error);
+                    self.stop(queue, tag, offset, error);
                 }
             }
             let request = &mut self.requests[tag];
@@ -201,7 +198,6 @@ impl LocalVolume {
                 continue;
             }
             if !request.has_failed && matches!(request.action, Action::Write | Action::Discard) {
-                self.written_at = queue.pool().visible();
                 let end = request.first + u64::from(request.sectors);
                 reports.written(
                     self.name.as_str(),
@@ -232,8 +228,8 @@ impl LocalVolume {
 
     /// Submits no further parts of a request, because one has failed.
     #[cold]
-    fn stop(&mut self, tag: usize, offset: u32, error: Error) {
-        self.has_failed |= error == Error::DiskFailed;
+    fn stop(&mut self, queue: &Requests, tag: usize, offset: u32, error: Error) {
+        self.has_failed |= queue.is_disk_lost() || queue.pool().health().failure == Some(error);
         let request = &mut self.requests[tag];
         match error {
             Error::Full => request.full_at = Some(request.full_at.unwrap_or(offset).min(offset)),

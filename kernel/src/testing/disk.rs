@@ -54,6 +54,8 @@ pub struct DiskState {
     /// The next request finds the queue full, as if another core emptied it just afterwards.
     pub is_full_once: bool,
     pub is_gone: bool,
+    /// The next flush is carried out, but reported as failed.
+    pub denies_flush: bool,
 }
 
 enum Request {
@@ -230,10 +232,13 @@ impl DiskState {
         let fails = self.failures > 0;
         self.failures -= usize::from(fails);
         let is_write = matches!(request, Request::Transfer(Operation::Write, ..));
-        let fails = fails || is_write && self.refuses_writes;
+        let mut fails = fails || is_write && self.refuses_writes;
         match request {
             Request::Flush if fails => self.cached.clear(),
-            Request::Flush => self.durable.extend(std::mem::take(&mut self.cached)),
+            Request::Flush => {
+                self.durable.extend(std::mem::take(&mut self.cached));
+                fails = std::mem::take(&mut self.denies_flush);
+            }
             Request::Transfer(..) if fails => {}
             Request::Transfer(operation, first, data) => {
                 let memory = data.iter().flat_map(|segment| {

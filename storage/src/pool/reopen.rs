@@ -5,11 +5,12 @@ use core::fmt;
 
 use super::Pool;
 use crate::async_io::AsyncDevice;
+use crate::catalog::DatasetId;
 use crate::error::Error;
 use crate::io::Checksum;
 use crate::label::PoolLabel;
 use crate::layout::Layout;
-use crate::record::Lsn;
+use crate::record::{Lsn, Record};
 use crate::superblock::{Expected, Superblock};
 
 /// Why a disk cannot take the place of the one that has failed.
@@ -56,6 +57,24 @@ impl Pool {
             durable: self.durable(),
             end: self.end(),
         }
+    }
+
+    /// Returns true if `volume` is the same in the `reopened` pool, and none of its last writes has failed.
+    ///
+    /// Only the operations after the durable ones can differ. The disk may lack them, may have them from a sync that
+    /// was never confirmed, or may have a tool's in their place.
+    #[must_use]
+    #[cold]
+    pub fn is_intact_in(&self, reopened: &Self, volume: DatasetId) -> bool {
+        let is_intact = |lsn| {
+            let [old, new] = [&self.log, &reopened.log].map(|log| {
+                let record = log.record(lsn);
+                (lsn < log.end.lsn && record.slot == volume.slot).then(|| (record, log.change(lsn)))
+            });
+            old == new && old.is_none_or(|(record, _)| !record.has(Record::LOST))
+        };
+        // What a tool has applied has left the log, and cannot be compared.
+        reopened.applied() <= self.durable() && (self.durable().0..self.end().0).all(is_intact)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Replaces the pool under the local volumes, and decides which of their guests may go on.
 
 use el2_hyp::volume::Label;
-use storage::{Health, Lsn, Pool};
+use storage::{DatasetId, Health, Pool};
 
 use super::RecoveryHost;
 use crate::guests::DeviceAddress;
@@ -9,11 +9,10 @@ use crate::pool::{BoardPool, OpenPool, Scrubber};
 use crate::time::AT_ONCE;
 
 /// A local volume whose pool has lost its disk. Its guest's requests are refused.
-#[derive(Clone)]
 pub struct Orphan {
     pub address: DeviceAddress,
     name: Label,
-    written_at: Lsn,
+    dataset: DatasetId,
     /// The guest has had an I/O error.
     has_failed: bool,
 }
@@ -29,7 +28,7 @@ impl OpenPool {
                     has_failed: volume.has_failed || !volume.is_idle(),
                     address: volume.address,
                     name: volume.name,
-                    written_at: volume.written_at,
+                    dataset: volume.dataset,
                 });
             }
         }
@@ -60,8 +59,6 @@ impl BoardPool {
             return false;
         }
         open.orphan_volumes();
-        // Operations beyond the durable ones may be this board's own, or a tool's while the disk was elsewhere.
-        let intact_until = Some(open.queue.pool().durable()).filter(|it| *it == pool.end());
         // A failure explains a torn sync, and a copy of metadata that was being written.
         open.seen_health = Health {
             damaged_nodes: 0,
@@ -70,29 +67,20 @@ impl BoardPool {
         (open.scrubber, open.bad_range) = (Scrubber::new(pool), None);
         open.seal_due = AT_ONCE;
         open.queue.swap_pool(pool);
+        // The lock is still held, so no request of an unharmed guest is refused between the check and the attachment.
+        let (old_pool, mut harmed) = (&*pool, core::mem::take(&mut open.orphans));
+        harmed.retain(|it| {
+            let is_intact = !it.has_failed && old_pool.is_intact_in(open.queue.pool(), it.dataset);
+            !is_intact || open.attach(it.address, it.name.as_str()).is_err()
+        });
         drop(locked);
-        self.adopt_orphans(intact_until, host);
-        true
-    }
-
-    /// Attaches the volumes whose writes are `intact_until` that LSN again, and has the other guests restarted.
-    fn adopt_orphans(&self, intact_until: Option<Lsn>, host: &dyn RecoveryHost) {
-        let mut restarted = 0_u64;
-        // An orphan stays listed until it is attached, since its guest may be making a request on another core.
-        while let Some(orphan) = self.open().and_then(|it| it.orphans.last().cloned()) {
-            let guest = orphan.address.guest;
-            let is_intact = |it: &Orphan| {
-                !it.has_failed && Some(it.written_at) <= intact_until || !host.is_running(guest)
-            };
-            let is_attached =
-                is_intact(&orphan) && self.attach(orphan.address, orphan.name.as_str()).is_ok();
-            let orphan = self.open().and_then(|mut it| it.orphans.pop());
-            if !(is_attached && orphan.as_ref().is_some_and(is_intact))
-                && restarted >> guest & 1 == 0
-            {
-                restarted |= 1 << guest;
-                host.restart_guest(guest);
+        while let Some(Orphan { address, name, .. }) = harmed.pop() {
+            // A guest that does not run remembers nothing of its volume.
+            if host.is_running(address.guest) || self.attach(address, name.as_str()).is_err() {
+                harmed.retain(|it| it.address.guest != address.guest);
+                host.restart_guest(address.guest);
             }
         }
+        true
     }
 }

@@ -53,6 +53,16 @@ impl Lab {
             .run_until(text, |it| it.boards[board].logged(text) >= count);
     }
 
+    /// One board, whose guest has a local volume.
+    fn standalone() -> Self {
+        Self::with_boards(1, &[local("data")], |_| pool())
+    }
+
+    fn reinsert_disk(&mut self) {
+        self.set(0, Fault::Gone, true);
+        self.set(0, Fault::Gone, false);
+    }
+
     fn flush(&mut self) {
         self.cluster.io(self.drive, Io::Flush).unwrap();
     }
@@ -164,6 +174,57 @@ fn a_guest_that_noticed_nothing_goes_on_unless_it_has_lost_a_write() {
         lab.expect(8, if is_flushed { 2 } else { 0 });
         lab.write(8, 3);
     }
+}
+
+#[test]
+fn an_unconfirmed_flush_restarts_only_the_guest_that_asked_for_it() {
+    let guests = [("db", "data"), ("web", "pages")].map(|it| disk_guest(it.0, &[local(it.1)]));
+    let [drive, other] = guests.each_ref().map(|it| Drive::of(it, 0));
+    let disk = || Some(pool().with_volume("pages", Kind::Thin, 1));
+    let cluster = Cluster::start_with(1, &guests, disk);
+    let mut lab = Lab { cluster, drive };
+    lab.write(0, 1);
+    lab.flush();
+    // The other guest's flush covers this write too.
+    lab.write(8, 2);
+    lab.disk(0).state().denies_flush = true;
+    assert_eq!(lab.cluster.io(other, Io::Flush), Err(IO_ERROR));
+    lab.wait_for_log(0, RECOVERED, 1);
+    assert_eq!(lab.cluster.boards[0].logged("guest web is restarted"), 1);
+    assert_eq!(lab.cluster.boards[0].logged(RESTARTED), 0);
+    lab.expect(8, 2);
+}
+
+#[test]
+fn a_failed_write_restarts_its_guest_only_if_the_disk_has_not_worked_since() {
+    for has_worked in [true, false] {
+        let mut lab = Lab::standalone();
+        lab.flush();
+        lab.cluster.run_ms(10);
+        lab.set(0, Fault::RefusesWrites, true);
+        let write = Io::Write(8, vec![2; BLOCK_BYTES]);
+        assert_eq!(lab.cluster.io(lab.drive, write), Err(IO_ERROR));
+        lab.set(0, Fault::RefusesWrites, false);
+        if has_worked {
+            lab.flush();
+            lab.reinsert_disk();
+        } else {
+            lab.disk(0).state().denies_flush = true;
+        }
+        lab.wait_for_log(0, RECOVERED, 1);
+        assert_eq!(lab.cluster.boards[0].logged(RESTARTED) == 0, has_worked);
+    }
+}
+
+#[test]
+fn a_tools_change_is_not_taken_for_the_write_whose_place_it_has() {
+    let mut lab = Lab::standalone();
+    lab.flush();
+    lab.write(8, 2);
+    lab.set(0, Fault::Gone, true);
+    let disk = lab.disk(0);
+    disk.replace_with(&disk.image().with_volume("new", Kind::Thin, 1));
+    lab.wait_for_log(0, RESTARTED, 1);
 }
 
 #[test]
