@@ -334,6 +334,11 @@ impl<D: DiskDriver> BootCard<D> {
         let Some(job) = self.job.filter(|_| !self.is_in_flight) else {
             return;
         };
+        // A hung disk may yet write the buffer to the sector of a request that has been failed.
+        if self.disk.is_lost() {
+            (self.job, self.error) = (None, Trouble::Disk);
+            return;
+        }
         let spare = self.spare().first();
         let sector_at = |offset: u32| Sector(spare.0 + u64::from(offset) / SECTOR_BYTES);
         let (operation, sector, length) = match (job, &self.image) {

@@ -4,19 +4,33 @@ use platform::disk::Failure;
 
 use super::core::Core;
 use super::parts::Platform;
+use crate::disk::BoardDisk;
 use crate::pool::RecoveryHost;
 use crate::system::AlertKind;
 use crate::warn;
 
 impl<P: Platform> Core<P> {
-    /// The driver has given the disk up, and will complete none of its requests.
+    /// Gives the disk up if it hangs, and takes the next step of its recovery.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn watch_disk(&self, disk: &'static BoardDisk<P::Disk>) {
+        let pool = self.board().pool;
+        if pool.is_disk_hung(disk) {
+            disk.lose(&"it has stopped completing requests");
+            self.on_disk_fault();
+        }
+        pool.recover(self, disk);
+    }
+
+    /// Fails all that waits for a disk which is lost. One that hangs may still carry its requests out, so their buffers
+    /// must be left alone for as long as it is lost.
     #[cold]
     #[inline(never)]
     pub(super) fn on_disk_fault(&self) {
         let board = self.board();
         board.volumes.complete_job_io(Err(Failure::Medium));
         board.upgrade.complete(Err(Failure::Medium));
-        self.lose_journal();
+        board.journal.lose_disk();
         self.lose_pool();
         board.pool.note_fault();
     }
@@ -30,10 +44,6 @@ impl<P: Platform> RecoveryHost for Core<P> {
             slot.guest.lose_disk(self);
         }
         board.replication.lose_disk();
-    }
-
-    fn lose_journal(&self) {
-        self.board().journal.lose_disk();
     }
 
     fn is_journal_lost(&self) -> bool {

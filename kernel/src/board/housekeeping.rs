@@ -128,7 +128,7 @@ impl<P: Platform> Core<P> {
         let board = self.board();
         let Some(disk) = board.disk.get() else { return };
         if board.pool.is_recovery_due() {
-            board.pool.recover(self, disk);
+            self.watch_disk(disk);
         }
         if board.pool.poll(self, disk) {
             board.volumes.poll_job();

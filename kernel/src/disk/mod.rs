@@ -5,7 +5,7 @@
 //!
 //! In reading order:
 //! - `guest`: where a guest's request enters, and goes either to the queue or to its replica group.
-//! - `queue` and `tags`: submitting requests and collecting their completions.
+//! - `queue` and `tags`: submitting requests and collecting their completions. `progress`: noticing a stuck one.
 //! - `holders`: who may use which volume. `reports`: what is done about a bad block.
 //! - `buffer`: memory for the board's own requests.
 //! - `boot`: blocking I/O before any guest runs, which loads and repairs the volume table. `pool_boot`
@@ -23,6 +23,7 @@ mod buffer;
 mod guest;
 mod holders;
 mod pool_boot;
+mod progress;
 mod queue;
 mod reports;
 mod tags;
@@ -53,6 +54,7 @@ pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
 pub(crate) use pool_boot::{fits_in_memory, grow_heap_by};
+use progress::Progress;
 pub use queue::{Completion, DiskBatch, DiskStats};
 use queue::{Counters, MAX_DEFERRED_FLUSHES};
 pub use reports::BlockReports;
@@ -126,6 +128,7 @@ pub struct BoardDisk<D> {
     /// write, and cannot wait for a free slot first.
     deferred_flushes: Mutex<heapless::Deque<Tag, MAX_DEFERRED_FLUSHES>>,
     counters: Counters,
+    progress: Progress,
 }
 
 /// Why a guest cannot use a volume.
@@ -192,6 +195,7 @@ impl<D: DiskDriver> BoardDisk<D> {
             timeout_at: AtomicTicks::new(Ticks::NEVER),
             deferred_flushes: Mutex::new(heapless::Deque::new()),
             counters: Counters::default(),
+            progress: Progress::default(),
         }
     }
 

@@ -38,7 +38,7 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// The `id` that was passed to [`Requester::tag`].
+    /// The `id` that was passed to [`Requester::tag`]. On a disk with a pool, its top bit is arbitrary.
     #[inline]
     pub fn id(&self) -> u32 {
         self.tag.0 as u32
@@ -239,12 +239,13 @@ impl<D: DiskDriver> DiskBatch<'_, D> {
         segment: Segment,
     ) -> Result<(), SubmitError> {
         self.disk.count(operation, &[segment]);
+        let tag = self.disk.progress.stamp(tag);
         submit(&mut *self.driver, tag, operation, first, &[segment])
     }
 
     /// Queues a flush.
     pub fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
-        self.driver.flush(tag)
+        self.driver.flush(self.disk.progress.stamp(tag))
     }
 }
 
@@ -272,7 +273,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         let mut driver = self.driver.lock();
         let submitted = submit(
             &mut *driver,
-            user.tag(),
+            self.progress.stamp(user.tag()),
             operation,
             first,
             &[buffer.segment(0, length)],
@@ -299,7 +300,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     fn start_flush(&self, tag: Tag) -> Result<Flush, SubmitError> {
         let mut driver = self.driver.lock();
-        let flush = driver.flush(tag)?;
+        let flush = driver.flush(self.progress.stamp(tag))?;
         self.kick(&mut driver);
         Ok(flush)
     }
@@ -344,6 +345,12 @@ impl<D: DiskDriver> BoardDisk<D> {
             let pushed = completions.push(Completion { tag, result });
             assert!(pushed.is_ok(), "the driver keeps its budget");
         });
+        match polled {
+            Ok(_) => self
+                .progress
+                .note_completions(completions.iter().map(|it| it.tag)),
+            Err(_) => self.progress.note_fault(),
+        }
         let has_more = polled.is_ok() && driver.listen().unwrap_or(false);
         let sd_error = driver.take_sd_error();
         self.timeout_at

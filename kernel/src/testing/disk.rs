@@ -47,6 +47,9 @@ pub struct DiskState {
     pub worn: std::ops::Range<u64>,
     /// Nothing completes.
     pub is_hung: bool,
+    /// While this is set, one request does not complete, and the others pass it.
+    pub holds_request: bool,
+    held: Option<(Tag, Request)>,
     /// The next commands each stall for so many microseconds, and all others wait behind them.
     pub stalls: VecDeque<u64>,
     /// When the first started command's stall ends, if it has one.
@@ -211,6 +214,11 @@ impl DiskState {
     }
 
     fn can_complete(&mut self) -> bool {
+        if !self.holds_request {
+            self.started.extend(self.held.take());
+        } else if self.held.is_none() {
+            self.held = self.started.pop_front();
+        }
         if self.started.is_empty() || self.is_hung {
             return false;
         }
@@ -277,7 +285,10 @@ impl Disk for FakeDisk {
 
     fn room(&self) -> usize {
         let state = self.state();
-        Self::QUEUE_DEPTH - state.queued.len() - state.started.len()
+        Self::QUEUE_DEPTH
+            - state.queued.len()
+            - state.started.len()
+            - usize::from(state.held.is_some())
     }
 
     unsafe fn submit(

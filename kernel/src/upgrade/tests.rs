@@ -7,11 +7,11 @@ use el2_hyp::volume::slots::BOOT_TYPE;
 use super::*;
 use crate::testing::{FakeDisk, advance_us};
 
-const DIGEST: Digest = [1; 32];
+pub const DIGEST: Digest = [1; 32];
 /// The loader's partition and the two boot partitions.
 const PARTITIONS: [u64; 3] = [100, 200, 300];
 const PARTITION_SECTORS: u64 = 100;
-const CHOICE_SECTOR: u64 = PARTITIONS[0] + 1;
+pub const CHOICE_SECTOR: u64 = PARTITIONS[0] + 1;
 /// Two chunks and a part of a third.
 const IMAGE_SECTORS: u64 = 70;
 
@@ -39,7 +39,7 @@ fn contents(sectors: u64) -> Vec<u8> {
         .collect()
 }
 
-fn sealed(sectors: u64) -> Option<SealedImage> {
+pub fn sealed(sectors: u64) -> Option<SealedImage> {
     let (key, bytes) = (FrameKey::new([7; 32], "home"), contents(sectors).leak());
     let seal = Seal {
         cluster: key.cluster,

@@ -16,7 +16,7 @@ use crate::testing::disk_program::{Drive, Io};
 use crate::testing::package::{disk_guest, replicated};
 use crate::upgrade::tests::boot_card;
 
-const SMALL_SECTORS: u64 = MIN_DISK_BYTES / 512;
+pub const SMALL_SECTORS: u64 = MIN_DISK_BYTES / 512;
 const LARGE_SECTORS: u64 = 4 * SMALL_SECTORS;
 /// Where a card's volume partition starts.
 const START: u64 = 8192;
@@ -41,7 +41,7 @@ fn want(cluster: &mut Cluster, wanted: Wanted) {
 }
 
 /// A small image of `hearth flash` that has been written to a card of `sectors`.
-fn flashed_card(choice: BootChoice, is_marked: bool, sectors: u64) -> FakeDisk {
+pub fn flashed_card(choice: BootChoice, is_marked: bool, sectors: u64) -> FakeDisk {
     let card = boot_card(choice);
     card.state().sectors = Some(START + sectors);
     let mut first = card.read(0, 1);

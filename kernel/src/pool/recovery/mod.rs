@@ -42,8 +42,6 @@ const SMALL_HEAP_BYTES: usize = 2 << 20;
 pub trait RecoveryHost {
     /// Fails the requests of the pool and of all its clients.
     fn lose_pool(&self);
-    /// Gives the journal up.
-    fn lose_journal(&self);
     /// Returns true if the journal was given up because of the disk.
     fn is_journal_lost(&self) -> bool;
     /// Tries to bring it back.
@@ -89,10 +87,9 @@ pub(super) struct Recovery {
 
 struct State {
     phase: Phase,
-    /// The disk's completions at the last check, when the next is due, and how many in a row have found it stuck.
-    completions: u64,
+    /// When the disk is checked next, and how many checks in a row have found it stuck.
     check_at: Ticks,
-    silent_checks: u64,
+    stuck_checks: u64,
     /// When the last recovery ended, and how many before it were followed by a relapse.
     recovered_at: Option<Ticks>,
     relapses: u32,
@@ -109,9 +106,8 @@ impl Recovery {
             due: AtomicTicks::new(AT_ONCE),
             state: Mutex::new(State {
                 phase: Phase::Working,
-                completions: 0,
                 check_at: AT_ONCE,
-                silent_checks: 0,
+                stuck_checks: 0,
                 recovered_at: None,
                 relapses: 0,
                 retry_us: CHECK_US,
@@ -132,17 +128,6 @@ impl Recovery {
 }
 
 impl State {
-    /// Counts checks rather than time, since a board that was stopped as a whole has not given its disk a chance.
-    fn is_hung(&mut self, disk: &BoardDisk<impl DiskDriver>) -> bool {
-        if self.check_at <= time::now() {
-            let before = core::mem::replace(&mut self.completions, disk.completions());
-            let is_stuck = before == self.completions && !disk.is_idle() && !disk.is_lost();
-            self.silent_checks = if is_stuck { self.silent_checks + 1 } else { 0 };
-            self.check_at = time::after_us(CHECK_US);
-        }
-        self.silent_checks * CHECK_US >= HANG_TIMEOUT_US
-    }
-
     /// Starts over after a failure, unless a recovery is waiting to begin anyway.
     fn note_failure(&mut self) {
         let is_recent = |at: Ticks| time::now().since(at) < time::ticks(RELAPSE_US);
@@ -186,13 +171,29 @@ impl BoardPool {
         self.recovery.due.store(AT_ONCE, Ordering::Relaxed);
     }
 
-    /// Abandons a recovery that has begun, because the driver has given the disk up again.
+    /// Returns true, once, when the disk has been stuck for [`HANG_TIMEOUT_US`]. It counts checks rather than time,
+    /// since a board that was stopped as a whole has not given its disk a chance.
+    pub(crate) fn is_disk_hung(&self, disk: &BoardDisk<impl DiskDriver>) -> bool {
+        let state = &mut *self.recovery.state.lock();
+        if time::now() < state.check_at {
+            return false;
+        }
+        state.check_at = time::after_us(CHECK_US);
+        state.stuck_checks = if disk.is_stuck() {
+            state.stuck_checks + 1
+        } else {
+            0
+        };
+        state.stuck_checks == HANG_TIMEOUT_US / CHECK_US
+    }
+
+    /// Starts the recovery over, because the disk has been lost.
     #[cold]
     pub(crate) fn note_fault(&self) {
         self.recovery.state.lock().note_failure();
     }
 
-    /// Checks the disk, or takes the next step of its recovery. Call it with no lock held, and
+    /// Notices a failure, or takes the next step of the recovery. Call it with no lock held, and
     /// [`poll`](Self::poll) afterwards.
     #[cold]
     #[inline(never)]
@@ -202,13 +203,6 @@ impl BoardPool {
         disk: &'static BoardDisk<impl DiskDriver>,
     ) {
         let state = &mut *self.recovery.state.lock();
-        if state.is_hung(disk) {
-            disk.lose(&"it has stopped completing requests");
-            host.lose_journal();
-            host.lose_pool();
-            state.silent_checks = 0;
-            state.note_failure();
-        }
         let has_pool_failed = self.open().is_some_and(|it| {
             it.queue.is_disk_lost() || it.queue.pool().health().failure.is_some()
         });

@@ -1,10 +1,17 @@
 //! Disks that fail and answer again.
 
+use cluster_proto::limits::DISK_STALL;
 use cluster_proto::service::alerts::Kind as AlertKind;
+use cluster_proto::service::sd_card::{CardStep, Trouble};
+use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeTask};
 use cluster_proto::state::types::Wanted;
+use el2_hyp::volume::slots::{BootChoice, SLOTS};
+use platform::tree::Loader;
 
 use super::*;
+use crate::board::tests::growth::{SMALL_SECTORS, flashed_card};
 use crate::disk::HANG_TIMEOUT_US;
+use crate::upgrade::tests::{CHOICE_SECTOR, DIGEST, sealed};
 
 const RECOVERED: &str = "alert DiskErrors: the disk had failed and is in use again";
 const RESTARTED: &str = "guest db is restarted";
@@ -348,4 +355,82 @@ fn a_stall_or_a_fault_during_the_recovery_fences_nobody() {
     assert_eq!(lab.cluster.boards[1].logged("no lease"), 0);
     lab.cluster.boards[0].kill();
     lab.expect(0, 1);
+}
+
+#[test]
+fn one_stuck_request_is_noticed_while_others_complete() {
+    let mut lab = Lab::standalone();
+    lab.cluster.run_ms(3_000);
+    lab.disk(0).state().holds_request = true;
+    let write = lab.drive.start(Io::Write(8, vec![2; BLOCK_BYTES]));
+    for _ in 0..HANG_TIMEOUT_US / 500_000 - 1 {
+        lab.cluster.run_ms(500);
+        lab.expect(0, 1);
+    }
+    lab.cluster.run_ms(3_000);
+    assert_eq!(write.answer(), Some(Err(IO_ERROR)));
+    lab.cluster.run_ms(3_000);
+    assert_eq!(lab.cluster.boards[0].logged(RECOVERED), 0);
+    lab.disk(0).state().holds_request = false;
+    lab.wait_for_log(0, RECOVERED, 1);
+}
+
+#[test]
+fn a_request_that_waits_behind_many_stalls_is_not_stuck() {
+    let mut lab = Lab::standalone();
+    lab.disk(0).state().stalls.extend([DISK_STALL.0; 5]);
+    for read in [(); 5].map(|()| lab.drive.start(Io::Read(0, BLOCK_BYTES))) {
+        lab.cluster.wait_for(read).unwrap();
+    }
+    assert_eq!(lab.cluster.boards[0].logged("alert Disk:"), 0);
+}
+
+/// A board without guests that has booted from an SD card with partitions.
+fn board_with_card() -> (Cluster, FakeDisk) {
+    let card = flashed_card(BootChoice::Usual(0), false, SMALL_SECTORS);
+    (Cluster::start_with(1, &[], || Some(card.clone())), card)
+}
+
+#[test]
+fn a_hung_disk_fails_a_volume_job_and_an_upgrade() {
+    let (mut cluster, card) = board_with_card();
+    let parts = cluster.boards[0].parts;
+    let loader = Loader {
+        partition: SLOTS[0].into(),
+        can_try: true,
+    };
+    parts.upgrade.initialise(parts.disk.get().unwrap(), loader);
+    let upgrade = |step| parts.upgrade.step(step, &DIGEST, || sealed(1));
+    upgrade(CardStep::Write);
+    cluster.run_ms(100);
+
+    card.state().is_hung = true;
+    let job = VolumeRequest {
+        id: 1,
+        task: VolumeTask::Make,
+        name: "new".try_into().unwrap(),
+        mib: 1,
+        others: Default::default(),
+    };
+    assert!(upgrade(CardStep::Try).busy);
+    for _ in 0..HANG_TIMEOUT_US / 1_000_000 + 2 {
+        parts.volumes.start_job(&job);
+        cluster.run_ms(1_000);
+    }
+    assert_eq!(parts.volumes.start_job(&job).trouble, VolumeError::Disk);
+    for state in [CardStep::Look, CardStep::Write].map(upgrade) {
+        assert_eq!((state.busy, state.trouble), (false, Trouble::Disk));
+    }
+
+    // The late write still has its own data, and its completion restarts nothing.
+    card.state().is_hung = false;
+    cluster.run_until_logged(0, RECOVERED);
+    assert_eq!(card.read(CHOICE_SECTOR, 1), BootChoice::Trial(0).sector());
+    assert_eq!(
+        cluster.boards[0].logged("the upgrade restarts the board"),
+        0
+    );
+    upgrade(CardStep::Write);
+    cluster.run_ms(100);
+    assert_eq!(upgrade(CardStep::Look).checked, 512);
 }
