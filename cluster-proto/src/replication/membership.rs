@@ -122,11 +122,14 @@ impl SetMembership {
 
     /// When it is to be looked at again, if nothing happens.
     pub fn deadline(&self, now: Micros) -> Micros {
-        let greeted = self.since.unwrap_or(self.began).after(self.hello_timeout());
-        if greeted > now {
-            greeted
-        } else {
+        let since = self.since.unwrap_or(self.began);
+        // An owner that has restarted waits the whole timeout for a first answer.
+        if now.since(since) >= self.timeout {
             now.after(self.timeout)
+        } else if now.since(since) >= self.hello_timeout() {
+            since.after(self.timeout)
+        } else {
+            since.after(self.hello_timeout())
         }
     }
 }

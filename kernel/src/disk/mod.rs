@@ -315,6 +315,11 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.driver.lock().reconnect()
     }
 
+    /// The size of the whole medium.
+    pub(crate) fn sectors(&self) -> u64 {
+        self.driver.lock().sectors().0
+    }
+
     /// Returns true if the driver has no request.
     pub(crate) fn is_idle(&self) -> bool {
         self.driver.lock().room() == self.depth

@@ -3,7 +3,7 @@
 use core::task::{Poll, ready};
 
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector, partition};
 use platform::disk::{Flush, Operation, SubmitError};
 use storage::{AsyncDevice, DiskError};
 
@@ -41,6 +41,29 @@ impl<D: DiskDriver> RecoveryDevice<D> {
         }
     }
 
+    /// Finds out whether a boot would look for the pool in the same place. A card that was flashed with other
+    /// partitions may still have all of the old pool, label included.
+    pub fn poll_has_partition(&mut self) -> Poll<bool> {
+        // Like the boot, this takes a disk whose first sector is unreadable for one without partitions.
+        let mut first = [0; SECTOR_BYTES as usize];
+        let _ = ready!(self.poll_read_at(Sector(0), &mut first));
+        let found = partition::find(&first, self.disk.sectors());
+        Poll::Ready(found.is_ok_and(|it| {
+            it.first() == self.partition.first() && it.sectors() >= self.partition.sectors()
+        }))
+    }
+
+    fn absolute(&self, offset: u64) -> Sector {
+        Sector(self.partition.first().0 + offset / SECTOR_BYTES)
+    }
+
+    fn poll_read_at(&mut self, first: Sector, to: &mut [u8]) -> Poll<Result<(), DiskError>> {
+        ready!(self.poll_transfer(first, to.len(), None))?;
+        let transfer = self.transfer.lock();
+        to.copy_from_slice(transfer.buffer.as_ref().ok_or(DiskError)?.read(0, to.len()));
+        Poll::Ready(Ok(()))
+    }
+
     /// Takes the result of the request in flight, or has `submit` start one.
     fn poll(
         &mut self,
@@ -68,12 +91,11 @@ impl<D: DiskDriver> RecoveryDevice<D> {
     /// Reads `length` bytes into the buffer, or writes `data` if there is any.
     fn poll_transfer(
         &mut self,
-        offset: u64,
+        first: Sector,
         length: usize,
         data: Option<&[u8]>,
     ) -> Poll<Result<(), DiskError>> {
         let disk = self.disk;
-        let first = Sector(self.partition.first().0 + offset / SECTOR_BYTES);
         self.poll(&mut |buffer| {
             let operation = data.map_or(Operation::Read, |data| {
                 buffer.bytes(length).copy_from_slice(data);
@@ -95,14 +117,11 @@ impl<D: DiskDriver> AsyncDevice for RecoveryDevice<D> {
     }
 
     fn poll_read(&mut self, offset: u64, to: &mut [u8]) -> Poll<Result<(), DiskError>> {
-        ready!(self.poll_transfer(offset, to.len(), None))?;
-        let transfer = self.transfer.lock();
-        to.copy_from_slice(transfer.buffer.as_ref().ok_or(DiskError)?.read(0, to.len()));
-        Poll::Ready(Ok(()))
+        self.poll_read_at(self.absolute(offset), to)
     }
 
     fn poll_write(&mut self, offset: u64, data: &[u8]) -> Poll<Result<(), DiskError>> {
-        self.poll_transfer(offset, data.len(), Some(data))
+        self.poll_transfer(self.absolute(offset), data.len(), Some(data))
     }
 
     fn poll_flush(&mut self) -> Poll<Result<(), DiskError>> {

@@ -9,7 +9,7 @@ mod orphans;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt::Display;
-use core::future::Future;
+use core::future::{Future, poll_fn};
 use core::pin::Pin;
 use core::sync::atomic::Ordering;
 use core::task::{Context, Poll, Waker};
@@ -68,7 +68,9 @@ unsafe impl Send for Opening {}
 
 enum Phase {
     Working,
-    /// Something has failed. The next attempt is made at that time.
+    /// The pool works, but the journal or a replica has failed. They are tried again at that time.
+    Degraded(Ticks),
+    /// The pool has failed. The next attempt to open it is made at that time.
     Waiting(Ticks),
     Opening(Opening),
     /// The disk is the same and works. The old pool still has clients.
@@ -90,9 +92,9 @@ struct State {
     /// When the disk is checked next, and how many checks in a row have found it stuck.
     check_at: Ticks,
     stuck_checks: u64,
-    /// When the last recovery ended, and how many before it were followed by a relapse.
-    recovered_at: Option<Ticks>,
-    relapses: u32,
+    /// The pool's failures are counted apart from the journal's and the replicas', which restart no local guest.
+    pool: Relapses,
+    users: Relapses,
     retry_us: u64,
     /// Why the last attempt failed.
     error: Option<ReopenError>,
@@ -108,8 +110,8 @@ impl Recovery {
                 phase: Phase::Working,
                 check_at: AT_ONCE,
                 stuck_checks: 0,
-                recovered_at: None,
-                relapses: 0,
+                pool: Relapses::NONE,
+                users: Relapses::NONE,
                 retry_us: CHECK_US,
                 error: None,
                 has_heap: false,
@@ -127,18 +129,38 @@ impl Recovery {
     }
 }
 
-impl State {
-    /// Starts over after a failure, unless a recovery is waiting to begin anyway.
-    fn note_failure(&mut self) {
+/// How often in a row something has failed soon after its recovery.
+struct Relapses {
+    count: u32,
+    recovered_at: Option<Ticks>,
+}
+
+impl Relapses {
+    const NONE: Self = Self {
+        count: 0,
+        recovered_at: None,
+    };
+
+    /// Counts a failure, and returns when to make the first attempt.
+    fn note_failure(&mut self) -> Ticks {
         let is_recent = |at: Ticks| time::now().since(at) < time::ticks(RELAPSE_US);
+        self.count = match self.recovered_at.is_some_and(is_recent) {
+            true => MAX_RELAPSES.min(self.count + 1),
+            false => 0,
+        };
+        time::after_us(CHECK_US << (2 * self.count))
+    }
+}
+
+impl State {
+    /// Starts over after the pool has failed, unless a recovery is waiting to begin anyway.
+    fn note_failure(&mut self) {
         match self.phase {
             Phase::Waiting(_) => return,
             // Nothing had recovered. The operator may just have pulled a wrong card.
             Phase::Opening(_) => return self.retry_later(),
-            Phase::Working if !self.recovered_at.is_some_and(is_recent) => self.relapses = 0,
-            _ => self.relapses = MAX_RELAPSES.min(self.relapses + 1),
+            _ => self.phase = Phase::Waiting(self.pool.note_failure()),
         }
-        self.phase = Phase::Waiting(time::after_us(CHECK_US << (2 * self.relapses)));
         (self.retry_us, self.error) = (CHECK_US, None);
     }
 
@@ -208,20 +230,22 @@ impl BoardPool {
         });
         match &mut state.phase {
             Phase::Working if disk.is_read_only() => {}
-            Phase::Working if has_pool_failed || disk.has_failed() || host.is_journal_lost() => {
+            Phase::Working | Phase::Degraded(_) | Phase::Rejoining if has_pool_failed => {
                 state.note_failure()
             }
+            Phase::Working if disk.has_failed() || host.is_journal_lost() => {
+                state.phase = Phase::Degraded(state.users.note_failure())
+            }
             Phase::Working | Phase::GivenUp => {}
-            Phase::Waiting(_)
-                if has_pool_failed && state.relapses == MAX_RELAPSES && !disk.is_lost() =>
-            {
+            Phase::Waiting(_) if state.pool.count == MAX_RELAPSES && !disk.is_lost() => {
                 refuse(host, &"it fails again after each recovery");
                 state.phase = Phase::GivenUp;
             }
-            Phase::Waiting(until) if time::now() < *until => {}
-            Phase::Waiting(_) if has_pool_failed => self.begin_opening(state, host, disk),
-            Phase::Waiting(_) => {
+            Phase::Waiting(until) | Phase::Degraded(until) if time::now() < *until => {}
+            Phase::Waiting(_) => self.begin_opening(state, host, disk),
+            Phase::Degraded(_) => {
                 host.retry_journal();
+                state.users.recovered_at = Some(time::now());
                 state.phase = Phase::Rejoining;
             }
             Phase::Opening(Opening(opening)) => {
@@ -235,6 +259,7 @@ impl BoardPool {
                         disk.note_verified();
                         host.lose_pool();
                         host.retry_journal();
+                        state.pool.recovered_at = Some(time::now());
                         state.phase = Phase::Releasing(pool);
                     }
                     Poll::Ready(Err(error)) => {
@@ -252,7 +277,6 @@ impl BoardPool {
                     state.phase = Phase::Rejoining;
                 }
             }
-            Phase::Rejoining if has_pool_failed => state.note_failure(),
             Phase::Rejoining if !host.replace_failed_replicas() || host.is_journal_recovering() => {
             }
             Phase::Rejoining => {
@@ -264,12 +288,12 @@ impl BoardPool {
                         "the disk had failed and is in use again: replace it if this recurs"
                     );
                 }
-                (state.phase, state.recovered_at) = (Phase::Working, Some(time::now()));
+                state.phase = Phase::Working;
             }
         }
         let due = match state.phase {
             Phase::Working | Phase::GivenUp => state.check_at,
-            Phase::Waiting(until) => until.min(state.check_at),
+            Phase::Waiting(until) | Phase::Degraded(until) => until.min(state.check_at),
             _ => time::after_us(STEP_US),
         };
         self.recovery.due.store(due, Ordering::Relaxed);
@@ -309,7 +333,12 @@ impl BoardPool {
             return state.retry_later();
         }
         let mut device = RecoveryDevice::new(disk, partition, transfer);
-        let opening = async move { reopening.open(&mut device).await };
+        let opening = async move {
+            match poll_fn(|_| device.poll_has_partition()).await {
+                true => reopening.open(&mut device).await,
+                false => Err(ReopenError::Missing),
+            }
+        };
         state.phase = Phase::Opening(Opening(Box::pin(opening)));
     }
 }

@@ -11,6 +11,7 @@ use platform::tree::Loader;
 use super::*;
 use crate::board::tests::growth::{SMALL_SECTORS, flashed_card};
 use crate::disk::HANG_TIMEOUT_US;
+use crate::testing::advance_us;
 use crate::upgrade::tests::{CHOICE_SECTOR, DIGEST, sealed};
 
 const RECOVERED: &str = "alert DiskErrors: the disk had failed and is in use again";
@@ -68,6 +69,19 @@ impl Lab {
     fn reinsert_disk(&mut self) {
         self.set(0, Fault::Gone, true);
         self.set(0, Fault::Gone, false);
+    }
+
+    /// Skips a pause between two recoveries. Only a standalone board has no lease to lose by that.
+    fn skip_pause(&mut self) {
+        self.cluster.run_ms(1_100);
+        advance_us(1_100_000_000);
+        self.cluster.run_ms(1_100);
+    }
+
+    fn fail_flush(&mut self) {
+        self.write(8, 2);
+        self.disk(0).state().denies_flush = true;
+        assert_eq!(self.cluster.io(self.drive, Io::Flush), Err(IO_ERROR));
     }
 
     fn flush(&mut self) {
@@ -433,4 +447,52 @@ fn a_hung_disk_fails_a_volume_job_and_an_upgrade() {
     upgrade(CardStep::Write);
     cluster.run_ms(100);
     assert_eq!(upgrade(CardStep::Look).checked, 512);
+}
+
+#[test]
+fn a_card_that_was_flashed_with_other_partitions_is_refused() {
+    let (mut cluster, card) = board_with_card();
+    card.state().is_gone = true;
+    cluster.run_ms(10);
+    let (right, wrong, mut table) = (card.image(), card.image(), card.read(0, 1));
+    // The fourth partition starts at half its former sector, so a new label does not overwrite the old one.
+    table[446 + 3 * 16 + 9] /= 2;
+    wrong.write(0, &table);
+    card.replace_with(&wrong);
+    cluster.run_until_logged(0, "since it is another disk");
+    assert!(card.equals(&wrong));
+    card.replace_with(&right);
+    cluster.run_until_logged(0, RECOVERED);
+}
+
+#[test]
+fn a_pool_stays_read_only_at_its_fifth_relapse() {
+    let mut lab = Lab::standalone();
+    let refusal = "alert Disk: the disk has failed and is not taken back, since it fails again";
+    for failures in 1..=6 {
+        lab.fail_flush();
+        lab.skip_pause();
+        let counts = [RESTARTED, refusal].map(|it| lab.cluster.boards[0].logged(it));
+        assert_eq!(counts, [failures.min(5), usize::from(failures == 6)]);
+    }
+    lab.expect(0, 1);
+    // A disk that is lost serves no reads, so it is always worth another attempt.
+    lab.reinsert_disk();
+    lab.skip_pause();
+    lab.write(8, 3);
+}
+
+#[test]
+fn failures_of_replicas_neither_delay_nor_prevent_the_pools_recovery() {
+    let mut lab = Lab::standalone();
+    let disk = lab.cluster.boards[0].parts.disk.get().unwrap();
+    for _ in 0..5 {
+        disk.note_failure();
+        lab.skip_pause();
+        assert!(!disk.has_failed());
+    }
+    disk.note_failure();
+    lab.cluster.run_ms(1_100);
+    lab.fail_flush();
+    lab.wait_for_log(0, RESTARTED, 1);
 }

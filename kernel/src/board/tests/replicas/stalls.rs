@@ -1,9 +1,11 @@
 //! Disks that stall for up to [`DISK_STALL`]. That must delay the guest, and do nothing else.
 
 use cluster_proto::limits::{DISK_STALL, DISK_TIMEOUT, STALLS_IN_A_ROW};
-use cluster_proto::state::types::Wanted;
+use cluster_proto::manifest::Name;
+use cluster_proto::state::types::{ReplicaRules, Wanted};
 
 use super::*;
+use crate::net::datagram::BULK_PORT;
 use crate::testing::disk_program::Ticket;
 use crate::time::now_micros;
 
@@ -219,5 +221,34 @@ fn a_follower_is_kept_through_stalls_in_a_row_but_not_for_ever() {
         lab.cluster.wait_for(flush).unwrap();
         assert!(now_micros().since(began).0 < waited + slack);
         assert_eq!(lab.members(), members);
+    }
+}
+
+#[test]
+fn only_a_restarted_owner_waits_a_long_replica_timeout_for_a_first_answer() {
+    let rules = ReplicaRules {
+        patience_s: 13,
+        ..ReplicaRules::DEFAULT
+    };
+    for (has_restarted, limit) in [(false, DISK_TIMEOUT), (true, rules.timeout())] {
+        let volume = Name::new("data").unwrap();
+        let mut lab = Lab::boot(&[Backing::Replicated { volume, rules }], |_| pool());
+        lab.wait_for_members(&[0, 1]);
+        let want = |wanted| Operation::Want { guest: DB, wanted };
+        lab.cluster.execute(want(Wanted::Stopped));
+        lab.cluster.run_ms(500);
+        // The members stay in the cluster, but their streams do not get through.
+        let is_stream = |frame: &[u8]| frame.get(36..38) == Some(&BULK_PORT.to_be_bytes());
+        lab.cluster.drops = Box::new(move |hop| is_stream(hop.frame));
+        if has_restarted {
+            (0..2).for_each(|board| lab.cluster.reboot(board));
+            lab.cluster.run_ms(2_000);
+        }
+        lab.cluster.execute(want(Wanted::Running));
+        let began = now_micros();
+        lab.write(8, 2);
+        let waited = now_micros().since(began);
+        assert!(waited.0.abs_diff(limit.0) < 1_000_000, "{waited:?}");
+        assert_eq!(lab.members(), 1);
     }
 }
