@@ -361,6 +361,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
         unacked.any(|chunk| chunk.is_lost(now, timeout) && !is_answered(chunk))
     }
 
+    /// Has [`next_lost`](Self::next_lost) return a request for an ack.
+    pub(super) fn request_ack(&mut self) {
+        self.wants_ack = true;
+    }
+
     /// The next chunk whose [frames](Self::frames) the caller has to send again: a lost one, or an acknowledged one as
     /// a request for an ack.
     pub fn next_lost(&mut self, now: Micros) -> Option<u32> {

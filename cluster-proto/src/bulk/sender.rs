@@ -154,6 +154,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Sender<R> {
             .then(|| self.sent_at.after(ACK_REQUEST_INTERVAL))
     }
 
+    /// Returns true if an accepted stream has sent nothing for `interval`. The next [poll](Self::poll) then asks for an
+    /// ack, which shows the receiver that the sender is alive.
+    pub fn keep_alive(&mut self, now: Micros, interval: Span) -> bool {
+        let is_due = self.is_accepted() && now.since(self.sent_at) >= interval;
+        if is_due {
+            self.window.request_ack();
+        }
+        is_due
+    }
+
     /// Declares that the source has ended. From now on, polling asks for the receiver's final [status](Self::status).
     pub fn finish(&mut self) {
         self.is_finished = true;

@@ -32,6 +32,8 @@ use crate::{info, warn};
 
 /// How often the lease and the destination's timeout are checked while nothing can be sent.
 const CHECK_INTERVAL: Span = Span::millis(20);
+/// The longest silence of a save that waits for a disk. Released tools give up after ten seconds.
+const KEEPALIVE_INTERVAL: Span = Span::millis(500);
 /// How often a save checks whether its snapshot has been taken.
 const SNAPSHOT_POLL_US: u64 = 200;
 /// The fewest round trips of a handover: to propose it, to commit it, and to inform the destination.
@@ -228,6 +230,11 @@ impl Departure {
         // A round's duration decides whether to pause the guest, so it ends only when all of it is acknowledged.
         if !self.unsent.is_empty()
             || self.precopy.record.is_round_over() && !self.stream.sender.is_all_acked()
+            || self.target == Target::File
+                && self
+                    .stream
+                    .sender
+                    .keep_alive(time::now_micros(), KEEPALIVE_INTERVAL)
         {
             return Ok(self.transmit(host));
         }
@@ -238,7 +245,9 @@ impl Departure {
             }
             Phase::AwaitingSnapshot => return Ok(Poll::Until(time::after_us(SNAPSHOT_POLL_US))),
             Phase::SendingSummary => self.finish_stream(),
-            Phase::Postponed(until) if time::now() < until => return Ok(Poll::Until(until)),
+            Phase::Postponed(until) if time::now() < until => {
+                return Ok(Poll::Until(until.min(time::after_us(CHECK_INTERVAL.0))));
+            }
             Phase::Postponed(_) => {
                 self.precopy.record.resume_rounds(guest);
                 self.phase = Phase::Sending;

@@ -6,7 +6,7 @@ use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamId, StreamKey, StreamSec
 use cluster_proto::bulk::{
     Chunk, MAX_RING, Receiver, ReceiverStatus, Refusal, SaveSummary, Sender,
 };
-use cluster_proto::ids::{BoardId, Epoch, Era, MigrationId};
+use cluster_proto::ids::{BoardId, Epoch, Era, MigrationId, Span};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Operation, Protection, Wanted};
@@ -25,6 +25,8 @@ const OWNER: BoardId = BoardId(0);
 const OTHER: BoardId = BoardId(1);
 /// How long a transfer may take, in virtual time.
 const TIMEOUT_MS: u32 = 10_000;
+/// How long a board may be silent during a save, whatever it waits for.
+const MAX_SILENCE: Span = Span::millis(750);
 
 fn stream_key(epoch: Epoch, id: MigrationId) -> StreamKey {
     let key = FrameKey::new(package::KEY, package::CLUSTER);
@@ -111,6 +113,7 @@ pub fn save(cluster: &mut Cluster) -> Vec<Vec<u8>> {
         exchange(cluster, &key, |body| {
             receiver.on_frame(now_micros(), body, &mut sink).unwrap()
         });
+        assert!(!receiver.is_silent(now_micros(), MAX_SILENCE));
         let sections = sections(&file).inspect(|_| receiver.set_status(ReceiverStatus::Whole));
         receiver.poll(now_micros(), &mut transport(cluster, &key, OWNER));
         sections

@@ -222,3 +222,26 @@ fn a_save_takes_snapshots_that_read_as_one_volume() {
     tool.order(VolumeTask::Remove, &["saving"], 0);
     assert_eq!(tool.catalog(0), "a b");
 }
+
+#[test]
+fn a_save_does_not_fall_silent_while_the_disk_stalls() {
+    let guest = disk_guest("db", &[local("a")]);
+    let drive = Drive::of(&guest, 0);
+    let mut tool = Tool::start(&[guest], || {
+        Some(FakeDisk::with_pool().with_volume("a", Kind::Thin, 1))
+    });
+    let request = VolumeRequest {
+        id: MigrationId::of_file(1).0,
+        ..tool.request(VolumeTask::CopyWhenSaved, &["saving", "a"], 0)
+    };
+    tool.volumes().start_job(&request);
+    tool.lab.run_ms(100);
+    let disk = tool.lab.boards[0].disk.clone().unwrap();
+    // This outlasts the first pause, so the save waits with the guest paused and then with it running.
+    disk.state().stalls.push_back(1_200_000);
+    drive.start(Io::Write(0, vec![1; 4096]));
+    tool.lab.run_ms(5);
+    save(&mut tool.lab);
+    assert_eq!(tool.repeat(&request), VolumeError::None);
+    assert_eq!(tool.read("saving"), "0=1");
+}
