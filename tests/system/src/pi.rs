@@ -19,6 +19,8 @@ const ASIDE: [u64; 2] = [0x4000_0000, 0x20_0000];
 /// Registers and interrupts: shared ones by their numbers, told by an edge (1) or a level (4).
 const GENET: ([u64; 2], [u32; 3]) = ([0x4010_0000, 0x1_0000], [0, 200, 1]);
 const CARD_HOST: ([u64; 2], [u32; 3]) = ([0x1000_0000, 0x100], [0, 4, 4]);
+/// Where `virt` puts its first virtio device.
+const VIRTIO: ([u64; 2], [u32; 3]) = ([0xa00_3e00, 0x200], [0, 47, 1]);
 const GIC: u32 = 1;
 const PHY: u32 = 2;
 
@@ -47,8 +49,29 @@ impl Device {
 /// # Panics
 /// If the tree cannot be written.
 pub fn arguments(name: &str, device: Device, gic: u8) -> Vec<String> {
+    arguments_with(name, &tree(device, gic, false).expect("a device tree"))
+}
+
+/// The same for a lab's board with a GICv3 and an SD card, whose drive is called `card`. One core is enough. Its random
+/// seed is the same at each boot, so it must not be restarted.
+///
+/// # Panics
+/// If the tree cannot be written.
+pub fn lab_arguments(name: &str, card: &str) -> Vec<String> {
+    let tree = tree(Device::CardHost, 3, true).expect("a device tree");
+    let drive = format!(
+        "if=none,id=card,format=raw,file={}",
+        card.replace(',', ",,")
+    );
+    let devices = "-device sdhci-pci,sd-spec-version=3 -device sd-card,drive=card -drive";
+    let mut arguments = arguments_with(name, &tree);
+    arguments.extend(devices.split(' ').map(String::from).chain([drive]));
+    arguments
+}
+
+fn arguments_with(name: &str, tree: &[u8]) -> Vec<String> {
     let file = paths::results().join(name).with_extension("dtb");
-    fs::write(&file, tree(device, gic).expect("a device tree")).expect("the device tree written");
+    fs::write(&file, tree).expect("the device tree written");
     let show = |path: &Path| path.display().to_string();
     let image = format!(
         "loader,addr={IMAGE:#x},force-raw=on,file={}",
@@ -68,7 +91,7 @@ pub fn arguments(name: &str, device: Device, gic: u8) -> Vec<String> {
 }
 
 /// `virt` with one core. QEMU adds its memory, the initrd, and how firmware is called.
-fn tree(device: Device, gic: u8) -> Result<Vec<u8>, Error> {
+fn tree(device: Device, gic: u8, is_in_lab: bool) -> Result<Vec<u8>, Error> {
     let mut fdt = FdtWriter::new()?;
     let root = fdt.begin_node("")?;
     fdt.property_u32("#address-cells", 2)?;
@@ -76,6 +99,9 @@ fn tree(device: Device, gic: u8) -> Result<Vec<u8>, Error> {
     fdt.property_u32("interrupt-parent", GIC)?;
     fdt.property_string("model", "virt with a Raspberry Pi's devices")?;
     node(&mut fdt, "chosen", |fdt| {
+        if is_in_lab {
+            fdt.property_array_u64("rng-seed", &[crate::seed(), 1, 2, 3])?;
+        }
         fdt.property_string("stdout-path", "/pl011@9000000")
     })?;
     node(&mut fdt, "reserved-memory", |fdt| {
@@ -141,6 +167,17 @@ fn tree(device: Device, gic: u8) -> Result<Vec<u8>, Error> {
                 |_| Ok(()),
             )?;
         }
+    }
+    if is_in_lab {
+        let (registers, interrupt) = VIRTIO;
+        leaf(
+            &mut fdt,
+            "virtio_mmio@a003e00",
+            "virtio,mmio",
+            &registers,
+            &interrupt,
+            |fdt| fdt.property_null("dma-coherent"),
+        )?;
     }
     fdt.end_node(root)?;
     fdt.finish()

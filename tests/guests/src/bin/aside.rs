@@ -10,7 +10,7 @@
 //! asked for frames it sends them, never more than a window ahead; asked for none it answers.
 //!
 //! A controller of SD cards on the PCI bus is given its registers at [`CARD_REGISTERS`], where the same tree can name
-//! it.
+//! it. That needs no second core.
 #![no_std]
 #![no_main]
 
@@ -38,6 +38,9 @@ global_asm!(
     ".ascii \"ARM\\x64\"",
     ".long 0",
     "1: mov x19, x0",
+    "adrp x0, {stack}",
+    "add sp, x0, #4096",
+    "bl {place_card_host}",
     "ldr x0, =0xc4000003", // PSCI CPU_ON
     "mov x1, #1",
     "adr x2, 2f",
@@ -55,6 +58,7 @@ global_asm!(
     ".ltorg",
     image = const IMAGE,
     stack = sym STACK,
+    place_card_host = sym place_card_host,
     main = sym run,
 );
 
@@ -129,7 +133,6 @@ struct Wire {
 }
 
 extern "C" fn run() -> ! {
-    place_card_host();
     write(REGISTERS + register::REVISION, 6 << 24);
     for at in register::STOPPED {
         write(REGISTERS + at, 1);
@@ -155,7 +158,7 @@ extern "C" fn run() -> ! {
 }
 
 /// Gives the first controller of SD cards its registers, and access to memory.
-fn place_card_host() {
+extern "C" fn place_card_host() {
     const CLASS: u32 = 0x0805;
     for device in 0..32 {
         let at = CONFIGURATION + (device << 15);

@@ -1,6 +1,7 @@
 //! Disks, local volumes and replicated volumes.
 
 mod backup;
+mod disk_recovery;
 mod io_card;
 mod io_volume;
 mod limits;
