@@ -73,6 +73,10 @@ impl<P: Platform> Core<P> {
                 self.rearm();
                 self.rest(&Meter::new());
                 self.take_interrupt();
+                // The lowest interrupt ID wins, so a timer or disk that is pending in every pass would starve the NIC.
+                while regs::interrupt_waits() {
+                    self.take_interrupt();
+                }
             }
         }
     }

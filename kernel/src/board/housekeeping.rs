@@ -3,6 +3,7 @@
 //! An interrupt handler only marks its part as due. The work is done here, with no lock held, so a part may call any
 //! other.
 
+use el2_hyp::arch::regs;
 use el2_hyp::device::virtio::block::disk::Tag;
 
 use super::core::Core;
@@ -85,10 +86,14 @@ impl<P: Platform> Core<P> {
             board.upgrade.poll();
         }
         if board.member.has_joined() {
-            if board.member.is_due(self)
-                && let Some(halt) = board.member.poll(self)
-            {
-                self.halt(halt);
+            if board.member.is_due(self) {
+                // A vCPU's exit takes only one interrupt. The lease must not depend on the NIC's getting its turn.
+                if regs::interrupt_waits() && board.member.next_due() <= now {
+                    net.interrupt();
+                }
+                if let Some(halt) = board.member.poll(self) {
+                    self.halt(halt);
+                }
             }
         } else if board.standalone.is_due(self) {
             board.standalone.poll(self);
