@@ -12,13 +12,15 @@ use system::writer::Writer;
 use system::{Cluster, Package, paths, pi, saw, seed};
 
 const NAME: &str = "disk_recovery";
+/// QEMU's SD card stops its board's core while it moves data, which a real one does not.
+const FAILOVER_TIMEOUT_MS: u16 = 2_000;
 const LOST: &str = "the disk is not used any more";
 const RECOVERED: &str = "the disk had failed and is in use again";
 
 /// The guest's volume is on alpha's virtio disk and on beta's SD card. Gamma has no disk.
 fn start(monitor: &Monitor) -> Writer {
     let package = Package::of([Writer::guest().volume_on_two("data").named(GUEST)]);
-    let cluster = Cluster::new(NAME, &package.on(&BOARDS));
+    let cluster = Cluster::new(NAME, &package.on(&BOARDS).patient(FAILOVER_TIMEOUT_MS));
     cluster.gets_disk("alpha", Disks::holding(128, Format::Pool));
     let card = cluster.disk("beta").image();
     // There may be none yet.
@@ -79,6 +81,8 @@ fn a_pulled_sd_card_is_taken_back_and_no_flushed_write_is_lost() {
     // The guest does not notice the loss of a follower's card. After the resync that card alone has all its files.
     writer.bears(pull);
     writer.bears(insert);
+    let log = cluster.log("beta");
+    assert!(!log.contains("has no lease"), "{log}");
     let first = writer.outlives(|it| _ = it.loses_power(&["alpha"], seed()));
     cluster.good(&["lab", "restart", "alpha"]);
     writer.settles();
