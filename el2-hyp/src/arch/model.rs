@@ -90,7 +90,6 @@ impl Core {
     fn new() -> Self {
         let own = [
             ("S3_4_C12_C11_1", VTR),
-            ("cntfrq_el0", HERTZ),
             // A Cortex-A72's, as far as anybody looks.
             ("midr_el1", 0x410f_d083),
             ("ctr_el0", 0x8444_c004),
@@ -120,7 +119,6 @@ impl Core {
 
     fn read(&self, name: &str) -> u64 {
         match name {
-            "cntpct_el0" => now(),
             "cntv_ctl_el0" => {
                 let control = self.get(name);
                 let count = now().wrapping_sub(self.get("cntvoff_el2"));
@@ -176,15 +174,17 @@ impl Core {
     }
 
     fn execute(&mut self, instruction: &str, operand: u64) {
-        match instruction.split(' ').next() {
-            Some("dsb") => (self.walking, self.unfinished) = (false, false),
-            Some("isb") => {}
-            Some("tlbi" | "dc" | "ic") => {
+        // This runs for every cache line and every reading of the clock, so it avoids a search for the first word.
+        match instruction.as_bytes() {
+            [b'd', b's', b'b', b' ', ..] => (self.walking, self.unfinished) = (false, false),
+            b"isb" => {}
+            [b'd' | b'i', b'c', b' ', ..] => self.unfinished = true,
+            [b't', b'l', b'b', b'i', b' ', ..] => {
                 self.unfinished = true;
                 self.forgotten += usize::from(instruction == "tlbi vmalle1");
             }
             // Guests' own translation leads from each address to itself.
-            Some("at") => {
+            [b'a', b't', b' ', ..] => {
                 self.registers.insert("par_el1", operand & !0xfff);
             }
             _ => panic!("nobody has said what `{instruction}` does"),
@@ -320,7 +320,11 @@ pub fn fp<R>(body: impl FnOnce(&mut FpRegisters) -> R) -> R {
 /// # Safety
 /// None is needed: the real one needs an argument.
 pub unsafe fn read(name: &str) -> u64 {
-    with(|core| core.read(name))
+    match name.as_bytes() {
+        b"cntpct_el0" => now(),
+        b"cntfrq_el0" => HERTZ,
+        _ => with(|core| core.read(name)),
+    }
 }
 
 /// As [`read`].
