@@ -54,8 +54,8 @@ impl GicV2 {
     }
 
     pub(super) fn initialise_core(&self, core: usize) -> Result<(), GicError> {
-        // The banked target registers read as this core's own bit.
-        self.targets[core].store(self.gicd.read(ITARGETSR) as u8, Ordering::Relaxed);
+        // The banked target registers read as this core's own bit, or as zero if there is only one core.
+        self.targets[core].store((self.gicd.read(ITARGETSR) as u8).max(1), Ordering::Relaxed);
         // The groups stay what they are: beside a secure side interrupts of ours are in group 1 and we cannot change
         // it, without one they are in group 0, and bit 0 of each control register turns on whichever is ours.
         self.gicd.write(ICENABLER, 0xffff_0000);
