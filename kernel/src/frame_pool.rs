@@ -21,6 +21,8 @@ pub struct FramePool {
     allocator: Mutex<FrameAllocator<ORDERS>>,
     free: AtomicUsize,
     total: AtomicUsize,
+    /// From the lowest address to the highest, with any holes.
+    addresses: Mutex<Option<Range<u64>>>,
     /// Completed by the first successful `memory::grow_heap_once`.
     pub(crate) heap_doubled: Once,
 }
@@ -32,6 +34,7 @@ impl FramePool {
             allocator: Mutex::new(FrameAllocator::new()),
             free: AtomicUsize::new(0),
             total: AtomicUsize::new(0),
+            addresses: Mutex::new(None),
             heap_doubled: Once::new(),
         }
     }
@@ -45,6 +48,13 @@ impl FramePool {
         self.allocator.lock().add_frame(first, end);
         self.free.fetch_add(end - first, Ordering::Relaxed);
         self.total.fetch_add(end - first, Ordering::Relaxed);
+        let mut addresses = self.addresses.lock();
+        let all = addresses.get_or_insert(range.clone());
+        *all = all.start.min(range.start)..all.end.max(range.end);
+    }
+
+    pub(crate) fn addresses(&self) -> Range<u64> {
+        self.addresses.lock().clone().unwrap_or_default()
     }
 
     pub(crate) fn free_frames(&self) -> usize {
@@ -62,6 +72,15 @@ impl FramePool {
         let frame = allocator.alloc_aligned(layout)?;
         self.free.fetch_sub(pages, Ordering::Relaxed);
         Some(Pa(frame as u64 * PAGE_SIZE))
+    }
+
+    /// Returns `None` unless all the frames are free, and aligned to their size.
+    pub(crate) fn allocate_at(&self, start: Pa, pages: usize) -> Option<Pa> {
+        assert!(pages.is_power_of_two() && start.0.is_multiple_of(PAGE_SIZE));
+        let mut allocator = self.allocator.lock();
+        allocator.alloc_at((start.0 / PAGE_SIZE) as usize, pages)?;
+        self.free.fetch_sub(pages, Ordering::Relaxed);
+        Some(start)
     }
 
     pub(crate) fn free(&self, start: Pa, pages: usize) {

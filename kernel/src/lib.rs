@@ -18,7 +18,7 @@
 //! | diagnostics, on top of those | [`screen`] |
 //! | the guests' lifecycle | [`guests`] |
 //! | I/O | [`net`], [`disk`], [`pool`], [`journal`], [`upgrade`], [`replication`], [`volumes`], [`image_archive`] |
-//! | the log on the SD card | [`log_file`] |
+//! | diagnostics with I/O | [`log_file`], [`self_test`] |
 //! | copying running guests | [`stream`], [`migration`], [`protection`], [`tasks`] |
 //! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
 //! | the core loop and all wiring | [`board`] |
@@ -60,6 +60,7 @@ pub mod replication;
 pub mod restart;
 pub mod run_queue;
 pub mod screen;
+pub mod self_test;
 pub mod standalone;
 pub mod stream;
 pub mod system;

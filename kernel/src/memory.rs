@@ -3,6 +3,7 @@
 //! Frames are identity mapped, and are not cleared when they are allocated.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use el2_hyp::addr::{BLOCK_2M, PAGE_SIZE, Pa};
 
@@ -28,6 +29,11 @@ pub fn free_mib() -> usize {
 /// The number of frames, allocated or not.
 pub fn total_frames() -> usize {
     hearth_frames().total_frames()
+}
+
+/// The range in which all frames lie. It may have holes.
+pub(crate) fn addresses() -> Range<u64> {
+    hearth_frames().addresses()
 }
 
 /// Allocates a run of frames that is aligned to its own size. `pages` must be a power of two.
@@ -87,6 +93,11 @@ impl<const PAGES: usize> Owned<PAGES> {
         (free_frames() >= PAGES + RESERVED_FRAMES)
             .then(|| allocate(PAGES))?
             .map(Self)
+    }
+
+    /// Takes the frames at `start`, if they are free.
+    pub(crate) fn at(start: Pa) -> Option<Self> {
+        hearth_frames().allocate_at(start, PAGES).map(Self)
     }
 }
 

@@ -20,6 +20,7 @@ use crate::service::checkpoints::BoardCheckpoints;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::damage::{DamageLog, DamagePage};
 use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
+use crate::service::diagnostics;
 use crate::service::fetch::Store;
 use crate::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use crate::service::guest_health::GuestHealthList;
@@ -117,6 +118,14 @@ pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B
     fn alert(&self, _index: u8) -> Option<Alert> {
         None
     }
+
+    /// Answers a tool's request for diagnostics; `None` for a witness.
+    fn diagnose(&mut self, _: &diagnostics::Request) -> Option<diagnostics::Reply> {
+        None
+    }
+
+    /// Reports that a peer has returned a frame of [`Agent::send_echo`].
+    fn note_echo(&mut self, _peer: BoardId, _token: u64) {}
 
     /// Takes one step of an upgrade on the board's SD card, with a sealed image, and returns the upgrade's state.
     fn card(&mut self, _: CardStep, _: &Digest, _: &Seal) -> CardState {

@@ -63,6 +63,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::Job { .. }
                 | ServiceMessage::CancelJob { .. }),
             ) => self.on_disk_request(from, &request, host),
+            Ok(
+                message @ (ServiceMessage::Diagnose { .. }
+                | ServiceMessage::AskEcho { .. }
+                | ServiceMessage::Echo { .. }),
+            ) => self.on_diagnostic_message(from, &message, host),
             Ok(ServiceMessage::Follow { guest }) => {
                 let progress = host.progress(guest);
                 self.send_message(from, &ServiceMessage::Goes { guest, progress }, host);
@@ -250,6 +255,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::InputAck { .. }
                 | ServiceMessage::Log { .. }
                 | ServiceMessage::Alert { .. }
+                | ServiceMessage::Diagnosis { .. }
                 | ServiceMessage::Goes { .. }
                 | ServiceMessage::Geared { .. }
                 | ServiceMessage::Counted { .. }

@@ -15,6 +15,7 @@
 mod balancing;
 pub mod clock;
 mod console;
+mod diagnostics;
 mod disk;
 mod effects;
 mod encryption;

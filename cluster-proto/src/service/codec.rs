@@ -394,6 +394,25 @@ impl<'a> ServiceMessage<'a> {
                 120u8.put(to)?;
                 package.put(to)
             }
+            Self::Diagnose { request } => {
+                121u8.put(to)?;
+                to.put(request)
+            }
+            Self::Diagnosis { incarnation, reply } => {
+                122u8.put(to)?;
+                incarnation.put(to)?;
+                to.put(reply)
+            }
+            Self::AskEcho { token, padding } => {
+                123u8.put(to)?;
+                token.put(to)?;
+                to.put(padding)
+            }
+            Self::Echo { token, padding } => {
+                124u8.put(to)?;
+                token.put(to)?;
+                to.put(padding)
+            }
             Self::AskGuestHealth {} => 87u8.put(to),
             Self::GuestHealth { guests } => {
                 88u8.put(to)?;
@@ -674,6 +693,21 @@ impl<'a> ServiceMessage<'a> {
             },
             120 => Self::Repacked {
                 package: Wire::get(from)?,
+            },
+            121 => Self::Diagnose {
+                request: from.rest(),
+            },
+            122 => Self::Diagnosis {
+                incarnation: Wire::get(from)?,
+                reply: from.rest(),
+            },
+            123 => Self::AskEcho {
+                token: Wire::get(from)?,
+                padding: limited(from, PIECE)?,
+            },
+            124 => Self::Echo {
+                token: Wire::get(from)?,
+                padding: limited(from, PIECE)?,
             },
             87 => Self::AskGuestHealth {},
             88 => Self::GuestHealth {

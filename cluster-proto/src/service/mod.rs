@@ -13,6 +13,7 @@
 //! - Disks: [`volumes`], their [`contents`], a pool's [`datasets`] and [`jobs`], and [`damage`]. Imports and exports
 //!   travel in a [`volume_stream`].
 //! - Boards: [`load`], [`health`], [`alerts`], the [`time`] of day, and upgrades of the [`sd_card`] under a [`seal`].
+//!   Their self-test is among the [`diagnostics`].
 
 pub mod alerts;
 pub mod balancing;
@@ -21,6 +22,7 @@ mod codec;
 pub mod contents;
 pub mod damage;
 pub mod datasets;
+pub mod diagnostics;
 pub mod fetch;
 pub mod guest_agent;
 pub mod guest_health;
@@ -613,6 +615,32 @@ pub enum ServiceMessage<'a> {
     Repacked {
         /// The new package.
         package: PackageOutline,
+    },
+    /// From a tool: a request for [`diagnostics`]. Known since version 8, as all that follow.
+    Diagnose {
+        /// A [`Request`](diagnostics::Request), encoded.
+        request: &'a [u8],
+    },
+    /// Answers [`Diagnose`](Self::Diagnose).
+    Diagnosis {
+        /// The boot of the board that answers.
+        incarnation: Incarnation,
+        /// A [`Reply`](diagnostics::Reply), encoded; nothing if the board does not know the request.
+        reply: &'a [u8],
+    },
+    /// From a board that tests its link to this one.
+    AskEcho {
+        /// Any number.
+        token: u64,
+        /// Up to [`PIECE`] bytes.
+        padding: &'a [u8],
+    },
+    /// Answers [`AskEcho`](Self::AskEcho).
+    Echo {
+        /// As in the request.
+        token: u64,
+        /// As in the request.
+        padding: &'a [u8],
     },
 }
 

@@ -139,6 +139,19 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
                 voters: crate::ids::BoardSet(1),
             }
         },
+        ServiceMessage::Diagnose { request: &[0] },
+        ServiceMessage::Diagnosis {
+            incarnation: crate::ids::Incarnation(3),
+            reply: &[1]
+        },
+        ServiceMessage::AskEcho {
+            token: 5,
+            padding: &[7; PIECE]
+        },
+        ServiceMessage::Echo {
+            token: 5,
+            padding: &[7; PIECE]
+        },
         ServiceMessage::AskGuestHealth {},
         ServiceMessage::GuestHealth { guests: &[0, 0] },
         ServiceMessage::AskGuestAgent { guest, request },

@@ -21,7 +21,7 @@ use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, InstructionCount};
 use crate::{
     board, console, disk, fault, health, led, memory, net, power, random, restart, screen, smp,
-    spectre, wall_clock,
+    spectre, test_guest, wall_clock,
 };
 
 /// QEMU's GICv2 does not resample its input lines when a guest deactivates a physical interrupt through a list
@@ -91,6 +91,9 @@ impl PhysicalCore {
             smp::halt();
         }
         self.instructions.update_if_requested();
+        if BOARD.member.core_probe.is_active() {
+            BOARD.member.core_probe.note_kick(self.core);
+        }
     }
 
     /// Handles EL2's timer or a device. No other interrupt is enabled.
@@ -99,6 +102,9 @@ impl PhysicalCore {
             timer::arm_el2(None);
             // The hardware's 32-bit count must not wrap around unnoticed.
             self.instructions.update();
+            if BOARD.member.core_probe.is_active() {
+                BOARD.member.core_probe.note_timer(self.core);
+            }
             self.check_timer(rearm);
             self.state.request_reschedule();
         } else if Some(intid) == self.console_interrupt() {
@@ -335,5 +341,13 @@ impl BoardInfo for PhysicalCore {
 
     fn instructions(&self) -> Option<u32> {
         monitor::el2_instructions()
+    }
+
+    fn device_tree(&self) -> &[u8] {
+        random::tree_without_seeds()
+    }
+
+    fn test_guest(&self) -> &'static [u8] {
+        &test_guest::TEST_GUEST
     }
 }

@@ -7,7 +7,7 @@
 //! - [`power`], [`health`], [`led`], [`random`], [`wall_clock`]: the small devices.
 //! - [`board`]: the remaining statics. [`system`], [`hardware`]: the library's traits.
 //! - [`screen`]: the monitor. [`fault`]: the crash report. [`restart`]: what outlives a reset.
-//! - [`libcalls`]: `memcpy` and its relatives.
+//! - [`libcalls`]: `memcpy` and its relatives. [`test_guest`]: what the self-test boots.
 #![no_std]
 #![no_main]
 
@@ -37,6 +37,7 @@ mod screen;
 mod smp;
 mod spectre;
 mod system;
+mod test_guest;
 mod wall_clock;
 
 use alloc::boxed::Box;

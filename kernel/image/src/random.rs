@@ -13,12 +13,14 @@ use el2_hyp::arch::{maintenance, timer};
 use el2_hyp::lock::Mutex;
 use kernel::{info, warn};
 use platform::tree::{ReservedKind, RngSeed, Tree};
+use spin::Once;
 
 use crate::memory;
 
 /// Whether the board had any source of random numbers.
 static IS_RANDOM: AtomicBool = AtomicBool::new(false);
 static GENERATOR: Mutex<Option<ChaCha20Rng>> = Mutex::new(None);
+static TREE_WITHOUT_SEEDS: Once<&[u8]> = Once::new();
 
 /// Seeds the generator, and erases the seeds from the device tree.
 pub fn initialise(tree: &Tree) {
@@ -55,10 +57,16 @@ fn erase_seeds(tree: &Tree) -> Option<()> {
     let bytes = unsafe {
         core::slice::from_raw_parts_mut(region.base() as *mut u8, region.size() as usize)
     };
-    platform::tree::erase_seeds(bytes).ok()?;
+    let bytes = platform::tree::erase_seeds(bytes).ok()?;
     // RAM outlasts a warm reset, and the cache does not.
     maintenance::clean_to_coherency(bytes.as_ptr(), bytes.len());
+    TREE_WITHOUT_SEEDS.call_once(|| bytes);
     Some(())
+}
+
+/// The flattened device tree, or nothing if its seeds could not be erased.
+pub fn tree_without_seeds() -> &'static [u8] {
+    TREE_WITHOUT_SEEDS.get().copied().unwrap_or_default()
 }
 
 /// Whether the numbers are random at all, and not made from the board's clock alone.

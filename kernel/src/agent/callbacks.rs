@@ -18,6 +18,7 @@ use cluster_proto::service::checkpoints::BoardCheckpoints;
 use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport, PoolReport};
+use cluster_proto::service::diagnostics;
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use cluster_proto::service::guest_health::GuestHealthList;
@@ -508,6 +509,14 @@ impl<H: MemberHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
 
     fn alert(&self, index: u8) -> Option<Alert> {
         self.host.remote_log().alert(index)
+    }
+
+    fn diagnose(&mut self, request: &diagnostics::Request) -> Option<diagnostics::Reply> {
+        Some(self.answer_diagnostics(request))
+    }
+
+    fn note_echo(&mut self, peer: BoardId, token: u64) {
+        self.state.self_test.note_echo(peer, token);
     }
 
     fn image(&self) -> u64 {

@@ -30,6 +30,14 @@ pub trait BoardInfo {
     fn health(&self) -> Option<BoardHealth>;
     /// The instructions that this core has retired at EL2, modulo 2^32, if it counts them.
     fn instructions(&self) -> Option<u32>;
+    /// The flattened device tree. It must be empty unless its random seeds have been erased.
+    fn device_tree(&self) -> &[u8] {
+        &[]
+    }
+    /// The kernel of the self-test's guest, which leaves its [results](crate::self_test::GUEST_RESULTS) in its RAM.
+    fn test_guest(&self) -> &'static [u8] {
+        &[]
+    }
 }
 
 /// The board, as the agent sees it from the housekeeping core (core 0).

@@ -30,6 +30,7 @@ use crate::image_archive::{ArchiveContext, ImageArchive};
 use crate::limits::{BoardAgent, MAX_BOARD_GUESTS};
 use crate::net::FrameQueues;
 use crate::net::datagram::FRAME_BYTES;
+use crate::self_test::CoreProbe;
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros};
 use crate::wall_clock::TimeSample;
 
@@ -46,10 +47,14 @@ const MACHINE_V4_SINCE: u8 = 7;
 pub struct Member {
     has_joined: AtomicBool,
     has_older_peers: AtomicBool,
+    /// The self-test is timing a request to the pool.
+    awaits_pool: AtomicBool,
     due: AtomicTicks,
     /// The instructions that all turns have taken, on cores that count them.
     instructions: AtomicU64,
     image_pacer: ImagePacer,
+    /// Where interrupt handlers report to the self-test.
+    pub core_probe: CoreProbe,
     locked: Mutex<Locked>,
 }
 
@@ -79,9 +84,11 @@ impl Member {
         Self {
             has_joined: AtomicBool::new(false),
             has_older_peers: AtomicBool::new(false),
+            awaits_pool: AtomicBool::new(false),
             due: AtomicTicks::new(Ticks::NEVER),
             instructions: AtomicU64::new(0),
             image_pacer: ImagePacer::new(),
+            core_probe: CoreProbe::new(),
             locked: Mutex::new(Locked {
                 agent: BoardAgent::new(),
                 state: AgentState::new(),
@@ -139,6 +146,14 @@ impl Member {
         }
     }
 
+    /// Reports that clients of the pool may have completions. Only the housekeeping core calls this.
+    #[inline]
+    pub(crate) fn note_pool_progress(&self) {
+        if self.awaits_pool.load(Ordering::Relaxed) {
+            self.due.store(AT_ONCE, Ordering::Relaxed);
+        }
+    }
+
     #[inline]
     pub(crate) fn next_due(&self) -> Ticks {
         self.due
@@ -161,7 +176,7 @@ impl Member {
     pub(crate) fn poll(&self, host: &impl MemberHost) -> Option<Halt> {
         let before = host.info().instructions();
         let mut locked = self.locked.lock();
-        let deadline = locked.take_turn(host, &self.image_pacer, &self.has_older_peers);
+        let deadline = locked.take_turn(host, self);
         let halt = locked.agent.node().halt();
         drop(locked);
         self.due.store(time::ticks_at(deadline), Ordering::Relaxed);
@@ -201,6 +216,15 @@ impl Member {
         }
     }
 
+    #[cfg(test)]
+    pub(crate) fn request_check(
+        &self,
+        id: u64,
+        check: cluster_proto::service::diagnostics::Check,
+    ) -> cluster_proto::service::diagnostics::CheckState {
+        self.locked.lock().state.self_test.request(id, check)
+    }
+
     #[cfg(any(test, feature = "testing"))]
     pub(crate) fn inspect<R>(&self, read: impl FnOnce(&BoardAgent) -> R) -> R {
         read(&self.locked.lock().agent)
@@ -209,12 +233,7 @@ impl Member {
 
 impl Locked {
     /// Returns when the next turn is due.
-    fn take_turn(
-        &mut self,
-        host: &impl MemberHost,
-        image_pacer: &ImagePacer,
-        has_older_peers: &AtomicBool,
-    ) -> Micros {
+    fn take_turn(&mut self, host: &impl MemberHost, member: &Member) -> Micros {
         let (agent, net) = (&mut self.agent, host.net());
         let (batch, outage_time) = (net.batch(host), agent.outage_time());
         let turn = &mut Turn {
@@ -236,9 +255,11 @@ impl Locked {
             agent.set_time(sample.at, Source::Ntp, sample.unix_ms);
         }
         receive_datagrams(agent, turn);
-        image_pacer.drain(&net.queues().image_inbox, |frame| {
-            agent.receive_stream(now_micros(), frame, turn)
-        });
+        member
+            .image_pacer
+            .drain(&net.queues().image_inbox, |frame| {
+                agent.receive_stream(now_micros(), frame, turn)
+            });
         arrivals::answer_pending(agent, turn, host);
         while let Some(event) = turn.take_event() {
             agent.local(now_micros(), event, turn);
@@ -252,7 +273,9 @@ impl Locked {
             }
             // A new guest must be able to migrate to every board, including those that have not been upgraded yet.
             let version = agent.node().common_version();
-            has_older_peers.store(version < POOLS_SINCE, Ordering::Relaxed);
+            member
+                .has_older_peers
+                .store(version < POOLS_SINCE, Ordering::Relaxed);
             turn.state.machine = match version {
                 MACHINE_V4_SINCE.. => Version::V4,
                 MACHINE_V3_SINCE.. => Version::V3,
@@ -278,6 +301,11 @@ impl Locked {
         turn.apply_cpu_shares(agent.node().cluster_state());
         reconcile_volumes(agent, turn);
         self.checks.poll(agent, turn);
+        if turn.state.self_test.deadline().is_some() {
+            turn.poll_self_test(agent, &member.core_probe);
+            let awaits_pool = turn.state.self_test.awaits_pool();
+            member.awaits_pool.store(awaits_pool, Ordering::Relaxed);
+        }
         if host.pool().is_present()
             && self
                 .archive
@@ -307,6 +335,7 @@ impl Locked {
             .into_iter()
             .chain(self.archive.deadline())
             .chain(self.checks.deadline())
+            .chain(self.state.self_test.deadline())
             .fold(agent.deadline(), Ord::min)
     }
 }

@@ -17,7 +17,7 @@
 //! - `departures`, `arrivals`, `standbys`, `saves`: opening the streams that carry guests. `image_pacer`: image
 //!   streams.
 //! - `addresses`, `services`: keeping the switch and its balancer in line with the cluster state.
-//! - `checks`: probing the guests that have a `check`.
+//! - `checks`: probing the guests that have a `check`. `diagnostics`: the self-test, and facts for a bug report.
 //! - `load`, `guest_health`, `status`: reports for tools and for the console. `halt`: the end of a cluster's shutdown.
 //!
 //! **Locks.** The agent's lock comes before all others. Only the housekeeping core takes it, so it never waits.
@@ -29,6 +29,7 @@ mod checks;
 mod conversion;
 mod copy;
 mod departures;
+mod diagnostics;
 mod guest_health;
 mod halt;
 mod host;

@@ -19,6 +19,7 @@ use super::source;
 use crate::image_archive::ArchiveSummary;
 use crate::images::{GuestSource, ImageStore};
 use crate::limits::{BoardClusterState, MAX_BOARD_GUESTS};
+use crate::self_test::SelfTest;
 
 /// How many failed starts are remembered for `hearth why`.
 const MAX_START_ERRORS: usize = MAX_BOARD_GUESTS;
@@ -45,6 +46,8 @@ pub struct AgentState {
     pub secret: Option<Box<StreamSecret>>,
     /// The cluster's key and, during a key rotation, the previous one.
     pub keys: [Option<FrameKey>; 2],
+    /// The check that a tool has asked for.
+    pub(super) self_test: SelfTest,
     /// The key that streams switch to when all boards have it.
     next_stream_key: Option<FrameKey>,
     start_errors: Vec<(GuestId, StartError)>,
@@ -70,6 +73,7 @@ impl AgentState {
             authority: Authority::new(),
             secret: None,
             keys: [None; 2],
+            self_test: SelfTest::IDLE,
             next_stream_key: None,
             start_errors: Vec::new(),
         }

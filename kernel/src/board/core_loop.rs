@@ -36,6 +36,9 @@ impl<P: Platform> Core<P> {
         let state = self.state();
         // SAFETY: between passes, the core refers only to a guest that its work keeps from being torn down.
         unsafe { self.report_quiescent() };
+        if self.board().member.core_probe.is_active() {
+            self.serve_self_test();
+        }
         if self.take_console_request() {
             self.serve_console();
         }
@@ -129,6 +132,7 @@ impl<P: Platform> Core<P> {
         unsafe { self.report_quiescent() };
         let must_leave = state.needs_console.load(Ordering::SeqCst)
             || self.is_console_due()
+            || self.board().member.core_probe.is_active()
             || self
                 .board()
                 .guests
@@ -160,6 +164,17 @@ impl<P: Platform> Core<P> {
         }
     }
 
+    /// Does what a test of the cores' timers needs while no vCPU is loaded.
+    #[cold]
+    #[inline(never)]
+    fn serve_self_test(&self) {
+        let board = self.board();
+        let intid = board.guests.hardware().cores.virtual_timer;
+        board.member.core_probe.test_virtual_timer(self, intid);
+        // A core that is busy with work would not set its timer otherwise.
+        self.rearm();
+    }
+
     /// Sets EL2's timer to this core's earliest deadline.
     pub(super) fn rearm(&self) {
         let due = self.next_due();
@@ -176,6 +191,10 @@ impl<P: Platform> Core<P> {
             .min(self.board().guests.run_queue().next_due(self.core()))
             .min(state.timer_check_at.load(Ordering::Relaxed))
             .min(work_resumes_at);
+        let probe = &self.board().member.core_probe;
+        if probe.is_active() {
+            due = due.min(probe.next_due(self.core()));
+        }
         if self.is_housekeeper() {
             due = due.min(self.housekeeping_due());
             // Parked work does not cut the vCPUs' slice short.

@@ -138,6 +138,7 @@ impl<P: Platform> Core<P> {
         if board.pool.poll(self, disk) {
             board.volumes.poll_job();
             board.replication.resume();
+            board.member.note_pool_progress();
         }
         if board.pool.wants_restart() {
             self.sync_pool();

@@ -255,6 +255,11 @@ impl<N: NicDriver> Network<N> {
         self.nic.as_ref().is_some_and(|nic| nic.has_carrier())
     }
 
+    /// The negotiated speed of that NIC, if it reports one.
+    pub(crate) fn mbit_per_s(&self) -> Option<u32> {
+        self.nic.as_ref()?.control.lock().speed()
+    }
+
     /// The keys with which the board encrypts.
     #[inline]
     pub fn keyring(&self) -> &'static Keyring {

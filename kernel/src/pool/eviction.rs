@@ -1,5 +1,5 @@
-//! What a full pool gives up before a guest has to wait: trial restores, the snapshots of backups, and then unfinished
-//! imports.
+//! What a full pool gives up before a guest has to wait: the self-test's dataset, trial restores, the snapshots of
+//! backups, and then unfinished imports.
 //!
 //! None holds anything that exists only here. A trial has its backup, the next backup reads everything again, and an
 //! import has its file.
@@ -11,6 +11,9 @@ use storage::dataset_info::{Metadata, Role, find};
 use storage::{DatasetId, DatasetInfo, Error, Pool, Result};
 
 use crate::info;
+
+/// The dataset on which the self-test writes its patterns.
+pub const SCRATCH: Role<'_> = Role::Temporary(u64::from_be_bytes(*b"selftest"));
 
 /// The volume of which this is a backup's snapshot, if it is one.
 pub fn backed_up_volume<'a>(dataset: &DatasetInfo<'a>) -> Option<&'a str> {
@@ -44,6 +47,9 @@ pub(super) fn evict(
     writer: Option<DatasetId>,
     trial_volumes: &[DatasetId],
 ) -> Result<()> {
+    if let Some(scratch) = find(pool, SCRATCH).map(|it| it.id) {
+        return pool.delete(scratch);
+    }
     if let Some(&volume) = trial_volumes.iter().find(|it| pool.get(**it).is_ok()) {
         pool.delete(volume)?;
         info!("disk: the pool is full, so a volume of a trial restore is deleted");
@@ -91,4 +97,27 @@ fn delete_backup_snapshot(pool: &mut Pool, id: u64) -> Result<()> {
     pool.delete_all(&snapshots, &volumes)?;
     info!("disk: the pool is full, so a backup's snapshot is deleted");
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use storage::Kind;
+
+    use super::*;
+    use crate::pool::BoardPool;
+    use crate::testing::FakeDisk;
+
+    #[test]
+    fn the_self_tests_dataset_is_evicted_first() {
+        let board = BoardPool::new();
+        FakeDisk::with_pool().open(&board);
+        board.lock().unwrap().with_pool(|pool, _| {
+            let [trial, scratch] = [Role::Volume("trial"), SCRATCH].map(|role| {
+                let properties = role.properties(Kind::Reserved, 16, &Metadata::NEW);
+                pool.create(properties, None).unwrap()
+            });
+            evict(pool, None, &[trial]).unwrap();
+            assert!(pool.get(trial).is_ok() && pool.get(scratch).is_err());
+        });
+    }
 }

@@ -41,7 +41,7 @@ use crate::disk::{DiskContents, DmaBuffer, VolumeError};
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::wakeup::Deadline;
 pub use device::LocalDevice;
-pub(crate) use eviction::{add_tombstone, backed_up_volume};
+pub(crate) use eviction::{SCRATCH, add_tombstone, backed_up_volume};
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
 pub(crate) use growth::take_growth_request;

@@ -12,10 +12,13 @@ use super::cpu::{
 };
 use super::disk_program::{self, DISK_USER};
 use super::flash_program::{self, FIRMWARE};
+use crate::self_test::{GUEST_BATCH, GUEST_RESULTS};
 
 /// A kernel that counts once in each [`PERIOD_US`]. It checks its RAM, sends the number to [`CLIENT_MAC`], prints the
 /// last digit, and obeys a key.
 pub const COUNTER: &[u8] = b"counter\0";
+/// A kernel that reports 125 ns for a hypercall and 250 ns for a device read, as the self-test's guest would.
+pub const SELF_TEST: &[u8] = b"selftest";
 /// A kernel that does nothing, as does any unknown one.
 pub const SILENT: &[u8] = b"silent\0\0";
 
@@ -116,6 +119,11 @@ fn execute(frame: &mut Frame) -> Result<(), Exit> {
     }
     if kernel == DISK_USER {
         return disk_program::execute(frame, entry);
+    }
+    if kernel == SELF_TEST {
+        let ticks = [125, 250].map(|ns| (GUEST_BATCH * ns * model::HERTZ / 1_000_000_000) as u32);
+        write(GUEST_RESULTS, ticks.map(u32::to_le_bytes).as_flattened())?;
+        return Err(psci(frame, SYSTEM_OFF));
     }
     if kernel != COUNTER {
         assert_ne!(kernel, [0; 8], "the kernel is in RAM");

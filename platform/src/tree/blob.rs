@@ -117,6 +117,11 @@ impl<'a> Blob<'a> {
         self.total
     }
 
+    /// The structure block, and the strings block.
+    pub(super) fn blocks(&self) -> [&'a [u8]; 2] {
+        [self.structure, self.strings]
+    }
+
     fn check_structure(&self) -> Result<(), TreeError> {
         let mut offset = 0;
         let mut depth = 0usize;

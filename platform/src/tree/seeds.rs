@@ -13,19 +13,34 @@ const SEEDS: [&[u8]; 2] = [b"rng-seed", b"kaslr-seed"];
 const MAX_SEEDS: usize = 8;
 /// What precedes a property's value: its token, its length and the offset of its name.
 const PROPERTY_HEADER_BYTES: usize = 3 * TOKEN_BYTES;
+/// Where the header has the size of the whole tree.
+const TOTAL_SIZE: Range<usize> = 4..8;
 
 /// Removes `rng-seed` and `kaslr-seed` from a tree. They become no-operation tokens, so the rest stays in place, and no
 /// later reader takes zeros for a seed.
 ///
+/// Returns the tree without its free space, which may hold a seed that the loader has moved, or whatever was in that
+/// memory before.
+///
 /// # Errors
 /// If [`Tree::read`](super::Tree::read) would refuse the tree's structure. Nothing is changed then.
-pub fn erase_seeds(bytes: &mut [u8]) -> Result<(), TreeError> {
+pub fn erase_seeds(bytes: &mut [u8]) -> Result<&[u8], TreeError> {
+    let [structure, strings] = Blob::new(bytes)?.blocks().map(|it| range_in(bytes, it));
     for property in find(bytes)? {
         for token in bytes[property].chunks_exact_mut(TOKEN_BYTES) {
             token.copy_from_slice(&TOKEN_NOP.to_be_bytes());
         }
     }
-    Ok(())
+    let gap = structure.end.min(strings.end)..structure.start.max(strings.start);
+    bytes.get_mut(gap).unwrap_or_default().fill(0);
+    let end = structure.end.max(strings.end);
+    bytes[TOTAL_SIZE].copy_from_slice(&(end as u32).to_be_bytes());
+    Ok(&bytes[..end])
+}
+
+fn range_in(bytes: &[u8], part: &[u8]) -> Range<usize> {
+    let start = part.as_ptr().addr() - bytes.as_ptr().addr();
+    start..start + part.len()
 }
 
 /// Where the seeds lie in `bytes`, each with its header and padding.
@@ -36,7 +51,7 @@ fn find(bytes: &[u8]) -> Result<Vec<Range<usize>, MAX_SEEDS>, TreeError> {
         let (token, next) = blob.token(offset)?;
         match token {
             Token::Property { name, value } if SEEDS.contains(&name) => {
-                let start = value.as_ptr().addr() - bytes.as_ptr().addr();
+                let start = range_in(bytes, value).start;
                 // Another token follows, so the padding lies within the tree.
                 let end = start + value.len().next_multiple_of(TOKEN_BYTES);
                 if found.push(start - PROPERTY_HEADER_BYTES..end).is_err() {
@@ -80,6 +95,20 @@ mod tests {
         assert!(!bytes.contains(&SECRET));
         assert_eq!(Tree::read(&bytes, 0).unwrap(), expected);
         assert_eq!(expected.bootargs, "quiet");
+    }
+
+    #[test]
+    fn nothing_is_left_in_the_free_space() {
+        let mut bytes = seeded();
+        let strings = range_in(&bytes, Blob::new(&bytes).unwrap().blocks()[1]).start;
+        bytes.splice(strings..strings, [SECRET; 16]);
+        bytes.extend([SECRET; 100]);
+        for (at, value) in [(TOTAL_SIZE.start, bytes.len()), (12, strings + 16)] {
+            bytes[at..at + 4].copy_from_slice(&(value as u32).to_be_bytes());
+        }
+        let erased = erase_seeds(&mut bytes).unwrap();
+        assert!(!erased.contains(&SECRET));
+        assert_eq!(Tree::read(erased, 0).unwrap().bootargs, "quiet");
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 
 use cluster_proto::service::datasets::{DatasetPage, DiskReport};
+use cluster_proto::service::diagnostics;
 use cluster_proto::service::jobs::JobRequest;
 use cluster_proto::service::load::{BoardLoad, Counts, LoadHistories};
 use cluster_proto::state::ClusterState;
@@ -49,6 +50,8 @@ fuzz_target!(|data: &[u8]| {
     same::<JobRequest>(body);
     same::<DatasetPage>(body);
     same::<DiskReport>(body);
+    same::<diagnostics::Request>(body);
+    same::<diagnostics::Reply>(body);
     read_echoes(body).for_each(drop);
     read_entries(body).for_each(drop);
     CLUSTER_STATE.with_borrow_mut(|state| {

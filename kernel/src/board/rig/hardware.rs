@@ -5,6 +5,7 @@ use std::cell::Cell;
 
 use cluster_proto::bulk::Chunk;
 use cluster_proto::service::health::BoardHealth;
+use el2_hyp::arch::timer::VirtualTimer;
 use el2_hyp::guest::Guest;
 use el2_hyp::host::{Host as _, HostInterrupt};
 use spin::Once;
@@ -15,7 +16,7 @@ use crate::board::{Board, Core, CoreState, NoProbe, Platform};
 use crate::disk::BoardDisk;
 use crate::net::{Addresses, Network};
 use crate::testing::machine::Machine;
-use crate::testing::{FakeDisk, FakeNic, FakeUart, TestHost, advance_us, package};
+use crate::testing::{FakeDisk, FakeNic, FakeUart, TestHost, advance_us, package, program};
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::upgrade::{BootControl, Upgrade};
 
@@ -32,6 +33,14 @@ pub struct TestBoard {
     /// The core executes nothing, while frames for it pile up.
     pub is_hung: bool,
     work: Option<Work<ModelCore>>,
+}
+
+/// The interrupts that the self-test waits for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Interrupt {
+    Kick,
+    Timer,
+    VirtualTimer,
 }
 
 fn leak<T>(value: T) -> &'static T {
@@ -80,6 +89,7 @@ impl TestBoard {
             started_at: time::now(),
             is_on: Cell::new(true),
             idles_until: Cell::new(None),
+            lost_interrupt: Cell::new(None),
         });
         let (uart, nic) = (
             FakeUart::default(),
@@ -133,6 +143,9 @@ impl TestBoard {
             .filter(|_| self.disk.as_ref().is_some_and(interrupts))
             .into_iter()
             .for_each(BoardDisk::interrupt);
+        if self.core.platform.delivers(Interrupt::Timer) {
+            self.parts.member.core_probe.note_timer(0);
+        }
         self.core.run_once(&mut self.work);
         let is_busy = self.work.is_some() || self.core.has_work() || self.core.is_asked();
         if is_busy || self.disk.as_ref().is_some_and(FakeDisk::has_completions) {
@@ -140,6 +153,10 @@ impl TestBoard {
         } else {
             self.core.next_due()
         }
+    }
+
+    pub fn lose_interrupt(&self, interrupt: Interrupt) {
+        self.core.platform.lost_interrupt.set(Some(interrupt));
     }
 
     pub fn is_on(&self) -> bool {
@@ -201,6 +218,13 @@ pub struct ModelCore {
     started_at: Ticks,
     is_on: Cell<bool>,
     idles_until: Cell<Option<Ticks>>,
+    lost_interrupt: Cell<Option<Interrupt>>,
+}
+
+impl ModelCore {
+    fn delivers(&self, interrupt: Interrupt) -> bool {
+        self.parts.member.core_probe.is_active() && self.lost_interrupt.get() != Some(interrupt)
+    }
 }
 
 /// Tests raise interrupts by calling the parts, and the core never sleeps.
@@ -221,12 +245,19 @@ impl Platform for ModelCore {
         &self.parts.cores[0]
     }
     fn interrupt(&self, _: impl Fn() + Copy) -> HostInterrupt {
-        HostInterrupt::Other
+        match self.delivers(Interrupt::VirtualTimer) && VirtualTimer::current().due() == Some(0) {
+            true => HostInterrupt::VirtualTimer,
+            false => HostInterrupt::Other,
+        }
     }
     fn end_console_interrupt(&self) {}
     fn activate(&self, _: u32) {}
     fn deactivate(&self, _: u32) {}
-    fn kick(&self, _: u8) {}
+    fn kick(&self, core: u8) {
+        if self.delivers(Interrupt::Kick) {
+            self.parts.member.core_probe.note_kick(core);
+        }
+    }
     fn wait_for_interrupt(&self) {
         let is_asked = self.state().needs_reschedule.load(Ordering::Relaxed);
         assert!(!is_asked, "the core sleeps through a reschedule request");
@@ -267,6 +298,9 @@ impl BoardInfo for ModelCore {
     }
     fn health(&self) -> Option<BoardHealth> {
         None
+    }
+    fn test_guest(&self) -> &'static [u8] {
+        program::SELF_TEST
     }
     fn instructions(&self) -> Option<u32> {
         None

@@ -21,6 +21,7 @@ mod reboots;
 mod replicas;
 mod saves;
 mod scrub;
+mod self_test;
 mod services;
 mod shutdown;
 mod standalone;
