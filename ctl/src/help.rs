@@ -30,6 +30,7 @@ pub const TASKS: [(&str, &[&str]); 7] = [
         &[
             "config",
             "reform",
+            "report",
             "show",
             "symbolize",
             "completions",

@@ -111,6 +111,7 @@ pub use queries::metrics;
 pub use queries::status;
 pub use workflows::apply;
 pub use workflows::backup;
+pub use workflows::bug_report;
 pub use workflows::clone;
 pub use workflows::create;
 pub use workflows::edit;

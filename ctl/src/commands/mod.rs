@@ -8,6 +8,7 @@ pub mod apply;
 pub mod backup;
 pub mod balance;
 pub mod board;
+pub mod bug_report;
 mod clone;
 pub mod config;
 mod confirm;

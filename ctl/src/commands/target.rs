@@ -63,6 +63,12 @@ impl Target {
         self.connect_with(self.config()?)
     }
 
+    /// Like [`Self::connect`], but leaves `[backup]` and `[[notify]]` out if they have mistakes.
+    pub fn connect_despite_mistakes(&self) -> Result<Client> {
+        let essentials = |_| ClusterConfig::load_essentials(&self.source());
+        self.connect_with(self.config().or_else(essentials)?)
+    }
+
     fn connect_with(&self, config: ClusterConfig) -> Result<Client> {
         let lab = self.lab_of(&config.outline).code(Code::InvalidRequest)?;
         Client::connect(config, interactive_environment(lab))

@@ -1,6 +1,7 @@
 //! The client library's answers and progress events as text. Nothing here talks to a cluster.
 
 pub mod backups;
+mod diagnostics;
 mod events;
 mod groups;
 mod operations;

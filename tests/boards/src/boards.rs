@@ -121,6 +121,20 @@ impl Boards {
         self.cluster.boards[board].is_on()
     }
 
+    /// Cuts a board off from the others. The tool still reaches it.
+    pub fn isolate(&mut self, board: usize) {
+        self.cluster.isolate(board);
+    }
+
+    /// A board's free page frames, and the datasets in its pool.
+    #[must_use]
+    pub fn resources(&self, board: usize) -> (usize, usize) {
+        let board = &self.cluster.boards[board];
+        let frames = board.free_frames();
+        let queue = board.parts.pool.lock().expect("a pool");
+        (frames, queue.pool().datasets().count())
+    }
+
     /// A board's disk.
     #[must_use]
     pub fn disk(&self, board: usize) -> &FakeDisk {

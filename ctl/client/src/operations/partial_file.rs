@@ -56,7 +56,7 @@ impl PartialFile {
             .create_new(true)
             .mode(access as u32)
             .open(&temporary);
-        let file = file.map_err(|error| Error::file("write", &temporary, error))?;
+        let file = file.map_err(|error| Error::file("write", path, error))?;
         Ok(Self {
             path: path.into(),
             temporary,

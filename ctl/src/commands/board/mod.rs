@@ -3,12 +3,13 @@
 mod change;
 mod grow;
 mod log;
+mod self_test;
 
 use hearth_client::Result;
 
 use super::{Output, Target};
 
-/// Add, remove or replace a board, or read its log.
+/// Add, remove, replace or test a board, or read its log.
 #[derive(clap::Args)]
 pub struct Arguments {
     #[command(subcommand)]
@@ -20,6 +21,7 @@ enum Command {
     Add(change::Add),
     Remove(change::Remove),
     Log(log::Arguments),
+    Test(self_test::Arguments),
     Grow(grow::Arguments),
     /// Give a board's name to new hardware
     ///
@@ -34,12 +36,13 @@ enum Command {
     },
 }
 
-/// Shows a board's log, or replaces a board.
+/// Runs the subcommand.
 pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     match &arguments.command {
         Command::Add(arguments) => change::add(arguments),
         Command::Remove(arguments) => change::remove(arguments),
         Command::Log(arguments) => log::run(arguments, json),
+        Command::Test(arguments) => self_test::run(arguments, json),
         Command::Grow(arguments) => grow::run(arguments),
         Command::Replace { name, target } => super::apply::replace_board(name, target),
     }

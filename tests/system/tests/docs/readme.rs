@@ -41,9 +41,10 @@ const VOLUMES: &str = "volumes_are_made_and_listed";
 const CLOUD: &str =
     "cloud::a_cloud_image_is_set_up_updated_frozen_and_cloned, with another image and sizes";
 const CARDS: &str = "a_cluster_of_real_boards_gets_its_cards";
+const DIAGNOSTICS: &str = "diagnostics::boards_pass_their_test_and_the_report_has_no_secret";
 
 /// Each command, with the test that runs it.
-const COMMANDS: [(&str, &str); 37] = [
+const COMMANDS: [(&str, &str); 39] = [
     (
         "cargo install --git URL hearth",
         "install::cargo_installs_a_tool_with_the_same_image",
@@ -55,6 +56,8 @@ const COMMANDS: [(&str, &str); 37] = [
         CLOUD,
     ),
     ("hearth guest ssh nas", CLOUD),
+    ("hearth board test alpha", DIAGNOSTICS),
+    ("hearth report", DIAGNOSTICS),
     ("target/hearth up scripts/shell.toml", SHELL),
     ("target/hearth guest console shell", SHELL),
     (

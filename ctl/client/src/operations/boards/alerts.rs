@@ -81,25 +81,27 @@ pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Ale
         .collect();
     let mut all = Vec::new();
     for board in boards {
-        all.extend(ask(client, board, &view.board_name(board))?);
+        all.extend(ask(client, board, &view.board_name(board))?.unwrap_or_default());
     }
     Ok(all)
 }
 
-/// The alerts of one board, which has that name.
-pub(super) fn ask(client: &mut Client, board: BoardId, name: &str) -> Result<Vec<Alert>> {
+/// The alerts of one board, which has that name; `None` if it does not answer.
+pub(super) fn ask(client: &mut Client, board: BoardId, name: &str) -> Result<Option<Vec<Alert>>> {
     let mut all = Vec::new();
     for index in 0..=u8::MAX {
-        let page = client.query(board, &ServiceMessage::AskAlert { index }, |it| match it {
-            ServiceMessage::Alert { index: of, page } if of == index => {
-                whole::<AlertPage>(page).ok()
-            }
-            _ => None,
-        })?;
-        let Some((alert, now)) = page.and_then(|it| Some((it.alert?, it.now))) else {
-            break;
+        let page =
+            client.query_reliably(board, &ServiceMessage::AskAlert { index }, |it| match it {
+                ServiceMessage::Alert { index: of, page } if of == index => {
+                    whole::<AlertPage>(page).ok()
+                }
+                _ => None,
+            })?;
+        let Some(AlertPage { alert, now }) = page else {
+            return Ok(None);
         };
+        let Some(alert) = alert else { break };
         all.push(Alert::new(name.into(), client.unix_ms(), &alert, now));
     }
-    Ok(all)
+    Ok(Some(all))
 }

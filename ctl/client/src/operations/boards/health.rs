@@ -1,6 +1,19 @@
-//! Why a board's firmware slows its cores down.
+//! A board's temperature, and why its firmware slows its cores down.
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::health::BoardHealth;
 
 use crate::base::ids::identifiers;
+use crate::{Client, Result};
+
+/// A board's temperature and throttling, if its firmware reports them. The outer `None` is for no answer.
+pub(crate) fn ask(client: &mut Client, board: BoardId) -> Result<Option<Option<BoardHealth>>> {
+    client.query_reliably(board, &ServiceMessage::AskHealth {}, |it| match it {
+        ServiceMessage::Health { health } => Some(health),
+        _ => None,
+    })
+}
 
 identifiers! {
     /// A cause of throttling.

@@ -122,7 +122,7 @@ pub fn read_previous(client: &mut Client, name: &str) -> Result<PreviousLog> {
     };
     let board = client.board_name(reader.board);
     let alerts = alerts::ask(client, reader.board, &board)?;
-    let mut alerts = alerts.iter();
+    let mut alerts = alerts.iter().flatten();
     let Some((reason, text)) = alerts.find_map(|it| Some((it.restart_reason()?, &it.text))) else {
         if client.peers(reader.board)?.is_none() {
             return Err(unreachable(client, name));

@@ -1,8 +1,9 @@
 //! Boards: maintenance ([`drain`], [`failover`], [`key`]), and what each reports about itself ([`log`], [`alerts`],
-//! [`damage`], [`health`], [`storage`]).
+//! [`damage`], [`health`], [`storage`], [`self_test`]).
 
 pub mod alerts;
 pub mod damage;
+pub(crate) mod diagnostics;
 pub mod drain;
 pub mod failover;
 pub mod health;
@@ -11,4 +12,5 @@ pub(crate) mod links;
 pub(crate) mod load;
 pub mod log;
 pub(crate) mod quorum;
+pub mod self_test;
 pub mod storage;

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::load::BoardLoad;
 use hearth_pack::backup::BackupConfig;
@@ -12,6 +11,7 @@ use super::troubles::clock_note;
 use super::types::{ClusterStatus, GuestStatus};
 use crate::base::ids::FormatId;
 use crate::cluster::connection::ClusterTime;
+use crate::operations::boards;
 use crate::operations::boards::alerts::{self, Alert};
 use crate::operations::boards::damage::{self, BoardDamage};
 use crate::operations::boards::load::{self, reporting_boards};
@@ -189,11 +189,11 @@ impl ClusterStatus {
 fn ask_health(client: &mut Client, view: &ClusterView) -> Result<Vec<(BoardId, BoardHealth)>> {
     let mut all = Vec::new();
     for board in reporting_boards(view) {
-        let reported = client.query(board, &ServiceMessage::AskHealth {}, |it| match it {
-            ServiceMessage::Health { health } => Some(health),
-            _ => None,
-        })?;
-        all.extend(reported.flatten().map(|it| (board, it)));
+        all.extend(
+            boards::health::ask(client, board)?
+                .flatten()
+                .map(|it| (board, it)),
+        );
     }
     Ok(all)
 }

@@ -4,6 +4,7 @@ mod absent_boards;
 mod backups;
 mod clones;
 mod cluster;
+mod diagnostics;
 mod edits;
 mod encryption;
 mod firmware;

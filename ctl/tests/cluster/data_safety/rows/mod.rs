@@ -17,10 +17,12 @@ use super::Row;
 use super::Step::{self, *};
 
 /// The commands that have no row, in lists by reason.
-pub const NO_ROW: [&str; 5] = [
+pub const NO_ROW: [&str; 6] = [
     // They change nothing.
     "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
      guest show, image list, inventory, notify, volume list, why",
+    // They write only to a temporary dataset, and the client's tests compare the volumes afterwards.
+    "board test, report",
     // They pass keys or votes on, and store nothing of a guest.
     "guest console, guest ssh, witness",
     // The server runs the same plans as the commands, and has tests of its own.

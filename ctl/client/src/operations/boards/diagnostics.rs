@@ -1,0 +1,109 @@
+//! The diagnostic requests that a board's self-test and a bug report share.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, Incarnation};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::diagnostics::{
+    Facts, MAX_REQUEST_BYTES, Reply, Request, TREE_PAGE_BYTES,
+};
+use cluster_proto::wire::codec::{Wire as _, Writer, whole};
+use cluster_proto::wire::frame::VERSION_8;
+
+use crate::{Client, Code, Error, Result};
+
+/// How long a board that has answered before may be silent. A link takes 4 s to come back.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The arm64 boot protocol's limit for a device tree.
+const MAX_TREE_BYTES: usize = 2 << 20;
+
+/// Repeats a request until `accept` takes a reply; `None` if the board stays silent.
+pub(super) fn ask<T>(
+    client: &mut Client,
+    board: BoardId,
+    request: &Request,
+    accept: impl Fn(Incarnation, Reply) -> Option<T>,
+) -> Result<Option<T>> {
+    let mut buffer = [0; MAX_REQUEST_BYTES];
+    let mut writer = Writer::new(&mut buffer);
+    request.put(&mut writer).expect("every request fits");
+    let request = writer.bytes();
+    let deadline = client.deadline(SILENCE_TIMEOUT);
+    while !deadline.has_passed() {
+        if client.is_cancelled() {
+            return Err(Code::Cancelled.error("cancelled: the board cleans up by itself"));
+        }
+        let reply = client.query(
+            board,
+            &ServiceMessage::Diagnose { request },
+            |it| match it {
+                ServiceMessage::Diagnosis { incarnation, reply } => {
+                    accept(incarnation, whole(reply).ok()?)
+                }
+                _ => None,
+            },
+        )?;
+        if reply.is_some() {
+            return Ok(reply);
+        }
+        // This starts a new session if the board has restarted.
+        client.peers(board)?;
+    }
+    Ok(None)
+}
+
+/// The error for a board that does not answer.
+pub(crate) fn unreachable(client: &Client, board: BoardId) -> Error {
+    Code::Unreachable.error(format!(
+        "{} does not answer. Its screen and the file hearth.log on its SD card can tell why",
+        client.board_name(board)
+    ))
+}
+
+/// A board's facts, and the boot that they belong to.
+///
+/// # Errors
+/// The board does not answer, or runs an older release.
+pub(crate) fn facts(client: &mut Client, board: BoardId) -> Result<(Incarnation, Facts)> {
+    let report = client.peers(board)?;
+    let report = report.ok_or_else(|| unreachable(client, board))?;
+    if report.status.speaks < VERSION_8 {
+        return Err(Code::Unsupported.error(format!(
+            "{} runs an older release without diagnostics: `hearth upgrade` gives it this one",
+            client.board_name(board)
+        )));
+    }
+    let facts = ask(
+        client,
+        board,
+        &Request::Facts {},
+        |boot, reply| match reply {
+            Reply::Facts { facts } => Some((boot, facts)),
+            _ => None,
+        },
+    )?;
+    facts.ok_or_else(|| unreachable(client, board))
+}
+
+/// The flattened device tree of a board that has told its [`facts`], without its random seeds.
+pub(crate) fn device_tree(client: &mut Client, board: BoardId) -> Result<Vec<u8>> {
+    let mut tree = Vec::new();
+    while tree.len() <= MAX_TREE_BYTES {
+        let wanted = tree.len() as u32;
+        let request = Request::DeviceTree { from: wanted };
+        let page = ask(client, board, &request, |_, reply| match reply {
+            Reply::DeviceTree { from, bytes } if from == wanted => Some(bytes),
+            _ => None,
+        })?;
+        let page = page.ok_or_else(|| unreachable(client, board))?;
+        tree.extend(&page);
+        if tree.is_empty() {
+            return Err(Code::Refused
+                .error("the board withholds its device tree, since it may hold random seeds"));
+        }
+        if page.len() < TREE_PAGE_BYTES {
+            return Ok(tree);
+        }
+    }
+    Err(Code::Failed.error("the board's device tree is larger than 2 MiB"))
+}
