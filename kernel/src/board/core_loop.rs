@@ -77,9 +77,7 @@ impl<P: Platform> Core<P> {
                 self.rest(&Meter::new());
                 self.take_interrupt();
                 // The lowest interrupt ID wins, so a timer or disk that is pending in every pass would starve the NIC.
-                while regs::interrupt_waits() {
-                    self.take_interrupt();
-                }
+                self.take_interrupts();
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The faults that the self-test has to find in a core, and its turns for several tools. The client's tests run it whole.
+//! The faults that the self-test must find in a core, and its turns for several tools. The client tests it whole.
 
 use cluster_proto::service::diagnostics::{Check, CheckState};
 
