@@ -158,7 +158,7 @@ impl VolumeError {
 impl fmt::Display for VolumeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoTable => "this board has no disk with volumes",
+            Self::NoTable => "this board has no working disk with volumes",
             Self::Unknown => "this board's disk has no such volume",
             Self::Taken => "another guest has it",
             Self::ReadOnly => "it is read-only, and cannot be replicated",

@@ -161,6 +161,9 @@ fn because(event: &Event) -> String {
         (EventKind::Founded, Reason::Rebooted) | (EventKind::Stayed | EventKind::Unbacked, _) => {
             reason(event)
         }
+        (EventKind::Vacated | EventKind::Seated, Reason::Rebooted) => {
+            "the board had lost its votes in a reboot or a disk failure"
+        }
         (_, Reason::Operator) => return format!(" ({})", words::cause(event.reason)),
         (EventKind::Moving | EventKind::Handed, why) => words::migration_cause(why),
         (_, why) => words::cause(why),
