@@ -93,6 +93,11 @@ pub struct Upgrade<D: 'static, B> {
 /// The next disk request, or the one in flight.
 #[derive(Clone, Copy)]
 enum Job {
+    /// Tells the loader to boot the running partition, before the spare one is overwritten. A choice whose request has
+    /// failed may have reached the card all the same.
+    ResetChoice,
+    /// Makes that durable.
+    FlushChoice,
     /// Writes the chunk at this byte offset.
     Write(u32),
     /// Reads that chunk back.
@@ -313,7 +318,11 @@ impl<D: DiskDriver> BootCard<D> {
             Some(image) if !fits(image.length().into()) => Trouble::Unfit,
             Some(_) => Trouble::None,
         };
-        self.job = (self.error == Trouble::None).then_some(Job::Write(0));
+        let first = match self.is_spare_blank {
+            true => Job::Write(0),
+            false => Job::ResetChoice,
+        };
+        self.job = (self.error == Trouble::None).then_some(first);
         self.is_spare_blank &= self.job.is_none();
         (self.image, self.verified_bytes, self.installed) = (image, 0, None);
     }
@@ -355,17 +364,14 @@ impl<D: DiskDriver> BootCard<D> {
                 image.chunk(offset).len(),
             ),
             (Job::Write(_) | Job::Verify(_), None) => return,
-            (Job::Choose(choice), _) => {
-                let bytes = choice.sector();
-                self.buffer.bytes(bytes.len()).copy_from_slice(&bytes);
-                (Operation::Write, self.choice_sector, bytes.len())
-            }
+            (Job::Choose(choice), _) => self.prepare_choice(choice),
+            (Job::ResetChoice, _) => self.prepare_choice(BootChoice::Usual(self.running)),
             (Job::Erase, _) => {
                 // This covers FAT32's backup of the boot sector too.
                 self.buffer.bytes(CHUNK_BYTES as usize).fill(0);
                 (Operation::Write, spare, CHUNK_BYTES as usize)
             }
-            (Job::Flush, _) => return self.flush(),
+            (Job::Flush | Job::FlushChoice, _) => return self.flush(job),
         };
         let submitted = self.disk.transfer(
             BoardIo::Upgrade,
@@ -377,11 +383,17 @@ impl<D: DiskDriver> BootCard<D> {
         self.is_in_flight = submitted.is_ok();
     }
 
-    fn flush(&mut self) {
+    fn prepare_choice(&mut self, choice: BootChoice) -> (Operation, Sector, usize) {
+        let bytes = choice.sector();
+        self.buffer.bytes(bytes.len()).copy_from_slice(&bytes);
+        (Operation::Write, self.choice_sector, bytes.len())
+    }
+
+    fn flush(&mut self, job: Job) {
         match self.disk.flush(BoardIo::Upgrade) {
             Ok(Flush::Underway) => self.is_in_flight = true,
             Ok(Flush::Needless) => {
-                self.job = Some(self.after_flush());
+                self.job = Some(self.after_flush(job));
                 self.submit();
             }
             Err(_) => {}
@@ -389,7 +401,10 @@ impl<D: DiskDriver> BootCard<D> {
     }
 
     /// The spare partition is durable before the loader is told to boot it, and that before the other one is erased.
-    fn after_flush(&self) -> Job {
+    fn after_flush(&self, job: Job) -> Job {
+        if let Job::FlushChoice = job {
+            return Job::Write(0);
+        }
         match self.installed.is_some() && self.image.is_some() {
             true => Job::Choose(BootChoice::Usual(1 - self.running)),
             false => Job::Erase,
@@ -437,7 +452,8 @@ impl<D: DiskDriver> BootCard<D> {
                 (self.running, self.image, self.verified_bytes) = (usual, None, 0);
                 self.job = Some(Job::Flush);
             }
-            (Job::Flush, _) => self.job = Some(self.after_flush()),
+            (Job::ResetChoice, _) => self.job = Some(Job::FlushChoice),
+            (Job::Flush | Job::FlushChoice, _) => self.job = Some(self.after_flush(job)),
             (Job::Erase, _) => self.is_spare_blank = true,
         }
     }

@@ -267,3 +267,20 @@ fn a_card_boots_after_a_power_cut_at_any_step_of_an_installation() {
         }
     }
 }
+
+#[test]
+fn a_partition_that_a_failed_installation_may_have_chosen_is_not_overwritten_while_chosen() {
+    let board = Board::boot_from(used_card(BootChoice::Usual(0), &[0]), 0);
+    board.run(CardStep::Write);
+    board.upgrade.step(CardStep::Install, &DIGEST, || None);
+    board.advance();
+    board.card.state().failures = 1;
+    assert_eq!(board.advance().trouble, Trouble::Disk);
+    // The request has failed, and its sector has reached the card nevertheless.
+    board
+        .card
+        .write(CHOICE_SECTOR, &BootChoice::Usual(1).sector());
+    assert_eq!(board.run(CardStep::Write).trouble, Trouble::None);
+    board.card.cut_power();
+    assert_eq!(board.choice(), BootChoice::Usual(0));
+}
