@@ -14,6 +14,7 @@
 mod tests;
 
 use alloc::vec;
+use core::sync::atomic::Ordering;
 
 use cluster_proto::service::log::{LOG_BYTES, PREVIOUS_BOOT};
 use el2_hyp::lock::Mutex;
@@ -26,10 +27,12 @@ use crate::console::RemoteLog;
 use crate::disk::{BlockingIo, BoardDisk, BoardIo, DiskDriver, DiskHooks, DmaBuffer, IoResult};
 use crate::info;
 use crate::restart::{LastRestart, Phase, RetainedLog};
-use crate::time::{self, Ticks};
+use crate::time::{self, AtomicTicks, Ticks};
 
 /// How long a board is outside its cluster before it writes. A link and an election take a few seconds.
 const STRANDED_US: u64 = 30_000_000;
+/// Crashes that are closer together than this are a loop. Only its first is written, which spares the card.
+const CRASH_LOOP_US: u64 = 600_000_000;
 const POLL_US: u64 = 1_000_000;
 /// The first part of the file. It has space for a heading, the reason for the restart, and the retained log.
 const CRASH_BYTES: usize = (RetainedLog::TEXT_BYTES + HEADINGS_BYTES).next_multiple_of(PAGE_BYTES);
@@ -40,7 +43,7 @@ const _: () = assert!(MAX_READ_BYTES <= STRANDED_BYTES as u64);
 
 const CRASH_HEADING: &str = "\
 == The last crash ==
-This report stays until the next crash. If the board has ever been unable to join its cluster, that log is further down.
+This report stays until the next crash. Of several crashes in a row, it shows the first.
 Each message begins with the seconds since power-on.
 
 This board ";
@@ -52,7 +55,11 @@ Each message begins with the seconds since power-on.
 const PREVIOUS_HEADING: &str = "\n-- What has survived of the boot before it --\n";
 
 /// The state of the file.
-pub struct LogFile(Mutex<State>);
+pub struct LogFile {
+    state: Mutex<State>,
+    /// When a further crash deserves a report again.
+    crash_loop_ends_at: AtomicTicks,
+}
 
 enum State {
     Disabled,
@@ -79,7 +86,10 @@ impl Default for LogFile {
 impl LogFile {
     /// Does nothing about a stranded board until it is [enabled](Self::enable).
     pub const fn new() -> Self {
-        Self(Mutex::new(State::Disabled))
+        Self {
+            state: Mutex::new(State::Disabled),
+            crash_loop_ends_at: AtomicTicks::new(Ticks::NEVER),
+        }
     }
 
     /// Writes the report if the previous boot has crashed, and only then calls `open_card`. It blocks, so call it early
@@ -95,11 +105,30 @@ impl LogFile {
             return;
         };
         retained.enter(Phase::SavingReport);
-        if let Some(card) = &mut open_card() {
+        let mut is_reported = restart.follows_report();
+        if !is_reported && let Some(card) = &mut open_card() {
             let outcome = self.write_report(&mut BlockingIo::new(card, hooks), restart);
             info!("{NAME} {}", outcome.unwrap_or(REFUSED));
+            is_reported = outcome == Some(REPORTED);
         }
-        retained.enter(Phase::Normal);
+        retained.enter(match is_reported {
+            true => Phase::Reported,
+            false => Phase::Normal,
+        });
+        let end = time::after_us(CRASH_LOOP_US);
+        self.crash_loop_ends_at.store(end, Ordering::Relaxed);
+    }
+
+    /// Lets the next crash be reported once this boot has lasted long enough. Returns when to call again.
+    pub fn poll_crash_loop(&self, log: &RemoteLog) -> Ticks {
+        let end = &self.crash_loop_ends_at;
+        if end.load(Ordering::Relaxed) <= time::now()
+            && let Some(retained) = log.retained()
+        {
+            retained.enter(Phase::Normal);
+            end.store(Ticks::NEVER, Ordering::Relaxed);
+        }
+        end.load(Ordering::Relaxed)
     }
 
     /// Returns the outcome, or `None` if a request has failed.
@@ -124,7 +153,7 @@ impl LogFile {
         log_file::blank(&mut part);
         let heading = [CRASH_HEADING, &restart.alert().text, "\n\n"];
         restart.read(PREVIOUS_BOOT, heading.into_iter().fold(&mut part[..], put));
-        *self.0.lock() = State::Done;
+        *self.state.lock() = State::Done;
         io.write(file.first(), &part).ok()?.ok()?;
         io.flush().ok()?.ok()?;
         Some(REPORTED)
@@ -132,7 +161,7 @@ impl LogFile {
 
     /// Call it once, on a board that may have booted from an SD card.
     pub fn enable(&self) {
-        if let state @ State::Disabled = &mut *self.0.lock() {
+        if let state @ State::Disabled = &mut *self.state.lock() {
             *state = State::Waiting(time::after_us(STRANDED_US));
         }
     }
@@ -141,7 +170,7 @@ impl LogFile {
     /// when to call again.
     #[inline(never)]
     pub fn poll(&self, disk: &BoardDisk<impl DiskDriver>, is_stranded: bool) -> Ticks {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         match *state {
             State::Disabled | State::Done => return Ticks::NEVER,
             State::InFlight(..) => {}
@@ -163,7 +192,7 @@ impl LogFile {
     /// Takes the completion of a [`BoardIo::LogFile`] request.
     #[inline(never)]
     pub fn complete(&self, disk: &BoardDisk<impl DiskDriver>, log: &RemoteLog, result: IoResult) {
-        let mut state = self.0.lock();
+        let mut state = self.state.lock();
         let State::InFlight(request, mut buffer) = core::mem::replace(&mut *state, State::Done)
         else {
             return;

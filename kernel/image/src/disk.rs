@@ -74,7 +74,9 @@ pub fn save_crash_report(tree: &Tree) {
 pub fn poll_log_file() -> Ticks {
     let is_stranded =
         led::STATUS.role() == ClusterRole::Outside && !IS_STANDALONE.load(Ordering::Relaxed);
-    disk().map_or(Ticks::NEVER, |disk| LOG_FILE.poll(disk, is_stranded))
+    disk()
+        .map_or(Ticks::NEVER, |disk| LOG_FILE.poll(disk, is_stranded))
+        .min(LOG_FILE.poll_crash_loop(&console::LOG))
 }
 
 /// Restarts the board for an upgrade.

@@ -194,6 +194,23 @@ fn a_hang_while_saving_a_report_is_not_repeated() {
 }
 
 #[test]
+fn only_the_first_crash_of_a_loop_is_written() {
+    let (card, ram) = (card(), ram_after_panic("first"));
+    // Each of these boots ends with a hang.
+    let run_for = |microseconds| {
+        let board = Board::boot_with(&card, ram, || Some(card.clone()));
+        advance_us(microseconds);
+        board.file.poll_crash_loop(&board.log);
+    };
+    for microseconds in [0, CRASH_LOOP_US / 2, CRASH_LOOP_US] {
+        run_for(microseconds);
+        assert!(text(&card).ends_with("PANIC: first"));
+    }
+    run_for(0);
+    assert!(text(&card).contains("This board hung"));
+}
+
+#[test]
 fn sectors_that_are_no_longer_the_files_are_left_alone() {
     let moved = (FIRST_CLUSTER as u16 + 1).to_le_bytes();
     let changes: [(&str, u64, u64, &[u8]); 13] = [

@@ -25,6 +25,7 @@ const REPORT_PREFIX: &[u8] = b"hearth: ";
 pub struct LastRestart {
     alert: Alert,
     needs_report: bool,
+    phase: Phase,
     text: Vec<u8>,
     dropped: u64,
 }
@@ -81,9 +82,7 @@ impl LastRestart {
         // A log that did not ask for this trial is stale: a release that keeps no log has run since.
         let remains = remains
             .filter(|it| cause != Some(ResetCause::Trial) || it.phase == Phase::TrialRequested);
-        let was_saving = remains
-            .as_ref()
-            .is_some_and(|it| it.phase == Phase::SavingReport);
+        let phase = remains.as_ref().map_or(Phase::Normal, |it| it.phase);
         let ending = remains.as_ref().map(|it| it.ending);
         let (reason, sentence) = explain(ending, cause)?;
         let (text, dropped, mark) =
@@ -99,7 +98,8 @@ impl LastRestart {
         Some(Self {
             alert,
             needs_report: matches!(reason, "panic" | "fault" | "failed" | "watchdog")
-                && !was_saving,
+                && phase != Phase::SavingReport,
+            phase,
             text,
             dropped,
         })
@@ -114,6 +114,11 @@ impl LastRestart {
     /// was saving a report itself: trying again could keep the board from ever booting.
     pub(crate) fn needs_report(&self) -> bool {
         self.needs_report
+    }
+
+    /// Whether the previous boot ended soon after a crash whose report is on the SD card.
+    pub(crate) fn follows_report(&self) -> bool {
+        self.phase == Phase::Reported
     }
 
     /// Copies the previous boot's log into `to`. Its positions count from [`PREVIOUS_BOOT`].

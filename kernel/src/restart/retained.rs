@@ -67,16 +67,23 @@ impl Ending {
 /// What a boot is doing, where that matters to the next one however this one ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// It does neither of the following.
+    /// It does none of the following.
     Normal = 0,
     /// It writes the previous boot's crash report to the SD card.
     SavingReport = 1,
     /// It has asked the boot loader to try another image next.
     TrialRequested = 2,
+    /// The SD card has the report of a recent crash, so another one now is part of a crash loop.
+    Reported = 3,
 }
 
 impl Phase {
-    const ALL: [Self; 3] = [Self::Normal, Self::SavingReport, Self::TrialRequested];
+    const ALL: [Self; 4] = [
+        Self::Normal,
+        Self::SavingReport,
+        Self::TrialRequested,
+        Self::Reported,
+    ];
 }
 
 /// What the previous boot has left.
