@@ -488,6 +488,10 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | ServiceMessage::Service { .. }
                 | ServiceMessage::Addresses { .. }
                 | ServiceMessage::Counts { .. }
+                | ServiceMessage::Diagnose { .. }
+                | ServiceMessage::Diagnosis { .. }
+                | ServiceMessage::AskEcho { .. }
+                | ServiceMessage::Echo { .. }
         );
         assert!(open_ended || ServiceMessage::get(&room[..used - 1]).is_err());
         assert!(open_ended || ServiceMessage::get(&room[..used + 1]).is_err());
@@ -495,6 +499,9 @@ fn what_is_cut_off_or_too_long_is_refused() {
     let mut long = [1; 1 + 32 + 4 + PIECE + 1];
     long[0] = 1;
     assert_eq!(ServiceMessage::get(&long), Err(Malformed::Long));
+    // A board could not send a longer echo back through a tunnel.
+    let long_echo = [123; 1 + 8 + PIECE + 1];
+    assert_eq!(ServiceMessage::get(&long_echo), Err(Malformed::Long));
     assert_eq!(ServiceMessage::get(&[200]), Err(Malformed::Range));
 }
 

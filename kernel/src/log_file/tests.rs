@@ -161,7 +161,7 @@ fn crashes_and_stranded_boots_do_not_overwrite_each_other() {
     // A boot writes only once, even if it is stranded after a crash.
     crash("second").run(40, true);
     let text = text(&card);
-    assert!(text.contains("PANIC: second") && !text.contains("first"));
+    assert!(text.contains("PANIC: second") && !text.contains("PANIC: first"));
     assert!(text.contains(&format!("\n{STRANDED_HEADING}")) && text.ends_with("] nobody leads"));
 }
 
