@@ -12,7 +12,7 @@ const ABOUT: &str = "\
 The archive has the versions, the status and the events, and each board's logs, device tree and results of
 `hearth board test`. It lists what it lacks, such as a board that does not answer. Nothing is sent anywhere.
 It holds no key, token, random seed, guest memory or guest console, nor cluster.toml. It does show the names and
-addresses of boards and guests, and the boards' serial numbers.";
+addresses of boards and guests, and the boards' serial numbers. The exit code is 0 whenever it was written.";
 
 /// Write one archive to attach to a bug report.
 #[derive(clap::Args)]

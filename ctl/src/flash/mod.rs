@@ -124,7 +124,7 @@ impl Arguments {
 
 const EXAMPLES: &str = "\
 Examples:
-  hearth flash cluster.toml --board alpha -o alpha.img
+  hearth flash cluster.toml --board alpha -o alpha-card.img
   hearth flash cluster.toml --all -o cards
   sudo hearth flash cluster.toml --board alpha --to /dev/sdX      (lsblk lists the disks)
   sudo hearth flash cluster.toml --board alpha --to /dev/sdX --update";

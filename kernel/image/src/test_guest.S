@@ -16,6 +16,7 @@
     isb
     mrs     x0, cntvct_el0
     sub     x0, x0, x21
+    cbz     x0, 1b                      // A lab stops its clock while a board waits for a core.
     cmp     x0, \best
     csel    \best, x0, \best, lo
     subs    x19, x19, #1

@@ -122,6 +122,7 @@ impl Contents {
     fn add_test(&mut self, client: &mut Client, board: BoardId) -> Result<bool> {
         let name = client.board_name(board);
         let file = format!("{name}/test.json");
+        client.step(format!("testing {name}, which takes about a minute"));
         let test = self_test::run(client, &name, &mut |_| {});
         let Some(test) = self.unless_missing(&file, test)? else {
             return Ok(true);
@@ -132,7 +133,9 @@ impl Contents {
             .extend(test.checks.iter().map(ToString::to_string));
         self.add(file, Ok(json(&test)))?;
         if test.board_lost {
-            client.step(format!("waiting for {name} to return with its log"));
+            client.step(format!(
+                "waiting up to a minute for {name} to return with its log"
+            ));
             let deadline = client.deadline(RESTART_TIMEOUT);
             while client.peers(board)?.is_none()
                 && !deadline.has_passed()
@@ -273,10 +276,11 @@ pub fn write(client: &mut Client, request: &BugReportRequest) -> Result<BugRepor
     }
     replaced_file(&file, request.overwrite)?;
     let mut partial = PartialFile::create(&file, Access::Default)?;
-    let contents = collect(client, request.skips_tests)?;
+    let contents = collect(client, request.skips_tests);
     if client.is_cancelled() {
         return Err(Code::Cancelled.error("cancelled: no archive was written"));
     }
+    let contents = contents?;
     let archive = contents.compress(unix_s);
     let archive = archive.map_err(|error| Error::file("write", &file, error))?;
     partial.write(&archive)?;

@@ -53,14 +53,14 @@ fn boards_pass_their_test_and_the_report_has_no_secret() {
 fn test_and_report(test: &str, gic: u8, cores: usize) {
     let guest = Guest::bare_metal("count", 1)
         .memory(16)
-        .with(&format!("ticks=0 kib=4 {IN_GUEST_MEMORY}=1"))
+        .with(&format!("ticks=0 mib=1 kib=4 {IN_GUEST_MEMORY}=1"))
         .key(&format!(
             "check = 'http:80/?token={IN_CONFIGURATION}'\ncheck_startup = '1h'"
         ))
         .nic();
     let tables = format!(
         "smp = {cores}\nmemory = 192\ndisk_size = '64M'\n\
-         [backup]\nrepository = 'rest:http://user:{IN_CONFIGURATION}@127.0.0.1:1/'\npassword_file = 'backup.key'\n"
+         [backup]\nrepository = 'backups/{IN_CONFIGURATION}'\npassword_file = 'backup.key'\n"
     );
     let package = Package::of([guest])
         .on(&["alpha", "beta"])

@@ -106,7 +106,7 @@ const COMMANDS: [(&str, &str); 39] = [
     ("hearth new home", CARDS),
     ("hearth flash cluster.toml --all -o cards", CARDS),
     (
-        "hearth flash cluster.toml --board alpha -o alpha.img",
+        "hearth flash cluster.toml --board alpha -o alpha-card.img",
         CARDS,
     ),
     (
@@ -541,11 +541,11 @@ fn a_cluster_of_real_boards_gets_its_cards() {
     let answers: Vec<_> = addresses.chain(["--guest-address", "10.7.0.11"]).collect();
     types("hearth new home", &answers, "");
     types("hearth flash cluster.toml --all -o cards", &[], "home");
-    let one = "hearth flash cluster.toml --board alpha -o alpha.img";
+    let one = "hearth flash cluster.toml --board alpha -o alpha-card.img";
     types(one, &[], "home");
     let home = folder.join("home");
     let cards = BOARDS.map(|board| home.join(format!("cards/{board}.img")));
-    for card in cards.iter().chain([&home.join("alpha.img")]) {
+    for card in cards.iter().chain([&home.join("alpha-card.img")]) {
         let card = SdCard::open(card);
         let boots = card.boots(false);
         let config = card.config(boots);

@@ -55,7 +55,7 @@ pub(super) fn ask<T>(
 /// The error for a board that does not answer.
 pub(crate) fn unreachable(client: &Client, board: BoardId) -> Error {
     Code::Unreachable.error(format!(
-        "{} does not answer. Its screen and the file hearth.log on its SD card can tell why",
+        "{} does not answer. Check its power and cable, then its screen or the file hearth.log on its SD card",
         client.board_name(board)
     ))
 }

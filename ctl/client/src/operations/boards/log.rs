@@ -152,7 +152,9 @@ pub fn read_previous(client: &mut Client, name: &str) -> Result<PreviousLog> {
 
 fn unreachable(client: &Client, name: &str) -> Error {
     let why = match client.outline.boards.len() {
-        1 => "a board that stands alone has its serial console only",
+        1 => {
+            "it is off or cut off, or is standalone, and so has only its screen and its serial console"
+        }
         _ => "it is off or cut off, or was packed with another key; --follow waits for it",
     };
     Code::Unreachable.error(format!("{name} does not answer: {why}"))

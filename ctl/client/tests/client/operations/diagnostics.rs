@@ -126,7 +126,7 @@ fn a_check_is_not_started_again_on_a_board_that_has_restarted() {
     let report = test_alpha(&mut client);
     assert_eq!(
         report.summary(),
-        "alpha has failed the test (failed: memory)"
+        "alpha restarted or stopped answering during the check of its memory"
     );
     assert_eq!(report.checks.len(), 1);
 }

@@ -107,6 +107,13 @@ pub struct SelfTestReport {
 impl SelfTestReport {
     /// The outcome as a sentence.
     pub fn summary(&self) -> String {
+        if let Some(last) = self.checks.last().filter(|_| self.board_lost) {
+            return format!(
+                "{} restarted or stopped answering during the check of its {}",
+                self.board,
+                last.label()
+            );
+        }
         let kinds = [
             (CheckVerdict::Fail, "failed"),
             (CheckVerdict::Warn, "warnings"),

@@ -69,6 +69,8 @@ fn nanoseconds_each(timed: Timed) -> f64 {
 
 fn duration(nanoseconds: f64) -> String {
     match nanoseconds {
+        // A lab's clock can stand still.
+        ..1.0 => "not measurable".into(),
         ..1e3 => format!("{nanoseconds:.0} ns"),
         ..1e6 => format!("{:.1} us", nanoseconds / 1e3),
         ..1e9 => format!("{:.1} ms", nanoseconds / 1e6),
@@ -78,7 +80,7 @@ fn duration(nanoseconds: f64) -> String {
 
 pub fn board_lost(result: CheckResult, board: &str) -> CheckResult {
     let advice = format!(
-        "When it is back, `hearth board log {board} --previous` says why, and `hearth report --no-test` saves that."
+        "Check its power. When {board} is back, `hearth report --no-test` saves what it knows of the cause."
     );
     let text = "the board has restarted or stopped answering, so the test ends here";
     result.found(text, &[]).judged_if(true, Fail, &advice)
@@ -98,7 +100,7 @@ pub fn of_state(result: CheckResult, state: &CheckState, board: &str) -> CheckRe
                      the board."
                 ),
                 CheckId::Dma | CheckId::Disk => {
-                    "Replace the SD card. If a new one fails too, please send the archive of `hearth report`."
+                    "Back up its guests (`hearth backup run`), and flash a new SD card. If that fails too, run `hearth report`."
                 }
                 _ => REPORT_ADVICE,
             };
