@@ -88,6 +88,14 @@ impl Disk for AnyDisk {
         either!(self, it => it.flush(tag))
     }
 
+    fn can_discard(&self) -> bool {
+        either!(self, it => it.can_discard())
+    }
+
+    fn discard(&mut self, tag: Tag, first: Sector, count: u32) -> Result<(), SubmitError> {
+        either!(self, it => it.discard(tag, first, count))
+    }
+
     #[inline]
     fn kick(&mut self) {
         either!(self, it => it.kick())

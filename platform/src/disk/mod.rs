@@ -158,6 +158,20 @@ pub trait Disk {
     /// [`SubmitError`].
     fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError>;
 
+    /// Returns true if the disk takes [`discard`](Self::discard).
+    fn can_discard(&self) -> bool {
+        false
+    }
+
+    /// Queues a hint that the contents of `count` sectors from `first` on are no longer needed. They read as anything
+    /// afterwards, and must not be written until the request has completed.
+    ///
+    /// # Errors
+    /// [`SubmitError`]. It is [`SubmitError::Shape`] if the disk cannot discard, or not that much at once.
+    fn discard(&mut self, _tag: Tag, _first: Sector, _count: u32) -> Result<(), SubmitError> {
+        Err(SubmitError::Shape)
+    }
+
     /// Starts the queued requests. Call it once for a batch.
     fn kick(&mut self);
 
