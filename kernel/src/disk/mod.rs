@@ -330,6 +330,11 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.driver.lock().is_read_only()
     }
 
+    /// Returns true if the disk takes [`DiskBatch::discard`]. An SD card stops taking them after one has failed.
+    pub fn can_discard(&self) -> bool {
+        self.driver.lock().can_discard()
+    }
+
     /// Returns true if the cluster's journal may be written here. A disk without a table holds somebody else's data.
     pub fn can_hold_journal(&self) -> bool {
         self.partition.is_some() && !self.is_read_only()

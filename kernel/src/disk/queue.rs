@@ -16,11 +16,11 @@ use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS};
 use el2_hyp::lock::MutexGuard;
 use el2_hyp::volume::Sector;
 use platform::disk::any::MOST_REQUESTS;
-use platform::disk::{Fault, Flush, Operation, Segment, SubmitError, Tag};
+use platform::disk::{Failure, Fault, Flush, Operation, Segment, SubmitError, Tag};
 
 use super::buffer::DmaBuffer;
 use super::reports::BlockReports;
-use super::tags::{BoardIo, Requester, same_requester};
+use super::tags::{BoardIo, Requester, discard_tag, is_discard, same_requester};
 use super::{BoardDisk, DiskDriver, IoResult};
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::time::{self, AT_ONCE, Ticks};
@@ -106,6 +106,11 @@ pub fn submit(
     // SAFETY: `data` is a guest's memory or a `DmaBuffer`. EL2 holds no references to a guest's memory, and does not
     // restart or destroy a guest with requests in flight. A buffer's owner leaves the range alone until the completion.
     unsafe { driver.submit(tag, operation, platform::disk::Sector(first.0), data) }
+}
+
+#[cold]
+fn forgive_discard(tag: Tag, failure: Failure) -> IoResult {
+    is_discard(tag).then_some(()).ok_or(failure)
 }
 
 /// Requests for replicas and guests. They fail with [`SubmitError::Full`] when only the reserved slots are left.
@@ -243,6 +248,17 @@ impl<D: DiskDriver> DiskBatch<'_, D> {
         submit(&mut *self.driver, tag, operation, first, &[segment])
     }
 
+    /// Queues a discard from an absolute sector on, which completes for [`Requester::Pool`] under that `id`. It is only
+    /// a hint, so its completion never reports a failure.
+    ///
+    /// # Errors
+    /// The driver has refused it, and no completion will come. That does not mean that the disk has failed.
+    pub fn discard(&mut self, id: u32, first: Sector, count: u32) -> Result<(), SubmitError> {
+        let tag = self.disk.progress.stamp(discard_tag(id));
+        self.driver
+            .discard(tag, platform::disk::Sector(first.0), count)
+    }
+
     /// Queues a flush.
     pub fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
         self.driver.flush(self.disk.progress.stamp(tag))
@@ -342,6 +358,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         // The disk's interrupt is off until `listen`, which says whether more has completed meanwhile.
         driver.suppress();
         let polled = driver.completions(MOST_REQUESTS, |tag, result| {
+            let result = result.or_else(|failure| forgive_discard(tag, failure));
             let pushed = completions.push(Completion { tag, result });
             assert!(pushed.is_ok(), "the driver keeps its budget");
         });

@@ -3,7 +3,7 @@
 //! | bits | guest | replica group | the pool | the board |
 //! |---|---|---|---|---|
 //! | 63..40 | its slot | `FIRST_GROUP` + its index | `POOL` | all ones |
-//! | 39..32 | the device's virtio slot | [`ReplicaIo`] | zero | [`BoardIo`] |
+//! | 39..32 | the device's virtio slot | [`ReplicaIo`] | 1 for a discard | [`BoardIo`] |
 //! | 31..0 | the device's own tag | the group's own tag | the command's tag | zero |
 
 use platform::disk::Tag;
@@ -115,4 +115,14 @@ impl Requester {
 #[inline]
 pub fn same_requester(one: Tag, other: Tag) -> bool {
     one.0 >> 32 == other.0 >> 32
+}
+
+/// The tag of the pool's discard `id`.
+pub fn discard_tag(id: u32) -> Tag {
+    Tag(Requester::Pool.tag(id).0 | 1 << 32)
+}
+
+#[inline]
+pub fn is_discard(tag: Tag) -> bool {
+    same_requester(tag, discard_tag(0))
 }

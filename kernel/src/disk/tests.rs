@@ -154,6 +154,24 @@ fn a_deferred_flush_starts_even_if_the_queue_has_just_drained() {
 }
 
 #[test]
+fn a_discard_destroys_its_sectors_and_its_failure_is_no_error() {
+    let medium = FakeDisk::formatted();
+    let disk = medium.boot();
+    medium.write(DATA_START.0, &SECTOR.repeat(2));
+    for failures in [1, 0] {
+        medium.state().failures = failures;
+        disk.batch().discard(7, DATA_START, 1).unwrap();
+        let mut done = None;
+        disk.poll(|requester, run| done = Some((requester, run[0].id(), run[0].result)))
+            .unwrap();
+        assert_eq!(done, Some((Requester::Pool, 7, Ok(()))));
+        assert_eq!(medium.read(DATA_START.0, 1) == SECTOR, failures == 1);
+    }
+    assert_eq!(medium.read(DATA_START.0 + 1, 1), SECTOR);
+    assert_eq!(disk.stats(), DiskStats::default());
+}
+
+#[test]
 fn a_removed_disk_raises_an_alert() {
     let medium = FakeDisk::formatted();
     let disk = medium.boot();

@@ -2,6 +2,7 @@
 
 use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::rc::Rc;
 use std::task::Poll;
 
@@ -22,6 +23,8 @@ use crate::pool::{BoardPool, checksum};
 use crate::time::{self, Ticks};
 
 const SECTOR: usize = 512;
+/// What discarded sectors are filled with.
+const GARBAGE: u8 = 0xd5;
 const SECTORS: u64 = 16 * UNIT_SECTORS;
 
 #[derive(Clone, Default)]
@@ -34,6 +37,9 @@ pub struct DiskState {
     /// The writes since the last flush, and what survives a power cut. Absent sectors are zeros.
     cached: BTreeMap<u64, [u8; SECTOR]>,
     durable: BTreeMap<u64, [u8; SECTOR]>,
+    /// Every discard so far. Absent sectors in these ranges are garbage, even after a power cut without a flush.
+    pub discarded: Vec<Range<u64>>,
+    pub cannot_discard: bool,
     /// Requests before and after the doorbell.
     queued: VecDeque<(Tag, Request)>,
     started: VecDeque<(Tag, Request)>,
@@ -44,7 +50,7 @@ pub struct DiskState {
     /// Writes succeed and change nothing.
     pub drops_writes: bool,
     /// The same for these sectors only.
-    pub worn: std::ops::Range<u64>,
+    pub worn: Range<u64>,
     /// Nothing completes.
     pub is_hung: bool,
     /// While this is set, one request does not complete, and the others pass it.
@@ -64,6 +70,7 @@ pub struct DiskState {
 enum Request {
     Transfer(Operation, Sector, Vec<Segment>),
     Flush,
+    Discard(Range<u64>),
 }
 
 impl FakeDisk {
@@ -141,10 +148,16 @@ impl FakeDisk {
 
     pub fn cut_power(&self) {
         let DiskState {
-            durable, sectors, ..
+            durable,
+            discarded,
+            cannot_discard,
+            sectors,
+            ..
         } = self.0.take();
         *self.state() = DiskState {
             durable,
+            discarded,
+            cannot_discard,
             sectors,
             ..DiskState::default()
         };
@@ -155,6 +168,7 @@ impl FakeDisk {
         let image = Self::default();
         image.state().sectors = self.state().sectors;
         image.state().durable.clone_from(&self.state().durable);
+        image.state().discarded.clone_from(&self.state().discarded);
         image
     }
 
@@ -167,7 +181,9 @@ impl FakeDisk {
     /// Returns true if both have the same bytes, flushed or not.
     pub fn equals(&self, other: &Self) -> bool {
         let (one, other) = (self.state(), other.state());
-        one.durable == other.durable && one.cached == other.cached
+        one.durable == other.durable
+            && one.cached == other.cached
+            && one.discarded == other.discarded
     }
 
     pub fn read(&self, first: u64, sectors: u64) -> Vec<u8> {
@@ -233,7 +249,10 @@ impl DiskState {
             .get(&at)
             .or_else(|| self.durable.get(&at))
             .copied()
-            .unwrap_or([0; SECTOR])
+            .unwrap_or_else(|| match self.discarded.iter().any(|it| it.contains(&at)) {
+                true => [GARBAGE; SECTOR],
+                false => [0; SECTOR],
+            })
     }
 
     fn execute(&mut self, request: Request) -> IoResult {
@@ -247,7 +266,15 @@ impl DiskState {
                 self.durable.extend(std::mem::take(&mut self.cached));
                 fails = std::mem::take(&mut self.denies_flush);
             }
-            Request::Transfer(..) if fails => {}
+            Request::Transfer(..) | Request::Discard(_) if fails => {}
+            Request::Discard(range) => {
+                for sectors in [&mut self.cached, &mut self.durable] {
+                    sectors
+                        .extract_if(range.clone(), |_, _| true)
+                        .for_each(drop);
+                }
+                self.discarded.push(range);
+            }
             Request::Transfer(operation, first, data) => {
                 let memory = data.iter().flat_map(|segment| {
                     let (start, sectors) = (
@@ -303,6 +330,19 @@ impl Disk for FakeDisk {
 
     fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
         self.queue(tag, Request::Flush).map(|()| Flush::Underway)
+    }
+
+    fn can_discard(&self) -> bool {
+        !self.state().cannot_discard
+    }
+
+    fn discard(&mut self, tag: Tag, first: Sector, count: u32) -> Result<(), SubmitError> {
+        let end = first.0 + u64::from(count);
+        assert!(end <= self.sectors().0, "the discard ends beyond the disk");
+        match self.can_discard() {
+            true => self.queue(tag, Request::Discard(first.0..end)),
+            false => Err(SubmitError::Shape),
+        }
     }
 
     fn kick(&mut self) {

@@ -11,6 +11,7 @@ const EVENT_INDEX: u64 = 1 << 29;
 const SEG_MAX: u64 = 1 << 2;
 const RO: u64 = 1 << 5;
 const FLUSH: u64 = 1 << 9;
+const DISCARD: u64 = 1 << 13;
 const USUAL: u64 = INDIRECT | EVENT_INDEX | SEG_MAX | FLUSH;
 /// 1,000 sectors; at most 4 pieces.
 const CONFIGURATION: [u8; 16] = [0xe8, 3, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0];
@@ -208,4 +209,37 @@ fn a_disk_that_lies_is_reset_and_left_alone() {
     let refused = submit(&mut disk, 2, Operation::Read, 0, &data);
     assert_eq!(refused, Err(SubmitError::Broken(fault)));
     assert_eq!(disk.flush(Tag(3)), Err(SubmitError::Broken(fault)));
+}
+
+#[test]
+fn discards_carry_their_ranges_within_the_devices_limit() {
+    let configuration = [&CONFIGURATION[..], &[0; 20], &[100, 0, 0, 0]].concat();
+    for features in [USUAL, USUAL | DISCARD | RO] {
+        assert!(
+            !open(Fake::new(2, features, &configuration))
+                .unwrap()
+                .can_discard()
+        );
+    }
+    let fake = Fake::new(2, USUAL | DISCARD, &configuration);
+    let mut disk = open(fake).unwrap();
+    assert!(disk.can_discard());
+    let mut discard = |first, count| disk.discard(Tag(first), Sector(first), count);
+    assert_eq!(
+        [discard(0, 0), discard(0, 101)],
+        [Err(SubmitError::Shape); 2]
+    );
+    assert_eq!(discard(901, 100), Err(SubmitError::Beyond));
+    assert_eq!([discard(900, 100), discard(8, 1)], [Ok(()); 2]);
+    disk.kick();
+    for (range, status) in [([900, 100], 1), ([8, 1], 0)] {
+        let seen = next(fake).unwrap();
+        assert_eq!((seen.kind, seen.sector, seen.data.len()), (11, 0, 1));
+        assert_eq!(seen.data[0].read(), range.map(u64::to_le_bytes).concat());
+        answer(fake, &seen, status);
+    }
+    assert_eq!(
+        completions(&mut disk),
+        [(900, Err(Failure::Medium)), (8, Ok(()))]
+    );
 }

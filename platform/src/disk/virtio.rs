@@ -26,15 +26,18 @@ const QUEUE: u16 = 0;
 const SEG_MAX: u64 = 1 << 2;
 const RO: u64 = 1 << 5;
 const FLUSH: u64 = 1 << 9;
+const DISCARD: u64 = 1 << 13;
 
 /// The configuration's fields (section 5.2.4).
 const CONFIG_CAPACITY: usize = register::CONFIG;
 const CONFIG_SEG_MAX: usize = register::CONFIG + 12;
+const CONFIG_MAX_DISCARD_SECTORS: usize = register::CONFIG + 36;
 
 /// Request types (section 5.2.6).
 const TYPE_IN: u32 = 0;
 const TYPE_OUT: u32 = 1;
 const TYPE_FLUSH: u32 = 4;
+const TYPE_DISCARD: u32 = 11;
 /// Status values. No device writes `STATUS_NONE`, so a status that was left untouched counts as a failure.
 const STATUS_OK: u8 = 0;
 const STATUS_UNSUPPORTED: u8 = 2;
@@ -51,6 +54,8 @@ struct Slot {
     reserved: AtomicU32,
     sector: AtomicU64,
     status: AtomicU8,
+    /// The data of a discard: the first sector, then the count with the flags above it.
+    range: [AtomicU64; 2],
 }
 
 // SAFETY: all fields are atomics, so the device may change them at any time.
@@ -71,6 +76,8 @@ pub struct VirtioDisk<R = Mmio> {
     free: Vec<Head, SLOTS>,
     sectors: Sector,
     most_segments: usize,
+    /// Zero if the device cannot discard.
+    max_discard_sectors: u32,
     read_only: bool,
     flushes: bool,
     fault: Option<Fault>,
@@ -85,10 +92,14 @@ pub fn open<R: Registers>(
     pages: &'static mut [Page],
 ) -> Result<VirtioDisk<R>, OpenError> {
     let mut memory = Memory::new(pages);
-    let wanted = SEG_MAX | RO | FLUSH | feature::EVENT_INDEX;
+    let wanted = SEG_MAX | RO | FLUSH | DISCARD | feature::EVENT_INDEX;
     let opening = device.begin(Kind::Block, feature::INDIRECT, wanted)?;
     let (sectors, most_segments) = geometry(&opening)?;
     let (read_only, flushes) = (opening.has(RO), opening.has(FLUSH));
+    let max_discard_sectors = match opening.has(DISCARD) && !read_only {
+        true => opening.configuration(|registers| registers.read(CONFIG_MAX_DISCARD_SECTORS))?,
+        false => 0,
+    };
     let (queue, heads) = opening.queue(QUEUE, memory.allocate()?)?;
     let slots = memory.allocate()?;
     Ok(VirtioDisk {
@@ -99,6 +110,7 @@ pub fn open<R: Registers>(
         free: Vec::from_array(heads),
         sectors,
         most_segments,
+        max_discard_sectors,
         read_only,
         flushes,
         fault: None,
@@ -142,6 +154,14 @@ impl<R: Registers> VirtioDisk<R> {
             Ok(bytes / SECTOR_BYTES)
         } else {
             Err(SubmitError::Shape)
+        }
+    }
+
+    #[inline(always)]
+    fn check_range(&self, first: Sector, count: u64) -> Result<(), SubmitError> {
+        match first.0.checked_add(count) {
+            Some(end) if end <= self.sectors.0 => Ok(()),
+            _ => Err(SubmitError::Beyond),
         }
     }
 
@@ -236,11 +256,7 @@ impl<R: Registers> Disk for VirtioDisk<R> {
         first: Sector,
         data: &[Segment],
     ) -> Result<(), SubmitError> {
-        let count = self.measure(data)?;
-        let end = first.0.checked_add(count);
-        if end.is_none_or(|end| end > self.sectors.0) {
-            return Err(SubmitError::Beyond);
-        }
+        self.check_range(first, self.measure(data)?)?;
         match operation {
             Operation::Read => self.put(tag, TYPE_IN, first, data, Access::DeviceWrites),
             Operation::Write if self.read_only => Err(SubmitError::ReadOnly),
@@ -254,6 +270,27 @@ impl<R: Registers> Disk for VirtioDisk<R> {
         }
         self.put(tag, TYPE_FLUSH, Sector(0), &[], Access::DeviceReads)?;
         Ok(Flush::Underway)
+    }
+
+    fn can_discard(&self) -> bool {
+        self.max_discard_sectors > 0
+    }
+
+    fn discard(&mut self, tag: Tag, first: Sector, count: u32) -> Result<(), SubmitError> {
+        if !(1..=self.max_discard_sectors).contains(&count) {
+            return Err(SubmitError::Shape);
+        }
+        self.check_range(first, count.into())?;
+        // This is the slot that `put` takes.
+        let head = self.free.last().ok_or(SubmitError::Full)?;
+        let range = &self.slots[head.index() & (SLOTS - 1)].range;
+        range[0].store(first.0.to_le(), Relaxed);
+        range[1].store(u64::from(count).to_le(), Relaxed);
+        let data = Segment {
+            address: range.as_ptr() as u64,
+            bytes: size_of_val(range) as u32,
+        };
+        self.put(tag, TYPE_DISCARD, Sector(0), &[data], Access::DeviceReads)
     }
 
     fn kick(&mut self) {

@@ -6,7 +6,7 @@
 use core::fmt;
 
 use super::controller::{CommandError, Controller, ControllerError, Response, ResponseKind};
-use super::{SECTOR_BYTES, Sector};
+use super::{SECTOR_BYTES, Sector, erase};
 use crate::device::Host;
 
 /// A card is identified at 100 to 400 kHz; the Pi's controller hangs below 200.
@@ -116,6 +116,11 @@ impl Csd {
         self.bits(12, 2) != 0
     }
 
+    /// Whether it knows the erase commands (class 5).
+    pub fn has_erase(self) -> bool {
+        self.bits(84, 12) >> 5 & 1 != 0
+    }
+
     /// Whether it knows CMD6 (class 10).
     pub fn has_switch(self) -> bool {
         self.bits(84, 12) >> 10 & 1 != 0
@@ -135,6 +140,8 @@ pub struct Identity {
     pub read_only: bool,
     /// The clock of its bus, Hz.
     pub hz: u32,
+    /// How long a discard may take in microseconds, if the card takes discards.
+    pub(super) erase_timeout_us: Option<u64>,
 }
 
 impl Identity {
@@ -236,7 +243,23 @@ fn select<H: Host>(controller: &mut Controller<H>) -> Result<Identity, IdentifyE
         sectors,
         read_only: csd.is_read_only(),
         hz,
+        erase_timeout_us: erase_timeout_us(controller, address, csd),
     })
+}
+
+/// Reads the timeout from the SD status (ACMD13). A card that does not send it works without discards.
+fn erase_timeout_us<H: Host>(controller: &Controller<H>, address: u32, csd: Csd) -> Option<u64> {
+    if !csd.has_erase() || csd.is_read_only() {
+        return None;
+    }
+    let mut status = [0; 16];
+    let announced = controller.command(55, address, ResponseKind::Short);
+    if announced.is_err() || controller.command_for_data(13, 0, &mut status).is_err() {
+        // The card reports the failure in its next answer, which must not be that to the first request.
+        let _ = controller.command(13, address, ResponseKind::Short);
+        return None;
+    }
+    erase::timeout_us(&status)
 }
 
 /// Has the card begin, and returns true if it has.

@@ -2,7 +2,7 @@
 //!
 //! [`open`] brings up the card ([`identify`](self::identify) says how); then requests are done one after the other,
 //! each by one or more commands of many blocks. What follows is decided when the controller's interrupt comes: nobody
-//! waits for the card. Only after an error, which is rare, do some short commands get an answer at once. Where no
+//! waits for the card. Only after an error, and to start an erase, are some short commands waited for. Where no
 //! interrupt says when to go on, [`SdCard::look_at`] does.
 //!
 //! **When a write is done.** The card has taken the data, says in its status (CMD13) that it is not busy any more,
@@ -13,13 +13,14 @@
 //! which clock. A card that does not answer any more, or stays busy for [`STALL_TIMEOUT_US`], is gone until
 //! [`Disk::reconnect`] finds one. [`SdCard::take_error`] has what is worth telling.
 //!
-//! Read [`registers`] and [`controller`] first, then [`identify`], [`requests`], [`data`], [`retry`], [`steps`] and
-//! this file.
+//! Read [`registers`] and [`controller`] first, then [`identify`], [`requests`], [`data`], [`retry`], [`steps`],
+//! `erase` and this file.
 //!
 //! Source: SD Specifications, Part A2, SD Host Controller Simplified Specification 3.00.
 
 mod controller;
 mod data;
+mod erase;
 mod error;
 mod identify;
 mod registers;
@@ -40,6 +41,7 @@ use crate::dma::{Memory, PAGE_BYTES, Page};
 use crate::tree::DmaWindow;
 use controller::Controller;
 use data::{Direction, Dma, DmaMemory};
+use erase::MAX_ERASE_SECTORS;
 pub use error::SdError;
 use identify::Identification;
 pub use identify::{IdentifyError, Identity};
@@ -101,6 +103,8 @@ pub struct SdCard<H = BoardHost> {
     troubles: u32,
     retries: Retries,
     link: Link,
+    /// This outlasts a reconnection, since the erase may have been what hung the card.
+    erase_has_failed: bool,
 }
 
 /// Brings up a controller and its card. The controller reaches memory through `window`, if it does at all; `pages`
@@ -136,6 +140,7 @@ pub fn open<H: Host>(
         troubles: 0,
         retries: Retries::new(identity.hz),
         link: Link::Up,
+        erase_has_failed: false,
     };
     card.signal(true);
     Ok(card)
@@ -160,6 +165,28 @@ impl<H: Host> SdCard<H> {
     /// What went wrong since this was asked last, if anything did.
     pub fn take_error(&mut self) -> Option<SdError> {
         self.last_error.take()
+    }
+
+    #[inline(always)]
+    fn enqueue(
+        &mut self,
+        tag: Tag,
+        operation: Operation,
+        (first, sectors): (Sector, u64),
+        data: &[Segment],
+    ) -> Result<(), SubmitError> {
+        let end = first.0.checked_add(sectors);
+        if end.is_none_or(|end| end > self.identity.sectors.0) {
+            return Err(SubmitError::Beyond);
+        }
+        if operation == Operation::Write && self.identity.read_only {
+            return Err(SubmitError::ReadOnly);
+        }
+        if self.link != Link::Up {
+            return Err(SubmitError::Broken(Fault::Gone));
+        }
+        self.requests
+            .push_back(tag, operation, (first.0, sectors), data)
     }
 
     /// How many sectors `data` has.
@@ -200,18 +227,19 @@ impl<H: Host> Disk for SdCard<H> {
         data: &[Segment],
     ) -> Result<(), SubmitError> {
         let sectors = Self::measure(data)?;
-        let end = first.0.checked_add(sectors);
-        if end.is_none_or(|end| end > self.identity.sectors.0) {
-            return Err(SubmitError::Beyond);
+        self.enqueue(tag, operation, (first, sectors), data)
+    }
+
+    fn can_discard(&self) -> bool {
+        self.identity.erase_timeout_us.is_some() && !self.erase_has_failed
+    }
+
+    fn discard(&mut self, tag: Tag, first: Sector, count: u32) -> Result<(), SubmitError> {
+        let sectors = u64::from(count);
+        if !self.can_discard() || !(1..=MAX_ERASE_SECTORS).contains(&sectors) {
+            return Err(SubmitError::Shape);
         }
-        if operation == Operation::Write && self.identity.read_only {
-            return Err(SubmitError::ReadOnly);
-        }
-        if self.link != Link::Up {
-            return Err(SubmitError::Broken(Fault::Gone));
-        }
-        self.requests
-            .push_back(tag, operation, (first.0, sectors), data)
+        self.enqueue(tag, Operation::Write, (first, sectors), &[])
     }
 
     fn flush(&mut self, _: Tag) -> Result<Flush, SubmitError> {
@@ -224,6 +252,10 @@ impl<H: Host> Disk for SdCard<H> {
     fn kick(&mut self) {
         if self.step == Step::Idle && self.link == Link::Up {
             self.begin();
+            if matches!(self.step, Step::Busy { .. }) {
+                // An erase waits for an event that an idle controller does not signal.
+                self.signal(true);
+            }
         }
     }
 

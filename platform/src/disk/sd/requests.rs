@@ -27,6 +27,11 @@ impl Request {
         done: 0,
         data: Vec::new(),
     };
+
+    /// An erase is queued as a write without data.
+    pub fn is_erase(&self) -> bool {
+        self.data.is_empty()
+    }
 }
 
 /// A ring of places for requests.

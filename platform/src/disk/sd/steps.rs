@@ -23,7 +23,7 @@ const SILENCE_US: u64 = 5_000_000;
 const _: () = assert!(2 * DATA_TIMEOUT_MS * 1_000 < SILENCE_US);
 
 /// The card's status in an answer (section 4.10.1): errors, the state, whether it takes data.
-const CARD_ERRORS: u32 = 0xfdf9_0008;
+pub const CARD_ERRORS: u32 = 0xfdf9_0008;
 const OUT_OF_RANGE: u32 = 1 << 31;
 const READY_FOR_DATA: u32 = 1 << 8;
 const STATE_TRANSFER: u32 = 4;
@@ -54,6 +54,9 @@ impl<H: Host> SdCard<H> {
             self.look_at = u64::MAX;
             return;
         };
+        if request.is_erase() {
+            return self.begin_erase(request.first, request.sectors);
+        }
         let skip = request.done * SECTOR_BYTES;
         let left = request.sectors - request.done;
         let writes = request.operation == Operation::Write;
@@ -88,7 +91,7 @@ impl<H: Host> SdCard<H> {
     }
 
     /// Asks the card for its status (CMD13); the interrupt says that it has answered.
-    fn ask(&mut self, sectors: u64, since: u64) {
+    pub(super) fn ask(&mut self, sectors: u64, since: u64) {
         self.controller.write(offset::EVENTS, !0);
         self.controller.send(
             13,
@@ -235,7 +238,11 @@ impl<H: Host> SdCard<H> {
             self.retries.note_success();
             request.done += sectors;
             if request.done == request.sectors {
-                ended = Some((request.tag, Ok(())));
+                let result = match self.erase_has_failed && request.is_erase() {
+                    true => Err(Failure::Medium),
+                    false => Ok(()),
+                };
+                ended = Some((request.tag, result));
                 self.requests.pop_front();
             }
         }
@@ -245,6 +252,9 @@ impl<H: Host> SdCard<H> {
 
     /// Leaves a card that has been busy `since` then alone for a moment. One that stays busy takes no other command.
     fn rest(&mut self, sectors: u64, since: u64, now: u64) -> Result<(), Fault> {
+        if sectors > 0 {
+            self.check_erase_timeout(now - since);
+        }
         if now - since >= STALL_TIMEOUT_US {
             return Err(self.disconnect());
         }
@@ -256,6 +266,12 @@ impl<H: Host> SdCard<H> {
     /// A command has failed: stops it, and sees whether the card is still there.
     #[cold]
     fn repair(&mut self, events: u32) -> Result<Option<Completion>, Fault> {
+        let erase = self
+            .requests
+            .front()
+            .filter(|it| it.is_erase())
+            .map(|it| it.tag);
+        self.erase_has_failed |= erase.is_some();
         let reset = self.controller.reset_lines().is_ok();
         // A card that has stopped already does not answer this. The controller is not asked to wait while the card is
         // busy, since it would report a timeout of its own in the middle of the questions that follow.
@@ -275,7 +291,10 @@ impl<H: Host> SdCard<H> {
             return self.rest(0, since, now).map(|()| None);
         }
         let mut ended = None;
-        if let Some(request) = self.requests.front() {
+        if let Some(tag) = erase {
+            ended = Some((tag, Err(Failure::Medium)));
+            self.requests.pop_front();
+        } else if let Some(request) = self.requests.front() {
             let lost = self.retries.note_failure(events, now);
             self.troubles += 1;
             self.last_error = Some(SdError {

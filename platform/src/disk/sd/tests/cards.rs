@@ -1,6 +1,6 @@
 //! Cards that a model can have, and what may befall them.
 
-/// What happens to the next data commands.
+/// What happens to the next data or erase commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// All is well.
@@ -45,6 +45,10 @@ pub struct Card {
     pub protected: u32,
     /// Whether it has High Speed.
     pub fast: bool,
+    /// The command classes in its CSD.
+    pub classes: u32,
+    /// AU_SIZE, ERASE_SIZE, ERASE_TIMEOUT and ERASE_OFFSET of its SD status, if it sends that.
+    pub erase_fields: Option<[u16; 4]>,
 }
 
 /// A usual card of 8 GB.
@@ -55,4 +59,6 @@ pub const USUAL: Card = Card {
     lazy: 3,
     protected: 0,
     fast: true,
+    classes: 0x5b5,
+    erase_fields: Some([9, 8, 4, 2]),
 };

@@ -1,6 +1,7 @@
 //! The card's driver against a strict model.
 
 mod cards;
+mod erase;
 mod model;
 mod stalls;
 
@@ -64,11 +65,16 @@ fn run(
     // SAFETY: the model's memory, to which nobody has references.
     unsafe { card.submit(Tag(first), operation, Sector(first), data) }.unwrap();
     card.kick();
+    finish(card, Tag(first))
+}
+
+/// Polls as the kernel does, until the only request has completed.
+fn finish(card: &mut Driver, expected: Tag) -> Result<Result<(), Failure>, Fault> {
     let mut ended = None;
     for _ in 0..20_000 {
         card.suppress();
         card.completions(SLOTS, |tag, outcome| {
-            assert_eq!(tag, Tag(first));
+            assert_eq!(tag, expected);
             ended = Some(outcome);
         })?;
         card.listen()?;

@@ -73,7 +73,7 @@ fn only_crc_errors_slow_the_clock_down_and_it_recovers_ever_more_cautiously() {
 }
 
 /// Polls as the kernel does, and checks that no step keeps the core for long.
-fn reconnect(card: &mut Driver) -> bool {
+pub fn reconnect(card: &mut Driver) -> bool {
     let model = *card.controller.host();
     loop {
         let before = model.now();

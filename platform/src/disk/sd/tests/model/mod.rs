@@ -4,6 +4,8 @@
 //! driver gives a range and takes it back, by whole cache lines; so a forgotten step, or barrier, leaves old bytes, as
 //! it would on a board.
 
+mod erase;
+
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -52,6 +54,8 @@ struct State {
     /// Blocks that a core has still to move, and the bytes of this one.
     port: Option<Port>,
     fates: VecDeque<Fate>,
+    /// The first and the last sector to erase, as far as they have been given.
+    erase_range: Vec<u64>,
     hz: u32,
 }
 
@@ -100,6 +104,7 @@ impl Model {
                 times_out_at: None,
                 port: None,
                 fates: VecDeque::new(),
+                erase_range: Vec::new(),
                 hz: 0,
             }),
         }))
@@ -240,6 +245,7 @@ impl State {
                 _ => EVENTS::COMMAND_TIMEOUT::SET.value,
             });
         };
+        self.check_erase_sequence(index);
         match (index, application) {
             (0, _) => {
                 self.busy_until = 0;
@@ -269,7 +275,8 @@ impl State {
                 // Bit 8 of the register stands at 0.
                 let mut csd = u128::from(card.structure) << (126 - 8);
                 csd |= u128::from(card.size) << (48 - 8);
-                csd |= 0x5b5 << (84 - 8) | u128::from(card.protected) << (12 - 8);
+                csd |=
+                    u128::from(card.classes) << (84 - 8) | u128::from(card.protected) << (12 - 8);
                 self.answer([0, 32, 64, 96].map(|shift| (csd >> shift) as u32));
             }
             (7, _) => self.answer([0x700, 0, 0, 0]),
@@ -292,6 +299,8 @@ impl State {
             }
             // Only in the middle of a transfer.
             (12, _) => self.raise(EVENTS::COMMAND_TIMEOUT::SET.value),
+            (13, true) => self.send_sd_status(card),
+            (32 | 33 | 38, _) => self.erase_command(card, index, argument),
             (13, _) => {
                 assert_eq!(argument, ADDRESS);
                 self.answer_status();
