@@ -27,15 +27,15 @@ pub const JOURNAL_AREA_BYTES: u64 = ERASE_BYTES;
 /// The ID in a label whose pool has not been formatted yet.
 const BLANK: u64 = 0;
 const MAGIC: [u8; 8] = *b"HEARTHLB";
-const TABLE_OFFSETS: [u64; 2] = [0, 512 << 10];
+pub(crate) const TABLE_OFFSETS: [u64; 2] = [0, 512 << 10];
 const TABLE_BYTES: usize = 8 << 10;
-const TABLE_MAGIC: [u8; 8] = *b"HEARTHVT";
+pub(crate) const TABLE_MAGIC: [u8; 8] = *b"HEARTHVT";
 const TABLE_VERSION: u32 = 2;
 const TABLE_CHECKSUM: Range<usize> = 12..16;
 /// The highest sequence numbers that each copy of a table can have, so that one label outranks a remaining table.
 const TABLE_SEQUENCES: [u64; 2] = [u64::MAX - 1, u64::MAX - 2];
 /// Where such a table has the label itself.
-const TABLE_LABEL: Range<usize> = SECTOR_BYTES..2 * SECTOR_BYTES;
+pub(crate) const TABLE_LABEL: Range<usize> = SECTOR_BYTES..2 * SECTOR_BYTES;
 
 /// Identifies the pool of a disk. Offsets are bytes from the start of the volume partition.
 #[derive(Clone, Debug)]
@@ -56,9 +56,28 @@ pub(crate) fn write_checked(device: &mut dyn Device, offset: u64, data: &[u8]) -
     ensure(holds(device, offset, data), Error::DiskFailed)
 }
 
-fn holds(device: &mut dyn Device, offset: u64, data: &[u8]) -> bool {
+pub(crate) fn holds(device: &mut dyn Device, offset: u64, data: &[u8]) -> bool {
     let mut found = vec![0; data.len()];
     device.read(offset, &mut found).is_ok() && found == data
+}
+
+/// One copy of a volume table of that `version` which has nothing but `sector`.
+pub(crate) fn dress_as_table(
+    version: u32,
+    copy: usize,
+    sector: &[u8],
+    checksum: Checksum,
+) -> Vec<u8> {
+    let mut table = vec![0; TABLE_BYTES];
+    Writer(&mut table)
+        .bytes(&TABLE_MAGIC)
+        .u32(version)
+        .u32(0)
+        .u64(TABLE_SEQUENCES[copy]);
+    table[TABLE_LABEL].copy_from_slice(sector);
+    let sum = checksum(&table);
+    Writer(&mut table[TABLE_CHECKSUM]).u32(sum);
+    table
 }
 
 impl PoolLabel {
@@ -329,16 +348,9 @@ impl PoolLabel {
     }
 
     fn encode_as_table(&self, copy: usize, checksum: Checksum) -> Vec<u8> {
-        let mut table = vec![0; TABLE_BYTES];
-        Writer(&mut table)
-            .bytes(&TABLE_MAGIC)
-            .u32(TABLE_VERSION)
-            .u32(0)
-            .u64(TABLE_SEQUENCES[copy]);
-        self.encode(&mut table[TABLE_LABEL], TABLE_OFFSETS[copy], checksum);
-        let sum = checksum(&table);
-        Writer(&mut table[TABLE_CHECKSUM]).u32(sum);
-        table
+        let mut sector = [0; SECTOR_BYTES];
+        self.encode(&mut sector, TABLE_OFFSETS[copy], checksum);
+        dress_as_table(TABLE_VERSION, copy, &sector, checksum)
     }
 
     /// A copy names its own offset, so that the label of a last partition is not taken for that of the whole medium.

@@ -14,7 +14,7 @@
 //! - [`dataset_info`]: how boards and tools name datasets, and what their metadata holds.
 //! - [`requests`]: the queue through which clients read and write sectors.
 //! - [`label`]: how a board's disk with a pool is recognised. [`takeover`]: a pool around existing volumes.
-//! - [`growth`]: a pool takes the space of a larger disk.
+//! - [`growth`]: a pool takes the space of a larger disk. [`relocation`]: it moves to another one.
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -39,6 +39,7 @@ mod pins;
 mod pool;
 mod probe;
 mod record;
+pub mod relocation;
 pub mod requests;
 mod space;
 mod store;

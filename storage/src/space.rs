@@ -186,6 +186,11 @@ impl Space {
             .for_each(|chunk| self.own(chunk));
     }
 
+    pub fn is_free(&self, chunk: u32) -> bool {
+        let (word, bit) = locate(chunk);
+        self.words.get(word).is_some_and(|it| it.free & bit != 0)
+    }
+
     pub fn is_owned(&self, chunk: u32) -> bool {
         let (word, bit) = locate(chunk);
         self.words.get(word).is_some_and(|it| it.owned & bit != 0)

@@ -11,6 +11,8 @@ use crate::wire::auth::Authenticator;
 use crate::wire::codec::whole;
 use crate::wire::frame::{Party, Recipient};
 
+const _: () = assert!(crate::service::media::MAX_REPLY_BYTES <= MAX_BYTES);
+
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {
@@ -58,6 +60,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     status: host.run_job(&request, tool),
                 },
                 Err(_) => return,
+            },
+            ServiceMessage::AskMedia { request } => ServiceMessage::Media {
+                id: request.id(),
+                reply: encode_optional(host.answer_media(request).as_ref(), &mut buffer),
             },
             ServiceMessage::CancelJob { id } => ServiceMessage::JobIs {
                 id,

@@ -28,6 +28,7 @@ use crate::service::health::BoardHealth;
 use crate::service::jobs::{JobError, JobRequest, JobStatus};
 use crate::service::load::{Counts, Totals};
 use crate::service::log::LogRange;
+use crate::service::media;
 use crate::service::nics::GuestNicCounters;
 use crate::service::overlays::FullDisks;
 use crate::service::progress::Progress;
@@ -121,6 +122,11 @@ pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B
 
     /// Answers a tool's request for diagnostics; `None` for a witness.
     fn diagnose(&mut self, _: &diagnostics::Request) -> Option<diagnostics::Reply> {
+        None
+    }
+
+    /// Answers a tool's request about the attached disks; `None` for a witness.
+    fn answer_media(&mut self, _: media::Request) -> Option<media::Reply> {
         None
     }
 

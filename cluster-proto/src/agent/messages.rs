@@ -60,6 +60,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 request @ (ServiceMessage::AskDisk {}
                 | ServiceMessage::AskPool {}
                 | ServiceMessage::AskDatasets { .. }
+                | ServiceMessage::AskMedia { .. }
                 | ServiceMessage::Job { .. }
                 | ServiceMessage::CancelJob { .. }),
             ) => self.on_disk_request(from, &request, host),
@@ -255,6 +256,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::InputAck { .. }
                 | ServiceMessage::Log { .. }
                 | ServiceMessage::Alert { .. }
+                | ServiceMessage::Media { .. }
                 | ServiceMessage::Diagnosis { .. }
                 | ServiceMessage::Goes { .. }
                 | ServiceMessage::Geared { .. }

@@ -45,6 +45,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.is_blank_voter() {
             return self.poll_auto_reform(out);
         }
+        if self.package.is_outranked {
+            return;
+        }
         let timeout = self.timing.era_timeout();
         let yielded_at = self.bootstrap.yielded_at;
         if yielded_at.is_some_and(|at| self.now.since(at) < timeout) {

@@ -18,12 +18,15 @@ pub(super) struct OwnPackage {
     settings: u64,
     /// False while another boot partition holds a package too, as during a trial boot.
     is_confirmed: bool,
+    /// The board has a journal on a disk that is missing, so this package may be far behind the cluster.
+    pub is_outranked: bool,
 }
 
 impl OwnPackage {
     pub const NEW: Self = Self {
         settings: 0,
         is_confirmed: true,
+        is_outranked: false,
     };
 }
 
@@ -38,6 +41,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Says whether this node's package is the only one from which the board can start. By default it is.
     pub fn confirm_package(&mut self, is_confirmed: bool) {
         self.package.is_confirmed = is_confirmed;
+    }
+
+    /// Says that the disk with this board's journal is missing. The node then founds no cluster from its package, since
+    /// that cluster would replace the one on the disks when they return.
+    pub fn report_missing_journal(&mut self) {
+        self.package.is_outranked = true;
     }
 
     /// Takes note that the board's package was replaced while it runs. This does nothing for an older edition, or

@@ -403,6 +403,15 @@ impl<'a> ServiceMessage<'a> {
                 incarnation.put(to)?;
                 to.put(reply)
             }
+            Self::AskMedia { request } => {
+                125u8.put(to)?;
+                request.put(to)
+            }
+            Self::Media { id, reply } => {
+                126u8.put(to)?;
+                id.put(to)?;
+                to.put(reply)
+            }
             Self::AskEcho { token, padding } => {
                 123u8.put(to)?;
                 token.put(to)?;
@@ -699,6 +708,13 @@ impl<'a> ServiceMessage<'a> {
             },
             122 => Self::Diagnosis {
                 incarnation: Wire::get(from)?,
+                reply: from.rest(),
+            },
+            125 => Self::AskMedia {
+                request: Wire::get(from)?,
+            },
+            126 => Self::Media {
+                id: Wire::get(from)?,
                 reply: from.rest(),
             },
             123 => Self::AskEcho {

@@ -13,7 +13,7 @@
 //! - Disks: [`volumes`], their [`contents`], a pool's [`datasets`] and [`jobs`], and [`damage`]. Imports and exports
 //!   travel in a [`volume_stream`].
 //! - Boards: [`load`], [`health`], [`alerts`], the [`time`] of day, and upgrades of the [`sd_card`] under a [`seal`].
-//!   Their self-test is among the [`diagnostics`].
+//!   Their self-test is among the [`diagnostics`], and their attached disks are [`media`].
 
 pub mod alerts;
 pub mod balancing;
@@ -32,6 +32,7 @@ pub mod input;
 pub mod jobs;
 pub mod load;
 pub mod log;
+pub mod media;
 pub mod nics;
 pub mod overlays;
 pub mod progress;
@@ -626,6 +627,18 @@ pub enum ServiceMessage<'a> {
         /// The boot of the board that answers.
         incarnation: Incarnation,
         /// A [`Reply`](diagnostics::Reply), encoded; nothing if the board does not know the request.
+        reply: &'a [u8],
+    },
+    /// From a tool: a request about the attached disks.
+    AskMedia {
+        /// The request.
+        request: media::Request,
+    },
+    /// Answers [`AskMedia`](Self::AskMedia).
+    Media {
+        /// That of the request.
+        id: u64,
+        /// A [`Reply`](media::Reply), encoded; nothing from a witness.
         reply: &'a [u8],
     },
     /// From a board that tests its link to this one.

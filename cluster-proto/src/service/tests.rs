@@ -144,6 +144,10 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             incarnation: crate::ids::Incarnation(3),
             reply: &[1]
         },
+        ServiceMessage::AskMedia {
+            request: media::Request::List { id: 4, index: 1 }
+        },
+        ServiceMessage::Media { id: 4, reply: &[0] },
         ServiceMessage::AskEcho {
             token: 5,
             padding: &[7; PIECE]
@@ -490,6 +494,7 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | ServiceMessage::Counts { .. }
                 | ServiceMessage::Diagnose { .. }
                 | ServiceMessage::Diagnosis { .. }
+                | ServiceMessage::Media { .. }
                 | ServiceMessage::AskEcho { .. }
                 | ServiceMessage::Echo { .. }
         );

@@ -8,6 +8,9 @@ use super::node::{Node, Nodes};
 use super::{Region, ReservedKind, Tree};
 use crate::framebuffer::Framebuffer;
 
+/// The digit of the loader's `BOOT_ORDER` for USB mass storage behind PCIe.
+const USB_BOOT_MODE: u32 = 4;
+
 /// The parts of a device tree that a board can do without. Whatever is wrong in them counts as absent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -16,6 +19,8 @@ pub struct Handover {
     pub framebuffer: Option<Framebuffer>,
     /// What has reset the chip, if its boot loader says.
     pub reset_cause: Option<ResetCause>,
+    /// True if a Raspberry Pi's loader has booted from a USB disk.
+    pub is_usb_boot: bool,
 }
 
 /// What has reset a Raspberry Pi.
@@ -51,6 +56,7 @@ impl Handover {
             if found.framebuffer.is_none() && node.base_name() == "framebuffer" {
                 found.framebuffer = framebuffer(&node);
             } else if node.level() == 2 && node.name() == "bootloader" {
+                found.is_usb_boot = node.cell("boot-mode") == Some(USB_BOOT_MODE);
                 found.reset_cause = match node.cell("tryboot") {
                     Some(1) => Some(ResetCause::Trial),
                     _ => node.cell("rsts").and_then(ResetCause::from_status),

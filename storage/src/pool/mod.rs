@@ -251,6 +251,10 @@ impl Pool {
         }
     }
 
+    pub(crate) fn space(&self) -> &crate::space::Space {
+        &self.store.space
+    }
+
     pub(crate) fn checksum(&self) -> Checksum {
         self.store.checksum
     }

@@ -47,6 +47,15 @@ pub struct Reopening {
 }
 
 impl Pool {
+    /// The label by which the pool was opened.
+    #[must_use]
+    pub fn label(&self) -> PoolLabel {
+        PoolLabel {
+            id: self.checkpoint.pool_id(),
+            layout: self.store.layout.clone(),
+        }
+    }
+
     /// Prepares to open this pool again. It must have failed or lost its disk, with no write of its own in flight.
     #[must_use]
     pub fn reopening(&self) -> Reopening {

@@ -7,6 +7,7 @@ use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::diagnostics;
 use cluster_proto::service::jobs::JobRequest;
 use cluster_proto::service::load::{BoardLoad, Counts, LoadHistories};
+use cluster_proto::service::media;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{Entry, Membership};
 use cluster_proto::wire::codec::{Reader, Wire, Writer};
@@ -50,6 +51,7 @@ fuzz_target!(|data: &[u8]| {
     same::<JobRequest>(body);
     same::<DatasetPage>(body);
     same::<DiskReport>(body);
+    same::<media::Reply>(body);
     same::<diagnostics::Request>(body);
     same::<diagnostics::Reply>(body);
     read_echoes(body).for_each(drop);
