@@ -91,7 +91,7 @@ impl PhysicalCore {
             smp::halt();
         }
         self.instructions.update_if_requested();
-        if BOARD.member.core_probe.is_active() {
+        if self.state.is_under_test() {
             BOARD.member.core_probe.note_kick(self.core);
         }
     }
@@ -102,7 +102,7 @@ impl PhysicalCore {
             timer::arm_el2(None);
             // The hardware's 32-bit count must not wrap around unnoticed.
             self.instructions.update();
-            if BOARD.member.core_probe.is_active() {
+            if self.state.is_under_test() {
                 BOARD.member.core_probe.note_timer(self.core);
             }
             self.check_timer(rearm);

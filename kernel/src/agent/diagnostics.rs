@@ -51,6 +51,7 @@ impl<H: MemberHost> Turn<'_, H> {
             host: self.host,
             pool: self.host.pool(),
             probe,
+            cores: self.host.core_states(),
             guest_kernel: self.host.info().test_guest(),
         });
         while let Some((peer, token)) = self.state.self_test.take_echo_request() {

@@ -4,6 +4,7 @@
 
 use cluster_proto::service::health::BoardHealth;
 
+use crate::board::CoreState;
 use crate::console::{Console, RemoteLog, Uart};
 use crate::convert::Converter;
 use crate::damage::DamageReports;
@@ -49,6 +50,10 @@ pub trait MemberHost: NetHost + TaskHost {
     fn info(&self) -> &impl BoardInfo;
     /// How long the cores have been idle up to `now`, summed over all of them.
     fn idle_time(&self, now: Ticks) -> Ticks;
+    /// The state of each core. The self-test skips a core that is missing here.
+    fn core_states(&self) -> &'static [CoreState] {
+        &[]
+    }
     /// The guests' consoles.
     fn consoles(&self) -> &Console<impl Uart>;
     /// The board's own messages and alerts.

@@ -36,7 +36,7 @@ impl<P: Platform> Core<P> {
         let state = self.state();
         // SAFETY: between passes, the core refers only to a guest that its work keeps from being torn down.
         unsafe { self.report_quiescent() };
-        if self.board().member.core_probe.is_active() {
+        if state.is_under_test() {
             self.serve_self_test();
         }
         if self.take_console_request() {
@@ -130,7 +130,7 @@ impl<P: Platform> Core<P> {
         unsafe { self.report_quiescent() };
         let must_leave = state.needs_console.load(Ordering::SeqCst)
             || self.is_console_due()
-            || self.board().member.core_probe.is_active()
+            || state.is_under_test()
             || self
                 .board()
                 .guests
@@ -188,11 +188,8 @@ impl<P: Platform> Core<P> {
             .load(Ordering::Relaxed)
             .min(self.board().guests.run_queue().next_due(self.core()))
             .min(state.timer_check_at.load(Ordering::Relaxed))
+            .min(state.test_deadline.load(Ordering::Relaxed))
             .min(work_resumes_at);
-        let probe = &self.board().member.core_probe;
-        if probe.is_active() {
-            due = due.min(probe.next_due(self.core()));
-        }
         if self.is_housekeeper() {
             due = due.min(self.housekeeping_due());
             // Parked work does not cut the vCPUs' slice short.

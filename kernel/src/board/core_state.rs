@@ -25,6 +25,9 @@ pub struct CoreState {
     pub is_timer_unreliable: AtomicBool,
     /// Whether it has reported an SError outside any guest.
     pub(super) has_reported_error: AtomicBool,
+    /// Whether the self-test is testing this core's interrupts, and when that needs one from EL2's timer.
+    pub(crate) is_under_test: AtomicBool,
+    pub(crate) test_deadline: AtomicTicks,
     /// The loaded vCPU plus one, or zero.
     loaded: AtomicU32,
     /// The time spent waiting for interrupts, with or without a loaded vCPU.
@@ -51,6 +54,8 @@ impl CoreState {
             timer_check_at: AtomicTicks::new(Ticks::NEVER),
             is_timer_unreliable: AtomicBool::new(false),
             has_reported_error: AtomicBool::new(false),
+            is_under_test: AtomicBool::new(false),
+            test_deadline: AtomicTicks::new(Ticks::NEVER),
             loaded: AtomicU32::new(0),
             idle: Meter::new(),
         }
@@ -74,6 +79,12 @@ impl CoreState {
     pub fn request_console(&self) {
         self.needs_console.store(true, Ordering::SeqCst);
         self.request_reschedule();
+    }
+
+    /// Whether the core has to report its interrupts to the self-test.
+    #[inline(always)]
+    pub fn is_under_test(&self) -> bool {
+        self.is_under_test.load(Ordering::Relaxed)
     }
 
     /// The loaded vCPU, for crash reports.

@@ -20,6 +20,7 @@ use el2_hyp::volume::{Label, Sector};
 use platform::disk::{Segment, Tag};
 
 use super::core::Core;
+use super::core_state::CoreState;
 use super::parts::{Board, Platform};
 use crate::agent::{BoardInfo, MemberHost};
 use crate::console::{Console, RemoteLog, Uart};
@@ -379,6 +380,10 @@ impl<P: Platform> MemberHost for Core<P> {
                 .map(|core| core.idle.total(now.0))
                 .sum(),
         )
+    }
+
+    fn core_states(&self) -> &'static [CoreState] {
+        self.board().cores
     }
 
     fn consoles(&self) -> &Console<impl Uart> {

@@ -4,7 +4,7 @@
 //!
 //! **Lock order.** The probe's lock is taken last.
 
-use core::sync::atomic::{AtomicBool, Ordering};
+use core::sync::atomic::Ordering;
 
 use cluster_proto::service::diagnostics::CheckState;
 use el2_hyp::arch::timer::{ENABLE, VirtualTimer};
@@ -12,6 +12,7 @@ use el2_hyp::host::{Host, HostInterrupt};
 use el2_hyp::lock::Mutex;
 
 use super::{failed, nanoseconds, running, skipped};
+use crate::board::CoreState;
 use crate::cores;
 use crate::time::{self, Ticks};
 
@@ -36,31 +37,23 @@ enum Stage {
 #[derive(Clone, Copy)]
 struct Round {
     core: u8,
+    state: &'static CoreState,
     stage: Stage,
     interrupt_latency: Ticks,
     timer_latency: Ticks,
 }
 
-/// What the core under test shares with the housekeeping core. All cores read it often, so it has its own cache line.
-#[repr(align(128))]
+/// What the core under test shares with the housekeeping core. A core calls it only while it
+/// [is under test](CoreState::is_under_test).
 pub struct CoreProbe {
-    /// Keeps the cores from taking the lock while there is no round.
-    is_active: AtomicBool,
     round: Mutex<Option<Round>>,
 }
 
 impl CoreProbe {
     pub(crate) const fn new() -> Self {
         Self {
-            is_active: AtomicBool::new(false),
             round: Mutex::new(None),
         }
-    }
-
-    /// Whether a core is being tested. The other methods do nothing otherwise, but cost more.
-    #[inline(always)]
-    pub fn is_active(&self) -> bool {
-        self.is_active.load(Ordering::Relaxed)
     }
 
     /// Reports that the calling core has taken an inter-processor interrupt.
@@ -72,6 +65,7 @@ impl CoreProbe {
                 round.interrupt_latency = time::now().since(sent_at);
                 let due = time::after_us(TIMER_US);
                 round.stage = Stage::Timer { due };
+                round.state.test_deadline.store(due, Ordering::Relaxed);
                 cores::reschedule(core.into());
             }
         });
@@ -85,19 +79,13 @@ impl CoreProbe {
             Stage::Timer { due } if due <= time::now() => {
                 round.timer_latency = time::now().since(due);
                 round.stage = Stage::VirtualTimer;
+                round
+                    .state
+                    .test_deadline
+                    .store(Ticks::NEVER, Ordering::Relaxed);
             }
             _ => {}
         });
-    }
-
-    /// When that core's EL2 timer has to fire.
-    #[cold]
-    #[inline(never)]
-    pub(crate) fn next_due(&self, core: u8) -> Ticks {
-        match self.with_round(core, |round| round.stage) {
-            Some(Stage::Timer { due }) => due,
-            _ => Ticks::NEVER,
-        }
     }
 
     /// Tests the calling core's virtual timer, whose interrupt is `intid`, if that is next. No vCPU may be loaded.
@@ -124,10 +112,17 @@ impl CoreProbe {
         round.as_mut().filter(|it| it.core == core).map(action)
     }
 
-    fn set(&self, round: Option<Round>) {
-        *self.round.lock() = round;
+    fn start(&self, round: Round) {
+        *self.round.lock() = Some(round);
         // Sending an interrupt and acknowledging it each have a barrier, so its handler sees this.
-        self.is_active.store(round.is_some(), Ordering::Relaxed);
+        round.state.is_under_test.store(true, Ordering::Relaxed);
+    }
+
+    fn end(&self) {
+        if let Some(Round { state, .. }) = self.round.lock().take() {
+            state.is_under_test.store(false, Ordering::Relaxed);
+            state.test_deadline.store(Ticks::NEVER, Ordering::Relaxed);
+        }
     }
 }
 
@@ -150,8 +145,13 @@ impl CoreCheck {
         }
     }
 
-    pub fn step(&mut self, host: &impl Host, probe: &CoreProbe) -> CheckState {
-        if usize::from(self.core) >= cores::online() {
+    pub fn step(
+        &mut self,
+        host: &impl Host,
+        probe: &CoreProbe,
+        states: &'static [CoreState],
+    ) -> CheckState {
+        if usize::from(self.core) >= cores::online().min(states.len()) {
             return skipped(&"the board has no such core");
         }
         self.steps += 1;
@@ -164,22 +164,23 @@ impl CoreCheck {
             }
             None => {
                 let sent_at = time::now();
-                probe.set(Some(Round {
+                probe.start(Round {
                     core: self.core,
+                    state: &states[usize::from(self.core)],
                     stage: Stage::Interrupt { sent_at },
                     interrupt_latency: Ticks::NEVER,
                     timer_latency: Ticks::NEVER,
-                }));
+                });
                 host.kick(self.core);
             }
             Some(round) if round.stage == Stage::Passed => {
-                probe.set(None);
+                probe.end();
                 self.best_interrupt = self.best_interrupt.min(round.interrupt_latency);
                 self.best_timer = self.best_timer.min(round.timer_latency);
                 (self.rounds, self.steps) = (self.rounds + 1, 0);
             }
             Some(round) if self.steps >= MAX_STEPS => {
-                probe.set(None);
+                probe.end();
                 return failed(&match round.stage {
                     Stage::Interrupt { .. } => "it gets no inter-processor interrupt",
                     Stage::Timer { .. } => "it gets no interrupt from the hypervisor's timer",

@@ -16,6 +16,7 @@ use core::fmt::{Display, Write as _};
 use cluster_proto::ids::{BoardId, Micros, Span};
 use cluster_proto::service::diagnostics::{Check, CheckState, Text};
 
+use crate::board::CoreState;
 use crate::guests::GuestHost;
 use crate::info;
 use crate::pool::BoardPool;
@@ -39,6 +40,7 @@ pub(crate) struct TestContext<'a, H> {
     pub host: &'a H,
     pub pool: &'a BoardPool,
     pub probe: &'a CoreProbe,
+    pub cores: &'static [CoreState],
     /// See [`BoardInfo::test_guest`](crate::agent::BoardInfo::test_guest).
     pub guest_kernel: &'static [u8],
 }
@@ -137,7 +139,7 @@ impl SelfTest {
             // These hold something that they have to give back, so they end by themselves.
             ActiveCheck::Disk(check) => check.step(context.pool, run.is_cancelled),
             ActiveCheck::Guest(check) => check.step(context.host, context.guest_kernel),
-            ActiveCheck::Core(check) => check.step(context.host, context.probe),
+            ActiveCheck::Core(check) => check.step(context.host, context.probe, context.cores),
             _ if run.is_cancelled => cancelled(),
             ActiveCheck::Ram(check) => check.step(),
             ActiveCheck::Link(check) => check.step(),

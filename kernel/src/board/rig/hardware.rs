@@ -223,7 +223,7 @@ pub struct ModelCore {
 
 impl ModelCore {
     fn delivers(&self, interrupt: Interrupt) -> bool {
-        self.parts.member.core_probe.is_active() && self.lost_interrupt.get() != Some(interrupt)
+        self.state().is_under_test() && self.lost_interrupt.get() != Some(interrupt)
     }
 }
 

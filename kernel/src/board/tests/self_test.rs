@@ -34,7 +34,7 @@ fn each_interrupt_that_a_core_lacks_is_named() {
             finish(&mut cluster, id, CORE),
             CheckState::Failed { reason }
         );
-        assert!(!cluster.boards[0].parts.member.core_probe.is_active());
+        assert!(!cluster.boards[0].parts.cores[0].is_under_test());
     }
 }
 
