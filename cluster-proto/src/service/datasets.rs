@@ -2,6 +2,7 @@
 
 use heapless::Vec;
 
+use super::disk_activity::DiskActivity;
 use crate::ids::GuestId;
 use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
@@ -131,6 +132,8 @@ record! {
         growth_lacks_memory: bool,
         /// The size of the images that it should keep, and has no room for.
         unkept_image_bytes: u64,
+        /// The disk's latency and written bytes, whatever its format.
+        activity: DiskActivity,
     }
 }
 

@@ -23,6 +23,7 @@ pub mod contents;
 pub mod damage;
 pub mod datasets;
 pub mod diagnostics;
+pub mod disk_activity;
 pub mod fetch;
 pub mod guest_agent;
 pub mod guest_health;

@@ -232,6 +232,11 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         let growth = self.host.board_disk().map(|it| it.growth());
         PoolReport {
             unkept_image_bytes: self.state.archived.unkept_bytes,
+            activity: self
+                .host
+                .board_disk()
+                .map(|it| it.activity())
+                .unwrap_or_default(),
             ..growth.unwrap_or_default()
         }
     }
@@ -431,6 +436,10 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     }
 
     fn totals(&self) -> Option<Totals> {
+        // The agent asks once in each period of load reports, which saves the disk a timer of its own.
+        if let Some(disk) = self.host.board_disk() {
+            disk.start_sampling_period();
+        }
         Some(self.load_totals())
     }
 

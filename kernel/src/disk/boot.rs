@@ -83,6 +83,8 @@ pub struct DiskContents {
     /// Where a disk with a pool has the journal's areas.
     pub(super) large_journal: Option<[Sector; 2]>,
     pub(super) growth: PoolReport,
+    /// What repairs and conversions have written while this was loaded.
+    pub(super) written_bytes: u64,
 }
 
 impl DiskContents {
@@ -99,10 +101,12 @@ impl DiskContents {
             pool: None,
             large_journal: None,
             growth: PoolReport::default(),
+            written_bytes: 0,
         };
         if let Err(error) = contents.load_partition(&mut io) {
             info!("disk: {} MiB, no volumes: {error}", io.mib());
         }
+        contents.written_bytes = io.written_bytes;
         contents
     }
 
@@ -222,6 +226,7 @@ pub struct BlockingIo<'a, D> {
     hooks: DiskHooks,
     /// True until a flush has turned out to be needless.
     has_write_cache: bool,
+    written_bytes: u64,
 }
 
 impl<'a, D: DiskDriver> BlockingIo<'a, D> {
@@ -230,6 +235,7 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
             driver,
             hooks,
             has_write_cache: true,
+            written_bytes: 0,
         }
     }
 
@@ -290,6 +296,9 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
         length: usize,
     ) -> Result<IoResult, BootError> {
         let data = [buffer.segment(0, length)];
+        if operation == Operation::Write {
+            self.written_bytes += length as u64;
+        }
         submit(self.driver, BoardIo::Journal.tag(), operation, first, &data)
             .map_err(|_| BootError::Refused)?;
         self.wait()

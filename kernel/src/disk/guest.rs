@@ -8,9 +8,9 @@ use el2_hyp::device::virtio::block::disk::{
     self as device, DmaSegment, Flushed, MAX_DMA_SEGMENTS, Refused,
 };
 use el2_hyp::volume::Sector;
-use platform::disk::{Disk as _, Flush, Operation, Segment, SubmitError, Tag};
+use platform::disk::{Flush, Operation, Segment, SubmitError, Tag};
 
-use super::queue::{driver_segment, shared_slots, submit};
+use super::queue::{driver_segment, shared_slots};
 use super::tags::Requester;
 use super::{BoardDisk, DiskDriver};
 
@@ -104,7 +104,7 @@ impl<R: VolumeRouter> device::BoardDisk for GuestDisk<R> {
             return Ok(());
         }
         self.has_submitted = true;
-        submit(
+        disk.submit(
             &mut *disk.driver.lock(),
             tag,
             operation,
@@ -126,7 +126,7 @@ impl<R: VolumeRouter> device::BoardDisk for GuestDisk<R> {
             return volume.flush(tag);
         }
         let (disk, tag) = (self.router.disk().ok_or(Refused)?, self.disk_tag(tag));
-        let flush = disk.driver.lock().flush(tag);
+        let flush = disk.submit_flush(&mut disk.driver.lock(), tag);
         self.has_submitted = true;
         match flush {
             Ok(Flush::Underway) => Ok(Flushed::Underway),

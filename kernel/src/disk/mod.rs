@@ -6,6 +6,7 @@
 //! In reading order:
 //! - `guest`: where a guest's request enters, and goes either to the queue or to its replica group.
 //! - `queue` and `tags`: submitting requests and collecting their completions. `progress`: noticing a stuck one.
+//! - `stats` and `latency`: counting requests, and timing a few.
 //! - `holders`: who may use which volume. `reports`: what is done about a bad block.
 //! - `buffer`: memory for the board's own requests.
 //! - `boot`: blocking I/O before any guest runs, which loads and repairs the volume table. `pool_boot`
@@ -22,10 +23,12 @@ mod boot;
 mod buffer;
 mod guest;
 mod holders;
+mod latency;
 mod pool_boot;
 mod progress;
 mod queue;
 mod reports;
+mod stats;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -53,11 +56,14 @@ pub use boot::{BootError, DiskContents};
 pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
+use latency::LatencySampler;
 pub(crate) use pool_boot::{fits_in_memory, grow_heap_by};
 use progress::Progress;
-pub use queue::{Completion, DiskBatch, DiskStats};
-use queue::{Counters, MAX_DEFERRED_FLUSHES};
+use queue::MAX_DEFERRED_FLUSHES;
+pub use queue::{Completion, DiskBatch};
 pub use reports::BlockReports;
+use stats::Counters;
+pub use stats::DiskStats;
 pub use tags::{BoardIo, ReplicaIo, Requester};
 
 /// A disk that has not completed a request after this time is hung. The SD driver may send one command several times.
@@ -73,6 +79,10 @@ pub trait DiskDriver: Disk + 'static {
     fn timeout_at(&self) -> Ticks;
     /// Takes the last error that the SD controller reported.
     fn take_sd_error(&mut self) -> Option<SdError>;
+    /// Returns true for an SD card, which is expected to be slower than other disks.
+    fn is_sd_card(&self) -> bool {
+        false
+    }
 }
 
 impl DiskDriver for AnyDisk {
@@ -87,6 +97,10 @@ impl DiskDriver for AnyDisk {
     #[inline]
     fn take_sd_error(&mut self) -> Option<SdError> {
         self.take_error()
+    }
+
+    fn is_sd_card(&self) -> bool {
+        matches!(self, Self::Card(_))
     }
 }
 
@@ -129,6 +143,7 @@ pub struct BoardDisk<D> {
     deferred_flushes: Mutex<heapless::Deque<Tag, MAX_DEFERRED_FLUSHES>>,
     counters: Counters,
     progress: Progress,
+    latency: LatencySampler,
 }
 
 /// Why a guest cannot use a volume.
@@ -194,7 +209,8 @@ impl<D: DiskDriver> BoardDisk<D> {
             is_woken: AtomicBool::new(false),
             timeout_at: AtomicTicks::new(Ticks::NEVER),
             deferred_flushes: Mutex::new(heapless::Deque::new()),
-            counters: Counters::default(),
+            counters: Counters::new(contents.written_bytes),
+            latency: LatencySampler::default(),
             progress: Progress::default(),
         }
     }

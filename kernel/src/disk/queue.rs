@@ -8,7 +8,7 @@
 //!
 //! An *absolute* sector counts from the start of the disk, any other from the start of the volume partition.
 
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::Ordering;
 
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
@@ -19,7 +19,6 @@ use platform::disk::any::MOST_REQUESTS;
 use platform::disk::{Failure, Fault, Flush, Operation, Segment, SubmitError, Tag};
 
 use super::buffer::DmaBuffer;
-use super::reports::BlockReports;
 use super::tags::{BoardIo, Requester, discard_tag, is_discard, same_requester};
 use super::{BoardDisk, DiskDriver, IoResult};
 use crate::limits::MAX_BOARD_GUESTS;
@@ -32,7 +31,7 @@ pub const MAX_DEFERRED_FLUSHES: usize = MAX_BOARD_GUESTS * MAX_GUEST_VOLUMES * I
 /// A request that the disk has finished.
 #[derive(Clone, Copy, Debug)]
 pub struct Completion {
-    tag: Tag,
+    pub(super) tag: Tag,
     /// Whether it succeeded.
     pub result: IoResult,
 }
@@ -43,36 +42,6 @@ impl Completion {
     pub fn id(&self) -> u32 {
         self.tag.0 as u32
     }
-}
-
-/// The I/O of guests and replicas since boot.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskStats {
-    /// Read requests.
-    pub reads: u64,
-    /// Bytes of those reads.
-    pub bytes_read: u64,
-    /// Write requests.
-    pub writes: u64,
-    /// Bytes of those writes.
-    pub bytes_written: u64,
-    /// Failed requests and damaged blocks.
-    pub errors: u64,
-}
-
-#[derive(Default)]
-pub struct Counters {
-    /// Reads, then writes.
-    directions: [Direction; 2],
-    errors: AtomicU64,
-    /// Of all users. Only the housekeeping core changes it.
-    completions: AtomicU64,
-}
-
-#[derive(Default)]
-struct Direction {
-    requests: AtomicU64,
-    bytes: AtomicU64,
 }
 
 /// The queue slots that guests and replicas may use.
@@ -113,6 +82,32 @@ fn forgive_discard(tag: Tag, failure: Failure) -> IoResult {
     is_discard(tag).then_some(()).ok_or(failure)
 }
 
+/// Outside blocking I/O, every transfer and flush is queued by one of these, so that it can be timed.
+impl<D: DiskDriver> BoardDisk<D> {
+    #[inline(always)]
+    pub(super) fn submit(
+        &self,
+        driver: &mut D,
+        tag: Tag,
+        operation: Operation,
+        first: Sector,
+        data: &[Segment],
+    ) -> Result<(), SubmitError> {
+        submit(driver, tag, operation, first, data)?;
+        self.sample_transfer(driver, tag, operation, data);
+        Ok(())
+    }
+
+    #[inline(always)]
+    pub(super) fn submit_flush(&self, driver: &mut D, tag: Tag) -> Result<Flush, SubmitError> {
+        let flush = driver.flush(tag)?;
+        if flush == Flush::Underway {
+            self.sample_flush(driver, tag);
+        }
+        Ok(flush)
+    }
+}
+
 /// Requests for replicas and guests. They fail with [`SubmitError::Full`] when only the reserved slots are left.
 impl<D: DiskDriver> BoardDisk<D> {
     fn lock_if_slot_free(&self) -> Result<MutexGuard<'_, D>, SubmitError> {
@@ -135,7 +130,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         first: Sector,
         segment: Segment,
     ) -> Result<(), SubmitError> {
-        submit(
+        self.submit(
             &mut *self.lock_if_slot_free()?,
             tag,
             operation,
@@ -158,7 +153,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     ) -> Result<(), SubmitError> {
         let mut data: heapless::Vec<Segment, MAX_DMA_SEGMENTS> = heapless::Vec::new();
         data.extend(segments.iter().map(driver_segment));
-        submit(
+        self.submit(
             &mut *self.lock_if_slot_free()?,
             tag,
             Operation::Read,
@@ -171,7 +166,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     /// Queues a replica's flush.
     pub fn flush_replica(&self, tag: Tag) -> Result<Flush, SubmitError> {
-        self.lock_if_slot_free()?.flush(tag)
+        self.submit_flush(&mut *self.lock_if_slot_free()?, tag)
     }
 
     /// Starts a guest's write that a snapshot had [held back](super::VolumeRouter::hold_write). Its device has counted
@@ -186,7 +181,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         data: &[Segment],
     ) -> Result<(), SubmitError> {
         let mut driver = self.lock_if_slot_free()?;
-        let submitted = submit(
+        let submitted = self.submit(
             &mut *driver,
             tag,
             Operation::Write,
@@ -245,7 +240,8 @@ impl<D: DiskDriver> DiskBatch<'_, D> {
     ) -> Result<(), SubmitError> {
         self.disk.count(operation, &[segment]);
         let tag = self.disk.progress.stamp(tag);
-        submit(&mut *self.driver, tag, operation, first, &[segment])
+        self.disk
+            .submit(&mut *self.driver, tag, operation, first, &[segment])
     }
 
     /// Queues a discard from an absolute sector on, which completes for [`Requester::Pool`] under that `id`. It is only
@@ -261,7 +257,8 @@ impl<D: DiskDriver> DiskBatch<'_, D> {
 
     /// Queues a flush.
     pub fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
-        self.driver.flush(self.disk.progress.stamp(tag))
+        self.disk
+            .submit_flush(&mut self.driver, self.disk.progress.stamp(tag))
     }
 }
 
@@ -287,13 +284,18 @@ impl<D: DiskDriver> BoardDisk<D> {
     ) -> Result<(), SubmitError> {
         self.admit(user)?;
         let mut driver = self.driver.lock();
-        let submitted = submit(
+        let submitted = self.submit(
             &mut *driver,
             self.progress.stamp(user.tag()),
             operation,
             first,
             &[buffer.segment(0, length)],
         );
+        if submitted.is_ok() && operation == Operation::Write {
+            self.counters
+                .own_bytes_written
+                .fetch_add(length as u64, Ordering::Relaxed);
+        }
         self.kick(&mut driver);
         submitted
     }
@@ -316,7 +318,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     fn start_flush(&self, tag: Tag) -> Result<Flush, SubmitError> {
         let mut driver = self.driver.lock();
-        let flush = driver.flush(self.progress.stamp(tag))?;
+        let flush = self.submit_flush(&mut driver, self.progress.stamp(tag))?;
         self.kick(&mut driver);
         Ok(flush)
     }
@@ -362,11 +364,15 @@ impl<D: DiskDriver> BoardDisk<D> {
             let pushed = completions.push(Completion { tag, result });
             assert!(pushed.is_ok(), "the driver keeps its budget");
         });
+        self.latency.note_completions(&completions);
         match polled {
             Ok(_) => self
                 .progress
                 .note_completions(completions.iter().map(|it| it.tag)),
-            Err(_) => self.progress.note_fault(),
+            Err(_) => {
+                self.progress.note_fault();
+                self.latency.note_fault();
+            }
         }
         let has_more = polled.is_ok() && driver.listen().unwrap_or(false);
         let sd_error = driver.take_sd_error();
@@ -404,44 +410,6 @@ impl<D: DiskDriver> BoardDisk<D> {
             && self.start_flush(*tag) != Err(SubmitError::Full)
         {
             deferred.pop_front();
-        }
-    }
-}
-
-/// Statistics.
-impl<D> BoardDisk<D> {
-    pub(super) fn count(&self, operation: Operation, data: &[Segment]) {
-        let bytes = data.iter().map(|segment| u64::from(segment.bytes)).sum();
-        let direction = &self.counters.directions[usize::from(operation == Operation::Write)];
-        direction.requests.fetch_add(1, Ordering::Relaxed);
-        direction.bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    /// How many requests the disk has completed since the board's parts have started.
-    #[inline]
-    pub(crate) fn completions(&self) -> u64 {
-        self.counters.completions.load(Ordering::Relaxed)
-    }
-
-    /// Where to report the state of volumes' blocks.
-    #[inline]
-    pub fn block_reports(&self) -> BlockReports<'_> {
-        BlockReports {
-            damage: self.hooks.damage,
-            errors: &self.counters.errors,
-        }
-    }
-
-    /// The I/O of guests and replicas since boot.
-    pub fn stats(&self) -> DiskStats {
-        let [reads, writes] = &self.counters.directions;
-        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        DiskStats {
-            reads: load(&reads.requests),
-            bytes_read: load(&reads.bytes),
-            writes: load(&writes.requests),
-            bytes_written: load(&writes.bytes),
-            errors: load(&self.counters.errors),
         }
     }
 }

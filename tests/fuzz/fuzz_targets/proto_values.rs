@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use cluster_proto::service::datasets::{DatasetPage, DiskReport};
+use cluster_proto::service::datasets::{DatasetPage, DiskReport, PoolReport};
 use cluster_proto::service::diagnostics;
 use cluster_proto::service::jobs::JobRequest;
 use cluster_proto::service::load::{BoardLoad, Counts, LoadHistories};
@@ -51,6 +51,7 @@ fuzz_target!(|data: &[u8]| {
     same::<JobRequest>(body);
     same::<DatasetPage>(body);
     same::<DiskReport>(body);
+    same::<PoolReport>(body);
     same::<media::Reply>(body);
     same::<diagnostics::Request>(body);
     same::<diagnostics::Reply>(body);
