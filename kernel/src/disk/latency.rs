@@ -1,7 +1,7 @@
 //! Samples the disk's latency, in a way that does not depend on its load.
 //!
-//! Only a small request that finds the disk idle is timed, and only one of each kind in a period. Almost every request
-//! therefore pays for one test when it is submitted, and each batch of completions for another.
+//! In each period one request of each kind is timed, a small one if possible. Its time begins when the requests ahead
+//! of it have completed. Almost every request pays for only one test, and each batch of completions for another.
 //!
 //! **Lock order.** The driver, then the samples.
 
@@ -16,12 +16,12 @@ use platform::disk::{Operation, Segment, Tag};
 use super::{BoardDisk, Completion, DiskDriver};
 use crate::time::{self, Ticks};
 
-/// A longer transfer would measure bandwidth.
-const MAX_TRANSFER_BYTES: u64 = 16 << 10;
-/// So would a flush of more than this.
+/// A longer transfer counts with its time for this many bytes.
+const SMALL_BYTES: u64 = 16 << 10;
+/// A flush of more than this is not timed.
 const MAX_FLUSHED_BYTES: u64 = 64 << 10;
-/// How many requests of each kind are considered in a period. This bounds the cost on a disk that is never idle.
-const CANDIDATES: u8 = 32;
+/// So many requests are considered for one sample. The last may be large, since a slow disk's requests get merged.
+const CANDIDATES: u8 = 8;
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -34,20 +34,27 @@ const KINDS: usize = 3;
 /// The atomics change only with the driver locked.
 #[derive(Default)]
 pub struct LatencySampler {
-    /// How many more requests of each kind are considered in this period.
+    /// How many more requests of each kind are considered for its next sample.
     candidates: [AtomicU8; KINDS],
-    /// Whether [`Samples::timed`] is still in flight.
+    /// Whether [`Samples::timed`] has any request.
     is_timing: AtomicBool,
     samples: Mutex<Samples>,
 }
 
 #[derive(Default)]
 struct Samples {
-    /// The request that was timed last, and when it was submitted.
-    timed: Option<(Tag, Kind, Ticks)>,
+    timed: [Option<Timing>; KINDS],
     /// The disk's written bytes at the last flush that was considered.
     flushed_bytes: u64,
     latest: [HistoryBuf<Sample, LATENCY_SAMPLES>; KINDS],
+}
+
+struct Timing {
+    tag: Tag,
+    bytes: u64,
+    /// How many requests have to complete before this one has its turn.
+    ahead: usize,
+    started_at: Ticks,
 }
 
 struct Sample {
@@ -64,31 +71,40 @@ impl LatencySampler {
     #[inline(always)]
     pub fn note_completions(&self, completions: &[Completion]) {
         if self.is_timing.load(Relaxed) {
-            self.finish_timing(completions);
+            self.update_timings(completions);
         }
     }
 
     #[cold]
     #[inline(never)]
-    fn finish_timing(&self, completions: &[Completion]) {
-        let mut samples = self.samples.lock();
-        if let Some((tag, kind, started_at)) = samples.timed
-            && let Some(done) = completions.iter().find(|it| it.tag == tag)
-        {
-            self.is_timing.store(false, Relaxed);
-            if done.result.is_ok() {
-                let latency_us = time::microseconds(time::now().since(started_at));
-                samples.latest[kind as usize].write(Sample {
-                    taken_at_s: now_s(),
-                    latency_us: latency_us.try_into().unwrap_or(u32::MAX),
-                });
+    fn update_timings(&self, completions: &[Completion]) {
+        let (samples, now) = (&mut *self.samples.lock(), time::now());
+        for (timed, latest) in samples.timed.iter_mut().zip(&mut samples.latest) {
+            let Some(timing) = timed else { continue };
+            if let Some(done) = completions.iter().find(|it| it.tag == timing.tag) {
+                // If it has completed together with earlier requests, its own share of the time is unknown.
+                if done.result.is_ok() && timing.ahead == 0 {
+                    let us = time::microseconds(now.since(timing.started_at));
+                    let us = us.saturating_mul(SMALL_BYTES) / timing.bytes.max(SMALL_BYTES);
+                    latest.write(Sample {
+                        taken_at_s: now_s(),
+                        latency_us: us.try_into().unwrap_or(u32::MAX),
+                    });
+                }
+                *timed = None;
+            } else if timing.ahead > 0 {
+                timing.ahead = timing.ahead.saturating_sub(completions.len());
+                timing.started_at = now;
             }
         }
+        self.is_timing
+            .store(samples.timed.iter().any(Option::is_some), Relaxed);
     }
 
     /// The driver has dropped all its requests.
+    #[cold]
     pub fn note_fault(&self) {
-        self.is_timing.store(false, Relaxed);
+        self.samples.lock().timed = Default::default();
     }
 
     fn summary(&self, kind: Kind) -> Latency {
@@ -118,8 +134,11 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// Allows one more sample of each kind.
     pub(crate) fn start_sampling_period(&self) {
         let _driver = self.driver.lock();
-        for left in &self.latency.candidates {
-            left.store(CANDIDATES, Relaxed);
+        let samples = self.latency.samples.lock();
+        for (left, timed) in self.latency.candidates.iter().zip(&samples.timed) {
+            if left.load(Relaxed) == 0 && timed.is_none() {
+                left.store(CANDIDATES, Relaxed);
+            }
         }
     }
 
@@ -158,21 +177,25 @@ impl<D: DiskDriver> BoardDisk<D> {
     #[inline(never)]
     fn consider(&self, driver: &D, tag: Tag, kind: Kind, bytes: u64) {
         let mut samples = self.latency.samples.lock();
-        let is_small = match kind {
-            Kind::Read | Kind::Write => bytes <= MAX_TRANSFER_BYTES,
+        let left = &self.latency.candidates[kind as usize];
+        let is_last = left.fetch_sub(1, Relaxed) == 1;
+        let is_suitable = match kind {
+            Kind::Read | Kind::Write => bytes <= SMALL_BYTES || is_last,
             Kind::Flush => {
                 let written = self.written_bytes();
                 let before = core::mem::replace(&mut samples.flushed_bytes, written);
                 (1..=MAX_FLUSHED_BYTES).contains(&written.saturating_sub(before))
             }
         };
-        let left = &self.latency.candidates[kind as usize];
-        if is_small && driver.room() + 1 == self.depth {
-            samples.timed = Some((tag, kind, time::now()));
+        if is_suitable {
+            samples.timed[kind as usize] = Some(Timing {
+                tag,
+                bytes,
+                ahead: self.depth.saturating_sub(driver.room() + 1),
+                started_at: time::now(),
+            });
             self.latency.is_timing.store(true, Relaxed);
             left.store(0, Relaxed);
-        } else {
-            left.fetch_sub(1, Relaxed);
         }
     }
 
@@ -218,11 +241,12 @@ mod tests {
     }
 
     #[test]
-    fn large_queued_and_failed_writes_are_counted_but_not_timed() {
+    fn writes_that_fail_or_complete_with_earlier_ones_are_counted_but_not_timed() {
         let medium = FakeDisk::formatted();
         let disk = medium.boot();
         disk.start_sampling_period();
         write(disk, &[LARGE, SMALL], 9_000);
+        disk.start_sampling_period();
         medium.state().failures = 1;
         write(disk, &[SMALL], 9_000);
         assert_eq!(
@@ -250,6 +274,38 @@ mod tests {
         } = disk.activity().write;
         assert_eq!((samples, median_us / 100, fast_us / 100), (16, 20, 10));
         assert!((8..=9).contains(&age_s));
+    }
+
+    #[test]
+    fn the_time_in_the_queue_does_not_count() {
+        let medium = FakeDisk::formatted();
+        let (disk, mut buffer) = (medium.boot(), DmaBuffer::new(SMALL as u32).unwrap());
+        medium.state().stalls.extend([500_000, 2_000]);
+        disk.flush(BoardIo::Journal).unwrap();
+        disk.start_sampling_period();
+        disk.transfer(
+            BoardIo::Upgrade,
+            Operation::Read,
+            DATA_START,
+            &mut buffer,
+            SMALL,
+        )
+        .unwrap();
+        for us in [0, 500_010, 1_000, 1_010] {
+            complete_after(disk, us);
+        }
+        assert_eq!(disk.activity().read.median_us / 100, 20);
+    }
+
+    #[test]
+    fn a_disk_with_only_large_writes_is_timed_in_proportion() {
+        let disk = FakeDisk::formatted().boot();
+        for _ in 0..CANDIDATES {
+            disk.start_sampling_period();
+            write(disk, &[LARGE], 8_000);
+        }
+        let write = disk.activity().write;
+        assert_eq!((write.samples, write.median_us / 100), (1, 10));
     }
 
     #[test]
