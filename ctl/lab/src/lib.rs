@@ -66,7 +66,7 @@ use hearth_common::report::{Answer, Failure};
 pub use client::{choose, labs};
 pub use commands::{Arguments, run};
 pub use datagrams::LabWire;
-pub use protocol::{Ask, Journal, LabEventKind, PAUSED, STARVED};
+pub use protocol::{Ask, Journal, LabEventKind, PAUSED, STARVED, SdCardState};
 pub use resume::AppliedConfiguration;
 pub use sd_card::{ModelSdCard, SdCardKind, SdCardWrite};
 pub use switch::faults::duration;

@@ -262,11 +262,13 @@ impl Emulated {
         options.extend(self.initrd.as_deref().map(|it| ("-initrd", text(it))));
         options.extend(self.append.clone().map(|it| ("-append", it)));
         if let Some(disk) = &self.disk {
-            let (source, merging) = match sd_card {
-                // The model has to see the board's own commands.
+            let (source, properties) = match sd_card {
+                // The model has to see the board's own commands, and the board a disk without a write cache.
                 Some(socket) => (
-                    format!("file.driver=nbd,file.server.type=fd,file.server.str={socket}"),
-                    "request-merging=off,",
+                    format!(
+                        "file.driver=nbd,file.server.type=fd,file.server.str={socket},discard=unmap"
+                    ),
+                    "request-merging=off,write-cache=off,config-wce=off,",
                 ),
                 // A comma ends a value of QEMU's; two are one in it.
                 None => (format!("file={}", text(disk).replace(',', ",,")), ""),
@@ -274,7 +276,7 @@ impl Emulated {
             let cache = &machine.cache;
             let drive = format!("{source},if=none,id=disk,format=raw,cache={cache}");
             let device = format!(
-                "virtio-blk-device,drive=disk,{merging}serial={}",
+                "virtio-blk-device,drive=disk,{properties}serial={}",
                 serial(name)
             );
             options.extend([("-drive", drive), ("-device", device)]);

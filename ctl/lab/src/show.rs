@@ -170,11 +170,12 @@ impl fmt::Display for SdCardState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "the SD card of {} is {}: {}, {}, {}",
+            "the SD card of {} is {}: {}, {}, {}, {}",
             self.board,
             self.kind,
             counted(self.reads, "read"),
             counted(self.writes, "write"),
+            counted(self.discards, "discard"),
             counted(self.stalls, "stall")
         )
     }

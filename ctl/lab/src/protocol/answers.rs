@@ -25,8 +25,12 @@ pub struct SdCardState {
     pub reads: u64,
     /// Write commands.
     pub writes: u64,
+    /// Discard commands.
+    pub discards: u64,
     /// Its own stalls, and those that were asked for.
     pub stalls: u64,
+    /// The sum of the times that its commands take.
+    pub service_seconds: f64,
 }
 
 /// The answer to [`Request::Datagrams`] and [`Request::Frames`].

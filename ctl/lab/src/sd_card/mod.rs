@@ -13,12 +13,12 @@ mod tests;
 use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-use nix::fcntl::{FcntlArg, fcntl};
+use nix::fcntl::{FallocateFlags, FcntlArg, fallocate, fcntl};
 use nix::libc;
 
 use super::protocol::SdCardState;
@@ -36,6 +36,7 @@ pub struct SdCard {
     model: ModelSdCard,
     reads: u64,
     writes: u64,
+    discards: u64,
     stalls: u64,
     /// Present while the board has power.
     connection: Option<Connection>,
@@ -58,18 +59,24 @@ impl SdCard {
             model,
             reads: 0,
             writes: 0,
+            discards: 0,
             stalls: 0,
             connection: None,
             disconnect: None,
         }
     }
 
-    /// Opens and locks the disk file, and returns QEMU's end of the socket. If `syncs`, flushes reach the host's disk.
+    /// Opens and locks the disk file, and returns QEMU's end of the socket. If `syncs`, writes reach the host's disk.
     ///
     /// # Errors
     /// The file cannot be written, or is in use.
     pub fn power_on(&mut self, path: &Path, syncs: bool) -> io::Result<UnixStream> {
-        let mut file = File::options().read(true).write(true).open(path)?;
+        let flags = if syncs { libc::O_DSYNC } else { 0 };
+        let mut file = File::options()
+            .read(true)
+            .write(true)
+            .custom_flags(flags)
+            .open(path)?;
         lock(&file)?;
         // This also gives the size of a block device, which its metadata lacks.
         let bytes = file.seek(SeekFrom::End(0))?;
@@ -79,7 +86,7 @@ impl SdCard {
         self.connection = Some(Connection {
             file,
             socket,
-            session: Session::new(bytes, syncs),
+            session: Session::new(bytes),
             queue: VecDeque::new(),
         });
         Ok(emulator)
@@ -120,7 +127,10 @@ impl SdCard {
                     stalls.extend(write.stall);
                     write.done
                 }
-                Command::Flush => self.model.flush(now),
+                Command::Discard { .. } => {
+                    self.discards += 1;
+                    self.model.discard(now)
+                }
             };
             connection.queue.push_back((done, request));
         };
@@ -191,7 +201,9 @@ impl SdCard {
             kind: self.model.kind(),
             reads: self.reads,
             writes: self.writes,
+            discards: self.discards,
             stalls: self.stalls,
+            service_seconds: self.model.service_time().as_secs_f64(),
         }
     }
 }
@@ -217,7 +229,11 @@ fn carry_out(file: &File, command: Command) -> io::Result<Vec<u8>> {
             file.read_exact_at(&mut read, offset)?;
         }
         Command::Write { offset, data } => file.write_all_at(&data, offset)?,
-        Command::Flush => file.sync_data()?,
+        Command::Discard { offset, bytes } => {
+            let hole = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_KEEP_SIZE;
+            // A discard is only a hint, and not every file system has holes.
+            let _ = fallocate(file, hole, offset as _, bytes as _);
+        }
     }
     Ok(read)
 }

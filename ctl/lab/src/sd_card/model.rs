@@ -16,6 +16,7 @@ const BYTES_PER_SECOND: u64 = 23_000_000;
 const READ: Duration = Duration::from_micros(500);
 const SEQUENTIAL_WRITE: Duration = Duration::from_micros(500);
 const RANDOM_WRITE: Duration = Duration::from_micros(1800);
+const DISCARD: Duration = RANDOM_WRITE;
 /// A write is sequential if it starts where one of this many latest writes ended.
 const OPEN_STREAMS: usize = 2;
 /// On average, one write in this many stalls.
@@ -67,6 +68,7 @@ pub struct ModelSdCard {
     /// The offsets at which the latest writes ended, newest first.
     write_ends: [Option<u64>; OPEN_STREAMS],
     busy_until: Duration,
+    service_time: Duration,
 }
 
 impl ModelSdCard {
@@ -78,6 +80,7 @@ impl ModelSdCard {
             writes: 0,
             write_ends: [None; OPEN_STREAMS],
             busy_until: Duration::ZERO,
+            service_time: Duration::ZERO,
         }
     }
 
@@ -89,6 +92,11 @@ impl ModelSdCard {
     /// Changes how later writes stall.
     pub fn set_kind(&mut self, kind: SdCardKind) {
         self.kind = kind;
+    }
+
+    /// The sum of the times that its commands take, without their waits for each other.
+    pub fn service_time(&self) -> Duration {
+        self.service_time
     }
 
     /// Reads `bytes` from anywhere.
@@ -112,6 +120,11 @@ impl ModelSdCard {
         }
     }
 
+    /// Discards a range of any length.
+    pub fn discard(&mut self, now: Duration) -> Duration {
+        self.occupy(now, DISCARD)
+    }
+
     /// Waits for the earlier commands. There is no cache, so it costs nothing more.
     pub fn flush(&mut self, now: Duration) -> Duration {
         self.occupy(now, Duration::ZERO)
@@ -129,6 +142,7 @@ impl ModelSdCard {
     }
 
     fn occupy(&mut self, now: Duration, time: Duration) -> Duration {
+        self.service_time += time;
         self.busy_until = self.busy_until.max(now) + time;
         self.busy_until
     }
@@ -171,6 +185,15 @@ mod tests {
         let mut card = ModelSdCard::new(kind, seed);
         let stall = |n| Some((n, card.write(NOW, 0, BLOCK).stall?));
         (0..400_000).filter_map(stall).collect()
+    }
+
+    #[test]
+    fn its_service_time_leaves_out_idle_time_and_queueing() {
+        let mut card = ModelSdCard::new(SdCardKind::Steady, 1);
+        card.write(NOW, 0, 23_000);
+        card.read(NOW, 23_000);
+        card.discard(Duration::from_secs(9));
+        assert_eq!(card.service_time().as_micros(), 2800 + 1500 + 1800);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The server's side of the Network Block Device protocol, sans I/O: as much as QEMU needs for one raw disk.
 //!
-//! It has the fixed newstyle handshake with `NBD_OPT_EXPORT_NAME`, simple replies, and reads, writes and flushes
+//! It has the fixed newstyle handshake with `NBD_OPT_EXPORT_NAME`, simple replies, and reads, writes and trims
 //! (`doc/proto.md` of the NBD project). All numbers are big-endian.
 
 use std::collections::VecDeque;
@@ -14,14 +14,14 @@ const OPTION_UNSUPPORTED: u32 = 1 << 31 | 1;
 /// Reserved bytes that end the handshake.
 const PADDING: [u8; 124] = [0; 124];
 const HAS_FLAGS: u16 = 1;
-const SEND_FLUSH: u16 = 1 << 2;
+const SEND_TRIM: u16 = 1 << 5;
 
 const REQUEST_MAGIC: u32 = 0x2560_9513;
 const REPLY_MAGIC: u32 = 0x6744_6698;
 const READ: u16 = 0;
 const WRITE: u16 = 1;
 const DISCONNECT: u16 = 2;
-const FLUSH: u16 = 3;
+const TRIM: u16 = 4;
 const EIO: u32 = 5;
 
 /// The most data in one message. Clients keep to this unless the server tells them otherwise.
@@ -32,7 +32,7 @@ const MAX_PAYLOAD_BYTES: usize = 32 << 20;
 pub enum Command {
     Read { offset: u64, bytes: usize },
     Write { offset: u64, data: Vec<u8> },
-    Flush,
+    Discard { offset: u64, bytes: u64 },
 }
 
 /// A command, and the number by which the client recognises its reply.
@@ -69,18 +69,16 @@ pub struct Session {
     pub output: VecDeque<u8>,
     phase: Phase,
     disk_bytes: u64,
-    flags: u16,
 }
 
 impl Session {
-    /// Greets the client of a disk of that size. It sends flushes only if they are wanted.
-    pub fn new(disk_bytes: u64, wants_flushes: bool) -> Self {
+    /// Greets the client of a disk of that size. The disk has no cache, so it offers no flushes.
+    pub fn new(disk_bytes: u64) -> Self {
         Self {
             input: Vec::new(),
             output: [GREETING, &FIXED_NEWSTYLE.to_be_bytes()].concat().into(),
             phase: Phase::ClientFlags,
             disk_bytes,
-            flags: HAS_FLAGS | if wants_flushes { SEND_FLUSH } else { 0 },
         }
     }
 
@@ -97,7 +95,7 @@ impl Session {
                 Phase::Options => match fields.option()? {
                     OPTION_EXPORT_NAME => {
                         self.output.extend(self.disk_bytes.to_be_bytes());
-                        self.output.extend(self.flags.to_be_bytes());
+                        self.output.extend((HAS_FLAGS | SEND_TRIM).to_be_bytes());
                         self.output.extend(PADDING);
                         self.phase = Phase::Transmission;
                     }
@@ -157,7 +155,12 @@ impl<'a> Fields<'a> {
         let _flags = self.take::<2>()?;
         let kind = u16::from_be_bytes(self.take()?);
         let cookie = u64::from_be_bytes(self.take()?);
-        let (offset, bytes) = (u64::from_be_bytes(self.take()?), self.length()?);
+        let offset = u64::from_be_bytes(self.take()?);
+        let bytes = match kind {
+            // It has no payload, so only the disk's size limits it.
+            TRIM => u32::from_be_bytes(self.take()?) as usize,
+            _ => self.length()?,
+        };
         require(offset.saturating_add(bytes as u64) <= disk_bytes)?;
         let command = match kind {
             READ => Command::Read { offset, bytes },
@@ -165,7 +168,10 @@ impl<'a> Fields<'a> {
                 offset,
                 data: self.payload(bytes)?.to_vec(),
             },
-            FLUSH => Command::Flush,
+            TRIM => Command::Discard {
+                offset,
+                bytes: bytes as u64,
+            },
             DISCONNECT => return Err(Stop::Closed),
             _ => return Err(Stop::Invalid),
         };

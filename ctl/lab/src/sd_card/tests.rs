@@ -1,4 +1,3 @@
-use std::fs;
 use std::net::Shutdown;
 
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
@@ -6,12 +5,13 @@ use tempfile::NamedTempFile;
 
 use super::*;
 
-const DISK_BYTES: u64 = 4 << 20;
+const DISK_BYTES: u64 = 40 << 20;
 const START: Duration = Duration::ZERO;
 const LATER: Duration = Duration::from_secs(60);
 const READ: u16 = 0;
 const WRITE: u16 = 1;
 const DISCONNECT: u16 = 2;
+const TRIM: u16 = 4;
 
 /// A card with a client that has completed the handshake.
 struct Rig {
@@ -33,7 +33,7 @@ impl Rig {
         let refusal = b"\0\x03\xe8\x89\x04\x55\x65\xa9\0\0\0\x08\x80\0\0\x01\0\0\0\0";
         assert_eq!(rig.receive(), refusal);
         rig.send(b"IHAVEOPT\0\0\0\x01\0\0\0\0");
-        let export = [&DISK_BYTES.to_be_bytes()[..], &[0, 5], &[0; 124]].concat();
+        let export = [&DISK_BYTES.to_be_bytes()[..], &[0, 0x21], &[0; 124]].concat();
         assert_eq!(rig.receive(), export);
         rig
     }
@@ -72,7 +72,9 @@ impl Rig {
     }
 
     fn stored(&self) -> Vec<u8> {
-        fs::read(self.file.path()).unwrap()[..4].to_vec()
+        let mut start = vec![0; 4];
+        self.file.as_file().read_exact_at(&mut start, 0).unwrap();
+        start
     }
 }
 
@@ -99,6 +101,17 @@ fn a_command_takes_effect_and_is_answered_when_the_model_completes_it() {
     let mut data = b"\0ab".to_vec();
     data.resize(2 << 20, 0);
     assert!(rig.receive() == reply(0, 0, &data));
+}
+
+#[test]
+fn a_discard_of_any_length_is_one_command_and_drops_only_its_range() {
+    let mut rig = Rig::new();
+    rig.write(0, b"abcd");
+    rig.request(TRIM, 2, DISK_BYTES as u32 - 2);
+    rig.card.poll(LATER).unwrap();
+    assert_eq!(rig.receive(), [reply(0, 0, b""), reply(0, 2, b"")].concat());
+    assert_eq!(rig.stored(), b"ab\0\0");
+    assert_eq!(rig.card.state("alpha").discards, 1);
 }
 
 #[test]
@@ -145,7 +158,8 @@ fn an_error_of_the_file_reaches_the_board() {
 
 #[test]
 fn a_client_that_breaks_the_protocol_is_disconnected() {
-    let wrongs: [fn(&mut Rig); 6] = [
+    let wrongs: [fn(&mut Rig); 7] = [
+        |rig| rig.request(TRIM, 0, u32::MAX),
         |rig| rig.send(b"GET "),
         |rig| rig.request(WRITE, DISK_BYTES - 1, 2),
         |rig| rig.request(READ, u64::MAX, 2),
