@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use system::{Board, Guest, Machine, Package, moves, paths};
 
+use crate::io_linux::median;
 use crate::measure::{Measured, Value, number};
 use crate::plot::{self, Course};
 
@@ -65,7 +66,7 @@ pub fn moves() -> Measured {
     let data = f64::from(DATA_MIB) * f64::from(1 << 20);
     let values = vec![
         ("downtime_idle_ms", idle.longest_pause_us / 1e3),
-        ("downtime_busy_ms", busy.shortest_pause_us / 1e3),
+        ("downtime_busy_ms", busy.median_pause_us / 1e3),
         ("downtime_busy_worst_ms", busy.longest_pause_us / 1e3),
         ("total_ms", idle.all_us.max(busy.all_us) / 1e3),
         ("wire_ratio", idle.bytes / data),
@@ -128,7 +129,7 @@ const BUSY_MOVES: usize = 5;
 struct Moved {
     bytes: f64,
     all_us: f64,
-    shortest_pause_us: f64,
+    median_pause_us: f64,
     longest_pause_us: f64,
     course: Course,
 }
@@ -156,7 +157,7 @@ fn moved(name: &str, words: &str, times: usize) -> Moved {
         course,
         bytes: number(&line, " rounds, "),
         all_us: number(&line, " bytes, "),
-        shortest_pause_us: pauses[0],
+        median_pause_us: median(&pauses),
         longest_pause_us: pauses[times - 1],
     }
 }
