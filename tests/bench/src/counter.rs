@@ -16,6 +16,7 @@ use system::json;
 const ANSWER: Duration = Duration::from_secs(120);
 
 /// The traffic of an emulated disk.
+#[derive(PartialEq)]
 pub struct DiskCounts {
     pub read_bytes: f64,
     pub written_bytes: f64,

@@ -213,6 +213,14 @@ pub const DRBD: &[Figure] = VOLUMES.split_at(POOL.len() + REPLICAS.len()).1;
 /// The one of [`DRBD`] for which both sides encrypt.
 pub const WIREGUARD: &[Figure] = DRBD.split_at(3).1;
 
+/// The figures of `bench card`.
+pub const CARD: &[Figure] = &[
+    figure("commit_commands", 2.0, 3),
+    at_least("burst_ratio", 5.0),
+    at_least("pgbench_ratio", 1.25),
+    figure("list_seconds", 1.0, 2),
+];
+
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,
 /// counted on the same emulated board: the busy guest's.
 pub const MIGRATE: [Figure; 13] = [
@@ -300,7 +308,7 @@ pub const BALANCERS: &[Figure] = SERVICES.split_at(14).1;
 pub const KVM: [Figure; 3] = [
     at_least("kvm_tcp_ratio", 3.0),
     at_least("kvm_ping_ratio", 3.0),
-    at_least("kvm_block_ratio", 3.0),
+    at_least("kvm_block_ratio", 4.0),
 ];
 
 /// The figures of `bench web`. The budget of a command's start is what the tool took without a server in it.

@@ -5,7 +5,7 @@
 //! has what is counted, with budgets and peers; [`measure`] boots the boards of `boot`, [`io`] those of `io`,
 //! [`migrate`] those of `migrate`, [`protect`] those of `protect`, [`volumes`] and [`drbd`] those of `volumes`;
 //! [`bare`] boots Debian without a hypervisor, for the ratios. [`services`] has the figures of service addresses.
-//! [`kvm`] counts the same guests under KVM.
+//! [`kvm`] counts the same guests under KVM, and [`card`] goes by the clock of a model SD card.
 //!
 //! What Debian's programs get of network and disks ([`io_linux`]) is timed, with Hearth and without it in turn, and
 //! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
@@ -15,8 +15,10 @@
 
 mod backup;
 mod bare;
+mod card;
 mod counter;
 mod crypto;
+mod disk;
 mod drbd;
 mod figures;
 mod firmware;
@@ -33,6 +35,7 @@ mod plot;
 mod protect;
 mod services;
 mod silicon;
+mod subjects;
 mod volumes;
 mod web;
 
@@ -40,179 +43,15 @@ use std::any::Any;
 use std::panic;
 use std::process::ExitCode;
 
-use figures::{
-    ANNOUNCER, BACKUP, BALANCERS, BOOT, CHECKPOINTS, CONNECTIONS, CRYPTO, DRBD, FIRMWARE, FRAMES,
-    Figure, IO, MIGRATE, MOVES, PAGES, POOL, PROTECT, RATIOS, REPLICAS, SERVICES, TRAPS, VOLUMES,
-    WEB,
-};
-use io_linux::Clock;
-use measure::{Measured, Value};
+use figures::Figure;
+use measure::Value;
+use subjects::{MIGRATE_COUNTED, Subject};
 
-const USAGE: &str = "usage: scripts/bench boot|traps|firmware|io|frames|migrate|moves|pages|protect|checkpoints|volumes|pool|replicas|drbd|wireguard|services|connections|announcer|balancers|kvm|wall|web|backup|fleet|outages|silicon|stalls|crypto [--json] [--runs N], or migrate --counted; scripts/bench --help says more";
-
-/// What can be counted.
-struct Subject {
-    command: &'static str,
-    figures: &'static [Figure],
-    measure: fn() -> Measured,
-}
-
-const SUBJECTS: [Subject; 28] = [
-    Subject {
-        command: "boot",
-        figures: &BOOT,
-        measure: || measure::all().into(),
-    },
-    Subject {
-        command: "traps",
-        figures: TRAPS,
-        measure: || Measured::from(measure::traps()).and(measure::mitigated_traps()),
-    },
-    Subject {
-        command: "crypto",
-        figures: &CRYPTO,
-        measure: crypto::all,
-    },
-    Subject {
-        command: "firmware",
-        figures: &FIRMWARE,
-        measure: firmware::all,
-    },
-    Subject {
-        command: "io",
-        figures: &IO,
-        measure: || [io::all(), io_linux::all(Clock::Board)].concat().into(),
-    },
-    Subject {
-        command: "frames",
-        figures: FRAMES,
-        measure: || io::all().into(),
-    },
-    Subject {
-        command: "migrate",
-        figures: &MIGRATE,
-        measure: migrate::all,
-    },
-    Subject {
-        command: "moves",
-        figures: MOVES,
-        measure: migrate::moves,
-    },
-    Subject {
-        command: "pages",
-        figures: PAGES,
-        measure: || pages::all().into(),
-    },
-    Subject {
-        command: "protect",
-        figures: &PROTECT,
-        measure: protect::all,
-    },
-    Subject {
-        command: "checkpoints",
-        figures: CHECKPOINTS,
-        measure: protect::counted,
-    },
-    Subject {
-        command: "volumes",
-        figures: &VOLUMES,
-        measure: || {
-            volumes::pool::all()
-                .and(volumes::replicas::all())
-                .and(drbd::all())
-        },
-    },
-    Subject {
-        command: "pool",
-        figures: POOL,
-        measure: volumes::pool::all,
-    },
-    Subject {
-        command: "replicas",
-        figures: REPLICAS,
-        measure: volumes::replicas::all,
-    },
-    Subject {
-        command: "drbd",
-        figures: DRBD,
-        measure: drbd::all,
-    },
-    Subject {
-        command: "wireguard",
-        figures: figures::WIREGUARD,
-        measure: drbd::encrypted,
-    },
-    Subject {
-        command: "services",
-        figures: &SERVICES,
-        measure: services::all,
-    },
-    Subject {
-        command: "connections",
-        figures: CONNECTIONS,
-        measure: services::connections::all,
-    },
-    Subject {
-        command: "announcer",
-        figures: ANNOUNCER,
-        measure: services::failover::all,
-    },
-    Subject {
-        command: "balancers",
-        figures: BALANCERS,
-        measure: services::balancers::all,
-    },
-    Subject {
-        command: "kvm",
-        figures: &figures::KVM,
-        measure: kvm::all,
-    },
-    Subject {
-        command: "wall",
-        figures: RATIOS,
-        measure: || io_linux::all(Clock::Wall).into(),
-    },
-    Subject {
-        command: "web",
-        figures: &WEB,
-        measure: web::all,
-    },
-    Subject {
-        command: "backup",
-        figures: &BACKUP,
-        measure: backup::all,
-    },
-    Subject {
-        command: "fleet",
-        figures: &figures::FLEET,
-        measure: fleet::all,
-    },
-    Subject {
-        command: "outages",
-        figures: &figures::OUTAGES,
-        measure: outages::all,
-    },
-    Subject {
-        command: "silicon",
-        figures: figures::SILICON,
-        measure: silicon::all,
-    },
-    Subject {
-        command: "stalls",
-        figures: &[figures::STALL_FAILURES],
-        measure: silicon::stalls::all,
-    },
-];
-
-/// What `migrate --counted` counts.
-const MIGRATE_COUNTED: Subject = Subject {
-    command: "migrate --counted",
-    figures: &MIGRATE,
-    measure: migrate::counted,
-};
+const USAGE: &str =
+    "usage: scripts/bench SUBJECT [--json] [--runs N]. scripts/bench --help lists the subjects";
 
 struct Options {
-    subject: &'static Subject,
+    subject: Subject,
     json: bool,
     runs: u32,
 }
@@ -221,14 +60,14 @@ struct Options {
 fn options(mut words: impl Iterator<Item = String>) -> Option<Options> {
     let command = words.next()?;
     let mut options = Options {
-        subject: SUBJECTS.iter().find(|subject| subject.command == command)?,
+        subject: subjects::find(&command)?,
         json: false,
         runs: 1,
     };
     while let Some(word) = words.next() {
         match word.as_str() {
             "--json" => options.json = true,
-            "--counted" if command == "migrate" => options.subject = &MIGRATE_COUNTED,
+            "--counted" if command == "migrate" => options.subject = MIGRATE_COUNTED,
             "--runs" => {
                 options.runs = words.next()?.parse().ok().filter(|n| (1..=9).contains(n))?
             }
@@ -347,6 +186,7 @@ fn table(counted: &[Counted]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::figures::BOOT;
 
     fn parse(words: &str) -> Option<(&str, bool, u32)> {
         options(words.split_whitespace().map(String::from))
@@ -360,6 +200,7 @@ mod tests {
         assert_eq!(parse("io --json"), Some(("io", true, 1)));
         assert_eq!(parse("traps"), Some(("traps", false, 1)));
         assert_eq!(parse("wall"), Some(("wall", false, 1)));
+        assert_eq!(parse("burst_ratio"), Some(("burst_ratio", false, 1)));
         let counted = parse("migrate --json --counted");
         assert_eq!(counted, Some(("migrate --counted", true, 1)));
         for wrong in [

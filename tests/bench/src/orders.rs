@@ -14,6 +14,28 @@ pub const LIMIT: Duration = Duration::from_secs(900);
 /// # Panics
 /// If that does not end.
 pub fn give(cluster: &Cluster, order: &str) -> String {
+    type_line(cluster, order, &format!("{order} ended"))
+}
+
+/// Runs a command in Debian's shell, which the order `shell` starts.
+///
+/// # Panics
+/// If it fails.
+pub fn run_in_shell(cluster: &Cluster, command: &str) {
+    // The quotes keep the line's echo from matching.
+    let said = type_line(
+        cluster,
+        &format!("{command}; echo status $? ''ended"),
+        " ended",
+    );
+    assert!(
+        said.contains("status 0 ended"),
+        "{command} has failed\n{said}"
+    );
+}
+
+/// Types a line, and returns what the board says until `end`.
+fn type_line(cluster: &Cluster, line: &str, end: &str) -> String {
     let board = BOARDS[0];
     let lab = |words: &[&str]| cluster.good(&[&["lab"], words].concat());
     let known = cluster.log(board).trim_end().len();
@@ -22,8 +44,8 @@ pub fn give(cluster: &Cluster, order: &str) -> String {
         "--after={}",
         json::field::<u64>(boards, "/labs/0/boards/0/said")
     );
-    lab(&["type", board, &format!("{order}\\n")]);
-    let end = format!("--for={order} ended");
+    lab(&["type", board, &format!("{line}\\n")]);
+    let end = format!("--for={end}");
     let limit = format!("--timeout={}s", LIMIT.as_secs());
     lab(&["wait", board, &end, &after, &limit]);
     cluster.log(board).split_off(known)

@@ -6,10 +6,10 @@
 //!
 //! [`pair`] starts the boards and gives them orders; [`crate::counter`] asks QEMU what they have retired.
 
-mod pair;
+pub mod pair;
 
 use crate::measure::Measured;
-use pair::{Cost, Keeper, Pair, Wire};
+use pair::{Cost, Keeper, Meter, Pair, Wire};
 
 /// Work that is counted.
 struct Load {
@@ -109,7 +109,7 @@ fn compare(sessions: &[Session]) -> Measured {
 impl Session {
     /// What one operation of each load takes.
     fn count(&self, keeper: Keeper) -> Vec<Cost> {
-        let pair = Pair::start(keeper, self.wire, self.root);
+        let pair = Pair::start(keeper, self.wire, Meter::Instructions, self.root);
         let [writer, other] = pair.idle();
         eprintln!("{keeper:?} when idle: {writer:.0} and {other:.0} instructions a second");
         if let Some(order) = self.first {

@@ -1,6 +1,6 @@
 //! Two boards in a lab that keep a disk in step, and a Debian on the first that writes to it on order.
 
-use std::fs::{self, File};
+use std::fs;
 use std::time::Duration;
 
 use hearth_client::replicas::SyncState;
@@ -8,19 +8,19 @@ use hearth_client::why::GuestExplanation;
 use system::cluster::BOARDS;
 use system::{Cluster, Guest, Package, paths};
 
+use crate::card;
 use crate::counter::Counter;
+use crate::disk::{self, DISK_BYTES, DiskFile, VOLUME};
 use crate::orders::{self, LIMIT};
 
 /// For so long the boards are watched while they have nothing to do.
 const REST: Duration = Duration::from_secs(3);
 /// The board that writes, and the one that has the other copy.
-const PAIR: [&str; 2] = [BOARDS[0], BOARDS[1]];
+pub const PAIR: [&str; 2] = [BOARDS[0], BOARDS[1]];
 const GUEST: &str = "db";
 /// Debian's memory, a board's disk and Hearth's volume on it, MiB.
 const MEMORY_MIB: u32 = 256;
 const DISK_MIB: u64 = 160;
-/// Hearth's disks have 32 GB, since a pool's log is sized for its disk. The files are sparse.
-const POOL_MIB: u64 = 30_516;
 const VOLUME_MIB: u64 = 136;
 /// What `/proc/drbd` says on the board that writes while both disks are in step, by protocol C.
 const DRBD_IN_SYNC: &str = "cs:Connected ro:Primary/Secondary ds:UpToDate/UpToDate C ";
@@ -42,6 +42,24 @@ pub enum Wire {
     Encrypted,
 }
 
+/// What the boards are set up to measure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Meter {
+    /// Their instructions, on disks as fast as the host's.
+    Instructions,
+    /// The time of their model SD cards.
+    Card,
+}
+
+impl Meter {
+    fn kernel_words(self) -> &'static str {
+        match self {
+            Self::Instructions => "",
+            Self::Card => card::KERNEL_WORDS,
+        }
+    }
+}
+
 /// What something has taken.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Cost {
@@ -55,8 +73,10 @@ pub struct Cost {
 pub struct Pair {
     keeper: Keeper,
     wire: Wire,
-    cluster: Cluster,
+    meter: Meter,
+    pub cluster: Cluster,
     counters: [Counter; 2],
+    _disks: [DiskFile; 2],
 }
 
 impl Pair {
@@ -64,9 +84,9 @@ impl Pair {
     ///
     /// # Panics
     /// If they do not come up.
-    pub fn start(keeper: Keeper, wire: Wire, root: &str) -> Self {
+    pub fn start(keeper: Keeper, wire: Wire, meter: Meter, root: &str) -> Self {
         let guest = Guest::debian_on(root, GUEST, "orders").memory(MEMORY_MIB);
-        let guest = guest.volume_on_two("data");
+        let guest = guest.with(meter.kernel_words()).volume_on_two(VOLUME);
         // A busy board that counts instructions is slower than one that waits, whose time is this machine's.
         let package = Package::of([guest]).on(&BOARDS).patient(5_000);
         let package = match wire {
@@ -74,16 +94,28 @@ impl Pair {
             Wire::Encrypted => package.encrypted(),
         };
         let name = format!(
-            "bench-{keeper:?}-{wire:?}-{}",
+            "bench-{keeper:?}-{wire:?}-{meter:?}-{}",
             root.trim_end_matches(".ext4")
         );
+        let cluster = Cluster::new(&name.to_lowercase(), &package);
+        let disk = |board| match (keeper, meter) {
+            (Keeper::Hearth, Meter::Instructions) => {
+                DiskFile::with_empty_volume(&cluster, board, VOLUME_MIB)
+            }
+            (Keeper::Hearth, Meter::Card) => {
+                DiskFile::with_filled_volume(&cluster, board, VOLUME_MIB)
+            }
+            (Keeper::Drbd, Meter::Instructions) => DiskFile::blank(&cluster, board, DISK_MIB << 20),
+            (Keeper::Drbd, Meter::Card) => DiskFile::blank(&cluster, board, DISK_BYTES),
+        };
         let pair = Self {
             keeper,
             wire,
-            cluster: Cluster::new(&name.to_lowercase(), &package),
+            meter,
+            _disks: PAIR.map(disk),
+            cluster,
             counters: PAIR.map(Counter::new),
         };
-        PAIR.iter().for_each(|board| pair.make_disk(board));
         let lab = pair.cluster.folder().join("lab.toml");
         fs::write(lab, pair.configuration(root)).expect("the lab's description");
         pair.cluster
@@ -94,38 +126,24 @@ impl Pair {
         pair
     }
 
-    fn make_disk(&self, board: &str) {
-        let name = format!("{board}.img");
-        let path = self.cluster.folder().join(&name);
-        // One of an earlier run is made anew.
-        let _ = fs::remove_file(&path);
-        match self.keeper {
-            Keeper::Hearth => {
-                let [disk, volume] = [POOL_MIB, VOLUME_MIB].map(|mib| format!("--size={mib}M"));
-                self.cluster
-                    .good(&["volume", "init", &name, &disk, "--format=pool"]);
-                self.cluster
-                    .good(&["volume", "create", &name, "data", &volume]);
-            }
-            Keeper::Drbd => {
-                let disk = File::create(path).and_then(|file| file.set_len(DISK_MIB << 20));
-                disk.expect("a disk");
-            }
-        }
-    }
-
     /// The lab's file. Boards, cards and disks are the same for both keepers.
     fn configuration(&self, root: &str) -> String {
         let mut text = String::from("[lab]\nsmp = 1\nmemory = 1024\n");
+        if self.meter == Meter::Card {
+            text += card::LAB;
+        }
         if self.keeper == Keeper::Hearth {
             let image = paths::image();
             text += &format!("cluster = \"cluster.toml\"\nimage = {image:?}\n");
         }
         for (at, (board, counter)) in PAIR.iter().zip(&self.counters).enumerate() {
             text += &format!("[[board]]\nname = {board:?}\ndisk = \"{board}.img\"\n");
-            let mut qemu = counter.arguments();
+            let mut qemu = match self.meter {
+                Meter::Instructions => counter.arguments(),
+                Meter::Card => Vec::new(),
+            };
             if self.keeper == Keeper::Drbd {
-                text += &without_hearth(at, self.wire);
+                text += &without_hearth(at, self.wire, self.meter.kernel_words());
                 qemu.extend(orders::first_disk(&paths::material(root)));
             }
             text += &format!("qemu = {qemu:?}\n");
@@ -178,8 +196,11 @@ impl Pair {
         let (cost, said) = self.watch(|| {
             let said = self.order(what);
             if self.keeper == Keeper::Hearth {
-                // A listing waits for a checkpoint of the pools, which belongs to the cost of the writes.
-                self.cluster.good(&["volume", "list"]);
+                // A checkpoint of the pools belongs to the cost of the writes.
+                disk::start_checkpoint(&self.cluster);
+                disk::at_rest(&self.cluster, || {
+                    self.counters.each_ref().map(Counter::disk)
+                });
             }
             said
         });
@@ -208,7 +229,7 @@ impl Pair {
 }
 
 /// The lines of the lab's file by which this one of the two boards boots Debian with DRBD.
-fn without_hearth(at: usize, wire: Wire) -> String {
+fn without_hearth(at: usize, wire: Wire, more_words: &str) -> String {
     let words = [
         "hearth.own=10.7.0.1 hearth.peer=10.7.0.2 hearth.role=primary",
         "hearth.own=10.7.0.2 hearth.peer=10.7.0.1",
@@ -217,6 +238,6 @@ fn without_hearth(at: usize, wire: Wire) -> String {
         Wire::Clear => "",
         Wire::Encrypted => "hearth.wireguard",
     };
-    let words = format!("mem={MEMORY_MIB}M hearth.run=orders {words} {tunnel}");
+    let words = format!("mem={MEMORY_MIB}M hearth.run=orders {words} {tunnel} {more_words}");
     orders::plain_board("initramfs-drbd.cpio.gz", &words)
 }

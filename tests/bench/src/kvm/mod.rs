@@ -44,44 +44,61 @@ const TCP_MIB: [u32; 2] = [16, 64];
 const PINGS: [u32; 2] = [200, 2_200];
 const BLOCKS: [u32; 2] = [1_000, 7_000];
 
-const COMPARISONS: [Comparison; 3] = [
-    Comparison {
-        figure: "kvm_tcp_ratio",
-        loads: &[
-            Load::new("tcp_send_mib", "send-N", TCP_MIB),
-            Load::new("tcp_receive_mib", "receive-N", TCP_MIB),
-        ],
-    },
-    Comparison {
-        figure: "kvm_ping_ratio",
-        loads: &[Load::new("ping", "pings-N", PINGS)],
-    },
-    Comparison {
-        figure: "kvm_block_ratio",
-        loads: &[
-            Load::new("block_write", "times-N-randwrite", BLOCKS),
-            Load::new("block_read", "times-N-randread", BLOCKS),
-        ],
-    },
-];
+const TCP: Comparison = Comparison {
+    figure: "kvm_tcp_ratio",
+    loads: &[
+        Load::new("tcp_send_mib", "send-N", TCP_MIB),
+        Load::new("tcp_receive_mib", "receive-N", TCP_MIB),
+    ],
+};
+const PING: Comparison = Comparison {
+    figure: "kvm_ping_ratio",
+    loads: &[Load::new("ping", "pings-N", PINGS)],
+};
+const BLOCK: Comparison = Comparison {
+    figure: "kvm_block_ratio",
+    loads: &[
+        Load::new("block_write", "times-N-randwrite", BLOCKS),
+        Load::new("block_read", "times-N-randread", BLOCKS),
+    ],
+};
+
+/// The board's instructions for one operation in each long run, in ascending order.
+type Counts = [f64; LONG_RUNS];
 
 /// Counts everything once.
 ///
 /// # Panics
 /// If a board does not do what it should.
 pub fn all() -> Measured {
-    let mut measured = Measured::from(Vec::new());
+    let mut measured = compare(&[TCP, PING, BLOCK]);
     add_details(&mut measured, "kvm_traps", &traps::count());
-    let [hearth, plain, kvm] = [Host::Hearth, Host::Nothing, Host::Kvm].map(count);
-    for comparison in &COMPARISONS {
+    measured
+}
+
+/// Counts `kvm_block_ratio` alone.
+///
+/// # Panics
+/// As [`all`].
+pub fn blocks() -> Measured {
+    compare(&[BLOCK])
+}
+
+fn compare(comparisons: &[Comparison]) -> Measured {
+    let mut measured = Measured::from(Vec::new());
+    let hosts = [Host::Hearth, Host::Nothing, Host::Kvm].map(|host| count(host, comparisons));
+    for comparison in comparisons {
         let ratios = comparison.loads.iter().map(|&Load { key, .. }| {
-            let details = [
-                ("plain", plain[key]),
-                ("kvm", kvm[key]),
-                ("hearth", hearth[key]),
+            let [hearth, plain, kvm] = hosts.each_ref().map(|counts| counts[key]);
+            let fields = [
+                fields("plain", plain),
+                fields("kvm", kvm),
+                fields("hearth", hearth),
             ];
-            add_details(&mut measured, key, &details);
-            ratio(plain[key], kvm[key], hearth[key])
+            measured
+                .extra
+                .push((key, format!("{{{}}}", fields.join(", "))));
+            ratio(median(&plain), median(&kvm), median(&hearth))
         });
         let worst = ratios.fold(f64::MAX, f64::min);
         measured.values.push((comparison.figure, worst));
@@ -89,10 +106,16 @@ pub fn all() -> Measured {
     measured
 }
 
-/// The board's instructions for one operation of each load, by its key.
-fn count(host: Host) -> HashMap<&'static str, f64> {
+/// The median and the range of a host's counts, as fields of a JSON object.
+fn fields(host: &str, counts: Counts) -> String {
+    let (median, [least, .., most]) = (median(&counts), counts);
+    format!(r#""{host}": {median:.0}, "{host}_range": [{least:.0}, {most:.0}]"#)
+}
+
+/// The counts of each load, by its key.
+fn count(host: Host, comparisons: &[Comparison]) -> HashMap<&'static str, Counts> {
     let testbed = Testbed::start(host);
-    let loads = COMPARISONS.iter().flat_map(|it| it.loads);
+    let loads = comparisons.iter().flat_map(|it| it.loads);
     loads.map(|load| (load.key, load.count(&testbed))).collect()
 }
 
@@ -107,15 +130,15 @@ impl Load {
         Self { key, order, runs }
     }
 
-    /// The board's instructions for one operation.
-    fn count(&self, testbed: &Testbed) -> f64 {
+    fn count(&self, testbed: &Testbed) -> Counts {
         let run = |n: u32| testbed.count(&self.order.replace('N', &n.to_string()), n);
         let [few, many] = self.runs;
         run(few);
         let short = run(few);
-        let counts = [many; LONG_RUNS].map(|n| (run(n) - short) / f64::from(n - few));
+        let mut counts = [many; LONG_RUNS].map(|n| (run(n) - short) / f64::from(n - few));
         eprintln!("{:?}, {}: {counts:.0?}", testbed.host, self.key);
-        median(&counts)
+        counts.sort_by(f64::total_cmp);
+        counts
     }
 }
 

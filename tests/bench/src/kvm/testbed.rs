@@ -1,6 +1,6 @@
 //! A lab of two boards: one that is counted, with a Debian that takes orders, and its peer on the network.
 
-use std::fs::{self, File};
+use std::fs;
 
 use system::cluster::BOARDS;
 use system::{Cluster, Guest, Package, paths};
@@ -8,6 +8,7 @@ use system::{Cluster, Guest, Package, paths};
 use super::{INITRAMFS, KERNEL_WORDS};
 use crate::bare::MEMORY_MIB;
 use crate::counter::Counter;
+use crate::disk::{self, DISK_BYTES, DiskFile, VOLUME};
 use crate::orders;
 
 /// The board that is counted. Alone in its package, it is in no cluster.
@@ -19,10 +20,6 @@ const PEER_ADDRESS: &str = "10.7.0.11";
 /// The root and the initramfs of both.
 const ROOT: &str = "fio.ext4";
 const DEBIAN: &str = "initramfs-disk.cpio.gz";
-/// The board's disk, and Hearth's volume on it. The disk's file is sparse.
-const DISK: &str = "disk.img";
-const DISK_MIB: u64 = 30_516;
-const VOLUME: &str = "data";
 const VOLUME_MIB: u64 = 136;
 
 /// What lies between Debian and the board.
@@ -31,7 +28,7 @@ pub enum Host {
     Nothing,
     /// Debian's KVM with QEMU, which passes the board's disk on as it is.
     Kvm,
-    /// Hearth with the volume in an extent, which is likewise a plain run of sectors.
+    /// Hearth with the volume in a pool.
     Hearth,
 }
 
@@ -40,6 +37,7 @@ pub struct Testbed {
     pub host: Host,
     cluster: Cluster,
     counter: Counter,
+    _disk: DiskFile,
 }
 
 impl Testbed {
@@ -52,12 +50,16 @@ impl Testbed {
         let guest = Guest::debian_on(ROOT, "guest", "orders").memory(MEMORY_MIB);
         let guest = guest.with(&words).volume(VOLUME).nic();
         let package = Package::of([guest]).on(&[BOARD]).focused().unmitigated();
+        let cluster = Cluster::new(&format!("bench-kvm-{host:?}").to_lowercase(), &package);
         let testbed = Self {
             host,
-            cluster: Cluster::new(&format!("bench-kvm-{host:?}").to_lowercase(), &package),
+            _disk: match host {
+                Host::Hearth => DiskFile::with_filled_volume(&cluster, BOARD, VOLUME_MIB),
+                Host::Nothing | Host::Kvm => DiskFile::blank(&cluster, BOARD, DISK_BYTES),
+            },
+            cluster,
             counter: Counter::new(BOARD),
         };
-        testbed.make_disk();
         let cluster = &testbed.cluster;
         let lab = testbed.configuration(&words);
         fs::write(cluster.folder().join("lab.toml"), lab).expect("the lab's file is written");
@@ -65,18 +67,6 @@ impl Testbed {
         cluster.wait_for_line(PEER, "Server listening");
         cluster.wait_for_line(BOARD, "takes orders");
         testbed
-    }
-
-    fn make_disk(&self) {
-        let path = self.cluster.folder().join(DISK);
-        let disk = File::create(path).and_then(|file| file.set_len(DISK_MIB << 20));
-        disk.expect("an empty disk");
-        if self.host == Host::Hearth {
-            let size = format!("--size={VOLUME_MIB}M");
-            let volume = |words: &[&str]| self.cluster.good(&[&["volume"], words].concat());
-            volume(&["init", DISK, "--format=extents"]);
-            volume(&["create", DISK, VOLUME, &size]);
-        }
     }
 
     /// The lab's file, with these words for Debian. Boards, NICs and disks are the same for all hosts.
@@ -93,7 +83,7 @@ impl Testbed {
         } else {
             qemu.extend(root.clone());
         }
-        text += &format!("[[board]]\nname = {BOARD:?}\ndisk = {DISK:?}\nqemu = {qemu:?}\n");
+        text += &format!("[[board]]\nname = {BOARD:?}\ndisk = \"{BOARD}.img\"\nqemu = {qemu:?}\n");
         text += &match self.host {
             Host::Nothing => plain(DEBIAN, format!("mem={MEMORY_MIB}M")),
             Host::Kvm => plain(INITRAMFS, format!("guest=debian memory={MEMORY_MIB}")),
@@ -104,13 +94,20 @@ impl Testbed {
         text + &format!("[[board]]\nname = {PEER:?}\nqemu = {root:?}\n{peer}")
     }
 
-    /// The board's instructions for an order of so many operations, with its program's start and end.
+    /// The board's instructions for an order of so many operations, with its program's start and end. If it writes to
+    /// the disk, the pool's checkpoint counts too.
     ///
     /// # Panics
     /// If not all of them are done.
     pub fn count(&self, order: &str, operations: u32) -> f64 {
         let before = self.counter.read();
         let said = orders::give(&self.cluster, order);
+        if order.ends_with("write") {
+            if self.host == Host::Hearth {
+                disk::start_checkpoint(&self.cluster);
+            }
+            disk::at_rest(&self.cluster, || self.counter.disk());
+        }
         let instructions = self.counter.read() - before;
         orders::assert_done(order, operations, &said);
         instructions

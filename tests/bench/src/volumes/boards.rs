@@ -9,6 +9,7 @@ use system::replicas::GUEST;
 use system::{Cluster, Guest, Package, paths};
 
 use crate::counter::Counter;
+use crate::disk;
 use crate::measure::number;
 use crate::services::reading::Reading;
 
@@ -16,8 +17,6 @@ use crate::services::reading::Reading;
 pub const LIMIT: Duration = Duration::from_secs(900);
 /// 32 GB for the boards that hold the volume, and 4 TB for the third. The files are sparse.
 const DISK_SIZES: [&str; 3] = ["30516M", "30516M", "3814696M"];
-/// A board has finished its background work when it has not written for this long.
-const QUIET: Duration = Duration::from_secs(1);
 /// The part of the volume that is written, in MiB.
 pub const WRITTEN_MIB: u32 = 256;
 /// The random writes of one measurement: four to a chunk, as when a whole checkpoint falls on 1 GiB.
@@ -121,16 +120,12 @@ impl Boards {
         status
     }
 
-    /// Has the pools apply their logs, so that no work is put off beyond a measurement. A listing needs that.
+    /// Has the pools apply their logs, so that no work is put off beyond a measurement.
     pub fn checkpoint(&self) {
-        self.cluster.good(&["volume", "list"]);
-        let written = || self.counters.each_ref().map(|it| it.disk().written_bytes);
-        let is_quiet = self.cluster.until(LIMIT, || {
-            let before = written();
-            self.cluster.sleep(QUIET);
-            written() == before
+        disk::start_checkpoint(&self.cluster);
+        disk::at_rest(&self.cluster, || {
+            self.counters.each_ref().map(Counter::disk)
         });
-        assert!(is_quiet, "the disks come to rest");
     }
 
     /// EL2's instructions for a random write and its share of a checkpoint, on the first `N` boards. The cluster's

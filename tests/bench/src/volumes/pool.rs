@@ -45,6 +45,21 @@ pub fn all() -> Measured {
     values.into()
 }
 
+/// Counts `pool_write_instructions` alone.
+///
+/// # Panics
+/// As [`all`].
+pub fn write_instructions() -> Measured {
+    let boards = &mut Boards::start("bench-pool", 1);
+    write_sequentially(boards, WRITTEN_MIB);
+    let [instructions] = boards.random_write_instructions();
+    vec![("pool_write_instructions", instructions)].into()
+}
+
+fn write_sequentially(boards: &mut Boards, mib: u32) {
+    boards.fio(&format!("--rw=write --bs=128k --size={mib}m"));
+}
+
 /// The bytes that the first board writes for `work`.
 fn written_for(boards: &mut Boards, work: impl FnOnce(&mut Boards)) -> f64 {
     let at_rest = |boards: &Boards| {
@@ -68,9 +83,7 @@ fn delete_snapshot(boards: &Boards, name: &str) {
 
 fn writes(boards: &mut Boards) -> [Value; 5] {
     let sequential = |boards: &mut Boards, mib: u32| {
-        written_for(boards, |it| {
-            it.fio(&format!("--rw=write --bs=128k --size={mib}m"))
-        }) / (f64::from(mib) * MIB)
+        written_for(boards, |it| write_sequentially(it, mib)) / (f64::from(mib) * MIB)
     };
     let random_bytes = f64::from(RANDOM_WRITES) * BLOCK_BYTES;
     sequential(boards, WRITTEN_MIB);
