@@ -1,4 +1,4 @@
-//! Counts what Hearth costs: `bench SUBJECT [--json] [--runs N]`, which `scripts/bench` runs.
+//! Counts what Hearth costs: `bench SUBJECT [--json] [--runs N] [--record]`, which `scripts/bench` runs.
 //!
 //! Everything is counted under QEMU's `-icount shift=0,sleep=off`, where a nanosecond of the board's time is one
 //! instruction. So figures are the same on every machine, and say nothing about caches, memory or the host. [`figures`]
@@ -11,7 +11,7 @@
 //! only the ratio is a figure: the network by this machine's clock, which whatever else it does disturbs, and the disks
 //! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards,
 //! [`backup`] watches backups in a lab, and [`fleet`] times sites that Kubernetes steers. [`outages`] cuts a lab's
-//! links, and [`silicon`] looks for what only a real board would show.
+//! links, and [`silicon`] looks for what only a real board would show. [`record`] keeps the results for the docs.
 
 mod backup;
 mod bare;
@@ -33,6 +33,7 @@ mod outages;
 mod pages;
 mod plot;
 mod protect;
+mod record;
 mod services;
 mod silicon;
 mod subjects;
@@ -47,12 +48,12 @@ use figures::Figure;
 use measure::Value;
 use subjects::{MIGRATE_COUNTED, Subject};
 
-const USAGE: &str =
-    "usage: scripts/bench SUBJECT [--json] [--runs N]. scripts/bench --help lists the subjects";
+const USAGE: &str = "usage: scripts/bench SUBJECT [--json] [--runs N] [--record]. scripts/bench --help lists the subjects";
 
 struct Options {
     subject: Subject,
     json: bool,
+    record: bool,
     runs: u32,
 }
 
@@ -62,11 +63,13 @@ fn options(mut words: impl Iterator<Item = String>) -> Option<Options> {
     let mut options = Options {
         subject: subjects::find(&command)?,
         json: false,
+        record: false,
         runs: 1,
     };
     while let Some(word) = words.next() {
         match word.as_str() {
             "--json" => options.json = true,
+            "--record" => options.record = true,
             "--counted" if command == "migrate" => options.subject = MIGRATE_COUNTED,
             "--runs" => {
                 options.runs = words.next()?.parse().ok().filter(|n| (1..=9).contains(n))?
@@ -85,19 +88,34 @@ struct Counted {
 }
 
 fn main() -> ExitCode {
-    let Some(options) = options(std::env::args().skip(1)) else {
-        eprintln!("{USAGE}");
-        return ExitCode::from(2);
-    };
+    let words: Vec<_> = std::env::args().skip(1).collect();
     // A board that fails ends in a panic, as in a test; it becomes an error here, when all boards have ended.
     panic::set_hook(Box::new(|_| {}));
-    match panic::catch_unwind(|| run(&options)) {
+    match panic::catch_unwind(|| execute(&words)) {
         Ok(met) => ExitCode::from(u8::from(!met)),
         Err(panic) => {
             eprintln!("bench: {}", reason(&*panic));
             ExitCode::from(2)
         }
     }
+}
+
+/// Does what the command line says; whether every budget is met.
+fn execute(words: &[String]) -> bool {
+    match words {
+        [command] if command == "tables" => record::write_tables(),
+        [command, prefix @ ..] if command == "record" => {
+            let is_word = |it: &String| it.chars().all(|it| it.is_ascii_alphanumeric());
+            assert!(
+                prefix.len() <= 1 && prefix.iter().all(is_word),
+                "usage: scripts/bench record [PREFIX], where PREFIX has only letters and digits"
+            );
+            let json = std::io::read_to_string(std::io::stdin());
+            record::store(&prefix.concat(), &json.expect("cannot read standard input"));
+        }
+        _ => return run(&options(words.iter().cloned()).expect(USAGE)),
+    }
+    true
 }
 
 /// The first line of what a panic says. Behind it comes the board's console, which is in a file, too.
@@ -117,10 +135,20 @@ fn run(options: &Options) -> bool {
     let runs: Vec<_> = runs.into_iter().map(|run| run.values).collect();
     let figures = subject.figures.iter();
     let counted: Vec<_> = figures.map(|figure| count(figure, &runs)).collect();
+    let json = json(&counted, &extra.unwrap_or_default());
     if options.json {
-        print!("{}", json(&counted, &extra.unwrap_or_default()));
+        print!("{json}");
     } else {
         print!("{}", table(&counted));
+    }
+    if options.record {
+        // `wall` has the keys of `io`, by another clock.
+        let prefix = if subject.command == "wall" {
+            "wall"
+        } else {
+            ""
+        };
+        record::store(prefix, &json);
     }
     let mut all = counted.iter();
     all.all(|counted| counted.figure.is_met(counted.worst))
