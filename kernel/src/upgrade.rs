@@ -96,8 +96,6 @@ enum Job {
     /// Tells the loader to boot the running partition, before the spare one is overwritten. A choice whose request has
     /// failed may have reached the card all the same.
     ResetChoice,
-    /// Makes that durable.
-    FlushChoice,
     /// Writes the chunk at this byte offset.
     Write(u32),
     /// Reads that chunk back.
@@ -105,9 +103,24 @@ enum Job {
     /// Tells the loader what to boot.
     Choose(BootChoice),
     /// Makes the earlier writes durable.
-    Flush,
+    Flush(Then),
     /// Overwrites the start of the spare partition's file system.
     Erase,
+}
+
+/// What follows a flush.
+#[derive(Clone, Copy)]
+enum Then {
+    /// The spare partition is written.
+    Write,
+    /// The loader is told to boot what was written there.
+    Choose(BootChoice),
+    /// The board restarts on trial.
+    Try,
+    /// The spare partition is erased.
+    Erase,
+    /// It counts as blank.
+    Confirm,
 }
 
 struct BootCard<D: 'static> {
@@ -125,6 +138,8 @@ struct BootCard<D: 'static> {
     buffer: DmaBuffer,
     job: Option<Job>,
     is_in_flight: bool,
+    /// The disk was lost, and with it any request and whatever had not been flushed.
+    was_lost: bool,
     /// The image that is being written to the spare partition, or was last.
     image: Option<SealedImage>,
     verified_bytes: u32,
@@ -147,6 +162,11 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
     /// Looks for the two boot partitions, and finds out whether this boot is a trial. It blocks, so call it at boot.
     pub fn initialise(&self, disk: &'static BoardDisk<D>, loader: Loader) {
         *self.card.lock() = BootCard::open(disk, loader).inspect(|card| self.publish(card));
+    }
+
+    fn submit(&self, card: &mut BootCard<D>) {
+        card.submit(&self.boot);
+        self.publish(card);
     }
 
     fn publish(&self, card: &BootCard<D>) {
@@ -192,8 +212,7 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
         };
         if card.job.is_none() {
             card.begin(step, digest, find, &self.boot);
-            self.publish(card);
-            card.submit();
+            self.submit(card);
         }
         card.state()
     }
@@ -207,15 +226,14 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
             warn!("this image was not kept");
             return self.boot.restart();
         }
-        card.submit();
+        self.submit(card);
     }
 
     /// Takes the completion of a [`BoardIo::Upgrade`] request.
     pub fn complete(&self, result: IoResult) {
         if let Some(card) = &mut *self.card.lock() {
             card.complete(result, &self.boot);
-            self.publish(card);
-            card.submit();
+            self.submit(card);
         }
     }
 }
@@ -253,6 +271,7 @@ impl<D: DiskDriver> BootCard<D> {
             buffer,
             job,
             is_in_flight: false,
+            was_lost: false,
             image: None,
             verified_bytes: 0,
             error: Trouble::None,
@@ -285,7 +304,7 @@ impl<D: DiskDriver> BootCard<D> {
             CardStep::Write => self.begin_write(find()),
             CardStep::Try if !self.loader.can_try => self.error = Trouble::OldLoader,
             CardStep::Try if is_verified => {
-                self.job = Some(Job::Choose(BootChoice::Trial(self.running)))
+                self.job = Some(Job::Flush(Then::Choose(BootChoice::Trial(self.running))))
             }
             CardStep::Try => self.error = Trouble::NotHere,
             CardStep::Keep if is_on_trial => {
@@ -295,7 +314,9 @@ impl<D: DiskDriver> BootCard<D> {
             CardStep::GoBack if !self.is_spare_blank => self.abandon_image(),
             CardStep::Install if is_verified => {
                 self.installed = Some(*digest);
-                self.job = Some(Job::Flush);
+                self.job = Some(Job::Flush(Then::Choose(BootChoice::Usual(
+                    1 - self.running,
+                ))));
             }
             CardStep::Install if self.installed != Some(*digest) => self.error = Trouble::NotHere,
             CardStep::Look | CardStep::Keep | CardStep::GoBack | CardStep::Install => {}
@@ -339,15 +360,32 @@ impl<D: DiskDriver> BootCard<D> {
         }
     }
 
-    fn submit(&mut self) {
+    /// Fails the step in progress. A hung disk may yet write the buffer to the sector of a request that has been failed.
+    fn note_loss(&mut self) {
+        if self.image.take().is_some() {
+            (self.verified_bytes, self.installed, self.error) = (0, None, Trouble::Disk);
+        }
+        if self.job.take().is_some() {
+            self.error = Trouble::Disk;
+        }
+        self.was_lost = true;
+    }
+
+    fn submit(&mut self, boot: &impl BootControl) {
+        if self.disk.is_lost() {
+            return self.note_loss();
+        }
+        // The disk is back, so the clean-up that a boot would do is due.
+        if core::mem::take(&mut self.was_lost)
+            && self.job.is_none()
+            && self.trial_ends_at.is_none()
+            && !self.is_spare_blank
+        {
+            self.job = Some(Job::Choose(BootChoice::Usual(self.running)));
+        }
         let Some(job) = self.job.filter(|_| !self.is_in_flight) else {
             return;
         };
-        // A hung disk may yet write the buffer to the sector of a request that has been failed.
-        if self.disk.is_lost() {
-            (self.job, self.error) = (None, Trouble::Disk);
-            return;
-        }
         let spare = self.spare().first();
         let sector_at = |offset: u32| Sector(spare.0 + u64::from(offset) / SECTOR_BYTES);
         let (operation, sector, length) = match (job, &self.image) {
@@ -371,7 +409,7 @@ impl<D: DiskDriver> BootCard<D> {
                 self.buffer.bytes(CHUNK_BYTES as usize).fill(0);
                 (Operation::Write, spare, CHUNK_BYTES as usize)
             }
-            (Job::Flush | Job::FlushChoice, _) => return self.flush(job),
+            (Job::Flush(_), _) => return self.flush(boot),
         };
         let submitted = self.disk.transfer(
             BoardIo::Upgrade,
@@ -389,25 +427,14 @@ impl<D: DiskDriver> BootCard<D> {
         (Operation::Write, self.choice_sector, bytes.len())
     }
 
-    fn flush(&mut self, job: Job) {
+    fn flush(&mut self, boot: &impl BootControl) {
         match self.disk.flush(BoardIo::Upgrade) {
             Ok(Flush::Underway) => self.is_in_flight = true,
             Ok(Flush::Needless) => {
-                self.job = Some(self.after_flush(job));
-                self.submit();
+                self.complete(Ok(()), boot);
+                self.submit(boot);
             }
             Err(_) => {}
-        }
-    }
-
-    /// The spare partition is durable before the loader is told to boot it, and that before the other one is erased.
-    fn after_flush(&self, job: Job) -> Job {
-        if let Job::FlushChoice = job {
-            return Job::Write(0);
-        }
-        match self.installed.is_some() && self.image.is_some() {
-            true => Job::Choose(BootChoice::Usual(1 - self.running)),
-            false => Job::Erase,
         }
     }
 
@@ -436,7 +463,8 @@ impl<D: DiskDriver> BootCard<D> {
                 }
             }
             (Job::Write(_) | Job::Verify(_), None) => {}
-            (Job::Choose(BootChoice::Trial(_)), _) => {
+            (Job::Choose(BootChoice::Trial(_)), _) => self.job = Some(Job::Flush(Then::Try)),
+            (Job::Flush(Then::Try), _) => {
                 info!("the next image is tried");
                 if !boot.request_trial_boot() {
                     warn!("the firmware does not agree: the board comes back with its old image");
@@ -450,11 +478,14 @@ impl<D: DiskDriver> BootCard<D> {
                     info!("the next boot package is installed");
                 }
                 (self.running, self.image, self.verified_bytes) = (usual, None, 0);
-                self.job = Some(Job::Flush);
+                self.job = Some(Job::Flush(Then::Erase));
             }
-            (Job::ResetChoice, _) => self.job = Some(Job::FlushChoice),
-            (Job::Flush | Job::FlushChoice, _) => self.job = Some(self.after_flush(job)),
-            (Job::Erase, _) => self.is_spare_blank = true,
+            (Job::ResetChoice, _) => self.job = Some(Job::Flush(Then::Write)),
+            (Job::Flush(Then::Write), _) => self.job = Some(Job::Write(0)),
+            (Job::Flush(Then::Choose(choice)), _) => self.job = Some(Job::Choose(choice)),
+            (Job::Flush(Then::Erase), _) => self.job = Some(Job::Erase),
+            (Job::Erase, _) => self.job = Some(Job::Flush(Then::Confirm)),
+            (Job::Flush(Then::Confirm), _) => self.is_spare_blank = true,
         }
     }
 }

@@ -150,6 +150,9 @@ fn an_image_goes_to_the_spare_partition_and_is_tried() {
                 .all(|byte| *byte == 0)
         );
         board.run(CardStep::Try);
+        // A restart takes the power from a USB disk.
+        board.card.cut_power();
+        assert!(board.is_bootable(1 - running));
         assert_eq!(board.choice(), BootChoice::Trial(running));
         assert!(board.upgrade.boot.is_trial_requested.get() && board.has_restarted());
     }
@@ -283,4 +286,31 @@ fn a_partition_that_a_failed_installation_may_have_chosen_is_not_overwritten_whi
     assert_eq!(board.run(CardStep::Write).trouble, Trouble::None);
     board.card.cut_power();
     assert_eq!(board.choice(), BootChoice::Usual(0));
+}
+
+#[test]
+fn a_disk_that_is_lost_at_any_step_of_an_installation_has_one_package_when_it_is_back() {
+    for steps in 0.. {
+        let board = Board::boot_from(used_card(BootChoice::Usual(0), &[0]), 0);
+        board.run(CardStep::Write);
+        let mut state = board.upgrade.step(CardStep::Install, &DIGEST, || None);
+        for _ in 0..steps {
+            state = board.advance();
+        }
+        board.card.cut_power();
+        board.disk.lose(&"it was unplugged");
+        board.upgrade.complete(Err(platform::disk::Failure::Medium));
+        board.disk.note_verified();
+        assert_eq!(board.run(CardStep::Look).checked, 0);
+        assert!(board.upgrade.is_confirmed(), "after {steps} steps");
+        board.card.cut_power();
+        let chosen = board.choice().usual();
+        assert!(
+            board.is_bootable(chosen) && !board.is_bootable(1 - chosen),
+            "after {steps} steps"
+        );
+        if !state.busy {
+            break;
+        }
+    }
 }

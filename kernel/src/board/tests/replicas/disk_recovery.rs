@@ -436,10 +436,14 @@ fn a_hung_disk_fails_a_volume_job_and_an_upgrade() {
         assert_eq!((state.busy, state.trouble), (false, Trouble::Disk));
     }
 
-    // The late write still has its own data, and its completion restarts nothing.
+    // The late completion restarts nothing, and the image is given up.
     card.state().is_hung = false;
     cluster.run_until_logged(0, RECOVERED);
-    assert_eq!(card.read(CHOICE_SECTOR, 1), BootChoice::Trial(0).sector());
+    upgrade(CardStep::Look);
+    cluster.run_until("the spare partition is erased", |_| {
+        parts.upgrade.is_confirmed()
+    });
+    assert_eq!(card.read(CHOICE_SECTOR, 1), BootChoice::Usual(0).sector());
     assert_eq!(
         cluster.boards[0].logged("the upgrade restarts the board"),
         0
