@@ -18,6 +18,7 @@
 //! | diagnostics, on top of those | [`screen`] |
 //! | the guests' lifecycle | [`guests`] |
 //! | I/O | [`net`], [`disk`], [`pool`], [`journal`], [`upgrade`], [`replication`], [`volumes`], [`image_archive`] |
+//! | choosing the disk | [`media`] |
 //! | diagnostics with I/O | [`log_file`], [`self_test`] |
 //! | copying running guests | [`stream`], [`migration`], [`protection`], [`tasks`] |
 //! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
@@ -49,6 +50,7 @@ pub mod led;
 pub mod limits;
 pub mod log;
 pub mod log_file;
+pub mod media;
 pub mod memory;
 pub mod migration;
 pub mod net;

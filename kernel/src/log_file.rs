@@ -100,16 +100,41 @@ impl LogFile {
         hooks: DiskHooks,
         open_card: impl FnOnce() -> Option<D>,
     ) {
+        let mut open_card = Some(open_card);
+        self.report_crash(log, &mut |restart| {
+            let card = &mut open_card.take()?()?;
+            Some(
+                self.write_report(&mut BlockingIo::new(card, hooks), restart)
+                    .unwrap_or(REFUSED),
+            )
+        });
+    }
+
+    /// The same for a board that boots from a USB disk, which it has only later in its boot.
+    pub fn save_crash_report_to(&self, log: &RemoteLog, disk: &BoardDisk<impl DiskDriver>) {
+        self.report_crash(log, &mut |restart| {
+            Some(
+                disk.blocking(|io| self.write_report(io, restart))
+                    .unwrap_or(REFUSED),
+            )
+        });
+    }
+
+    /// `write` returns the outcome, unless there is no disk.
+    fn report_crash(
+        &self,
+        log: &RemoteLog,
+        write: &mut dyn FnMut(&LastRestart) -> Option<&'static str>,
+    ) {
         let restart = log.last_restart().filter(|it| it.needs_report());
         let Some((restart, retained)) = restart.zip(log.retained()) else {
             return;
         };
         retained.enter(Phase::SavingReport);
         let mut is_reported = restart.follows_report();
-        if !is_reported && let Some(card) = &mut open_card() {
-            let outcome = self.write_report(&mut BlockingIo::new(card, hooks), restart);
-            info!("{NAME} {}", outcome.unwrap_or(REFUSED));
-            is_reported = outcome == Some(REPORTED);
+        if !is_reported && let Some(outcome) = write(restart) {
+            info!("{NAME} {outcome}");
+            is_reported = outcome == REPORTED;
         }
         retained.enter(match is_reported {
             true => Phase::Reported,

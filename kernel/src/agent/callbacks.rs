@@ -26,6 +26,7 @@ use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::load::{Counts, Totals};
 use cluster_proto::service::log::LogRange;
+use cluster_proto::service::media;
 use cluster_proto::service::nics::GuestNicCounters;
 use cluster_proto::service::overlays::FullDisks;
 use cluster_proto::service::progress::Progress;
@@ -522,6 +523,10 @@ impl<H: MemberHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
 
     fn diagnose(&mut self, request: &diagnostics::Request) -> Option<diagnostics::Reply> {
         Some(self.answer_diagnostics(request))
+    }
+
+    fn answer_media(&mut self, request: media::Request) -> Option<media::Reply> {
+        super::answer_media(self.host, request)
     }
 
     fn note_echo(&mut self, peer: BoardId, token: u64) {

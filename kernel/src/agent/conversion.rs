@@ -1,6 +1,7 @@
-//! Decides whether the board may restart to [convert](crate::convert) its disk, or to grow its pool.
+//! Decides whether the board may restart to [convert](crate::convert) its disk, grow its pool, or use another disk.
 
 use cluster_proto::service::jobs::{JobError, JobStatus};
+use cluster_proto::service::media::{Reply, Request};
 
 use super::host::MemberHost;
 
@@ -48,6 +49,11 @@ pub fn grow_pool(host: &impl MemberHost) -> JobStatus {
             Err(_) => JobError::DiskFailed.into(),
         },
     }
+}
+
+/// Answers the tool's request about the attached disks.
+pub fn answer_media(host: &impl MemberHost, request: Request) -> Option<Reply> {
+    host.media()?.answer(request, can_restart(host))
 }
 
 /// True if a restart would interrupt no guest and no job, and would bring back this image.

@@ -11,6 +11,7 @@ use crate::damage::DamageReports;
 use crate::disk::{BoardDisk, DiskDriver};
 use crate::journal::DiskJournal;
 use crate::led::StatusLed;
+use crate::media::Media;
 use crate::net::NetHost;
 use crate::pool::BoardPool;
 use crate::replication::Replicator;
@@ -62,6 +63,10 @@ pub trait MemberHost: NetHost + TaskHost {
     fn led(&self) -> &StatusLed;
     /// The board's disk, if it has one.
     fn board_disk(&self) -> Option<&'static BoardDisk<Self::Driver>>;
+    /// The attached disks, if the board can choose among them.
+    fn media(&self) -> Option<&Media<Self::Driver>> {
+        None
+    }
     /// Where votes and the log are made durable.
     fn journal(&self) -> &DiskJournal<Self::Driver>;
     /// Installs a new image on the boot medium.

@@ -5,6 +5,7 @@ use platform::disk::Failure;
 use super::core::Core;
 use super::parts::Platform;
 use crate::disk::BoardDisk;
+use crate::media::Media;
 use crate::pool::RecoveryHost;
 use crate::system::AlertKind;
 use crate::warn;
@@ -29,7 +30,9 @@ impl<P: Platform> Core<P> {
     pub(super) fn on_disk_fault(&self) {
         let board = self.board();
         board.volumes.complete_job_io(Err(Failure::Medium));
-        board.upgrade.complete(Err(Failure::Medium));
+        if self.platform.media().and_then(Media::boot_card).is_none() {
+            board.upgrade.complete(Err(Failure::Medium));
+        }
         board.journal.lose_disk();
         self.lose_pool();
         board.pool.note_fault();
@@ -40,6 +43,10 @@ impl<P: Platform> RecoveryHost for Core<P> {
     fn lose_pool(&self) {
         let board = self.board();
         board.pool.lose_disk();
+        self.platform
+            .media()
+            .into_iter()
+            .for_each(Media::note_fault);
         for slot in board.guests.all() {
             slot.guest.lose_disk(self);
         }

@@ -5,11 +5,13 @@
 
 use el2_hyp::arch::regs;
 use el2_hyp::device::virtio::block::disk::Tag;
+use platform::disk::Failure;
 
 use super::core::Core;
 use super::parts::Platform;
 use crate::cores::{self, HOUSEKEEPING_CORE};
-use crate::disk::{BoardDisk, BoardIo, Completion, Requester};
+use crate::disk::{BoardDisk, BoardIo, Completion, IoResult, Requester};
+use crate::media::Media;
 use crate::net::Network;
 use crate::time::{self, Ticks};
 
@@ -29,6 +31,7 @@ impl<P: Platform> Core<P> {
             .min(board.guests.next_due())
             .min(self.platform.next_due())
             .min(board.upgrade.next_due())
+            .min(self.platform.media().map_or(Ticks::NEVER, Media::next_due))
             .min(board.member.next_due())
             .min(board.console.next_due())
     }
@@ -84,6 +87,11 @@ impl<P: Platform> Core<P> {
         }
         if board.upgrade.next_due() <= now {
             board.upgrade.poll();
+        }
+        if let Some(media) = self.platform.media()
+            && media.next_due() <= now
+        {
+            self.poll_media(media);
         }
         if board.member.has_joined() {
             if board.member.is_due(self) {
@@ -146,6 +154,37 @@ impl<P: Platform> Core<P> {
         }
     }
 
+    /// Polls the boot card, and the scan or change that a tool has asked for.
+    #[cold]
+    #[inline(never)]
+    fn poll_media(&self, media: &Media<P::Disk>) {
+        if let Some(card) = media.boot_card().filter(|it| it.is_due()) {
+            let polled = card.poll(|requester, completions| match requester {
+                Requester::Board(BoardIo::Upgrade) => {
+                    self.board().upgrade.complete(completions[0].result)
+                }
+                Requester::Board(BoardIo::LogFile) => {
+                    self.complete_log_file(card, completions[0].result)
+                }
+                _ => {}
+            });
+            if polled.is_err() {
+                self.board().upgrade.complete(Err(Failure::Medium));
+            }
+        }
+        if media.poll() {
+            self.sync_pool();
+            media.switch();
+            self.platform.reboot();
+        }
+    }
+
+    fn complete_log_file(&self, disk: &BoardDisk<P::Disk>, result: IoResult) {
+        if let Some(file) = self.platform.log_file() {
+            file.complete(disk, self.board().log, result);
+        }
+    }
+
     /// The last thing to do before a power-off or restart.
     pub(super) fn sync_pool(&self) {
         if let Some(disk) = self.board().disk.get() {
@@ -179,8 +218,13 @@ impl<P: Platform> Core<P> {
                 }
             }
             Requester::Board(BoardIo::LogFile) => {
-                if let Some((file, disk)) = self.platform.log_file().zip(board.disk.get()) {
-                    file.complete(disk, board.log, result);
+                if let Some(disk) = board.disk.get() {
+                    self.complete_log_file(disk, result);
+                }
+            }
+            Requester::Board(BoardIo::Move) => {
+                if let Some(media) = self.platform.media() {
+                    media.complete(result);
                 }
             }
             Requester::Board(BoardIo::Recovery) => board.pool.complete_recovery_io(result),

@@ -22,6 +22,7 @@ use crate::journal::DiskJournal;
 use crate::led::StatusLed;
 use crate::limits::{MAX_BOARD_GUESTS, MAX_CORES};
 use crate::log_file::LogFile;
+use crate::media::Media;
 use crate::migration::Migrations;
 use crate::net::{Network, NicDriver};
 use crate::pool::BoardPool;
@@ -192,6 +193,10 @@ pub trait Platform: BoardInfo + Sized + 'static {
     fn poll(&self);
     /// The file that [`poll`](Self::poll) writes the log to, if it does that.
     fn log_file(&self) -> Option<&LogFile> {
+        None
+    }
+    /// The attached disks, if the board can choose among them.
+    fn media(&self) -> Option<&'static Media<Self::Disk>> {
         None
     }
     /// Sleeps until then, and keeps only the hardware watchdog fed. No interrupt works afterwards, so the board must

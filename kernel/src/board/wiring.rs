@@ -32,6 +32,7 @@ use crate::guests::{
 };
 use crate::journal::DiskJournal;
 use crate::led::StatusLed;
+use crate::media::Media;
 use crate::migration::{MigrationHost, Migrations};
 use crate::net::{Batch, FrameBatch, NetHost, Network, addresses};
 use crate::pool::{BoardPool, Repair, ScrubHost, volume_of};
@@ -400,6 +401,10 @@ impl<P: Platform> MemberHost for Core<P> {
 
     fn board_disk(&self) -> Option<&'static BoardDisk<P::Disk>> {
         self.board().disk.get()
+    }
+
+    fn media(&self) -> Option<&Media<P::Disk>> {
+        self.platform.media()
     }
 
     fn journal(&self) -> &DiskJournal<P::Disk> {

@@ -79,6 +79,8 @@ pub struct DiskContents {
     pub(super) table: Option<Table>,
     pub(super) metadata: MetadataTable,
     pub(super) conversion_has_failed: bool,
+    /// The board boots from this disk, and has its volumes on another.
+    pub(super) is_boot_card: bool,
     pool: Option<Box<Pool>>,
     /// Where a disk with a pool has the journal's areas.
     pub(super) large_journal: Option<[Sector; 2]>,
@@ -89,25 +91,43 @@ pub struct DiskContents {
 
 impl DiskContents {
     /// Opens the pool, or reads the volume table and the replica metadata. Repairs what it can, and logs the outcome.
+    pub fn load(driver: &mut impl DiskDriver, hooks: DiskHooks) -> Self {
+        Self::load_and_grow(driver, hooks, false)
+    }
+
+    /// The same. If the pool `must_grow`, it needs no request for that.
     // Not inlined, so that its buffers have left the stack when the `BoardDisk` is built.
     #[inline(never)]
-    pub fn load(driver: &mut impl DiskDriver, hooks: DiskHooks) -> Self {
-        let mut io = BlockingIo::new(driver, hooks);
-        let mut contents = Self {
+    pub(crate) fn load_and_grow(
+        driver: &mut impl DiskDriver,
+        hooks: DiskHooks,
+        must_grow: bool,
+    ) -> Self {
+        let (mut io, mut contents) = (BlockingIo::new(driver, hooks), Self::none(false));
+        if let Err(error) = contents.load_partition(&mut io, must_grow) {
+            info!("disk: {} MiB, no volumes: {error}", io.mib());
+        }
+        contents.written_bytes = io.written_bytes;
+        contents
+    }
+
+    /// Those of an SD card whose volumes have moved to another disk.
+    pub(crate) fn of_boot_card() -> Self {
+        Self::none(true)
+    }
+
+    fn none(is_boot_card: bool) -> Self {
+        Self {
             partition: None,
             conversion_has_failed: false,
+            is_boot_card,
             table: None,
             metadata: MetadataTable::NONE,
             pool: None,
             large_journal: None,
             growth: PoolReport::default(),
             written_bytes: 0,
-        };
-        if let Err(error) = contents.load_partition(&mut io) {
-            info!("disk: {} MiB, no volumes: {error}", io.mib());
         }
-        contents.written_bytes = io.written_bytes;
-        contents
     }
 
     /// Takes the pool, if the disk has one, with the absolute sector of its offset 0.
@@ -118,6 +138,7 @@ impl DiskContents {
     fn load_partition(
         &mut self,
         io: &mut BlockingIo<'_, impl DiskDriver>,
+        must_grow: bool,
     ) -> Result<(), BootError> {
         let mut first = [0; SECTOR_BYTES as usize];
         // Without partitions this sector belongs to the first copy of the table or label, and another may be good.
@@ -144,7 +165,7 @@ impl DiskContents {
                 partition,
                 label,
                 pool,
-            }) = io.grow_on_request(found)?
+            }) = io.grow_on_request(found, must_grow)?
         {
             let volumes = pool
                 .datasets()
@@ -272,6 +293,23 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
         }))
     }
 
+    /// Lends the volume partition to `body`; `None` if there is none, or the disk has stopped answering.
+    pub(crate) fn with_volumes<T>(
+        &mut self,
+        body: impl FnOnce(&mut dyn Device, Extent) -> T,
+    ) -> Option<T> {
+        let extent = self.find_volumes()?;
+        self.with_device(extent, |it| body(it, extent)).ok()
+    }
+
+    #[inline(never)]
+    fn find_volumes(&mut self) -> Option<Extent> {
+        let mut first = [0; SECTOR_BYTES as usize];
+        // As when the pool is loaded, an unreadable first sector stands for a disk without partitions.
+        let _ = self.read_or_zero(Sector(0), &mut first).ok()?;
+        partition::find(&first, self.sectors()).ok()
+    }
+
     /// Lends a partition to `body`, whose result is void if the disk has stopped answering.
     fn with_device<T>(
         &mut self,
@@ -295,13 +333,26 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
         buffer: &mut DmaBuffer,
         length: usize,
     ) -> Result<IoResult, BootError> {
+        self.start(operation, first, buffer, length)?;
+        self.wait()
+    }
+
+    /// Starts that transfer, for a caller that [polls](Self::poll).
+    pub(crate) fn start(
+        &mut self,
+        operation: Operation,
+        first: Sector,
+        buffer: &mut DmaBuffer,
+        length: usize,
+    ) -> Result<(), BootError> {
         let data = [buffer.segment(0, length)];
         if operation == Operation::Write {
             self.written_bytes += length as u64;
         }
         submit(self.driver, BoardIo::Journal.tag(), operation, first, &data)
             .map_err(|_| BootError::Refused)?;
-        self.wait()
+        self.driver.kick();
+        Ok(())
     }
 
     /// Makes everything durable that was ever written.
@@ -311,7 +362,10 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
                 self.has_write_cache = false;
                 Ok(Ok(()))
             }
-            Ok(Flush::Underway) => self.wait(),
+            Ok(Flush::Underway) => {
+                self.driver.kick();
+                self.wait()
+            }
             Err(_) => Err(BootError::Flush),
         }
     }
@@ -323,21 +377,26 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
         Some(sector)
     }
 
-    /// Starts the only request and polls until it completes.
     fn wait(&mut self) -> Result<IoResult, BootError> {
-        self.driver.kick();
         let deadline = time::after_us(HANG_TIMEOUT_US);
         loop {
             (self.hooks.while_blocked)();
-            let mut completed = None;
-            self.driver
-                .completions(1, |_, result| completed = Some(result))
-                .map_err(|_| BootError::Broken)?;
-            match completed {
+            match self.poll(deadline)? {
                 Some(result) => return Ok(result),
-                None if time::now() > deadline => return Err(BootError::Timeout),
                 None => cores::relax(),
             }
+        }
+    }
+
+    /// Takes the completion of the only request, if it has come.
+    pub(crate) fn poll(&mut self, deadline: time::Ticks) -> Result<Option<IoResult>, BootError> {
+        let mut completed = None;
+        self.driver
+            .completions(1, |_, result| completed = Some(result))
+            .map_err(|_| BootError::Broken)?;
+        match completed {
+            None if time::now() > deadline => Err(BootError::Timeout),
+            _ => Ok(completed),
         }
     }
 

@@ -8,7 +8,7 @@
 //! - `queue` and `tags`: submitting requests and collecting their completions. `progress`: noticing a stuck one.
 //! - `stats` and `latency`: counting requests, and timing a few.
 //! - `holders`: who may use which volume. `reports`: what is done about a bad block.
-//! - `buffer`: memory for the board's own requests.
+//! - `buffer`: memory for the board's own requests. `written`: what changes while the disk is copied.
 //! - `boot`: blocking I/O before any guest runs, which loads and repairs the volume table. `pool_boot`
 //!   opens a pool instead.
 //!
@@ -32,6 +32,7 @@ mod stats;
 mod tags;
 #[cfg(test)]
 mod tests;
+mod written;
 
 use core::fmt;
 use core::sync::atomic::{AtomicBool, Ordering};
@@ -57,7 +58,7 @@ pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
 use latency::LatencySampler;
-pub(crate) use pool_boot::{fits_in_memory, grow_heap_by};
+pub(crate) use pool_boot::{fits_in_memory, format as format_pool, grow_heap_by};
 use progress::Progress;
 use queue::MAX_DEFERRED_FLUSHES;
 pub use queue::{Completion, DiskBatch};
@@ -65,6 +66,8 @@ pub use reports::BlockReports;
 use stats::Counters;
 pub use stats::DiskStats;
 pub use tags::{BoardIo, ReplicaIo, Requester};
+pub(crate) use written::DirtyMap;
+use written::WriteTracker;
 
 /// A disk that has not completed a request after this time is hung. The SD driver may send one command several times.
 pub(crate) const HANG_TIMEOUT_US: u64 = STALLS_IN_A_ROW * DISK_TIMEOUT.0;
@@ -124,6 +127,8 @@ pub struct BoardDisk<D> {
     /// That partition, if it was initialised for volumes, so that its journal areas hold nobody else's data.
     partition: Option<Extent>,
     conversion_has_failed: bool,
+    is_boot_card: bool,
+    tracker: WriteTracker,
     large_journal: Option<[Sector; 2]>,
     growth: PoolReport,
     table: Mutex<Option<Table>>,
@@ -199,6 +204,8 @@ impl<D: DiskDriver> BoardDisk<D> {
             start: contents.partition.map_or(Sector(0), |it| it.first()),
             partition: contents.partition,
             conversion_has_failed: contents.conversion_has_failed,
+            is_boot_card: contents.is_boot_card,
+            tracker: WriteTracker::new(),
             large_journal: contents.large_journal,
             growth: contents.growth,
             table: Mutex::new(contents.table),
@@ -316,8 +323,17 @@ impl<D: DiskDriver> BoardDisk<D> {
     #[cold]
     pub(crate) fn lose(&self, reason: &dyn fmt::Display) {
         self.note_failure();
-        if !self.is_lost.swap(true, Ordering::Relaxed) {
-            alert!(Disk, "the disk is not used any more: {reason}");
+        match self.is_lost.swap(true, Ordering::Relaxed) {
+            true => {}
+            false if self.is_boot_card => alert!(
+                Package,
+                "the SD card that it boots from has failed ({reason}). Its volumes are safe on its USB disk: drain the \
+                 board, and restart it with this card or a newly flashed one"
+            ),
+            false => alert!(
+                Disk,
+                "the disk is not used any more: {reason}. Reconnect it, or see `hearth board disks BOARD`"
+            ),
         }
     }
 

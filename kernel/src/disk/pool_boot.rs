@@ -60,7 +60,7 @@ pub(super) fn grow_heap(label: &PoolLabel) -> bool {
 
 /// Formats the pool of a partition whose label is blank.
 #[cold]
-pub(super) fn format(device: &mut dyn Device, partition: Extent) -> Option<PoolLabel> {
+pub fn format(device: &mut dyn Device, partition: Extent) -> Option<PoolLabel> {
     let id = u64::from_le_bytes(random::draw());
     let label = PoolLabel::new(device.bytes(), partition.first().0 * SECTOR_BYTES, id)?;
     label.format(device, checksum).ok().map(|()| label)

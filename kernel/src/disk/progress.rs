@@ -51,6 +51,11 @@ impl Progress {
 }
 
 impl<D: DiskDriver> BoardDisk<D> {
+    /// Changes with each generation, about once a second.
+    pub(crate) fn generation(&self) -> u64 {
+        self.progress.generation.load(Relaxed)
+    }
+
     /// Returns true if none of the oldest requests has completed since the last call. Call it only for a disk with a
     /// pool, since the requests for extents carry no generation.
     pub(crate) fn is_stuck(&self) -> bool {

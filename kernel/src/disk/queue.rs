@@ -238,6 +238,7 @@ impl<D: DiskDriver> DiskBatch<'_, D> {
         first: Sector,
         segment: Segment,
     ) -> Result<(), SubmitError> {
+        self.disk.track(operation, first, segment.bytes);
         self.disk.count(operation, &[segment]);
         let tag = self.disk.progress.stamp(tag);
         self.disk
@@ -284,6 +285,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     ) -> Result<(), SubmitError> {
         self.admit(user)?;
         let mut driver = self.driver.lock();
+        self.track(operation, first, length as u32);
         let submitted = self.submit(
             &mut *driver,
             self.progress.stamp(user.tag()),

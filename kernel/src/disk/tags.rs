@@ -58,6 +58,8 @@ pub enum BoardIo {
     LogFile,
     /// Opening the pool again after the disk has failed.
     Recovery,
+    /// Copying the pool to another disk.
+    Move,
 }
 
 impl ReplicaIo {
@@ -66,9 +68,10 @@ impl ReplicaIo {
 
 impl BoardIo {
     /// A conversion needs no slot of its own, since it waits until no volume job runs. The log file waits for a
-    /// shared slot. A recovery takes that of the checksums, which a disk with a pool does not cache.
-    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 3;
-    pub(super) const ALL: [Self; 7] = [
+    /// shared slot. A recovery takes that of the checksums, which a disk with a pool does not cache. So does a move,
+    /// which a failure of the disk ends.
+    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 4;
+    pub(super) const ALL: [Self; 8] = [
         Self::Journal,
         Self::Upgrade,
         Self::VolumeJob,
@@ -76,6 +79,7 @@ impl BoardIo {
         Self::Convert,
         Self::LogFile,
         Self::Recovery,
+        Self::Move,
     ];
 
     pub(super) fn tag(self) -> Tag {

@@ -28,7 +28,10 @@ const GARBAGE: u8 = 0xd5;
 const SECTORS: u64 = 16 * UNIT_SECTORS;
 
 #[derive(Clone, Default)]
-pub struct FakeDisk(Rc<RefCell<DiskState>>);
+pub struct FakeDisk(
+    Rc<RefCell<DiskState>>,
+    #[allow(dead_code, reason = "it is only counted")] Rc<()>,
+);
 
 #[derive(Default)]
 pub struct DiskState {
@@ -65,6 +68,10 @@ pub struct DiskState {
     pub is_gone: bool,
     /// The next flush is carried out, but reported as failed.
     pub denies_flush: bool,
+    /// Reads of this sector fail.
+    pub unreadable: Option<u64>,
+    /// Called after each flush.
+    pub after_flush: Option<Rc<dyn Fn()>>,
 }
 
 enum Request {
@@ -126,12 +133,21 @@ impl FakeDisk {
         Box::leak(Box::new(self.open(&BoardPool::new())))
     }
 
-    pub fn open(&self, pool: &BoardPool) -> BoardDisk<Self> {
-        let hooks = DiskHooks {
+    /// The same disk as a driver, which holds `claim` until it is dropped.
+    pub(super) fn claimed(&self, claim: Rc<()>) -> Self {
+        Self(self.0.clone(), claim)
+    }
+
+    pub fn hooks() -> DiskHooks {
+        DiskHooks {
             damage: Box::leak(Box::default()),
             while_blocked: || advance_us(100),
             on_direct_access: |volume| info!("direct access to {volume}"),
-        };
+        }
+    }
+
+    pub fn open(&self, pool: &BoardPool) -> BoardDisk<Self> {
+        let hooks = Self::hooks();
         let mut contents = DiskContents::load(&mut self.clone(), hooks);
         pool.install_from(&mut contents);
         BoardDisk::new(self.clone(), contents, hooks)
@@ -286,8 +302,12 @@ impl DiskState {
                 });
                 for (at, sector) in (first.0..).zip(memory) {
                     match operation {
+                        Operation::Read if self.unreadable == Some(at) => fails = true,
                         Operation::Read => *sector = self.sector(at),
                         Operation::Write if self.drops_writes || self.worn.contains(&at) => {}
+                        // This keeps the copy of a whole pool small.
+                        Operation::Write
+                            if *sector == [0; SECTOR] && self.sector(at) == *sector => {}
                         Operation::Write => _ = self.cached.insert(at, *sector),
                     }
                 }
@@ -366,7 +386,16 @@ impl Disk for FakeDisk {
         while count < budget && state.can_complete() {
             let (tag, request) = state.started.pop_front().unwrap();
             (state.stalled_until, count) = (None, count + 1);
+            let hook = state
+                .after_flush
+                .clone()
+                .filter(|_| matches!(request, Request::Flush));
             done(tag, state.execute(request));
+            if let Some(hook) = hook {
+                drop(state);
+                hook();
+                state = self.state();
+            }
         }
         Ok(count)
     }

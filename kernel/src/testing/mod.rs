@@ -3,7 +3,7 @@
 //! - `machine`: RAM, the log and the rest of [`System`](crate::system::System).
 //! - `package`: guest configurations and boot packages.
 //! - `program`, `disk_program` and `flash_program`: the code that test guests run, on `cpu`.
-//! - `devices` and `disk`: a UART, a NIC and a disk. `pool`: that disk's volumes.
+//! - `devices` and `disk`: a UART, a NIC and a disk. `pool`: that disk's volumes. `usb`: ports for more disks.
 //! - `host`: a board with guests and nothing else.
 
 mod cpu;
@@ -16,8 +16,10 @@ pub mod machine;
 pub mod package;
 mod pool;
 pub mod program;
+mod usb;
 
 pub use devices::{FakeNic, FakeUart};
 pub use disk::FakeDisk;
 pub use host::TestHost;
 pub use machine::{advance_us, log};
+pub use usb::FakeUsb;

@@ -83,6 +83,9 @@ impl Boards {
     fn step(&mut self) {
         self.cluster.step();
         self.cluster.received.clear();
+        while let Some(board) = self.cluster.boards.iter().position(|it| it.has_reset()) {
+            self.turn_on(board);
+        }
         while let Some(frame) = self.cluster.to_tool.pop_front() {
             let socket = datagram::port_of(&frame).and_then(|it| self.sockets.get_mut(&it));
             if let Some(socket) = socket {
@@ -145,6 +148,11 @@ impl Boards {
     pub fn replace_disk(&mut self, board: usize, disk: FakeDisk) {
         self.turn_off(board);
         self.cluster.boards[board].disk = Some(disk);
+    }
+
+    /// Leaves only these USB disks attached to a board.
+    pub fn plug(&self, board: usize, disks: &[&FakeDisk]) {
+        self.cluster.boards[board].usb.plug(disks);
     }
 
     /// The board that runs a guest.

@@ -106,10 +106,11 @@ impl Cluster {
     /// Power-cycles a board. It keeps only what it had flushed to its disk.
     pub fn reboot(&mut self, board: usize) {
         self.boards[board].kill();
-        self.boards[board] = TestBoard::boot(
+        self.boards[board] = TestBoard::boot_with(
             board as u8,
             self.archives[board],
             self.boards[board].disk.clone(),
+            self.boards[board].usb.clone(),
         );
     }
 

@@ -14,9 +14,12 @@ use crate::agent::{BoardInfo, is_for_member};
 use crate::board::work::Work;
 use crate::board::{Board, Core, CoreState, NoProbe, Platform};
 use crate::disk::BoardDisk;
+use crate::media::{BootDisk, BootSetup, Media};
 use crate::net::{Addresses, Network};
 use crate::testing::machine::Machine;
-use crate::testing::{FakeDisk, FakeNic, FakeUart, TestHost, advance_us, package, program};
+use crate::testing::{
+    FakeDisk, FakeNic, FakeUart, FakeUsb, TestHost, advance_us, package, program,
+};
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::upgrade::{BootControl, Upgrade};
 
@@ -30,6 +33,7 @@ pub struct TestBoard {
     pub uart: FakeUart,
     pub nic: FakeNic,
     pub disk: Option<FakeDisk>,
+    pub usb: FakeUsb,
     /// The core executes nothing, while frames for it pile up.
     pub is_hung: bool,
     work: Option<Work<ModelCore>>,
@@ -54,10 +58,19 @@ fn part<T: Default>() -> &'static T {
 impl TestBoard {
     /// Takes the same steps as the image's `kernel_main`.
     pub fn boot(number: u8, archive: &'static [u8], disk: Option<FakeDisk>) -> Self {
+        Self::boot_with(number, archive, disk, FakeUsb::default())
+    }
+
+    /// The same with USB disks.
+    pub fn boot_with(
+        number: u8,
+        archive: &'static [u8],
+        disk: Option<FakeDisk>,
+        usb: FakeUsb,
+    ) -> Self {
         let machine = Machine::new(&format!("board {number}"));
         machine.select();
-        let pool = part();
-        let opened = disk.as_ref().map(|disk| disk.open(pool));
+        let (hooks, media) = (FakeDisk::hooks(), part::<Media<FakeDisk>>());
         let parts = leak(Board::<ModelCore> {
             cores: part(),
             console: part(),
@@ -66,9 +79,9 @@ impl TestBoard {
             wall_clock: part(),
             guests: part(),
             network: part(),
-            damage: opened.as_ref().map_or_else(part, BoardDisk::damage),
-            disk: leak(opened.map_or_else(Once::new, Once::initialized)),
-            pool,
+            damage: hooks.damage,
+            disk: leak(Once::new()),
+            pool: part(),
             replication: part(),
             volumes: part(),
             journal: part(),
@@ -86,8 +99,10 @@ impl TestBoard {
             .get_or_init(|| Box::new(|| parts.cores[0].request_reschedule()));
         let core = Core::new(ModelCore {
             parts,
+            media,
             started_at: time::now(),
             is_on: Cell::new(true),
+            has_reset: Cell::new(false),
             idles_until: Cell::new(None),
             lost_interrupt: Cell::new(None),
         });
@@ -105,6 +120,15 @@ impl TestBoard {
         parts
             .network
             .call_once(|| Network::new(Some(nic.parts()), None, addresses, part()));
+        let setup = BootSetup {
+            card: disk.clone().map(Box::new),
+            usb: Box::new(usb.clone()),
+            boot: BootDisk::of(usb.state().bootargs, false),
+            package: package.as_ref(),
+            hooks,
+        };
+        usb.reset();
+        media.open(setup, parts.disk, parts.pool);
         parts.connect_disk();
         parts.guests.initialise(TestHost::HARDWARE);
         match &package {
@@ -124,6 +148,7 @@ impl TestBoard {
             uart,
             nic,
             disk,
+            usb,
             is_hung: false,
             work: None,
         }
@@ -137,18 +162,24 @@ impl TestBoard {
         self.machine.select();
         // The fake disk completes a request whenever it is asked. A needless interrupt would hide a lost wake-up.
         let interrupts = |disk: &FakeDisk| disk.has_completions() || disk.state().is_gone;
-        self.parts
-            .disk
-            .get()
-            .filter(|_| self.disk.as_ref().is_some_and(interrupts))
-            .into_iter()
-            .for_each(BoardDisk::interrupt);
+        let is_card_raised = self.disk.as_ref().is_some_and(interrupts);
+        if is_card_raised && !self.core.platform.media.interrupt_card() || self.usb.any(interrupts)
+        {
+            self.parts
+                .disk
+                .get()
+                .into_iter()
+                .for_each(BoardDisk::interrupt);
+        }
         if self.core.platform.delivers(Interrupt::Timer) {
             self.parts.member.core_probe.note_timer(0);
         }
         self.core.run_once(&mut self.work);
         let is_busy = self.work.is_some() || self.core.has_work() || self.core.is_asked();
-        if is_busy || self.disk.as_ref().is_some_and(FakeDisk::has_completions) {
+        if is_busy
+            || self.usb.any(FakeDisk::has_completions)
+            || self.disk.as_ref().is_some_and(FakeDisk::has_completions)
+        {
             AT_ONCE
         } else {
             self.core.next_due()
@@ -163,6 +194,11 @@ impl TestBoard {
         self.core.platform.is_on.get()
     }
 
+    /// Returns true if it has reset itself. Until the test boots it again, it counts as off.
+    pub fn has_reset(&self) -> bool {
+        self.core.platform.has_reset.get() && self.idles_until().is_none()
+    }
+
     /// When a board that has gone idle would reboot. Until the test does that, it counts as off.
     pub fn idles_until(&self) -> Option<Ticks> {
         self.core.platform.idles_until.get()
@@ -172,6 +208,7 @@ impl TestBoard {
     pub fn kill(&self) {
         self.core.platform.power_off();
         self.disk.iter().for_each(FakeDisk::cut_power);
+        self.usb.cut_power();
     }
 
     pub fn type_keys(&self, keys: &[u8]) {
@@ -215,8 +252,10 @@ impl Drop for TestBoard {
 
 pub struct ModelCore {
     parts: &'static Board<Self>,
+    media: &'static Media<FakeDisk>,
     started_at: Ticks,
     is_on: Cell<bool>,
+    has_reset: Cell<bool>,
     idles_until: Cell<Option<Ticks>>,
     lost_interrupt: Cell<Option<Interrupt>>,
 }
@@ -272,6 +311,9 @@ impl Platform for ModelCore {
     }
 
     fn poll(&self) {}
+    fn media(&self) -> Option<&'static Media<FakeDisk>> {
+        Some(self.media)
+    }
     fn idle_until(&self, until: Ticks) {
         self.idles_until.set(Some(until));
     }
@@ -279,6 +321,7 @@ impl Platform for ModelCore {
         self.is_on.set(false);
     }
     fn reboot(&self) {
+        self.has_reset.set(true);
         self.power_off();
     }
     fn log_status(&self, log_parts: impl FnOnce()) {

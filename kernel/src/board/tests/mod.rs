@@ -12,6 +12,7 @@ mod image_archive;
 mod jobs;
 mod local_volumes;
 mod long_requests;
+mod media;
 mod members;
 mod migration;
 mod outages;

@@ -44,8 +44,9 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
     pub(super) fn grow_on_request(
         &mut self,
         mut found: FoundPool,
+        must_grow: bool,
     ) -> Result<Option<FoundPool>, BootError> {
-        let is_requested = take_growth_request(&mut found.pool);
+        let is_requested = take_growth_request(&mut found.pool) || must_grow;
         let health = found.pool.health();
         // Opening the pool again would hide that it has dropped writes.
         let growth = self

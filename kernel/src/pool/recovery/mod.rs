@@ -36,7 +36,7 @@ const MAX_RELAPSES: u32 = 5;
 /// A failure is a relapse if the disk has worked for less than this since the last one.
 const RELAPSE_US: u64 = 3_600_000_000;
 /// The heap for a second pool's small tables, and for the records that opening holds.
-const SMALL_HEAP_BYTES: usize = 2 << 20;
+pub const SMALL_HEAP_BYTES: usize = 2 << 20;
 
 /// The disk's other users.
 pub trait RecoveryHost {

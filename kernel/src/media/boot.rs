@@ -1,0 +1,297 @@
+//! Finds the board's disk at boot. All of it blocks, and nothing is written to a USB disk until it has been chosen.
+
+use alloc::boxed::Box;
+use alloc::format;
+use alloc::rc::Rc;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::task::Poll;
+
+use cluster_proto::package::{Package, crc32c};
+use el2_hyp::volume::Sector;
+use el2_hyp::volume::slots::BootSlots;
+use spin::Once;
+use storage::label::PoolLabel;
+use storage::relocation::{DiskMark, Redirect};
+
+use super::contents::{disk_signature, starts_volumes};
+use super::usb::connect;
+use super::{Disks, Fallible, Media, State, Task, UsbDevice, UsbPorts, sleep_us, step};
+use crate::disk::{BlockingIo, BoardDisk, DiskContents, DiskDriver, DiskHooks};
+use crate::pool::{BoardPool, checksum};
+use crate::{alert, cores, info, time};
+
+/// How long a USB disk may take to appear.
+const APPEAR_US: u64 = 20_000_000;
+const RESCAN_US: u64 = 200_000;
+const BOOT_OPTION: &str = "hearth.disk=usb";
+
+/// The disk that stands in the place of a board's SD card.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BootDisk<'a> {
+    /// The SD card, or an emulated board's virtio disk.
+    Card,
+    /// The USB disk that `hearth flash` has written for this board.
+    FlashedUsb,
+    /// The USB disk with this serial number.
+    Usb(&'a str),
+}
+
+impl<'a> BootDisk<'a> {
+    /// Follows the command line, and otherwise the loader.
+    pub fn of(bootargs: &'a str, is_usb_boot: bool) -> Self {
+        let option = bootargs
+            .split_ascii_whitespace()
+            .find_map(|it| it.strip_prefix(BOOT_OPTION));
+        match option.and_then(|it| it.strip_prefix(':')) {
+            Some(serial) => Self::Usb(serial),
+            None if is_usb_boot || option == Some("") => Self::FlashedUsb,
+            None => Self::Card,
+        }
+    }
+}
+
+/// What a board has to choose its disk from.
+pub struct BootSetup<'a, D> {
+    /// The SD card, or an emulated board's virtio disk.
+    pub card: Option<Box<D>>,
+    /// The USB ports.
+    pub usb: Box<dyn UsbPorts<D>>,
+    /// What the board has booted from.
+    pub boot: BootDisk<'a>,
+    /// The boot package, which names the board.
+    pub package: Option<&'a Package<'static>>,
+    /// Those of the disk.
+    pub hooks: DiskHooks,
+}
+
+/// How a USB disk is recognised.
+#[derive(Clone, Copy)]
+enum Wanted<'a> {
+    Mark(u64),
+    Serial(&'a str),
+    /// It has boot partitions, and this number in its partition table.
+    Flashed(u32),
+}
+
+impl<D: DiskDriver> Media<D> {
+    /// Finds the board's disk, and puts it in `slot` and its pool in `pool`. Raises an alert if a USB disk is missing.
+    #[cold]
+    #[inline(never)]
+    pub fn open(
+        &'static self,
+        setup: BootSetup<'_, D>,
+        slot: &'static Once<BoardDisk<D>>,
+        pool: &'static BoardPool,
+    ) {
+        let BootSetup {
+            mut card,
+            usb,
+            boot,
+            package,
+            hooks,
+        } = setup;
+        let (cluster, board) = package.map_or_else(Default::default, |it| {
+            (
+                String::from(it.cluster().as_str()),
+                String::from(it.board().name.as_str()),
+            )
+        });
+        let mut io = card.as_deref_mut().map(|it| BlockingIo::new(it, hooks));
+        let boot_disk = match boot {
+            BootDisk::Usb(serial) => Some(Wanted::Serial(serial)),
+            BootDisk::FlashedUsb if !io.as_mut().is_some_and(is_only_for_volumes) => Some(
+                Wanted::Flashed(crc32c(format!("{cluster}/{board}").as_bytes())),
+            ),
+            _ => None,
+        };
+        let redirect = io
+            .filter(|_| boot_disk.is_none())
+            .and_then(|mut it| follow_redirect(&mut it));
+        let found = match (boot_disk, &redirect) {
+            (Some(wanted), _) => await_disk(&*usb, wanted, hooks).map_err(|why| {
+                alert!(Disk, "its USB disk is missing. Attach it, and switch the board off and on ({why})")
+            }),
+            (None, Some((redirect, true))) => await_disk(&*usb, Wanted::Mark(redirect.id), hooks).map_err(|why| {
+                alert!(
+                    Disk,
+                    "its USB disk {} is missing. Attach it or another, and run `hearth board disks {board}` ({why})",
+                    redirect.model
+                )
+            }),
+            (None, Some((_, false))) => {
+                alert!(
+                    Disk,
+                    "its SD card cannot be written, so its USB disk is not used. Flash a new card, and run \
+                     `hearth board disks {board}`"
+                );
+                Err(())
+            }
+            (None, None) => card.take().map(|it| (it, None)).ok_or(()),
+        };
+        if let Ok((driver, mark)) = found {
+            install(driver, mark, hooks, slot, pool);
+        }
+        match card {
+            Some(card) if redirect.is_some() => self.keep_card(card, hooks),
+            // Its device keeps the addresses of the driver's memory.
+            unused => core::mem::forget(unused),
+        }
+        let disks = Disks {
+            usb,
+            hooks,
+            owner: format!("{board} in cluster {cluster}"),
+            boots_from_usb: boot_disk.is_some(),
+            redirect: redirect.map(|it| it.0),
+            card: self
+                .boot_card()
+                .or(slot.get())
+                .filter(|_| boot_disk.is_none()),
+            disk: slot.get(),
+            pool,
+        };
+        *self.state.lock() = Some(Box::new(State {
+            disks: Rc::new(disks),
+            scan: None,
+            change: None,
+        }));
+    }
+
+    /// Returns true if the board has everything on a USB disk, and leaves any SD card alone.
+    pub fn boots_from_usb(&self) -> bool {
+        self.state
+            .lock()
+            .as_ref()
+            .is_some_and(|it| it.disks.boots_from_usb)
+    }
+
+    #[inline(never)]
+    fn keep_card(&self, card: Box<D>, hooks: DiskHooks) {
+        self.card
+            .call_once(|| Box::new(BoardDisk::new(*card, DiskContents::of_boot_card(), hooks)));
+        self.wake();
+    }
+}
+
+/// Loads the disk. A pool that has just been copied to it takes all its space.
+#[inline(never)]
+fn install<D: DiskDriver>(
+    mut driver: Box<D>,
+    mark: Option<DiskMark>,
+    hooks: DiskHooks,
+    slot: &Once<BoardDisk<D>>,
+    pool: &BoardPool,
+) {
+    let is_new = mark.as_ref().is_some_and(|it| it.is_new);
+    let mut contents = DiskContents::load_and_grow(&mut *driver, hooks, is_new);
+    if let Some(mark) = mark {
+        let mark = DiskMark {
+            is_new: false,
+            ..mark
+        };
+        let written = BlockingIo::new(&mut *driver, hooks).with_volumes(|it, _| {
+            PoolLabel::find(it, checksum).is_none() || mark.write(it, checksum).is_ok()
+        });
+        if written != Some(true) {
+            alert!(
+                DiskErrors,
+                "the USB disk has failed a write: check its cable and its power"
+            );
+        }
+    }
+    pool.install_from(&mut contents);
+    slot.call_once(|| BoardDisk::new(*driver, contents, hooks));
+}
+
+/// True for an SD card that has volumes and nothing to boot. Earlier releases use it beside a USB disk that boots.
+fn is_only_for_volumes(card: &mut BlockingIo<'_, impl DiskDriver>) -> bool {
+    let first = card.read_sector(Sector(0));
+    first.is_some_and(|it| BootSlots::find(&it, card.sectors()).is_none())
+        && card.with_volumes(|it, _| starts_volumes(it)) == Some(true)
+}
+
+/// Returns the card's redirect, and whether nothing is left there that could bring its old pool back.
+fn follow_redirect(card: &mut BlockingIo<'_, impl DiskDriver>) -> Option<(Redirect, bool)> {
+    let redirect = card.with_volumes(|it, _| Redirect::find(it, checksum))??;
+    let is_complete = card.with_volumes(|it, _| redirect.write(it, checksum)) == Some(Ok(()));
+    Some((redirect, is_complete))
+}
+
+fn block_on<T>(hooks: DiskHooks, mut task: Task<T>) -> T {
+    loop {
+        if let Poll::Ready(result) = step(&mut task) {
+            return result;
+        }
+        (hooks.while_blocked)();
+        cores::relax();
+    }
+}
+
+#[inline(never)]
+fn await_disk<D: DiskDriver>(
+    usb: &dyn UsbPorts<D>,
+    wanted: Wanted<'_>,
+    hooks: DiskHooks,
+) -> Fallible<(Box<D>, Option<DiskMark>)> {
+    info!(
+        "disk: waiting up to {} s for this board's USB disk",
+        APPEAR_US / 1_000_000
+    );
+    let deadline = time::after_us(APPEAR_US);
+    loop {
+        let is_last = time::now() >= deadline;
+        let found = block_on(hooks, usb.scan()).and_then(|it| choose(it, wanted, is_last, hooks));
+        if found.is_ok() || is_last {
+            return found;
+        }
+        block_on(hooks, Box::pin(sleep_us(RESCAN_US)));
+    }
+}
+
+fn choose<D: DiskDriver>(
+    devices: Vec<UsbDevice<D>>,
+    wanted: Wanted<'_>,
+    is_last: bool,
+    hooks: DiskHooks,
+) -> Fallible<(Box<D>, Option<DiskMark>)> {
+    let (count, mut matches) = (devices.len(), Vec::new());
+    let mut why = String::from(if count == 0 {
+        "none is attached"
+    } else {
+        "only others are attached"
+    });
+    for device in devices.into_iter().map(Rc::new) {
+        let mut driver = match block_on(hooks, Box::pin(connect(device.clone(), false))) {
+            Ok(driver) => driver,
+            Err(error) => {
+                why = format!("{}: {error}", device.name);
+                continue;
+            }
+        };
+        let mut io = BlockingIo::new(&mut *driver, hooks);
+        let mark = io
+            .with_volumes(|it, _| DiskMark::find(it, checksum))
+            .flatten();
+        let is_wanted = match wanted {
+            Wanted::Mark(id) => mark.as_ref().is_some_and(|it| it.id == id),
+            Wanted::Serial(serial) => device.serial == serial,
+            // A renamed board has another number, but can only have booted from its sole disk.
+            Wanted::Flashed(number) => io.read_sector(Sector(0)).is_some_and(|first| {
+                BootSlots::find(&first, io.sectors()).is_some()
+                    && (disk_signature(&first) == number || is_last && count == 1)
+            }),
+        };
+        matches.extend(is_wanted.then_some((device, mark)));
+    }
+    let (device, mark) = matches.pop().ok_or(why)?;
+    if let Some((twin, _)) = matches.pop() {
+        return Err(format!(
+            "{} and {} are copies of it: unplug one",
+            twin.name, device.name
+        ));
+    }
+    let discard = mark.as_ref().is_some_and(|it| it.discard);
+    let driver = block_on(hooks, Box::pin(connect(device.clone(), discard)))?;
+    info!("disk: {} at {}", device.model, device.name);
+    Ok((driver, mark))
+}

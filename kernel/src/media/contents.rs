@@ -1,0 +1,192 @@
+//! Says what is on a disk, from its first sectors and those of its partitions. They may hold anything.
+//!
+//! Source: the UEFI Specification 2.10, chapter 5, for both kinds of partition table.
+
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use el2_hyp::volume::SECTOR_BYTES;
+use el2_hyp::volume::partition::{self, FirstSector};
+use storage::label::{PoolLabel, tail_offset};
+use storage::relocation::{DiskMark, LABEL_AREA_BYTES};
+use storage::{Device, DiskError};
+
+use super::Fallible;
+use super::usb::{BUFFER_BYTES, SpareDisk};
+use crate::disk::DiskDriver;
+use crate::pool::checksum;
+
+const SECTOR: usize = SECTOR_BYTES as usize;
+/// All [`SIGNATURES`] and a usual GPT lie in this many bytes.
+const START_BYTES: usize = 68 << 10;
+const MAX_NAMED_PARTITIONS: usize = 4;
+const VOLUMES_MAGIC: &[u8] = b"HEARTHVT";
+/// An offset, the bytes there, and what they stand for.
+const SIGNATURES: [(usize, &[u8], &str); 13] = [
+    (0, VOLUMES_MAGIC, "Hearth volumes"),
+    (0, b"LUKS\xba\xbe", "LUKS"),
+    (0, b"XFSB", "XFS"),
+    (3, b"NTFS    ", "NTFS"),
+    (3, b"EXFAT   ", "exFAT"),
+    (32, b"NXSB", "APFS"),
+    (54, b"FAT1", "FAT"),
+    (82, b"FAT32", "FAT"),
+    (512, b"LABELONE", "LVM"),
+    (1080, b"\x53\xef", "ext4"),
+    (4086, b"SWAPSPACE2", "swap"),
+    (32769, b"CD001", "ISO 9660"),
+    (65600, b"_BHRfS_M", "Btrfs"),
+];
+const MBR_SIGNATURE: Range<usize> = 440..444;
+const MBR_ENTRIES: Range<usize> = 446..510;
+const MBR_ENTRY_BYTES: usize = 16;
+const GPT_ENTRY_BYTES: usize = 128;
+const GPT_ENTRIES: Range<usize> = 2 * SECTOR..2 * SECTOR + 128 * GPT_ENTRY_BYTES;
+const _: () = assert!(LABEL_AREA_BYTES as usize <= BUFFER_BYTES);
+
+/// What a disk holds.
+#[derive(Default)]
+pub struct Contents {
+    pub label: Option<PoolLabel>,
+    pub mark: Option<DiskMark>,
+    /// Its partitions or its file system; `None` if it starts with zeros.
+    pub summary: Option<String>,
+    /// The checksum of its start.
+    pub digest: u32,
+}
+
+fn number(bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .rfold(0, |sum, byte| sum << u8::BITS | u64::from(*byte))
+}
+
+/// The number that a partition table gives its disk.
+pub fn disk_signature(first: &FirstSector) -> u32 {
+    number(&first[MBR_SIGNATURE]) as u32
+}
+
+/// True if a partition starts with a label, a redirect or a volume table.
+pub fn starts_volumes(partition: &mut dyn Device) -> bool {
+    let mut first = [0; SECTOR];
+    partition.read(0, &mut first).is_ok() && first.starts_with(VOLUMES_MAGIC)
+}
+
+fn file_system(start: &[u8]) -> &'static str {
+    let found = SIGNATURES
+        .iter()
+        .find(|(at, magic, _)| start[*at..].starts_with(magic));
+    found.map_or("unknown data", |it| it.2)
+}
+
+/// Each partition's first sector and its number of sectors.
+fn partitions(first: &FirstSector, start: &[u8]) -> Vec<(u64, u64)> {
+    let mut all = Vec::new();
+    if start[SECTOR..].starts_with(b"EFI PART") {
+        for entry in start[GPT_ENTRIES]
+            .chunks(GPT_ENTRY_BYTES)
+            .filter(|it| it[..16] != [0; 16])
+        {
+            let (first, last) = (number(&entry[32..40]), number(&entry[40..48]));
+            all.push((first, last.saturating_add(1).saturating_sub(first)));
+        }
+    } else if partition::has_partitions(first) {
+        for entry in first[MBR_ENTRIES]
+            .chunks(MBR_ENTRY_BYTES)
+            .filter(|it| it[4] != 0)
+        {
+            all.push((number(&entry[8..12]), number(&entry[12..])));
+        }
+    }
+    all
+}
+
+fn size(sectors: u64) -> String {
+    match sectors / ((1 << 20) / SECTOR_BYTES) {
+        mib @ ..10_240 => format!("{mib} MiB"),
+        mib => format!("{} GiB", mib >> 10),
+    }
+}
+
+/// Reads a disk that is large enough for a pool.
+pub async fn inspect(disk: &mut SpareDisk<impl DiskDriver>) -> Fallible<Contents> {
+    let (bytes, mut first, mut contents) = (disk.bytes(), [0; SECTOR], Contents::default());
+    let start = disk.read(0, START_BYTES).await?;
+    first.copy_from_slice(&start[..SECTOR]);
+    contents.digest = checksum(start);
+    contents.summary = start
+        .iter()
+        .any(|it| *it != 0)
+        .then(|| file_system(start).into());
+    let all = partitions(&first, start);
+    if !all.is_empty() {
+        let text = contents.summary.insert(format!("{} partition", all.len()));
+        *text += if all.len() == 1 { ":" } else { "s:" };
+        for &(first, sectors) in all.iter().take(MAX_NAMED_PARTITIONS) {
+            let offset = first.saturating_mul(SECTOR_BYTES);
+            let kind = match offset.saturating_add(START_BYTES as u64) <= bytes {
+                true => file_system(disk.read(offset, START_BYTES).await?),
+                false => "beyond the end",
+            };
+            *text += &format!(" {kind} ({}),", size(sectors));
+        }
+        text.pop();
+    }
+    if let Ok(volumes) = partition::find(&first, bytes / SECTOR_BYTES) {
+        let (offset, bytes) = (
+            volumes.first().0 * SECTOR_BYTES,
+            volumes.sectors() * SECTOR_BYTES,
+        );
+        let tail = disk
+            .read(offset + tail_offset(bytes), SECTOR)
+            .await?
+            .to_vec();
+        let head = disk.read(offset, LABEL_AREA_BYTES as usize).await?;
+        let ends = &mut Ends {
+            bytes,
+            head,
+            tail: &tail,
+        };
+        (contents.label, contents.mark) = (
+            PoolLabel::find(ends, checksum),
+            DiskMark::find(ends, checksum),
+        );
+    }
+    Ok(contents)
+}
+
+/// The parts of a volume partition that have its labels and marks.
+struct Ends<'a> {
+    bytes: u64,
+    head: &'a [u8],
+    tail: &'a [u8],
+}
+
+impl Device for Ends<'_> {
+    fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    fn has_write_cache(&self) -> bool {
+        false
+    }
+
+    fn read(&mut self, offset: u64, buffer: &mut [u8]) -> Result<(), DiskError> {
+        let rest = match offset == tail_offset(self.bytes) {
+            true => self.tail,
+            false => self.head.get(offset as usize..).ok_or(DiskError)?,
+        };
+        buffer.copy_from_slice(rest.get(..buffer.len()).ok_or(DiskError)?);
+        Ok(())
+    }
+
+    fn write(&mut self, _: u64, _: &[u8]) -> Result<(), DiskError> {
+        Err(DiskError)
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        Err(DiskError)
+    }
+}
