@@ -60,6 +60,8 @@ pub struct Board {
     pub process: Option<Process>,
     /// Its disk, if that is a model SD card.
     pub sd_card: Option<SdCard>,
+    /// Its USB disks stay unplugged when it restarts.
+    is_unplugged: bool,
     starts: u32,
     starved: Starved,
     log: File,
@@ -127,6 +129,7 @@ impl Board {
             said: Scrollback::default(),
             process: None,
             is_removed: false,
+            is_unplugged: false,
             starts: 0,
             starved: Starved::default(),
             log_path,
@@ -174,6 +177,9 @@ impl Board {
         self.process = Some(process);
         self.starved = Starved::default();
         self.starts += 1;
+        if self.is_unplugged {
+            self.plug(false)?;
+        }
         Ok(network)
     }
 
@@ -205,6 +211,29 @@ impl Board {
             // It fails only if QEMU has exited, or has been paused during hundreds of changes.
             let _ = control.write_all(command.to_string().as_bytes());
         }
+    }
+
+    /// Plugs its USB disks in, or unplugs them.
+    ///
+    /// # Errors
+    /// It has none.
+    pub fn plug(&mut self, is_plugged: bool) -> Result<(), String> {
+        let commands = match &self.plan.what {
+            BoardKind::Emulated(board) => board.plug_commands(is_plugged),
+            BoardKind::Witness(_) => String::new(),
+        };
+        if commands.is_empty() {
+            return Err(format!(
+                "{} has no USB disk. Set `ssd_size` or `disk_bus = \"usb\"` under [lab], and start the lab again",
+                self.plan.name
+            ));
+        }
+        self.is_unplugged = !is_plugged;
+        if let Some(control) = self.process.as_mut().and_then(|it| it.control.as_mut()) {
+            // It fails only if QEMU has exited.
+            let _ = control.write_all(commands.as_bytes());
+        }
+        Ok(())
     }
 
     /// Takes what the console says; whether the console has ended.

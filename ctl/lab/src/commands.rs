@@ -62,6 +62,10 @@ enum LabCommand {
     /// Remove the faults of one link, or of all.
     Heal(Link),
     SdCard(SdCard),
+    /// Unplug a board's USB disk. It stays unplugged if the board restarts.
+    UnplugDisk(Board),
+    /// Plug a board's USB disk in again.
+    PlugDisk(Board),
     Capture(Capture),
     Forward(Forward),
     /// Ping a guest from the lab's own link.
@@ -273,6 +277,14 @@ fn ask(lab: &str, command: &LabCommand) -> Result<Answer, String> {
             let (board, change) = (board.clone(), *change);
             relay::<SdCardState>(lab, Request::SdCard { board, change })
         }
+        LabCommand::UnplugDisk(Board { board }) => done(Request::Plug {
+            board: board.clone(),
+            is_plugged: false,
+        }),
+        LabCommand::PlugDisk(Board { board }) => done(Request::Plug {
+            board: board.clone(),
+            is_plugged: true,
+        }),
         LabCommand::Capture(command) => capture(lab, command),
         LabCommand::Forward(command) => forward(lab, command),
         LabCommand::Ping(command) => {

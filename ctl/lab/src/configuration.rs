@@ -20,6 +20,7 @@ use super::profile::Profile;
 use super::protocol::check_name;
 use super::sd_card::SdCardKind;
 use super::switch::faults::{Rate, Span};
+use super::usb::DiskBus;
 
 /// The frequencies that a board's counter may have. QEMU's tick is at least a nanosecond.
 const COUNTER_HZ: RangeInclusive<u32> = 1_000_000..=1_000_000_000;
@@ -44,7 +45,9 @@ pub const FORMAT: &str = r#"A lab's configuration; paths start from its folder, 
   smp = 2
   memory = "1G"              # a bare number is MiB
   cache = "writeback"
+  disk_bus = "virtio"        # or "usb", as on a board that has everything on an SSD
   disk_size = "8G"           # each board without a disk gets one, BOARD.img beside this file, ready for volumes
+  ssd_size = "64G"           # each board also gets a blank USB disk, BOARD.ssd.img, for `hearth board use-disk`
   qemu = ["-snapshot"]       # more arguments
   forward = [{ port = 8080, to = "10.0.0.5:80" }]   # 127.0.0.1:8080, or a free port if that is taken, leads to the guest's
 
@@ -102,8 +105,11 @@ pub struct LabTable {
     #[serde(default, deserialize_with = "memory_mib")]
     pub memory: Option<u32>,
     pub cache: Option<String>,
+    pub disk_bus: Option<DiskBus>,
     #[serde(default, deserialize_with = "disk_bytes")]
     pub disk_size: Option<u64>,
+    #[serde(default, deserialize_with = "disk_bytes")]
+    pub ssd_size: Option<u64>,
     #[serde(default)]
     pub qemu: Vec<String>,
     #[serde(default)]
@@ -134,6 +140,7 @@ pub struct BoardTable {
     #[serde(default, deserialize_with = "memory_mib")]
     pub memory: Option<u32>,
     pub cache: Option<String>,
+    pub disk_bus: Option<DiskBus>,
     #[serde(default)]
     pub qemu: Vec<String>,
 }
@@ -154,7 +161,7 @@ fn memory_mib<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u32>, D::Err
 fn disk_bytes<'de, D: Deserializer<'de>>(value: D) -> Result<Option<u64>, D::Error> {
     let toml::Value::String(text) = toml::Value::deserialize(value)? else {
         return Err(D::Error::custom(
-            "give `disk_size` with a unit, like \"8G\"",
+            "give a disk's size with a unit, like \"8G\"",
         ));
     };
     Size::parse(&text).map(Some).map_err(D::Error::custom)

@@ -1,7 +1,7 @@
 //! Chooses the format of the disks that a lab creates, tells the operator if it is extents, and enlarges disks.
 
 use std::fs::OpenOptions;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES};
 use hearth_common::report::Failure;
@@ -13,6 +13,22 @@ use super::resume::PackageInfo;
 
 /// A disk's size is a multiple of this.
 const SECTOR_BYTES: u64 = 512;
+
+/// The disk of a board for which none is named.
+///
+/// # Errors
+/// That file has partitions, so no lab has made it. It is probably waiting to be written to a real SD card.
+pub fn default_disk(folder: &Path, board: &str) -> Result<PathBuf, Failure> {
+    let path = folder.join(format!("{board}.img"));
+    match Disk::open(&path, Access::Read, VolumeRegion::Found) {
+        Ok(disk) if disk.partition().is_some() => Err(Failure::Trouble(format!(
+            "{} is the image of an SD card, and the lab needs that name for the disk of {board}. Rename it or move it \
+             to another folder. To let the lab write to it, give `hearth lab up` the option --disk",
+            path.display()
+        ))),
+        _ => Ok(path),
+    }
+}
 
 /// Makes a disk file `bytes` long, as if its contents had been copied to a larger SD card. Its pool stays as it is.
 ///
@@ -183,6 +199,18 @@ board = [{ name = 'alpha', address = '10.7.0.1/24' }, { name = 'beta', address =
             );
             assert_eq!(path.metadata().unwrap().len(), mib * MIB);
         }
+    }
+
+    #[test]
+    fn the_image_of_an_sd_card_is_not_taken_for_a_labs_disk() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = default_disk(folder.path(), "alpha").unwrap();
+        let (disk, mut first) = (Disk::make(&path, 64 * MIB).unwrap(), [0; 512]);
+        assert!(default_disk(folder.path(), "alpha").is_ok());
+        // One partition for volumes, of 32 MiB from sector 2048 on.
+        (first[450], first[455], first[460], first[510], first[511]) = (0xda, 8, 1, 0x55, 0xaa);
+        disk.write(0, &first).unwrap();
+        assert!(default_disk(folder.path(), "alpha").is_err());
     }
 
     #[test]

@@ -58,6 +58,7 @@ mod supervisor;
 mod switch;
 mod tunnel;
 mod up;
+mod usb;
 
 use std::path::{Path, PathBuf};
 

@@ -11,6 +11,7 @@ use super::sd_card::SdCardKind;
 use super::subnet::Subnet;
 use super::switch::faults::Faults;
 use super::switch::{Line, Mac};
+use super::usb::DiskBus;
 
 /// Boards that a lab may have, as many as a cluster.
 pub const MAX_BOARDS: usize = 16;
@@ -111,6 +112,8 @@ pub struct Emulated {
     pub append: Option<String>,
     /// The disk's file.
     pub disk: Option<PathBuf>,
+    /// The file of a further disk, on USB.
+    pub ssd: Option<PathBuf>,
     /// More for QEMU.
     pub extra: Vec<String>,
 }
@@ -141,6 +144,8 @@ pub struct Machine {
     pub memory: u32,
     /// What becomes of the disk's writes, by QEMU's name.
     pub cache: String,
+    /// How the disk is attached.
+    pub disk_bus: DiskBus,
     /// The frequency of its counter, unless it is QEMU's default.
     pub counter_hz: Option<u32>,
     /// The model SD card that its disk is, unless QEMU gets the file itself.
@@ -164,6 +169,7 @@ impl Default for Machine {
             smp: 2,
             memory: 1024,
             cache: "writeback".into(),
+            disk_bus: DiskBus::Virtio,
             counter_hz: None,
             sd_card: None,
         }
@@ -260,7 +266,7 @@ impl Emulated {
         }
         options.push(("-kernel", text(&self.kernel)));
         options.extend(self.initrd.as_deref().map(|it| ("-initrd", text(it))));
-        options.extend(self.append.clone().map(|it| ("-append", it)));
+        options.extend(self.command_line(name).map(|it| ("-append", it)));
         if let Some(disk) = &self.disk {
             let (source, properties) = match sd_card {
                 // The model has to see the board's own commands, and the board a disk without a write cache.
@@ -279,8 +285,10 @@ impl Emulated {
                 "virtio-blk-device,drive=disk,{properties}serial={}",
                 serial(name)
             );
-            options.extend([("-drive", drive), ("-device", device)]);
+            options.push(("-drive", drive));
+            options.extend((!self.has_usb_disk()).then_some(("-device", device)));
         }
+        options.extend(self.usb_options(name));
         let pairs = options.into_iter().map(|(key, value)| [key.into(), value]);
         pairs.flatten().chain(self.extra.clone()).collect()
     }
@@ -288,7 +296,7 @@ impl Emulated {
 
 /// A disk's serial number, from its board's name (Virtual I/O Device (VIRTIO) Version 1.2, section 5.2.6: up to 20
 /// bytes).
-fn serial(name: &str) -> &str {
+pub fn serial(name: &str) -> &str {
     &name[..name.len().min(20)]
 }
 
@@ -315,6 +323,7 @@ mod tests {
             initrd: None,
             append: None,
             disk: Some("a,b.img".into()),
+            ssd: None,
             extra: vec!["-snapshot".into()],
         }
     }

@@ -21,7 +21,7 @@ use super::address::{network, parse_mac};
 use super::configuration::{
     BoardTable, Cluster, ClusterBoard, FORMAT, LabTable, describe, read_cluster, tables,
 };
-use super::disks::{NewDisk, follow_size};
+use super::disks::{NewDisk, default_disk, follow_size};
 use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
@@ -32,6 +32,7 @@ use super::subnet::Subnet;
 use super::supervisor;
 use super::switch::Line;
 use super::switch::faults::{Faults, Mtu};
+use super::usb::{DiskBus, make_ssd};
 
 /// What a lab is called that nobody named.
 const LAB: &str = "lab";
@@ -90,6 +91,9 @@ pub struct Arguments {
     /// the configuration. Smaller disks with a pool are enlarged.
     #[arg(long, value_name = "SIZE", value_parser = Size::parse)]
     disk_size: Option<u64>,
+    /// How the board's disk is attached.
+    #[arg(long, value_name = "BUS")]
+    disk_bus: Option<DiskBus>,
     /// QEMU's disk cache mode: writeback, writethrough, none, directsync or unsafe.
     #[arg(long)]
     cache: Option<String>,
@@ -365,7 +369,7 @@ impl Making<'_> {
         if let (Some(repacked), BoardKind::Emulated(board)) =
             (self.repacked.get_mut(next), &plan.what)
         {
-            (repacked.disk, repacked.mac) = (board.disk.clone(), plan.mac);
+            (repacked.disk, repacked.mac) = (board.data_disk().cloned(), plan.mac);
             let image = fs::read(&board.kernel);
             repacked.has_old_image = image.is_ok_and(|it| !pack::speaks_protocol(&it, VERSION_8));
         }
@@ -433,6 +437,11 @@ impl Making<'_> {
             kernel,
             initrd,
             append: table.append.clone(),
+            ssd: self
+                .lab
+                .ssd_size
+                .map(|it| make_ssd(self.base, name, it))
+                .transpose()?,
             disk,
             extra: [&self.lab.qemu, &table.qemu, &self.arguments.qemu_arg]
                 .into_iter()
@@ -452,7 +461,7 @@ impl Making<'_> {
         let Some(size) = self.arguments.disk_size.or(self.lab.disk_size) else {
             return Ok(named);
         };
-        let path = named.unwrap_or_else(|| self.base.join(format!("{name}.img")));
+        let path = named.map_or_else(|| default_disk(self.base, name), Ok)?;
         if !path.exists() {
             let image = self.named_image().and_then(|it| fs::read(it).ok());
             // A board that was just packed still has its previous package under that name.
@@ -537,6 +546,10 @@ impl Making<'_> {
 
     fn machine(&self, table: &BoardTable) -> Machine {
         let (own, lab, default) = (self.arguments, self.lab, Machine::default());
+        let disk_bus = first_given(
+            [&own.disk_bus, &table.disk_bus, &lab.disk_bus],
+            default.disk_bus,
+        );
         Machine {
             gic: first_given([&own.gic, &table.gic, &lab.gic], self.profile.gic),
             cpu: first_given([&own.cpu, &table.cpu, &lab.cpu], default.cpu),
@@ -544,7 +557,10 @@ impl Making<'_> {
             memory: first_given([&own.memory, &table.memory, &lab.memory], default.memory),
             cache: first_given([&own.cache, &table.cache, &lab.cache], default.cache),
             counter_hz: lab.counter_hz.or(self.profile.counter_hz),
-            sd_card: lab.sd_card.unwrap_or(self.profile.sd_card),
+            sd_card: lab
+                .sd_card
+                .unwrap_or(self.profile.sd_card.filter(|_| disk_bus == DiskBus::Virtio)),
+            disk_bus,
         }
     }
 }

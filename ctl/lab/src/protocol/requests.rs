@@ -91,6 +91,13 @@ pub enum Request {
         /// What to change.
         change: SdCardChange,
     },
+    /// Plug a board's USB disks in, or unplug them.
+    Plug {
+        /// The board's name.
+        board: String,
+        /// Which of the two.
+        is_plugged: bool,
+    },
     /// Links, their faults and counters.
     Links,
     /// Change what is wrong with links.

@@ -11,7 +11,7 @@ use serde_json::json;
 use super::super::board::Board;
 use super::super::disks;
 use super::super::pcap::CaptureState;
-use super::super::plan::{BoardKind, Emulated, LAB_LINK};
+use super::super::plan::{BoardKind, LAB_LINK};
 use super::super::protocol::{
     Condition, ConsoleLog, DirectionState, KILLED, LinkState, LinksState, PAUSED, Request,
 };
@@ -67,6 +67,7 @@ impl Supervisor<'_> {
             Request::Add { board, package } => self.add_board(&board, &package),
             Request::Remove { board } => self.remove_board(&board),
             Request::SdCard { board, change } => self.change_sd_card(&board, change),
+            Request::Plug { board, is_plugged } => self.plug_disk(&board, is_plugged),
             Request::Links => Ok(Reply::Now(value(self.links(self.switch.ports())))),
             Request::Faults {
                 link,
@@ -201,16 +202,30 @@ impl Supervisor<'_> {
 
     fn enlarge_disk(&mut self, name: &str, bytes: u64) -> Result<Reply, String> {
         let board = self.board(name)?;
-        let BoardKind::Emulated(Emulated {
-            disk: Some(disk), ..
-        }) = &self.boards[board].plan.what
-        else {
+        let disk = match &self.boards[board].plan.what {
+            BoardKind::Emulated(board) => board.data_disk(),
+            BoardKind::Witness(_) => None,
+        };
+        let Some(disk) = disk else {
             return Err(format!(
                 "{name} has no disk; `disk_size` under [lab] gives each board one"
             ));
         };
         disks::enlarge(disk, bytes)?;
         let text = format!("the disk of board {name} has {}", Size(bytes));
+        self.note(&text);
+        Ok(Reply::Now(done(text)))
+    }
+
+    fn plug_disk(&mut self, name: &str, is_plugged: bool) -> Result<Reply, String> {
+        let board = self.board(name)?;
+        self.boards[board].plug(is_plugged)?;
+        let state = if is_plugged {
+            "plugged in"
+        } else {
+            "unplugged"
+        };
+        let text = format!("the USB disk of {name} is {state}");
         self.note(&text);
         Ok(Reply::Now(done(text)))
     }

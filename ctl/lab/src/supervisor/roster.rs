@@ -8,10 +8,12 @@ use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use nix::sys::signal::Signal;
 
 use super::super::board::Board;
+use super::super::disks::default_disk;
 use super::super::plan::{BoardKind, BoardPlan, Emulated, LAB_LINK, MAX_BOARDS, mac};
 use super::super::protocol::check_name;
 use super::super::switch::Segment;
 use super::super::switch::random::Seed;
+use super::super::usb::make_ssd;
 use super::Supervisor;
 use super::clients::{Reply, Waiting, done};
 use super::trials::copy;
@@ -41,29 +43,15 @@ impl Supervisor<'_> {
             _ => None,
         });
         let first = first.ok_or("the lab has no board that a new one could be like")?;
-        let disk = first
-            .disk
-            .as_ref()
-            .map(|it| it.with_file_name(format!("{name}.img")));
-        if let Some((model, disk)) = first
-            .disk
-            .as_ref()
-            .zip(disk.as_ref())
-            .filter(|it| !it.1.exists())
-        {
-            make_disk_like(model, disk).map_err(|failure| match failure {
-                Failure::Trouble(why) => why,
-                _ => format!("cannot make {}", disk.display()),
-            })?;
-        }
+        let board = board_like(first, name).map_err(|failure| match failure {
+            Failure::Trouble(why) => why,
+            _ => format!("cannot make the disks of {name}"),
+        })?;
         let plan = BoardPlan {
             name: name.into(),
             mac: mac(self.boards.len()),
             link: None,
-            what: BoardKind::Emulated(Emulated {
-                disk,
-                ..first.clone()
-            }),
+            what: BoardKind::Emulated(board),
         };
         let port = self.switch.add(name, Segment::Network);
         self.ports.add();
@@ -114,15 +102,27 @@ impl Supervisor<'_> {
     }
 }
 
-/// Creates an empty disk of the size and format of `model`.
-fn make_disk_like(model: &Path, disk: &Path) -> Result<(), Failure> {
-    let bytes = model
-        .metadata()
-        .map_err(|error| Failure::file("read", model, error))?
-        .len();
-    let format = match Disk::open(model, Access::Read, VolumeRegion::Found) {
-        Ok(model) if model.pool_label().is_some() => DiskFormat::Pool,
-        _ => DiskFormat::default_for(bytes),
+/// A board whose disks lie beside those of `model`. Missing ones are created empty, with the same size and format.
+fn board_like(model: &Emulated, name: &str) -> Result<Emulated, Failure> {
+    let measure = |file: &Path| match file.metadata() {
+        Ok(metadata) => Ok((file.with_file_name(""), metadata.len())),
+        Err(error) => Err(Failure::file("read", file, error)),
     };
-    Disk::make(disk, bytes)?.initialise(format).map(drop)
+    let mut board = model.clone();
+    if let Some(model) = &model.disk {
+        let (folder, bytes) = measure(model)?;
+        let format = match Disk::open(model, Access::Read, VolumeRegion::Found) {
+            Ok(model) if model.pool_label().is_some() || model.has_moved() => DiskFormat::Pool,
+            _ => DiskFormat::default_for(bytes),
+        };
+        let disk = board.disk.insert(default_disk(&folder, name)?);
+        if !disk.exists() {
+            Disk::make(disk, bytes)?.initialise(format)?;
+        }
+    }
+    if let Some(model) = &model.ssd {
+        let (folder, bytes) = measure(model)?;
+        board.ssd = Some(make_ssd(&folder, name, bytes)?);
+    }
+    Ok(board)
 }

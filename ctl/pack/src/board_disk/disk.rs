@@ -12,6 +12,7 @@ use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_common::report::Failure;
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
 use storage::label::{PoolLabel, tail_offset};
+use storage::relocation::Redirect;
 use storage::{Device, DiskError};
 use takeover::checksum;
 
@@ -99,6 +100,11 @@ impl Disk {
     /// The label of its pool, if it has one.
     pub fn pool_label(&self) -> Option<PoolLabel> {
         PoolLabel::find(&mut self.device(), checksum)
+    }
+
+    /// True for the SD card of a board that keeps its volumes on a USB disk.
+    pub fn has_moved(&self) -> bool {
+        Redirect::find(&mut self.device(), checksum).is_some()
     }
 
     /// The disk as the `storage` crate takes it.
