@@ -67,7 +67,7 @@ impl System<'_> {
         self.check_unused(&folder)?;
         if !disk.is_removable && !takes_fixed {
             return Err(format!(
-                "it is built in ({disk}), and not an SD card: check which one you mean (`lsblk`); --fixed writes to it all the same"
+                "it is built in ({disk}), and not an SD card: check which one you mean (`lsblk`); --fixed writes to it all the same, as an SSD needs"
             ));
         }
         Ok(disk)

@@ -34,6 +34,8 @@ pub struct Volumes {
     /// Each with its size, and the templates likewise.
     pub names: Vec<String>,
     pub has_pool: bool,
+    /// They are on a USB disk, to which the card points.
+    pub have_moved: bool,
     /// No board has booted from the card, and it has no volumes.
     is_unused: bool,
 }
@@ -45,20 +47,23 @@ impl Volumes {
             return Self {
                 names: vec!["the volumes behind its lost partition table".into()],
                 has_pool: true,
+                have_moved: false,
                 is_unused: false,
             };
         }
         let Ok(disk) = Disk::open(path, Access::Read, VolumeRegion::Found) else {
             return Self::default();
         };
-        let label = disk.pool_label();
+        let (label, have_moved) = (disk.pool_label(), disk.has_moved());
         let names = match volume::list_of(&disk) {
+            _ if have_moved => vec!["the link to its USB disk".into()],
             Ok(list) => list.summaries(),
             Err(_) => Vec::from_iter(label.iter().map(|_| "a pool that cannot be read".into())),
         };
         Self {
             names,
             has_pool: label.is_some(),
+            have_moved,
             is_unused: label.is_some_and(|it| it.is_blank()),
         }
     }

@@ -19,6 +19,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
+use cluster_proto::wire::frame::VERSION_8;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_client::{Code, Error};
 use hearth_common::report::EXIT_CODES;
@@ -76,7 +77,7 @@ pub struct Arguments {
     /// Do not ask before the SD card is written.
     #[arg(long, requires = "to")]
     yes: bool,
-    /// Write even to a disk that is not removable.
+    /// Write even to a disk that is not removable, such as an SSD.
     #[arg(long, requires = "to")]
     fixed: bool,
     /// The cluster's key; otherwise what cluster.toml says, or cluster.key beside it.
@@ -302,7 +303,9 @@ fn update(
         card.check_owner((&packed.cluster, &packed.board), &boards, volumes)
             .map_err(|why| refusal(Code::Conflict, why))?;
     }
-    if volumes.has_pool && !DiskFormat::Pool.is_read_by(contents.image) {
+    if volumes.has_pool && !DiskFormat::Pool.is_read_by(contents.image)
+        || volumes.have_moved && !pack::speaks_protocol(contents.image, VERSION_8)
+    {
         let why =
             "this image cannot read its pool, so the board would lose its volumes; use a later one";
         return Err(refusal(Code::Unsupported, why.into()));

@@ -4,6 +4,7 @@ pub mod backups;
 mod diagnostics;
 mod events;
 mod groups;
+mod media;
 mod operations;
 pub mod progress;
 #[cfg(test)]

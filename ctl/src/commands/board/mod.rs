@@ -1,6 +1,7 @@
 //! `hearth board`.
 
 mod change;
+mod disks;
 mod grow;
 mod log;
 mod self_test;
@@ -23,6 +24,8 @@ enum Command {
     Log(log::Arguments),
     Test(self_test::Arguments),
     Grow(grow::Arguments),
+    Disks(disks::List),
+    UseDisk(disks::Use),
     /// Give a board's name to new hardware
     ///
     /// The old board has to be off, and stays outside if it comes back. The new one gets a number of its own, its
@@ -44,6 +47,8 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
         Command::Log(arguments) => log::run(arguments, json),
         Command::Test(arguments) => self_test::run(arguments, json),
         Command::Grow(arguments) => grow::run(arguments),
+        Command::Disks(arguments) => disks::list(arguments),
+        Command::UseDisk(arguments) => disks::use_disk(arguments),
         Command::Replace { name, target } => super::apply::replace_board(name, target),
     }
 }

@@ -169,6 +169,15 @@ impl Fleet {
         });
     }
 
+    pub fn plug(&self, board: &str) {
+        let board = number(board);
+        self.whole().with(move |it| {
+            let blank = FakeDisk::default();
+            blank.state().sectors = Some(1 << 21);
+            it.plug(board, &[&blank, &FakeDisk::with_pool()]);
+        });
+    }
+
     pub fn power(&self, board: &str, on: bool) {
         self.listing(board);
         let board = number(board);

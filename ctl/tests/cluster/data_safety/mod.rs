@@ -47,6 +47,8 @@ pub enum Step {
     Writes(&'static str, &'static str),
     /// Gives a board a blank disk.
     Wipe(&'static str),
+    /// Attaches a blank USB disk to a board, and one with a pool.
+    Plug(&'static str),
     /// Cuts a board's power, and waits until the cluster has noticed.
     Off(&'static str),
     /// Restores a board's power, and waits until it is in the cluster.

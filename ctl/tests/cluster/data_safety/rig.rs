@@ -329,6 +329,7 @@ impl Rig {
                 it.write(guest, 0, format!("{word:\0<512}").as_bytes());
             }),
             Step::Wipe(board) => fleet.wipe(board),
+            Step::Plug(board) => fleet.plug(board),
             Step::Off(board) => self.power(board, false),
             Step::On(board) => self.power(board, true),
             Step::Idle => fleet.script().idle(),

@@ -13,7 +13,7 @@ use cluster_proto::wire::frame::VERSION_8;
 use crate::{Client, Code, Error, Result};
 
 /// How long a board that has answered before may be silent. A link takes 4 s to come back.
-const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The arm64 boot protocol's limit for a device tree.
 const MAX_TREE_BYTES: usize = 2 << 20;
 

@@ -11,6 +11,7 @@ pub mod key;
 pub(crate) mod links;
 pub(crate) mod load;
 pub mod log;
+pub mod media;
 pub(crate) mod quorum;
 pub mod self_test;
 pub mod storage;

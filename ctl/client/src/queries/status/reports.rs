@@ -40,6 +40,19 @@ impl ClusterStatus {
                 row.alerts.push(alert.clone());
             }
         }
+        let lacks_disk = |alerts: &[Alert]| {
+            alerts
+                .iter()
+                .any(|it| it.kind == "disk" && it.text.contains("USB disk"))
+        };
+        let unfounded = self
+            .trouble_ids
+            .iter()
+            .position(|it| *it == TroubleId::NotFounded);
+        if let Some(at) = unfounded.filter(|_| self.boards.iter().all(|it| lacks_disk(&it.alerts)))
+        {
+            self.troubles[at] = "the cluster waits: its state is on disks that are missing".into();
+        }
     }
 
     /// Adds dead guests as troubles, and those that only seem dead as notes.

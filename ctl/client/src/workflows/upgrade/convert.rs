@@ -24,10 +24,10 @@ use crate::operations::volumes::disks::{board_ids, hosts, no_disk};
 use crate::operations::volumes::task::{BoardJob, require_release};
 use crate::operations::volumes::trouble::{task_error, unresponsive};
 use crate::plan::executor::{self, refusal, stale_plan};
-use crate::{Client, ClusterView, Code, Plan, Planned, Preview, Result, Waited};
+use crate::{Client, ClusterView, Code, Plan, Planned, Preview, Result};
 
 /// How long a drained board may stay busy, and how often it is asked meanwhile.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const BUSY_TIMEOUT: Duration = Duration::from_secs(30);
 const BUSY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a board may be away: for its restart, and for each GiB of volumes that it may have to read from a slow
 /// SD card.
@@ -369,10 +369,5 @@ pub(super) fn restart_for(
     }
     client.step(format!("{name}: restarts and {work}"));
     let waited = rollout.wait_until_back(timeout, name, |view| has_rejoined(view, id, before))?;
-    let why = match waited {
-        Waited::Cancelled(_) => format!("interrupted: {name} finishes by itself"),
-        Waited::TimedOut(_) => format!("{name} is not back yet: look at its console"),
-        Waited::Complete => return Ok(End::Done),
-    };
-    Ok(End::Stopped(why))
+    Ok(End::of_restart(&waited, name))
 }

@@ -21,7 +21,7 @@ use crate::plan::executor::{self, refusal, stale_plan};
 use crate::{Client, Code, Plan, Planned, Preview, Result};
 
 /// How long a board may be away. Before its pool grows, it applies its log and finishes its deletions.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const RESTART_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Asks to give a board's pool the unused space of its disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

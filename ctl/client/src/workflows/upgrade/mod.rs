@@ -3,7 +3,8 @@
 //! `outdated` finds the boards that need it, `downtime` says what their restarts cost, and `readiness` when they are
 //! safe. `claim` keeps other clients from upgrading at the same time. `rollout` takes each board through its restart.
 //! A `loader` boots a board on trial; `sd_card` is the one for real boards. `convert` uses the same rolling restart to
-//! give boards' disks a pool, and `grow` to enlarge one. `install` replaces a package without any restart.
+//! give boards' disks a pool, `grow` to enlarge one, and `use_disk` to move one. `install` replaces a package without
+//! any restart.
 
 mod claim;
 mod convert;
@@ -16,6 +17,7 @@ mod outdated;
 mod readiness;
 mod rollout;
 mod sd_card;
+mod use_disk;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -42,6 +44,7 @@ pub use grow::{GrowPoolPlan, GrowPoolRequest, PoolGrown, plan_grow_pool};
 pub(crate) use install::Installer;
 pub use loader::{Loader, UpgradeHost};
 pub use outdated::{OutdatedBoard, UpgradeReason};
+pub use use_disk::{DiskUsed, UseDiskMode, UseDiskPlan, UseDiskRequest, plan_use_disk};
 
 /// Asks to bring boards to an [`UpgradeHost`]'s image and the client's configuration.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -315,6 +318,9 @@ impl Outdated {
             let why = "this image is too old to join the cluster, which uses features of a later release, such as \
                        `failover_delay` or `check`; use a later one";
             return Err(refusal(Code::Unsupported, why));
+        }
+        if !host.speaks(VERSION_8) {
+            use_disk::refuse_downgrade(client, &self.view, &self.boards)?;
         }
         if !host.reads_pools() {
             convert::refuse_downgrade(client, &self.view, &self.boards)?;

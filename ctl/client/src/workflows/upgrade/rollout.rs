@@ -83,6 +83,29 @@ pub enum End {
     Stopped(String),
 }
 
+impl End {
+    /// How the wait for the restart of the board `name` has ended.
+    pub fn of_restart(waited: &Waited, name: &str) -> Self {
+        match waited {
+            Waited::Cancelled(_) => {
+                Self::Stopped(format!("interrupted: {name} finishes by itself"))
+            }
+            Waited::TimedOut(_) => {
+                Self::Stopped(format!("{name} is not back yet: look at its console"))
+            }
+            Waited::Complete => Self::Done,
+        }
+    }
+
+    /// Goes on to the `next` part, unless this one has stopped.
+    pub fn and_then(self, next: impl FnOnce() -> Result<Self>) -> Result<Self> {
+        match self {
+            Self::Done => next(),
+            stopped => Ok(stopped),
+        }
+    }
+}
+
 /// The loader of a board: its SD card if it boots from one, or else the host's.
 pub fn loader_for<'a>(
     client: &mut Client,
@@ -138,6 +161,26 @@ impl Rollout<'_> {
         let end = rollout.restart_all(boards, done, restart);
         rollout.claim.release(rollout.client);
         end
+    }
+
+    /// Calls `restart` without waiting for the cluster, which has no leader.
+    pub fn unchecked(
+        client: &mut Client,
+        restart: &dyn Fn(&mut Rollout<'_>) -> Result<End>,
+    ) -> Result<End> {
+        let mut rollout = Rollout {
+            client,
+            claim: UpgradeClaim::new()?,
+            accepted: &[],
+        };
+        let end = restart(&mut rollout);
+        rollout.claim.release(rollout.client);
+        end
+    }
+
+    /// Keeps other clients out during a long step.
+    pub fn renew_claim(&mut self) -> Result<()> {
+        self.claim.renew(self.client)
     }
 
     fn restart_all(

@@ -19,6 +19,28 @@ pub const ROWS: &[Row] = &[
         changes: &[],
     },
     Row {
+        title: "a board moves to a USB disk",
+        covers: "board disks, board use-disk",
+        steps: &[
+            Plug("gamma"),
+            Run("board disks gamma", "`hearth board use-disk gamma usb1` erases that disk"),
+            Refused("board use-disk gamma usb3 --yes", 3, "has no disk usb3"),
+            Refused("board use-disk gamma usb2 --yes", 3, "--erase to destroy them"),
+            Refused("board use-disk gamma usb1 --adopt --yes", 3, "no pool to adopt"),
+            Refused("board use-disk gamma usb2 --adopt", 3, "loses its present copy of volume store (4 MiB)"),
+            Refused("board use-disk gamma usb1 --empty", 3, "loses its present copy of volume store (4 MiB)"),
+            Run("guest stop files --wait", "stopped"),
+            Asks("board use-disk gamma usb1", 0, "everything on usb1 (Fake SSD, 1 GiB) is erased"),
+            Run("board use-disk gamma S1", "already"),
+            Refused("board use-disk gamma card --yes", 3, "does not move back"),
+            Refused("board use-disk gamma usb2 --erase --yes", 3, "no pool shrinks"),
+            Refused("upgrade --image hearth.img --yes", 3, "cannot use the USB disk of gamma"),
+            Run("guest start files --wait", "runs"),
+            SAME,
+        ],
+        changes: &[],
+    },
+    Row {
         title: "pools grow",
         covers: "board grow",
         steps: &[

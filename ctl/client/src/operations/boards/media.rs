@@ -1,0 +1,230 @@
+//! Lists the disks that are attached to a board.
+
+use std::time::Duration;
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::media::{self, DiskRole, Reply, Request};
+use cluster_proto::wire::codec::whole;
+use cluster_proto::wire::frame::VERSION_8;
+use hearth_pack::{Size, secret};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::diagnostics::{SILENCE_TIMEOUT, unreachable};
+use crate::base::ids::identifiers;
+use crate::{Client, Code, Result, WithCode as _};
+
+/// The name of a board's SD card.
+pub(crate) const CARD: &str = "card";
+const SCAN_INTERVAL: Duration = Duration::from_millis(100);
+/// Each disk that hangs takes half a minute.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(180);
+
+identifiers! {
+    /// What a disk is to its board.
+    DiskUse from DiskRole {
+        /// It has the board's volumes and journal.
+        InUse = "in_use",
+        /// It is the board's disk, but has failed or was missing at boot.
+        Own = "own",
+        /// It has no partitions, pool or known file system.
+        Blank = "blank",
+        /// It has what a move of this board has left.
+        Leftover = "leftover",
+        /// It has a pool that the board does not use.
+        Pool = "pool",
+        /// It has anything else.
+        Foreign = "foreign",
+        /// It cannot be used.
+        Unusable = "unusable",
+    }
+}
+
+/// A disk that is attached to a board.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AttachedDisk {
+    /// `card`, or `usb` and its port.
+    pub name: String,
+    /// Its vendor and product, or nothing.
+    pub model: String,
+    /// Its serial number, or nothing.
+    pub serial: String,
+    /// Its capacity.
+    pub bytes: u64,
+    /// Whether the board boots from it.
+    pub boot: bool,
+    /// Whether discards were turned on for it.
+    pub discard: bool,
+    /// What it is to the board.
+    pub role: DiskUse,
+    /// What is on it, or why it cannot be used.
+    pub contents: String,
+    /// A digest of its identity and contents.
+    #[serde(with = "crate::base::ids::hex")]
+    #[schemars(with = "String")]
+    pub fingerprint: u64,
+}
+
+impl AttachedDisk {
+    fn new(disk: &media::AttachedDisk) -> Self {
+        Self {
+            name: disk.name.to_string(),
+            model: disk.model.to_string(),
+            serial: disk.serial.to_string(),
+            bytes: disk.bytes,
+            boot: disk.is_boot,
+            discard: disk.discard,
+            role: disk.role.into(),
+            contents: disk.contents.to_string(),
+            fingerprint: disk.fingerprint,
+        }
+    }
+
+    /// How a sentence names it.
+    pub(crate) fn title(&self) -> String {
+        match self.name.as_str() {
+            CARD => format!("its SD card ({})", Size(self.bytes)),
+            name => format!("{name} ({}, {})", self.model, Size(self.bytes)),
+        }
+    }
+}
+
+/// All that is attached to a board.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct AttachedDisks {
+    /// The board.
+    pub board: String,
+    /// Its disks.
+    pub disks: Vec<AttachedDisk>,
+    /// The least capacity of a disk to which its pool can move, if it has one.
+    pub needed_bytes: Option<u64>,
+    /// Why USB does not work.
+    pub usb_error: Option<String>,
+    /// What the operator can do with these disks.
+    pub notes: Vec<String>,
+}
+
+impl AttachedDisks {
+    /// The disk with the board's volumes, if that works.
+    pub(crate) fn in_use(&self) -> Option<&AttachedDisk> {
+        self.disks.iter().find(|it| it.role == DiskUse::InUse)
+    }
+
+    /// True if the board has the SD card on which it notes its choice of a disk.
+    pub(crate) fn has_card(&self) -> bool {
+        self.disks
+            .iter()
+            .any(|it| it.name == CARD && it.role != DiskUse::Unusable)
+    }
+
+    fn advise(&self, disk: &AttachedDisk) -> Option<String> {
+        let has_own = self
+            .disks
+            .iter()
+            .any(|it| matches!(it.role, DiskUse::InUse | DiskUse::Own));
+        let fits = disk.name != CARD && self.needed_bytes.is_some_and(|it| it <= disk.bytes);
+        let (option, effect) = match disk.role {
+            DiskUse::Own => ("", "restarts the board with its disk"),
+            DiskUse::InUse | DiskUse::Unusable => return None,
+            _ if !self.has_card() => return None,
+            DiskUse::Pool => (
+                " --adopt",
+                "uses the volumes on that disk instead of the present ones",
+            ),
+            _ if fits => ("", "erases that disk, and moves the board's volumes there"),
+            _ if has_own => return None,
+            _ => (
+                " --empty",
+                "gives the missing disk up, and starts without volumes",
+            ),
+        };
+        Some(format!(
+            "`hearth board use-disk {} {}{option}` {effect}",
+            self.board, disk.name
+        ))
+    }
+}
+
+/// Sends a request once; `None` if no answer comes.
+pub(crate) fn try_ask(
+    client: &mut Client,
+    board: BoardId,
+    request: Request,
+) -> Result<Option<Reply>> {
+    let reply = client.query(
+        board,
+        &ServiceMessage::AskMedia { request },
+        |it| match it {
+            ServiceMessage::Media { id, reply } if id == request.id() => {
+                Some(whole::<Reply>(reply).ok())
+            }
+            _ => None,
+        },
+    )?;
+    let unsupported = || {
+        Code::Unsupported.error(format!(
+            "{} has no disks to choose from",
+            client.board_name(board)
+        ))
+    };
+    reply.map(|it| it.ok_or_else(unsupported)).transpose()
+}
+
+/// Repeats a request until the board answers.
+pub(crate) fn ask(client: &mut Client, board: BoardId, request: Request) -> Result<Reply> {
+    let deadline = client.deadline(SILENCE_TIMEOUT);
+    while !deadline.has_passed() {
+        if let Some(reply) = try_ask(client, board, request)? {
+            return Ok(reply);
+        }
+        // This starts a new session if the board has restarted.
+        client.peers(board)?;
+    }
+    Err(unreachable(client, board))
+}
+
+/// Has a board look for disks. That starts its USB controller, and writes nothing.
+///
+/// # Errors
+/// The board does not answer, is a witness, or runs an earlier release.
+pub fn attached_disks(client: &mut Client, name: &str) -> Result<AttachedDisks> {
+    let board = client.board(name)?;
+    let report = client
+        .peers(board)?
+        .ok_or_else(|| unreachable(client, board))?;
+    if report.status.speaks < VERSION_8 {
+        return Err(Code::Unsupported.error(format!(
+            "{name} runs an earlier release, which cannot use USB disks: run `hearth upgrade` first"
+        )));
+    }
+    let (id, mut disks) = (secret::random_number().code(Code::Failed)?, Vec::new());
+    let (meter, deadline) = (client.meter("scan"), client.deadline(SCAN_TIMEOUT));
+    while !deadline.has_passed() {
+        let next = disks.len() as u8;
+        match ask(client, board, Request::List { id, index: next })? {
+            Reply::Disk { index, disk } if index == next => disks.push(AttachedDisk::new(&disk)),
+            Reply::End {
+                needed_bytes,
+                usb_error,
+            } => {
+                let mut list = AttachedDisks {
+                    board: name.into(),
+                    disks,
+                    needed_bytes,
+                    usb_error: usb_error.map(|it| it.to_string()),
+                    notes: Vec::new(),
+                };
+                list.notes = list.disks.iter().filter_map(|it| list.advise(it)).collect();
+                return Ok(list);
+            }
+            _ if client.pause(SCAN_INTERVAL) => return Err(Code::Cancelled.error("cancelled")),
+            _ => meter.status(format!("{name} looks for disks")),
+        }
+    }
+    Err(Code::Timeout.error(format!(
+        "a USB device of {name} does not answer: unplug it, and try again"
+    )))
+}

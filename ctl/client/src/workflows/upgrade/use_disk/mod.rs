@@ -1,0 +1,336 @@
+//! Gives a board another disk for its pool and journal. This file plans that, and `switch` carries it out.
+
+mod switch;
+
+use std::slice;
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::service::datasets::DiskFormat;
+use cluster_proto::service::media::{DiskChange, PoolSource, Reply, Request};
+use cluster_proto::wire::frame::VERSION_8;
+use hearth_pack::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::convert::{check_images, report_of};
+use super::downtime::Downtime;
+use super::grow::RESTART_TIMEOUT;
+use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_downtime};
+use super::rollout::RollingRestart;
+use crate::operations::boards::media::{
+    AttachedDisk, AttachedDisks, CARD, DiskUse, ask, attached_disks,
+};
+use crate::operations::volumes::catalog::read_pool;
+use crate::operations::volumes::trouble::unresponsive;
+use crate::plan::executor::{self, refusal, stale_plan};
+use crate::{Client, ClusterView, Code, Plan, Planned, Preview, Result};
+
+/// Asks that a board keep its volumes and its journal on a certain disk.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UseDiskRequest {
+    /// The board.
+    pub board: String,
+    /// The disk's name or serial number.
+    pub disk: String,
+    /// Which volumes the board has afterwards.
+    #[serde(default)]
+    pub mode: UseDiskMode,
+    /// Whether a pool on that disk may be erased.
+    #[serde(default)]
+    pub erase: bool,
+    /// Whether a USB disk is told of freed space. By default that stays as it is, and is off for a new disk.
+    pub discard: Option<bool>,
+}
+
+/// Which volumes a board has on its next disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum UseDiskMode {
+    /// Its present ones.
+    #[default]
+    Move,
+    /// Those that are on that disk.
+    Adopt,
+    /// None.
+    Empty,
+}
+
+/// What was found, and what was done about it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct DiskUsed {
+    /// A summary.
+    pub done: String,
+    /// True if the board uses the disk as it was asked to.
+    pub complete: bool,
+    /// The board.
+    pub board: String,
+    /// The disk.
+    pub disk: AttachedDisk,
+    /// What is erased or given up.
+    pub destroys: Vec<String>,
+    /// How the board's restart interrupts guests.
+    pub downtime: Vec<Downtime>,
+}
+
+/// What changing a board's disk would do.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct UseDiskPlan {
+    /// What was asked for.
+    pub request: UseDiskRequest,
+    /// What will be done.
+    pub steps: Vec<String>,
+    /// The answer of a dry run.
+    pub report: DiskUsed,
+}
+
+/// Plans to give a board another disk.
+///
+/// # Errors
+/// The disk is absent, unusable or too small, or has a pool that the request does not deal with; or the board cannot
+/// restart now.
+pub fn plan_use_disk(client: &mut Client, request: &UseDiskRequest) -> Result<UseDiskPlan> {
+    Ok(survey(client, request)?.plan)
+}
+
+impl Plan for UseDiskPlan {
+    type Output = DiskUsed;
+
+    fn preview(&self) -> Preview {
+        let mut preview = Preview {
+            steps: self.steps.clone(),
+            destroys: self.report.destroys.clone(),
+        };
+        self.report
+            .downtime
+            .iter()
+            .for_each(|it| it.add_to(&mut preview));
+        preview
+    }
+
+    fn execute(self, client: &mut Client) -> Result<DiskUsed> {
+        let planned = &self.report;
+        let check = |client: &mut Client| {
+            let survey = survey(client, &self.request)?;
+            let now = &survey.plan.report;
+            if let Some(loss) = now
+                .destroys
+                .iter()
+                .find(|it| !planned.destroys.contains(it))
+            {
+                return Err(stale_plan(loss));
+            }
+            if !now.complete && (planned.complete || now.disk != planned.disk) {
+                return Err(stale_plan(format!("{} has changed", now.disk.name)));
+            }
+            check_accepted(slice::from_ref(&survey.board), &planned.downtime).map(|()| survey)
+        };
+        let restart = RollingRestart {
+            check: &check,
+            run: &|client, survey: Survey| survey.run(client, &planned.downtime),
+        };
+        executor::execute(client, Planned::lossless(restart))
+    }
+}
+
+struct Survey {
+    plan: UseDiskPlan,
+    board: OutdatedBoard,
+    change: DiskChange,
+    /// The board has no disk and its cluster no leader, so there is nothing to drain and nobody to do it.
+    is_stranded: bool,
+}
+
+fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
+    client.check_board_numbers()?;
+    let (name, id) = (&request.board, client.board(&request.board)?);
+    let (list, view) = (attached_disks(client, name)?, client.view()?);
+    let disk = find(&list, &request.disk)?;
+    let source = choose_source(request, &list, disk).map_err(|why| refusal(Code::Conflict, why))?;
+    let discard = request
+        .discard
+        .unwrap_or(disk.discard && source == PoolSource::Existing);
+    let complete = disk.role == DiskUse::InUse && discard == disk.discard;
+    let is_stranded = list.in_use().is_none() && view.leader.is_none();
+    let mut board = OutdatedBoard::to_restart(&view, id);
+    board.limit_s = RESTART_TIMEOUT.as_secs();
+    let (title, mut steps, mut destroys) = (disk.title(), Vec::new(), Vec::new());
+    if !complete && !is_stranded {
+        check_images(client, &view)?;
+        check_restartable(&view, slice::from_ref(&board))?;
+        predict_downtime(&view, slice::from_mut(&mut board));
+    }
+    if source == PoolSource::Copy {
+        let used = Size(report_of(client, &view, id)?.used_bytes);
+        steps.push(format!(
+            "{name} copies its volumes and snapshots ({used}) to {title}, while its guests run"
+        ));
+    }
+    if !complete {
+        steps.push(format!(
+            "{name} is drained, restarts with {title}, and takes guests again"
+        ));
+        steps.extend(discard.then(|| {
+            "freed space is discarded on that disk, which some USB adapters get wrong".into()
+        }));
+    }
+    if source != PoolSource::Existing && (disk.name != CARD || disk.role == DiskUse::Own) {
+        destroys.push(format!(
+            "everything on {title} is erased. It has {}",
+            disk.contents
+        ));
+    }
+    let is_own = matches!(disk.role, DiskUse::InUse | DiskUse::Own);
+    if source == PoolSource::Empty || source == PoolSource::Existing && !is_own {
+        destroys.extend(abandoned(client, &view, id, &list)?);
+    }
+    let mut done = match complete {
+        true => format!("{name} uses {title} already"),
+        false => "nothing was changed".into(),
+    };
+    if complete && view.state.board(id).is_some_and(|it| it.drained) {
+        done += &format!(". It is drained: `hearth undrain {name}` lets it take guests");
+    }
+    let report = DiskUsed {
+        done,
+        complete,
+        board: name.clone(),
+        disk: disk.clone(),
+        destroys,
+        downtime: board.downtime.clone(),
+    };
+    Ok(Survey {
+        plan: UseDiskPlan {
+            request: request.clone(),
+            steps,
+            report,
+        },
+        board,
+        change: DiskChange {
+            fingerprint: disk.fingerprint,
+            source,
+            discard,
+        },
+        is_stranded,
+    })
+}
+
+fn find<'a>(list: &'a AttachedDisks, wanted: &str) -> Result<&'a AttachedDisk> {
+    let is_meant =
+        |it: &&AttachedDisk| !wanted.is_empty() && (it.name == wanted || it.serial == wanted);
+    let (code, problem) = match Vec::from_iter(list.disks.iter().filter(is_meant))[..] {
+        [disk] => return Ok(disk),
+        [] => (Code::NotFound, "no disk"),
+        _ => (Code::Conflict, "several disks with the serial number"),
+    };
+    let board = &list.board;
+    Err(refusal(
+        code,
+        format!("{board} has {problem} {wanted}: `hearth board disks {board}` lists their names"),
+    ))
+}
+
+/// Decides where the pool comes from, or says why the request cannot be met.
+fn choose_source(
+    request: &UseDiskRequest,
+    list: &AttachedDisks,
+    disk: &AttachedDisk,
+) -> Result<PoolSource, String> {
+    let (board, title, contents) = (&request.board, disk.title(), &disk.contents);
+    match (disk.role, request.mode) {
+        (DiskUse::Unusable | DiskUse::Unknown, _) => {
+            Err(format!("{board} cannot use {title}: {contents}"))
+        }
+        _ if disk.name == CARD && request.discard.is_some() => {
+            Err("discards can be chosen only for a USB disk".into())
+        }
+        (DiskUse::Own, UseDiskMode::Empty) => Ok(PoolSource::Empty),
+        (DiskUse::InUse | DiskUse::Own, _) => Ok(PoolSource::Existing),
+        _ if !list.has_card() => Err(format!(
+            "{board} has no working SD card to boot from, so it cannot change its disk. Give it one from `hearth flash`, \
+             or copy its disk to the other on a computer"
+        )),
+        (DiskUse::Pool, UseDiskMode::Adopt) => Ok(PoolSource::Existing),
+        (_, UseDiskMode::Adopt) => Err(format!(
+            "there is no pool to adopt on {title}. It has {contents}"
+        )),
+        (DiskUse::Pool, _) if !request.erase => Err(format!(
+            "{title} has {contents}. Add --adopt to use those volumes, or --erase to destroy them"
+        )),
+        (_, UseDiskMode::Empty) => Ok(PoolSource::Empty),
+        (_, UseDiskMode::Move) => match list.needed_bytes {
+            None if list.in_use().is_some() => Err(format!(
+                "the disk of {board} has extents, which cannot move: run `hearth volume convert --board {board}` first"
+            )),
+            None => Err(format!(
+                "{board} has no working disk to copy. Attach its own again, or add --empty to start without volumes"
+            )),
+            Some(_) if disk.name == CARD => Err(format!(
+                "a pool does not move back to an SD card. Give the volumes of {board} copies on other boards, and add --empty"
+            )),
+            Some(needed) if needed > disk.bytes => Err(format!(
+                "{title} is smaller than the pool of {board}, and no pool shrinks: use a disk of at least {}",
+                Size(needed)
+            )),
+            Some(_) => Ok(PoolSource::Copy),
+        },
+    }
+}
+
+/// What a board gives up if it leaves its disk without a copy.
+fn abandoned(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+    list: &AttachedDisks,
+) -> Result<Vec<String>> {
+    let name = &list.board;
+    let mut losses = vec![format!(
+        "{name} gives up the journal and the volumes of its present disk. Only what other boards have too is copied back"
+    )];
+    let report = report_of(client, view, board)?;
+    if list.in_use().is_some() && report.format == DiskFormat::Pool {
+        let pool =
+            read_pool(client, view, board, &report)?.ok_or_else(|| unresponsive(client, board))?;
+        let volumes = pool.volumes.iter().map(|it| ("volume", &it.name, it.bytes));
+        let all = volumes.chain(
+            pool.templates
+                .iter()
+                .map(|it| ("template", &it.name, it.bytes)),
+        );
+        losses.extend(all.map(|(kind, subject, bytes)| {
+            format!(
+                "{name} loses its present copy of {kind} {subject} ({})",
+                Size(bytes)
+            )
+        }));
+    }
+    Ok(losses)
+}
+
+/// Refuses to give these boards an image without USB if one of them has its pool there.
+pub(super) fn refuse_downgrade(
+    client: &mut Client,
+    view: &ClusterView,
+    boards: &[OutdatedBoard],
+) -> Result<()> {
+    for board in boards
+        .iter()
+        .filter(|it| !it.witness && view.supports(it.id(), VERSION_8))
+    {
+        match ask(client, board.id(), Request::Bus { id: 0 }) {
+            Ok(Reply::Bus { is_usb: true }) => {
+                let why = format!(
+                    "this image cannot use the USB disk of {}, which has its volumes; use a later one",
+                    board.name
+                );
+                return Err(refusal(Code::Unsupported, why));
+            }
+            Err(error) if error.code != Code::Unsupported => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
