@@ -3,9 +3,13 @@
 //! One sync runs at a time. Any sector of a sync therefore proves that the previous one and its data are durable. If no
 //! sync follows at once, a receipt in the place of its first sector proves the same. Nobody waits for a receipt and it
 //! is not flushed, but once the disk has stored it, damage to the last sync cannot be mistaken for a torn write.
+//!
+//! An *inline* sync has one sector, which is first written to the staging ring with its data. That stands in for the
+//! second copy until a run is full or the log is sealed, so a flush writes only the first.
 
 use alloc::vec;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use crate::codec::{Reader, Writer, stamp, verify};
 use crate::io::{Checksum, JOURNAL_DEPTH, Purpose, Queue, Tag};
@@ -19,6 +23,9 @@ pub const MAX_UNSYNCED: u64 = 8192;
 pub const MAX_UNSYNCED_OPERATIONS: u64 = 1024;
 /// Requests do not cross a multiple of this many sectors, nor therefore the ring's end or an erase block's.
 pub const RUN_SECTORS: u64 = 64;
+/// Inline syncs start within this many staged blocks of the last durable one. A writer that has gone further is not
+/// about to flush.
+pub const INLINE_WINDOW: u64 = 32;
 pub const HEADER_BYTES: usize = 42;
 /// The data records in a full sector.
 pub const SECTOR_RECORDS: u64 = ((SECTOR_BYTES - HEADER_BYTES) / DATA_RECORD_BYTES) as u64;
@@ -28,6 +35,7 @@ const _: () = assert!(HEADER_BYTES + MAX_CHANGE_BYTES <= SECTOR_BYTES);
 const LAST: u8 = 1;
 const SEALED: u8 = 2;
 const RECEIPT: u8 = 4;
+const INLINE: u8 = 8;
 
 /// The start of a valid sector.
 pub struct Header {
@@ -63,6 +71,17 @@ impl Header {
         from.u64() == pool && from.u64() > lsn && verify(sector, checksum).is_some()
     }
 
+    /// True if `sector` is intact, and is that pool's with that sequence number or a later one.
+    pub fn is_from(sector: &[u8], pool: u64, sequence: u64, checksum: Checksum) -> bool {
+        let mut from = Reader::body(sector);
+        let (owner, _applied, number) = (from.u64(), from.u64(), from.u64());
+        owner == pool && number >= sequence && verify(sector, checksum).is_some()
+    }
+
+    pub fn is_inline(&self) -> bool {
+        self.flags & INLINE != 0
+    }
+
     pub fn is_receipt(&self) -> bool {
         self.flags & RECEIPT != 0
     }
@@ -80,28 +99,42 @@ impl Header {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Idle,
-    /// The next run of sectors is to be filled, and written to the first copy.
-    Writing,
-    /// The run is to be written to the second copy.
-    Mirroring {
-        offset: u64,
-        length: usize,
+    /// An inline sync is on its way to the staging ring.
+    Inline,
+    /// The next run of sectors is to be filled.
+    Filling,
+    /// The copies from `copy` to `last` are to get the sectors that they lack.
+    Writing {
+        copy: usize,
+        last: usize,
     },
     Written,
     Flushing,
+}
+
+/// Where some sectors of one run are in the buffer.
+#[inline]
+fn buffer_range(sectors: Range<u64>) -> Range<usize> {
+    let start = (sectors.start % RUN_SECTORS) as usize * SECTOR_BYTES;
+    start..start + (sectors.end - sectors.start) as usize * SECTOR_BYTES
 }
 
 pub struct Journal {
     pool: u64,
     checksum: Checksum,
     has_write_cache: bool,
+    /// The current run of sectors.
     buffer: Vec<u8>,
+    /// The first sector that each copy lacks.
+    written: [u64; 2],
     phase: Phase,
     /// The end of the current sync. Its sector is the next one to be written.
     target: Mark,
     next_lsn: u64,
     previous: u32,
     pub requests: usize,
+    /// The end of the last sync. Only inline ones take it past `durable`.
+    pub encoded: Mark,
     pub durable: Mark,
     pub sealed: Mark,
     /// The log is to become durable up to this LSN.
@@ -116,11 +149,13 @@ impl Journal {
             checksum,
             has_write_cache,
             buffer: vec![0; RUN_SECTORS as usize * SECTOR_BYTES],
+            written: [start.sector; 2],
             phase: Phase::Idle,
             target: start,
             next_lsn: start.lsn,
             previous: 0,
             requests: 0,
+            encoded: start,
             durable: start,
             sealed: start,
             wanted_durable: 0,
@@ -132,10 +167,10 @@ impl Journal {
         self.buffer.len()
     }
 
-    /// Notes that a sync has ended at `end`.
+    /// Notes that a sync has ended at `end`, in both copies.
     pub fn synced(&mut self, end: Mark, is_sealed: bool) {
         self.sealed = if is_sealed { end } else { self.durable };
-        self.durable = end;
+        (self.durable, self.encoded, self.written) = (end, end, [end.sector; 2]);
     }
 
     /// Takes the next step, and returns false if there is none for now.
@@ -156,38 +191,39 @@ impl Journal {
             }
         };
         match self.phase {
-            Phase::Idle if self.requests == 0 && self.is_due(log) => {
-                self.target = Mark {
-                    sector: self.durable.sector,
-                    ..log.visible
-                };
-                (self.next_lsn, self.previous) = (self.durable.lsn, 0);
-                self.phase = Phase::Writing;
+            Phase::Inline if log.visible.lsn >= self.target.lsn => {
+                (self.encoded, self.phase) = (self.target, Phase::Idle);
             }
-            Phase::Writing if can_write() => self.write_run(io, layout, log),
-            Phase::Mirroring { offset, length } if can_write() => {
-                self.write(io, offset, length);
-                self.phase = if self.next_lsn == self.target.lsn {
-                    Phase::Written
+            Phase::Idle if self.requests == 0 && self.is_due(log) => self.start_sync(log),
+            Phase::Filling => self.fill_run(log),
+            Phase::Writing { copy, last } if can_write() => {
+                let first = core::mem::replace(&mut self.written[copy], self.target.sector);
+                self.write(io, layout, copy, first..self.target.sector);
+                self.phase = if copy < last {
+                    Phase::Writing { copy: last, last }
+                } else if self.next_lsn < self.target.lsn {
+                    Phase::Filling
                 } else {
-                    Phase::Writing
+                    Phase::Written
                 };
             }
-            Phase::Written if self.requests == 0 => {
+            Phase::Written if self.requests == 0 && self.has_write_cache => {
                 self.requests = 1;
                 io.flush(Tag(Purpose::Journal));
                 self.phase = Phase::Flushing;
             }
+            Phase::Written if self.requests == 0 => {
+                (self.durable, self.phase) = (self.target, Phase::Idle);
+                if self.written[1] == self.target.sector {
+                    self.synced(self.target, true);
+                }
+            }
             Phase::Flushing if self.requests == 0 => {
-                self.synced(self.target, !self.has_write_cache);
+                self.synced(self.target, false);
                 self.phase = Phase::Idle;
                 if self.sealed.lsn < self.durable.lsn && !self.is_due(log) {
-                    self.fill_sector(0, log, RECEIPT);
-                    self.write(
-                        io,
-                        layout.journal_sector(self.durable.sector)[1],
-                        SECTOR_BYTES,
-                    );
+                    self.fill_sector(log, RECEIPT);
+                    self.write(io, layout, 1, self.durable.sector..self.target.sector);
                 }
             }
             _ => return false,
@@ -206,30 +242,81 @@ impl Journal {
             || self.wanted_sealed.min(visible) > self.sealed.lsn
             || visible - self.durable.lsn >= MAX_UNSYNCED / 2
             || log.visible.operations - self.durable.operations >= MAX_UNSYNCED_OPERATIONS / 2
+            || self.is_run_full()
     }
 
-    fn write_run(&mut self, io: &mut dyn Queue, layout: &Layout, log: &Log) {
-        let copies = layout.journal_sector(self.target.sector);
-        let limit = (RUN_SECTORS - self.target.sector % RUN_SECTORS) as usize * SECTOR_BYTES;
-        let mut length = 0;
-        while length == 0 || length < limit && self.next_lsn < self.target.lsn {
-            self.fill_sector(length, log, if self.has_write_cache { 0 } else { SEALED });
-            length += SECTOR_BYTES;
+    /// True if the buffer has no room until both copies have its inline syncs.
+    #[inline]
+    fn is_run_full(&self) -> bool {
+        self.written[1] < self.encoded.sector && self.encoded.sector.is_multiple_of(RUN_SECTORS)
+    }
+
+    /// True if no sync is running or due.
+    pub fn is_idle(&self, log: &Log) -> bool {
+        self.phase == Phase::Idle && !self.is_due(log)
+    }
+
+    fn start_sync(&mut self, log: &Log) {
+        let is_encoded = self.encoded.lsn == log.visible.lsn
+            || (self.durable.lsn + 1..=self.encoded.lsn).contains(&self.wanted_durable);
+        if self.is_run_full() || self.written[1] < self.encoded.sector && is_encoded {
+            self.set_target(self.encoded);
+            let last = usize::from(self.is_run_full() || self.wanted_sealed > self.sealed.lsn);
+            self.phase = Phase::Writing { copy: 0, last };
+        } else {
+            self.set_target(log.visible);
+            self.phase = Phase::Filling;
         }
-        self.write(io, copies[0], length);
-        self.phase = Phase::Mirroring {
-            offset: copies[1],
-            length,
+    }
+
+    fn set_target(&mut self, end: Mark) {
+        self.target = Mark {
+            sector: self.encoded.sector,
+            ..end
         };
+        (self.next_lsn, self.previous) = (self.encoded.lsn, 0);
     }
 
-    fn write(&mut self, io: &mut dyn Queue, offset: u64, length: usize) {
-        self.requests += 1;
-        io.write(Tag(Purpose::Journal), offset, &self.buffer[..length]);
+    /// Encodes the rest of the log as an inline sync, if it fits one sector. The journal must be idle.
+    pub fn start_inline(&mut self, log: &Log) -> Option<&[u8]> {
+        self.set_target(log.end);
+        self.fill_sector(log, SEALED | INLINE);
+        (self.next_lsn == log.end.lsn).then(|| {
+            self.phase = Phase::Inline;
+            &self.buffer[buffer_range(self.encoded.sector..self.target.sector)]
+        })
     }
 
-    fn fill_sector(&mut self, offset: usize, log: &Log, mut flags: u8) {
-        let sector = &mut self.buffer[offset..][..SECTOR_BYTES];
+    /// Gives up an inline sync, because one of its writes has failed. An ordinary one takes its sequence number.
+    pub fn cancel_inline(&mut self) {
+        if self.phase == Phase::Inline {
+            self.phase = Phase::Idle;
+        }
+    }
+
+    fn fill_run(&mut self, log: &Log) {
+        let flags = if self.has_write_cache { 0 } else { SEALED };
+        self.fill_sector(log, flags);
+        while self.next_lsn < self.target.lsn && !self.target.sector.is_multiple_of(RUN_SECTORS) {
+            self.fill_sector(log, flags);
+        }
+        self.phase = Phase::Writing { copy: 0, last: 1 };
+    }
+
+    fn write(&mut self, io: &mut dyn Queue, layout: &Layout, copy: usize, sectors: Range<u64>) {
+        if !sectors.is_empty() {
+            self.requests += 1;
+            let offset = layout.journal_sector(sectors.start)[copy];
+            io.write(
+                Tag(Purpose::Journal),
+                offset,
+                &self.buffer[buffer_range(sectors)],
+            );
+        }
+    }
+
+    fn fill_sector(&mut self, log: &Log, mut flags: u8) {
+        let sector = &mut self.buffer[buffer_range(self.target.sector..self.target.sector + 1)];
         sector.fill(0);
         let mut to = Writer(&mut sector[HEADER_BYTES..]);
         let first = self.next_lsn;
@@ -249,7 +336,7 @@ impl Journal {
             .u64(self.pool)
             .u64(log.start.lsn)
             .u64(self.target.sector)
-            .u64(self.durable.sector);
+            .u64(self.encoded.sector);
         header
             .u32(self.previous)
             .u8(flags)

@@ -141,6 +141,17 @@ impl DataChunks {
             as u32
     }
 
+    /// The number of the erase block in which `chunk` starts.
+    pub fn erase_block_of(&self, chunk: u32) -> u32 {
+        ((u64::from(chunk) * CHUNK_BYTES as u64 + self.skew) / ERASE_BYTES) as u32
+    }
+
+    /// The bytes of an erase block, unless it starts before the pool.
+    pub fn erase_block_bytes(&self, number: u32) -> Option<Range<u64>> {
+        let start = (u64::from(number) * ERASE_BYTES).checked_sub(self.skew)?;
+        Some(start..start + ERASE_BYTES)
+    }
+
     pub fn share_erase_block(&self, [one, other]: [u32; 2]) -> bool {
         one.max(other) < self.after_erase_block(one.min(other))
     }

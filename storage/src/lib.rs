@@ -7,7 +7,7 @@
 //! In reading order:
 //! - `layout`, `io`, `async_io`: the disk, and how it is reached.
 //! - `record`, `log`, `log_map`, `journal`: recent operations, in RAM and on disk.
-//! - `node`, `cache`, `space`, `store`, `probe`: the trees, and the space that they occupy.
+//! - `node`, `cache`, `space`, `unused`, `store`, `probe`: the trees, and the space that they occupy.
 //! - `catalog`, `superblock`: the datasets, and the root of everything.
 //! - `checkpoint`: applies the log to the trees.
 //! - `pool`: the public operations, recovery, the scrub and the consistency check.
@@ -45,6 +45,7 @@ mod space;
 mod store;
 mod superblock;
 pub mod takeover;
+mod unused;
 
 pub use async_io::{AsyncDevice, MAX_OPENING_BYTES};
 pub use catalog::{

@@ -132,6 +132,10 @@ impl Log {
         self.changes.iter().map(|it| &it.1)
     }
 
+    pub fn discards_before(&self, lsn: u64) -> usize {
+        self.discards.partition_point(|it| *it < lsn)
+    }
+
     pub fn pending(&self) -> usize {
         self.pending.len()
     }

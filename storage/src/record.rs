@@ -51,7 +51,7 @@ impl Operation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Record {
     pub operation: Operation,
-    /// A combination of [`Self::FIRST`], [`Self::GROWS`] and [`Self::LOST`].
+    /// A combination of [`Self::FIRST`], [`Self::GROWS`], [`Self::LOST`] and [`Self::INLINE`].
     pub flags: u8,
     pub slot: u16,
     /// The block in the dataset, or the first one of a discard.
@@ -70,6 +70,8 @@ impl Record {
     pub const GROWS: u8 = 2;
     /// Writing the data failed.
     pub const LOST: u8 = 4;
+    /// Its block holds an inline sync. It is also `LOST`, and the next record replaces it, so that nobody reads it.
+    pub const INLINE: u8 = 8;
 
     pub fn patch(slot: u16, part: u32, bytes: &[u8]) -> Self {
         let mut padded = [0; PATCH_BYTES];

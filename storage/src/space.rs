@@ -10,8 +10,13 @@ use core::ops::Range;
 use crate::codec::{Reader, Writer};
 use crate::error::{Error, Result, ensure};
 use crate::layout::{
-    CHUNK_BLOCKS, Copies, DataChunks, Layout, PAGE_CHUNKS, PAGE_SLABS, PAGE_WORDS, Page, offset_of,
+    CHUNK_BLOCKS, CHUNK_BYTES, Copies, DataChunks, Layout, PAGE_CHUNKS, PAGE_SLABS, PAGE_WORDS,
+    Page, offset_of,
 };
+use crate::unused::Unused;
+
+/// One search for space to discard looks at this many erase blocks.
+const SEARCHED_ERASE_BLOCKS: usize = 64;
 
 /// The state of 32 chunks, a bit each.
 #[derive(Clone, Copy, Default)]
@@ -40,6 +45,7 @@ pub struct Space {
     slabs: Vec<Slab>,
     /// For each table page, whether the current checkpoint has changed it.
     pub dirty: Vec<bool>,
+    pub unused: Unused,
     pub free_chunks: u32,
     pub free_slabs: u32,
     pub owned_chunks: u32,
@@ -72,6 +78,7 @@ impl Space {
             page_free: vec![0; layout.bitmap_pages],
             slabs: vec![Slab::default(); layout.slab_pages * PAGE_SLABS],
             dirty: vec![false; layout.space_pages()],
+            unused: Unused::new(&layout.data),
             free_chunks: 0,
             free_slabs: 0,
             owned_chunks: 0,
@@ -94,6 +101,7 @@ impl Space {
             + size_of_val(&*self.slabs)
             + size_of_val(&*self.page_free)
             + self.dirty.len()
+            + Unused::table_bytes(&self.data)
     }
 
     /// The indices of the words and of the slabs in a table page. One of the two is empty.
@@ -153,6 +161,13 @@ impl Space {
         for at in words {
             let freed = core::mem::take(&mut self.words[at].freed);
             self.make_free(at, freed);
+            if freed != 0 {
+                // A word's chunks lie in at most two erase blocks.
+                for chunk in [freed.trailing_zeros(), freed.ilog2() + 1] {
+                    self.unused
+                        .insert(self.data.erase_block_of(at as u32 * u32::BITS + chunk));
+                }
+            }
         }
         for at in slabs {
             if core::mem::take(&mut self.slabs[at].freed) != 0 {
@@ -163,6 +178,16 @@ impl Space {
         self.dirty[page] = false;
     }
 
+    /// Searches a few of the [`Unused`] erase blocks for one that is wholly free, and returns its bytes.
+    pub fn next_unused(&mut self) -> Option<Range<u64>> {
+        (0..SEARCHED_ERASE_BLOCKS).find_map(|_| {
+            let bytes = self.data.erase_block_bytes(self.unused.pop()?)?;
+            let mut chunks =
+                bytes.start / CHUNK_BYTES as u64..bytes.end.div_ceil(CHUNK_BYTES as u64);
+            chunks.all(|it| self.is_free(it as u32)).then_some(bytes)
+        })
+    }
+
     fn make_free(&mut self, word: usize, bits: u32) {
         let count = (bits & !self.words[word].free).count_ones();
         self.words[word].free |= bits;
@@ -170,11 +195,13 @@ impl Space {
         self.free_chunks += count;
     }
 
-    /// The debt, in half chunks, that the free chunks and slabs can cover.
+    /// The debt, in half chunks, that the free chunks and slabs can cover, if `data` of it needs no slab.
     #[inline(always)]
-    pub fn credit(&self) -> u64 {
-        let chunks = self.free_chunks.saturating_sub(self.data.floor());
-        (2 * u64::from(chunks.min(2 * self.free_slabs.saturating_sub(1))))
+    pub fn credit(&self, data: u64) -> u64 {
+        let chunks = u64::from(self.free_chunks.saturating_sub(self.data.floor()));
+        let slabs = u64::from(self.free_slabs.saturating_sub(1));
+        (2 * chunks)
+            .min(4 * slabs + data)
             .saturating_sub(self.set_aside)
     }
 
@@ -213,10 +240,7 @@ impl Space {
     /// Takes a particular chunk, which must be free.
     pub fn take(&mut self, chunk: u32) -> Result<u32> {
         let (word, bit) = locate(chunk);
-        ensure(
-            self.words.get(word).is_some_and(|it| it.free & bit != 0),
-            Error::Damaged,
-        )?;
+        ensure(self.is_free(chunk), Error::Damaged)?;
         self.words[word].free &= !bit;
         self.page_free[word / PAGE_WORDS] -= 1;
         self.free_chunks -= 1;

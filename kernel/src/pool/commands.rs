@@ -46,6 +46,24 @@ impl OpenPool {
         }
         has_ended
     }
+
+    /// Tells the disk of an erase block that has become free, if it is the turn of background work.
+    #[cold]
+    pub(super) fn submit_discard(&mut self, disk: &BoardDisk<impl DiskDriver>) {
+        if !disk.can_discard() {
+            return self.queue.forget_discards();
+        }
+        let mut batch = disk.batch();
+        if batch.has_room()
+            && let Some((tag, bytes)) = self.queue.next_discard()
+        {
+            let first = Sector(self.start.0 + bytes.start / SECTOR_BYTES);
+            let count = (bytes.end - bytes.start) / SECTOR_BYTES;
+            if batch.discard(tag.into(), first, count as u32).is_err() {
+                self.queue.complete(tag, Err(DiskError));
+            }
+        }
+    }
 }
 
 impl BoardPool {

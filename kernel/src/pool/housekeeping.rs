@@ -1,5 +1,8 @@
 //! What the housekeeping core does for the pool. Guests are called with the pool unlocked.
 
+use core::sync::atomic::Ordering;
+
+use cluster_proto::ids::Micros;
 use cluster_proto::service::damage::Subject;
 use storage::requests::BLOCK_SECTORS;
 
@@ -13,8 +16,6 @@ use crate::{alert, cores, warn};
 
 /// How often one poll goes round before the core's other duties get their turn.
 const POLL_ROUNDS: usize = 4;
-/// A log that has not grown for this long is synced and sealed, so that later damage is not taken for a torn write.
-const SEAL_AFTER_US: u64 = 2_000_000;
 /// How often a write to a full pool is tried again.
 const RETRY_US: u64 = 100_000;
 
@@ -36,6 +37,9 @@ impl BoardPool {
             self.attend_to_guests(host);
             open = lock.lock();
         }
+        open.queue.set_time(time::microseconds(now));
+        open.queue
+            .allow_inline_syncs(!self.is_on_trial.load(Ordering::Relaxed));
         for _ in 0..POLL_ROUNDS {
             has_progressed |= open.queue.poll();
             open.submit_commands(disk);
@@ -62,6 +66,9 @@ impl BoardPool {
             if !open.queue.needs_poll() {
                 break;
             }
+        }
+        if open.queue.has_discard() {
+            open.submit_discard(disk);
         }
         if has_progressed {
             open.scrubber.resume();
@@ -183,7 +190,16 @@ impl OpenPool {
     fn next_due(&self) -> Ticks {
         match self.queue.needs_poll() {
             true => AT_ONCE,
-            false => self.guests_due.min(self.seal_due).min(self.scrub_due()),
+            false => {
+                let rested = self
+                    .queue
+                    .next_due_us()
+                    .map_or(Ticks::NEVER, |it| time::ticks_at(Micros(it)));
+                rested
+                    .min(self.guests_due)
+                    .min(self.idle.due)
+                    .min(self.scrub_due())
+            }
         }
     }
 
@@ -191,13 +207,7 @@ impl OpenPool {
     fn watch(&mut self, now: Ticks, disk: &BoardDisk<impl DiskDriver>) {
         self.scrubber
             .note_damage(&mut self.queue, disk.damage().has_damaged_blocks());
-        let end = self.queue.pool().end();
-        if end != self.seen_end {
-            (self.seen_end, self.seal_due) = (end, now.after(time::ticks(SEAL_AFTER_US)));
-        } else if self.seal_due <= now {
-            self.seal_due = Ticks::NEVER;
-            self.seal();
-        }
+        self.idle.poll(&mut self.queue, now);
         if self.queue.changes() != self.seen_changes {
             self.follow_catalog(&disk.block_reports());
         }

@@ -4,7 +4,7 @@
 //! - `plugs`: when a guest's small writes wait for one another.
 //! - `device`: where a guest's request for a local volume enters. `local`: how it is carried out.
 //! - `commands`: the way to the disk and back.
-//! - `housekeeping`: completions for guests, timers, and the last sync.
+//! - `housekeeping`: completions for guests, timers, and the last sync. `idle`: catching up.
 //! - `scrub`: when the pool is verified. `findings`: what becomes of bad blocks.
 //! - `eviction`: what is deleted when the pool is full. `growth`: the request for a larger pool.
 //! - `recovery`: how a disk that has failed is taken back.
@@ -20,6 +20,7 @@ mod eviction;
 mod findings;
 mod growth;
 mod housekeeping;
+mod idle;
 mod local;
 mod memory;
 mod plugs;
@@ -35,7 +36,7 @@ use el2_hyp::lock::{Mutex, MutexGuard};
 use el2_hyp::volume::Sector;
 use spin::Once;
 use storage::requests::{BUFFER_BYTES, Requests};
-use storage::{Health, Lsn, Pool};
+use storage::{Health, Pool};
 
 use crate::disk::{DiskContents, DmaBuffer, VolumeError};
 use crate::time::{self, AT_ONCE, Ticks};
@@ -45,6 +46,7 @@ pub(crate) use eviction::{SCRATCH, add_tombstone, backed_up_volume};
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
 pub(crate) use growth::take_growth_request;
+use idle::IdleTimer;
 use local::LocalVolume;
 pub use plugs::{Plug, Plugs};
 use recovery::{Orphan, Recovery};
@@ -58,6 +60,7 @@ pub struct BoardPool {
     open: Once<Box<Mutex<OpenPool>>>,
     due: Deadline,
     wants_restart: AtomicBool,
+    is_on_trial: AtomicBool,
     recovery: Recovery,
     /// Batches the small writes to its volumes.
     pub plugs: Plugs,
@@ -78,9 +81,7 @@ struct OpenPool {
     repair_retries: u32,
     /// When to retry parked writes and to announce new sizes.
     guests_due: Ticks,
-    /// When to seal the log, unless it grows beyond `seen_end` first.
-    seal_due: Ticks,
-    seen_end: Lsn,
+    idle: IdleTimer,
     seen_changes: u64,
     seen_health: Health,
 }
@@ -98,6 +99,7 @@ impl BoardPool {
             open: Once::new(),
             due: Deadline::never(),
             wants_restart: AtomicBool::new(false),
+            is_on_trial: AtomicBool::new(true),
             recovery: Recovery::new(),
             plugs: Plugs::new(),
         }
@@ -121,8 +123,7 @@ impl BoardPool {
             bad_range: None,
             repair_retries: findings::FIRST_REPAIR_RETRIES,
             guests_due: Ticks::NEVER,
-            seal_due: AT_ONCE,
-            seen_end: pool.end(),
+            idle: IdleTimer::new(pool.end()),
             seen_changes: 0,
             // The boot has reported those of the repairs at opening that a power cut does not explain.
             seen_health: Health {
@@ -190,6 +191,12 @@ impl BoardPool {
     #[inline(always)]
     pub fn batch(&self, clients: impl FnOnce()) {
         self.due.batch(clients);
+    }
+
+    /// Notes whether a restart would bring back the previous image, which may not know inline syncs.
+    #[inline]
+    pub(crate) fn note_trial(&self, is_on_trial: bool) {
+        self.is_on_trial.store(is_on_trial, Ordering::Relaxed);
     }
 
     /// Asks the housekeeping core to [sync](Self::sync_before_shutdown) and then to restart the board.

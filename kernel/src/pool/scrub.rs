@@ -38,7 +38,7 @@ struct Pace {
 
 const MONTHLY: Pace = Pace { idle: 7, busy: 31 };
 const URGENT: Pace = Pace { idle: 1, busy: 7 };
-const REQUESTED: Pace = Pace { idle: 0, busy: 1 };
+const REQUESTED: Pace = Pace { idle: 0, busy: 4 };
 
 /// What a step has found.
 pub enum Finding {

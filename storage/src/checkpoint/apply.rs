@@ -10,7 +10,7 @@ use super::mover::{Mover, mask};
 use super::sorter::{INDEX_BITS, Sorter};
 use crate::catalog::Change;
 use crate::error::{Error, Result, ensure};
-use crate::layout::{CHUNK_BLOCKS, CHUNK_BYTES, LOG_BLOCKS, MAX_DATASETS, PerBlock};
+use crate::layout::{CHUNK_BLOCKS, LOG_BLOCKS, MAX_DATASETS, PerBlock};
 use crate::log::Log;
 use crate::node::{self, Entry, bits};
 use crate::record::{Operation, Record};
@@ -23,6 +23,18 @@ const _: () =
 const SCAN_RECORDS: usize = 32;
 /// A step applies up to this many writes.
 const STEP_WRITES: usize = 8;
+/// A card writes a whole new chunk sooner than this many separate runs of blocks.
+const RELOCATED_RUNS: u32 = 3;
+/// For fewer blocks than this, that would wear it too much.
+const RELOCATED_BLOCKS: u32 = 5;
+/// The work of applying a record, and the part of it that is copying its data.
+pub const RECORD_WORK: u64 = 8;
+const COPY_WORK: u64 = 7;
+
+/// The number of runs of adjacent blocks.
+fn runs(blocks: u16) -> u32 {
+    (blocks & !(blocks << 1)).count_ones()
+}
 
 /// A segment's writes to one chunk.
 #[derive(Default)]
@@ -46,6 +58,8 @@ enum Phase {
     Merge,
     /// The entry is stored once its data has been moved.
     Move,
+    /// The data of the records from this one on has yet to be copied.
+    Copy(u64),
     Done,
 }
 
@@ -72,12 +86,12 @@ impl Applier {
             chunk: ChunkWrites::default(),
             entry: Entry::default(),
             editor: Editor::new(),
-            mover: Mover::new(),
+            mover: Mover::new(log_blocks),
         }
     }
 
     pub fn memory_bytes(&self) -> usize {
-        self.writes.memory_bytes() + self.editor.memory_bytes() + CHUNK_BYTES
+        self.writes.memory_bytes() + self.editor.memory_bytes() + self.mover.memory_bytes()
     }
 
     pub fn start(&mut self, range: Range<u64>) {
@@ -93,9 +107,10 @@ impl Applier {
         matches!(self.phase, Phase::Done)
     }
 
-    /// The records that have yet to be applied.
-    pub fn remaining(&self) -> u64 {
-        self.range.end - self.cursor + self.writes.count() as u64
+    /// What is left of the [`RECORD_WORK`] of all records.
+    pub fn remaining_work(&self) -> u64 {
+        let records = self.range.end - self.cursor + self.writes.count() as u64;
+        RECORD_WORK * records + COPY_WORK * self.mover.deferred
     }
 
     pub fn step(&mut self, cx: &mut Context<'_>, log: &Log) -> Result<()> {
@@ -116,7 +131,15 @@ impl Applier {
                 self.writes.sort_some();
                 Ok(())
             }
-            Phase::Gather if self.writes.count() == 0 => self.end_segment(cx, log),
+            Phase::Gather if self.writes.count() == 0 => {
+                self.phase = Phase::Copy(self.editor.born);
+                Ok(())
+            }
+            Phase::Copy(_) if self.mover.deferred == 0 => self.end_segment(cx, log),
+            Phase::Copy(lsn) => {
+                self.phase = Phase::Copy(self.mover.copy_deferred(cx.io, log, lsn)?);
+                Ok(())
+            }
             Phase::Gather | Phase::Merge | Phase::Move => self.apply_writes(cx, log),
             Phase::Done => Ok(()),
         }
@@ -259,13 +282,29 @@ impl Applier {
                 }
             }
         }
-        if to_move != 0 && (entry.chunk == 0 || !self.editor.is_exclusive(cx, index, entry.born)) {
+        let (logged, is_card) = (to_move, !cx.store.has_write_cache);
+        // The gaps cannot be rewritten in place, since no record would cover them if the write were torn.
+        let is_relocated = is_card
+            && direct.is_none()
+            && entry.unverified == 0
+            && logged.count_ones() >= RELOCATED_BLOCKS
+            && runs(logged) + 1 >= RELOCATED_RUNS + runs(entry.present);
+        if to_move != 0
+            && (entry.chunk == 0
+                || is_relocated
+                || !self.editor.is_exclusive(cx, index, entry.born))
+        {
             (entry.chunk, entry.born) = (cx.store.space.allocate()?, self.editor.born);
             cx.store.space.own(entry.chunk);
             bits(entry.present & !to_move).for_each(|at| self.mover.sources[at] = home + at as u32);
             to_move = entry.present;
         }
-        self.mover.start(cx.store, to_move, entry);
+        if to_move != logged || is_card && self.mover.splits_neighbours(logged) {
+            self.mover.start(to_move, entry);
+        } else {
+            let home = entry.chunk * CHUNK_BLOCKS;
+            bits(logged).for_each(|at| self.mover.defer(newest[at], home + at as u32));
+        }
         Ok(())
     }
 

@@ -22,7 +22,7 @@ use crate::layout::{BLOCK_BYTES, Copies, PAGE_SLOTS};
 use crate::log::{Log, Mark};
 use crate::store::Store;
 use crate::superblock::{PageRef, Superblock};
-use apply::Applier;
+use apply::{Applier, RECORD_WORK};
 use editor::Context;
 use mover::Mover;
 use reap::Victim;
@@ -114,17 +114,21 @@ impl Checkpoint {
         self.phase = Phase::Seal(lsn);
     }
 
-    /// How many records the log may hold now. Its free part is handed out as the checkpoint advances, so that writers
-    /// are slowed evenly instead of running into a full log and waiting there.
+    /// The part of the log that is being applied to the trees.
     #[inline]
-    pub fn log_allowance(&self) -> u64 {
-        let capacity = u64::from(self.superblock.layout.geometry.log_blocks);
-        let total = self.superblock.start.lsn - self.released.lsn;
-        if total == 0 {
-            return capacity;
-        }
-        let paced = (capacity - total) * 3 / 4;
-        capacity - paced * self.applier.remaining() / total
+    pub fn applying(&self) -> Option<Range<&Mark>> {
+        let range = &self.released..&self.superblock.start;
+        (matches!(self.phase, Phase::Apply) && range.start.lsn < range.end.lsn).then_some(range)
+    }
+
+    /// How much of a resource may be in use by now, if the records that are [being applied](Self::applying) have
+    /// `taken` some. The rest is handed out bit by bit, so that writers are slowed evenly and never meet a full log.
+    #[inline]
+    pub fn allowance(&self, capacity: u64, taken: u64) -> u64 {
+        let work = RECORD_WORK * (self.superblock.start.lsn - self.released.lsn);
+        let free = capacity.saturating_sub(taken);
+        // An eighth is for the time before the first progress, and another for the phases after this one.
+        capacity - free / 8 - free * 3 / 4 * self.applier.remaining_work() / work
     }
 
     pub fn mover(&mut self) -> &mut Mover {

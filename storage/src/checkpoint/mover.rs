@@ -1,20 +1,23 @@
 //! Moves blocks from the staging ring, or from a shared chunk, into their chunk. Verifying is left to the reader.
 //!
-//! Scattered blocks are copied by the host, many at a time and without passing through the CPU. Longer runs, and
-//! copies that have failed, are gathered in a buffer.
+//! Most blocks are copied by the host, without passing through the CPU. They go in the log's order, so that one command
+//! reads many. Blocks that are cheaper to write together, and copies that have failed, are gathered in a buffer.
 
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::error::{Error, Result, ensure};
-use crate::io::{COPIES, COPY_BLOCKS, Purpose, Queue, Tag};
+use crate::io::{COPIES, Purpose, Queue, Tag};
 use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, PerBlock, offset_of};
+use crate::log::Log;
 use crate::node::{Entry, bits};
 use crate::store::Store;
 
 /// After this many failed reads a block is given up. Only the first attempt includes its neighbours.
 const READ_ATTEMPTS: u8 = 3;
+/// A step searches this many records for blocks to copy.
+const SEARCH_RECORDS: usize = 512;
 const _: () = assert!(COPIES == u16::BITS as usize);
 
 /// The bits for a range of a chunk's blocks.
@@ -29,17 +32,21 @@ fn first_run(mask: u16) -> Range<u32> {
     start..start + (mask >> start).trailing_ones()
 }
 
+/// From the first of `blocks` to the last.
+fn span(blocks: u16) -> Range<u32> {
+    blocks.trailing_zeros()..u16::BITS - blocks.leading_zeros()
+}
+
 #[inline]
 fn bytes(blocks: &Range<u32>) -> Range<usize> {
     blocks.start as usize * BLOCK_BYTES..blocks.end as usize * BLOCK_BYTES
 }
 
-/// A run that the host copies.
+/// The disk blocks between which the host copies.
 #[derive(Clone, Copy, Default)]
 struct HostCopy {
     source: u32,
-    chunk: u32,
-    blocks: u16,
+    target: u32,
 }
 
 #[derive(Default)]
@@ -49,13 +56,16 @@ pub struct Mover {
     pub sources: PerBlock<u32>,
     chunk: u32,
     /// A bit for each block of the chunk in that state.
-    to_copy: u16,
     to_read: u16,
     to_write: u16,
     to_sum: u16,
     unreadable: u16,
-    reading: Option<Range<u32>>,
+    reading: u16,
     failures: u8,
+    /// For each record of the log, the disk block to which its data has yet to be copied, or 0.
+    targets: Vec<u32>,
+    /// The number of those.
+    pub deferred: u64,
     copies: [HostCopy; COPIES],
     /// A bit for each of `copies` in that state.
     copying: u16,
@@ -63,61 +73,63 @@ pub struct Mover {
 }
 
 impl Mover {
-    pub fn new() -> Self {
+    pub fn new(log_blocks: u32) -> Self {
         Self {
             buffer: vec![0; CHUNK_BYTES],
+            targets: vec![0; log_blocks as usize],
             ..Self::default()
         }
     }
 
-    /// Starts to move the blocks that have a bit in `blocks` from [`Self::sources`] into the chunk of `entry`.
-    pub fn start(&mut self, store: &Store, blocks: u16, entry: &Entry) {
-        (self.chunk, self.to_sum, self.unreadable) = (entry.chunk, blocks & entry.unverified, 0);
-        // A disk without a cache, like an SD card, gets neighbours in one write.
-        let is_short = |at: usize| self.source_run(blocks >> at << at).len() <= COPY_BLOCKS;
-        // Only a block with that many neighbours after it can start a longer run.
-        let crowded = (0..=COPY_BLOCKS).fold(blocks, |all, shift| all & blocks >> shift);
-        let is_scattered =
-            blocks & blocks >> 1 == 0 || store.has_write_cache && bits(crowded).all(is_short);
-        if is_scattered && self.to_sum == 0 {
-            self.to_copy = blocks;
-        } else {
-            self.to_read = blocks;
-        }
+    pub fn memory_bytes(&self) -> usize {
+        self.buffer.len() + size_of_val(&*self.targets)
     }
 
-    /// The first of `blocks`, and those after it that one request can read.
     #[inline]
-    fn source_run(&self, blocks: u16) -> Range<u32> {
-        let run = first_run(blocks);
-        let is_apart = |at: &u32| self.sources[*at as usize] != self.sources[*at as usize - 1] + 1;
-        run.start..(run.start + 1..run.end).find(is_apart).unwrap_or(run.end)
+    fn target_of(&mut self, lsn: u64) -> &mut u32 {
+        let at = lsn as usize & (self.targets.len() - 1);
+        &mut self.targets[at]
     }
 
-    /// Busy until all writes and copies have been submitted. Unverified blocks of `entry` get their checksums.
-    pub fn poll(&mut self, io: &mut dyn Queue, store: &mut Store, entry: &mut Entry) -> Result<()> {
-        while self.to_copy != 0 && self.failed == 0 {
-            ensure(self.copying != u16::MAX, Error::Busy)?;
-            let (at, run) = (
-                self.copying.trailing_ones() as usize,
-                self.source_run(self.to_copy),
-            );
-            let copy = HostCopy {
-                source: self.sources[run.start as usize],
-                chunk: self.chunk,
-                blocks: mask(run.clone()),
-            };
-            io.copy(
-                Tag(Purpose::Copy(at as u8)),
-                offset_of(copy.source),
-                self.target(&run),
-                bytes(&run).len(),
-            );
-            self.copies[at] = copy;
-            self.copying |= 1 << at;
-            self.to_copy &= !copy.blocks;
+    /// Leaves the data of a record to [`Self::copy_deferred`].
+    #[inline]
+    pub fn defer(&mut self, lsn: u64, target: u32) {
+        *self.target_of(lsn) = target;
+        self.deferred += 1;
+    }
+
+    /// Starts the next batch of copies, of the records from `lsn` on. Returns the record at which to continue.
+    pub fn copy_deferred(&mut self, io: &mut dyn Queue, log: &Log, mut lsn: u64) -> Result<u64> {
+        ensure(self.copying == 0, Error::Busy)?;
+        let (end, mut count) = (lsn + SEARCH_RECORDS as u64, 0);
+        while lsn < end && count < COPIES && self.deferred > 0 {
+            if let target @ 1.. = core::mem::take(self.target_of(lsn)) {
+                let (source, tag) = (log.record(lsn).address, Tag(Purpose::Copy(count as u8)));
+                io.copy(tag, offset_of(source), offset_of(target), BLOCK_BYTES);
+                self.copies[count] = HostCopy { source, target };
+                self.deferred -= 1;
+                count += 1;
+            }
+            lsn += 1;
         }
-        self.to_read |= core::mem::take(&mut self.to_copy);
+        self.copying = mask(0..count as u32);
+        Ok(lsn)
+    }
+
+    /// Returns true if some of `blocks` are neighbours in their chunk, but not in [`Self::sources`].
+    #[inline]
+    pub fn splits_neighbours(&self, blocks: u16) -> bool {
+        bits(blocks & blocks >> 1).any(|at| self.sources[at] + 1 != self.sources[at + 1])
+    }
+
+    /// Starts to move the blocks that have a bit in `blocks` from [`Self::sources`] into the chunk of `entry`.
+    pub fn start(&mut self, blocks: u16, entry: &Entry) {
+        (self.chunk, self.to_read) = (entry.chunk, blocks);
+        (self.to_sum, self.unreadable) = (blocks & entry.unverified, 0);
+    }
+
+    /// Busy until all writes have been submitted. Unverified blocks of `entry` get their checksums.
+    pub fn poll(&mut self, io: &mut dyn Queue, store: &mut Store, entry: &mut Entry) -> Result<()> {
         if self.to_read | self.to_write != 0 {
             self.move_through_buffer(io, store)?;
             for at in bits(self.to_sum) {
@@ -142,15 +154,10 @@ impl Mover {
         while self.failed | self.to_read | self.to_write != 0 {
             self.move_through_buffer(io, store)?;
             if let Some(at) = bits(self.failed).next() {
-                let HostCopy {
-                    source,
-                    chunk,
-                    blocks,
-                } = self.copies[at];
-                for (block, source) in bits(blocks).zip(source..) {
-                    self.sources[block] = source;
-                }
-                (self.chunk, self.to_read) = (chunk, blocks);
+                let HostCopy { source, target } = self.copies[at];
+                let block = target % CHUNK_BLOCKS;
+                self.sources[block as usize] = source;
+                (self.chunk, self.to_read) = (target / CHUNK_BLOCKS, 1 << block);
                 self.failed &= !(1 << at);
             }
         }
@@ -163,19 +170,20 @@ impl Mover {
 
     #[inline(never)]
     fn move_through_buffer(&mut self, io: &mut dyn Queue, store: &mut Store) -> Result<()> {
-        ensure(self.reading.is_none(), Error::Busy)?;
-        if self.to_read != 0 {
-            let mut run = self.source_run(self.to_read);
-            if self.failures > 0 {
+        ensure(self.reading == 0, Error::Busy)?;
+        if let Some(first) = bits(self.to_read).next() {
+            let source = self.sources[first];
+            self.reading = if self.failures > 0 {
                 store.probe.await_disk(io, &store.layout)?;
-                run.end = run.start + 1;
-            }
-            io.read(
-                Tag(Purpose::Move),
-                offset_of(self.sources[run.start as usize]),
-                bytes(&run).len(),
-            );
-            self.reading = Some(run);
+                1 << first
+            } else {
+                // Reading across a gap is cheaper than another request.
+                bits(self.to_read)
+                    .filter(|at| self.sources[*at] == source + (at - first) as u32)
+                    .fold(0, |blocks, at| blocks | 1 << at)
+            };
+            let length = bytes(&span(self.reading)).len();
+            io.read(Tag(Purpose::Move), offset_of(source), length);
             return Err(Error::Busy);
         }
         while self.to_write != 0 {
@@ -194,18 +202,23 @@ impl Mover {
 
     /// Takes the completion of a read, which failed if there is no `data`.
     pub fn complete_read(&mut self, data: Option<&[u8]>) {
-        let run = self.reading.take().expect("a request completes once");
+        let blocks = core::mem::take(&mut self.reading);
+        assert!(blocks != 0, "a request completes once");
+        let (buffer, first) = (
+            self.buffer.as_chunks_mut::<BLOCK_BYTES>().0,
+            span(blocks).start as usize,
+        );
         match data {
-            Some(data) => self.buffer[bytes(&run)].copy_from_slice(data),
+            Some(data) => bits(blocks).for_each(|at| buffer[at] = data.as_chunks().0[at - first]),
             None if self.failures + 1 < READ_ATTEMPTS => return self.failures += 1,
             None => {
                 // The block keeps its checksum, so it reads as damaged and can be repaired from another copy.
-                self.buffer[bytes(&run)].fill(0);
-                self.unreadable |= mask(run.clone());
+                buffer[first].fill(0);
+                self.unreadable |= blocks;
             }
         }
-        self.to_write |= mask(run.clone());
-        self.to_read &= !mask(run);
+        self.to_write |= blocks;
+        self.to_read &= !blocks;
         self.failures = 0;
     }
 }

@@ -3,10 +3,12 @@
 //! There are two accounts. *Debt* is the most that applying the log can allocate before it frees anything; it must fit
 //! the free space. *Growth* is what may stay allocated without a reservation; it must fit what is not promised.
 
+use core::ops::Range;
+
 use super::Pool;
 use crate::error::{Error, Result, ensure};
 use crate::journal::{MAX_UNSYNCED, MAX_UNSYNCED_OPERATIONS, SECTOR_RECORDS};
-use crate::layout::{CHUNK_BYTES, Layout};
+use crate::layout::{CHUNK_BYTES, LOG_BLOCKS, Layout};
 use crate::log::{MAX_CHANGES, MAX_DISCARDED_LEAVES, MAX_DISCARDS, MAX_PENDING};
 use crate::record::Operation;
 
@@ -149,30 +151,76 @@ impl Pool {
         self.log.end.debt - self.log.start.debt
     }
 
+    /// The most debt that fits. A write changes one path of a tree and a discard two; the rest of their debt is data.
+    #[inline(always)]
+    fn credit(&self) -> u64 {
+        let paths =
+            self.log.end.operations - self.log.start.operations + self.log.discards() as u64;
+        self.store.space.credit(self.debt().saturating_sub(paths))
+    }
+
     /// The most sectors that the journal needs for the present log. Each change may end a sector early and fill
     /// another, and each pending operation may get a sync and a seal of its own.
     #[inline(always)]
     fn journal_sectors(&self) -> u64 {
-        let (log, durable) = (&self.log, &self.journal.durable);
-        let unsynced = log.end.lsn - durable.lsn;
+        let (log, encoded) = (&self.log, &self.journal.encoded);
+        let unsynced = log.end.lsn - encoded.lsn;
         let changes = unsynced.min(log.changes().len() as u64);
-        durable.sector - log.start.sector
+        encoded.sector - log.start.sector
             + unsynced / SECTOR_RECORDS
             + 2 * changes
             + 2 * log.pending() as u64
             + SPARE_SECTORS
     }
 
-    /// True if a checkpoint was asked for, or the log has used up half of something.
-    pub(super) fn needs_checkpoint(&self) -> bool {
+    /// True if a checkpoint was asked for, or the log has used up about half of something.
+    pub(crate) fn needs_checkpoint(&self) -> bool {
         let (log, geometry) = (&self.log, &self.store.layout.geometry);
+        let capacity = u64::from(geometry.log_blocks);
+        // The more writes a card's checkpoint takes, the more of them share a chunk or replace each other.
+        // What is left must take the largest operation.
+        let limit = |total: u64| match self.store.has_write_cache
+            || total < 2 * u64::from(*LOG_BLOCKS.start())
+        {
+            true => total / 2,
+            false => total * 2 / 3,
+        };
         self.wanted_applied > log.start.lsn
-            || 2 * (log.end.lsn - log.start.lsn) >= geometry.log_blocks.into()
+            || log.end.lsn - log.start.lsn >= limit(capacity)
             || 2 * self.journal_sectors() >= geometry.journal_sectors.into()
             || 2 * log.discards() >= MAX_DISCARDS
             || 2 * log.discarded_leaves >= MAX_DISCARDED_LEAVES
             || 2 * log.changes().len() >= MAX_CHANGES
-            || 2 * self.debt() > self.store.space.credit()
+            || self.debt() > limit(self.credit())
+    }
+
+    /// Returns true if writers have to wait for the running checkpoint to make progress.
+    pub(super) fn outruns_checkpoint(&self) -> bool {
+        let (checkpoint, geometry) = (&self.checkpoint, &self.store.layout.geometry);
+        checkpoint.applying().is_some_and(|Range { start, end }| {
+            let exceeds =
+                |capacity, from, to, now| now - from > checkpoint.allowance(capacity, to - from);
+            let sector = self.journal.encoded.sector;
+            exceeds(
+                geometry.log_blocks.into(),
+                start.lsn,
+                end.lsn,
+                self.log.end.lsn,
+            ) || exceeds(
+                geometry.journal_sectors.into(),
+                start.sector,
+                end.sector,
+                sector,
+            ) || exceeds(self.credit(), start.debt, end.debt, self.log.end.debt)
+        })
+    }
+
+    /// How many discards the log may hold now.
+    fn discard_allowance(&self) -> usize {
+        self.checkpoint.applying().map_or(MAX_DISCARDS, |range| {
+            let taken = self.log.discards_before(range.end.lsn);
+            self.checkpoint.allowance(MAX_DISCARDS as u64, taken as u64) as usize
+        })
     }
 
     /// Checks that the log can take an operation of so many records.
@@ -191,17 +239,18 @@ impl Pool {
             log.pending() < MAX_PENDING
                 && end - self.journal.durable.lsn <= MAX_UNSYNCED
                 && log.end.operations - self.journal.durable.operations < MAX_UNSYNCED_OPERATIONS
-                && end - self.checkpoint.released.lsn <= self.checkpoint.log_allowance()
+                && end - self.checkpoint.released.lsn
+                    <= self.store.layout.geometry.log_blocks.into()
+                && !(self.is_throttled && operation.debt() > 0)
+                && !(self.is_discarding && operation == Operation::Direct)
                 && self.journal_sectors() + 2 * records as u64
                     <= self.store.layout.geometry.journal_sectors.into()
-                && (operation != Operation::Discard || log.discards() < MAX_DISCARDS)
+                && (operation != Operation::Discard || log.discards() < self.discard_allowance())
                 && (operation != Operation::Change || log.changes().len() + records <= MAX_CHANGES),
             Error::Busy,
         )?;
         // A direct write takes its chunk at once, so it needs as much as a staged one.
-        if operation.debt() == 0
-            || self.debt() + Operation::Staged.debt() <= self.store.space.credit()
-        {
+        if operation.debt() == 0 || self.debt() + Operation::Staged.debt() <= self.credit() {
             return Ok(());
         }
         self.apply(self.end());

@@ -3,6 +3,7 @@
 mod admission;
 mod audit;
 mod datasets;
+mod inline;
 mod metadata;
 mod open;
 mod read;
@@ -23,6 +24,8 @@ pub use scrub::{ScrubCursor, ScrubScope, Scrubbed};
 pub use walks::{Changed, Reclaimable};
 pub use write::Write;
 
+use core::ops::Range;
+
 use crate::catalog::Catalog;
 use crate::checkpoint::{Checkpoint, Outcome};
 use crate::codec::Writer;
@@ -34,11 +37,14 @@ use crate::log::Log;
 use crate::log_map::LogMap;
 use crate::record::Lsn;
 use crate::store::Store;
+use inline::Inline;
 use repair::Repair;
 use scrub::Scrubber;
 
 /// The steps of one [`Pool::poll`]. A step handles about one record, node or table page.
 const POLL_STEPS: usize = 16;
+/// A log with this many records is long: 1 MiB of writes.
+const BACKLOG_RECORDS: u64 = 256;
 
 /// What has gone wrong since a pool was opened.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -63,6 +69,7 @@ pub struct Pool {
     log: Log,
     log_map: LogMap,
     journal: Journal,
+    inline: Inline,
     checkpoint: Checkpoint,
     /// The datasets as of the log's end, with the trees as of its start.
     catalog: Catalog,
@@ -70,6 +77,10 @@ pub struct Pool {
     wanted_applied: u64,
     /// True if a deletion that has been applied can free more space.
     can_reap: bool,
+    /// True while writers wait for the checkpoint's progress. A poll decides that, so they continue in batches.
+    is_throttled: bool,
+    /// True while the disk discards free space. No chunk is allocated meanwhile.
+    pub(crate) is_discarding: bool,
     /// The chunks that the committed trees own.
     used_chunks: u32,
     reserved_chunks: u64,
@@ -92,10 +103,19 @@ pub struct Pool {
 impl Pool {
     /// Does a bounded amount of background work. Call it after any other call, and again while it returns true.
     pub fn poll(&mut self, io: &mut dyn Queue) -> bool {
-        (0..POLL_STEPS).take_while(|_| self.step(io)).count() > 0
+        self.poll_parts(io, true)
     }
 
-    fn step(&mut self, io: &mut dyn Queue) -> bool {
+    /// Like [`Self::poll`], but a checkpoint only continues if it `may_apply`.
+    pub(crate) fn poll_parts(&mut self, io: &mut dyn Queue, may_apply: bool) -> bool {
+        let steps = (0..POLL_STEPS)
+            .take_while(|_| self.step(io, may_apply))
+            .count();
+        self.is_throttled = self.is_applying() && self.outruns_checkpoint();
+        steps > 0
+    }
+
+    fn step(&mut self, io: &mut dyn Queue, may_apply: bool) -> bool {
         if self.failure.is_some() {
             return false;
         }
@@ -105,8 +125,7 @@ impl Pool {
                 || self.checkpoint.is_wanted_by_scrub()
                 || visible > self.log.start.lsn && self.needs_checkpoint())
         {
-            self.seal(Lsn(visible));
-            self.checkpoint.start(visible);
+            self.start_checkpoint();
         }
         let is_area_busy = self.store.writes > 0 && self.checkpoint.writes_mirrored_area();
         if self
@@ -115,7 +134,18 @@ impl Pool {
         {
             return true;
         }
-        !self.checkpoint.is_idle() && self.step_checkpoint(io)
+        self.is_applying() && may_apply && !self.is_discarding && self.step_checkpoint(io)
+    }
+
+    fn start_checkpoint(&mut self) {
+        self.seal(self.visible());
+        self.checkpoint.start(self.log.visible.lsn);
+    }
+
+    /// True while a checkpoint runs.
+    #[inline]
+    pub(crate) fn is_applying(&self) -> bool {
+        !self.checkpoint.is_idle()
     }
 
     #[inline(never)]
@@ -236,6 +266,45 @@ impl Pool {
     /// Lets [`Self::applied`] advance to `lsn`.
     pub fn apply(&mut self, lsn: Lsn) {
         self.wanted_applied = self.wanted_applied.max(lsn.0);
+    }
+
+    /// Starts a checkpoint that nobody waits for, unless one runs or the log is empty.
+    pub fn catch_up(&mut self) {
+        if !self.is_applying() && self.applied() < self.visible() {
+            self.start_checkpoint();
+        }
+    }
+
+    /// True if the log is long, or has discards or changes of the catalog. A checkpoint for less mostly wears the disk.
+    #[must_use]
+    pub fn has_backlog(&self) -> bool {
+        let log = &self.log;
+        log.end.lsn - log.start.lsn >= BACKLOG_RECORDS || log.discards() + log.changes().len() > 0
+    }
+
+    /// True if erase blocks may have become free, and no checkpoint is allocating.
+    #[inline]
+    pub(crate) fn has_unused_space(&self) -> bool {
+        !self.store.space.unused.is_empty()
+            && !self.is_discarding
+            && !self.is_applying()
+            && self.failure.is_none()
+    }
+
+    pub(crate) fn forget_unused_space(&mut self) {
+        self.store.space.unused.clear();
+    }
+
+    /// Takes a step in the search for a free erase block, and returns its bytes if it has found one.
+    pub(crate) fn begin_discard(&mut self) -> Option<Range<u64>> {
+        let bytes = self.store.space.next_unused()?;
+        self.is_discarding = true;
+        Some(bytes)
+    }
+
+    #[inline]
+    pub(crate) fn has_write_cache(&self) -> bool {
+        self.store.has_write_cache
     }
 
     /// True if the log is empty, and no checkpoint has anything left to do.

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec;
 
 use super::Pool;
+use super::inline::Inline;
 use super::repair::Repair;
 use super::replay::Repairs;
 use super::scrub::Scrubber;
@@ -20,6 +21,7 @@ use crate::log_map::LogMap;
 use crate::space::Space;
 use crate::store::Store;
 use crate::superblock::Superblock;
+use crate::unused::Unused;
 
 /// How a pool is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +81,7 @@ impl Pool {
     }
 
     /// The sizes of those allocations of [`Self::load`] that grow with the disk.
-    pub(crate) fn large_allocations(layout: &Layout) -> [usize; 8] {
+    pub(crate) fn large_allocations(layout: &Layout) -> [usize; 10] {
         let records = layout.geometry.log_blocks as usize;
         let ([bitmap, slabs], [log, index]) =
             (Space::table_bytes(layout), Log::table_bytes(records));
@@ -95,6 +97,8 @@ impl Pool {
             log,
             index,
             sorted_writes,
+            records * size_of::<u32>(),
+            Unused::table_bytes(&layout.data),
             catalog,
             catalog,
         ]
@@ -210,10 +214,13 @@ impl Pool {
             log: Log::new(layout.geometry.log_blocks, start, id),
             log_map: LogMap::new(),
             journal: Journal::new(id, checksum, device.has_write_cache(), start),
+            inline: Inline::None,
             checkpoint: Checkpoint::new(superblock, catalog.clone()),
             catalog,
             wanted_applied: 0,
             can_reap: false,
+            is_throttled: false,
+            is_discarding: false,
             used_chunks: 0,
             reserved_chunks: 0,
             unverified_bytes: 0,

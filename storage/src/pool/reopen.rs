@@ -80,7 +80,10 @@ impl Pool {
                 let record = log.record(lsn);
                 (lsn < log.end.lsn && record.slot == volume.slot).then(|| (record, log.change(lsn)))
             });
-            old == new && old.is_none_or(|(record, _)| !record.has(Record::LOST))
+            old == new
+                && old.is_none_or(|(record, _)| {
+                    !record.has(Record::LOST) || record.has(Record::INLINE)
+                })
         };
         // What a tool has applied has left the log, and cannot be compared.
         reopened.applied() <= self.durable() && (self.durable().0..self.end().0).all(is_intact)

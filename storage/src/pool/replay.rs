@@ -8,7 +8,9 @@ use crate::async_io::AsyncDevice;
 use crate::catalog::Change;
 use crate::codec::Reader;
 use crate::error::{Error, Result, ensure};
-use crate::journal::{HEADER_BYTES, Header, MAX_UNSYNCED, RUN_SECTORS, SECTOR_RECORDS};
+use crate::journal::{
+    HEADER_BYTES, Header, INLINE_WINDOW, MAX_UNSYNCED, RUN_SECTORS, SECTOR_RECORDS,
+};
 use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, SECTOR_BYTES, offset_of};
 use crate::log::{MAX_CHANGES, MAX_DISCARDS, Mark};
 use crate::record::{Operation, Record};
@@ -66,6 +68,8 @@ struct Sync {
     previous: u32,
     is_complete: bool,
     is_sealed: bool,
+    /// It is inline, and no damage is needed to explain a missing copy.
+    is_unmirrored: bool,
     records: Vec<Record>,
     changes: Vec<Change>,
     /// Its restores apply if it counts, and its erasures if it does not.
@@ -79,6 +83,13 @@ impl Sync {
             next: first,
             ..Self::default()
         }
+    }
+
+    fn staged(&self) -> u64 {
+        let records = self.records.iter();
+        records
+            .filter(|it| it.operation == Operation::Staged)
+            .count() as u64
     }
 
     fn extend(&mut self, header: &Header, sector: &[u8]) -> Result<()> {
@@ -115,6 +126,7 @@ impl Pool {
         let start = self.log.start.sector;
         let mut runs = [(); 2].map(|()| vec![0; RUN_SECTORS as usize * SECTOR_BYTES]);
         let mut unreadable = [0; 2];
+        let mut inline = vec![0; SECTOR_BYTES];
         // The last complete sync, while nothing has been seen of the one after it.
         let mut unproven: Option<Sync> = None;
         let mut current = Sync::at(start);
@@ -130,9 +142,25 @@ impl Pool {
                 }
             }
             let copies = layout.journal_sector(sequence);
-            let sectors = runs
+            let stored = runs
                 .each_ref()
                 .map(|run| &run[at as usize * SECTOR_BYTES..][..SECTOR_BYTES]);
+            let has_sector = stored.map(|it| {
+                Header::decode(it, id, sequence, self.store.checksum)
+                    .is_some_and(|it| !it.is_receipt())
+            });
+            let mut sectors = stored;
+            let mut is_only_inline = false;
+            if sequence == current.first && has_sector == [false; 2] {
+                let staged = self.log.end.staged + unproven.as_ref().map_or(0, Sync::staged);
+                device
+                    .read_salvaging(self.staged_offset(staged), &mut inline)
+                    .await;
+                let header = Header::decode(&inline, id, sequence, self.store.checksum);
+                if header.is_some_and(|it| it.is_inline()) {
+                    (sectors[0], is_only_inline) = (&inline, true);
+                }
+            }
             // A journal that cannot be read must not be taken for one that ends here, and be erased.
             self.require(
                 sequence != current.next || unreadable[0] & unreadable[1] & 1 << at == 0,
@@ -140,13 +168,12 @@ impl Pool {
             )?;
             for copy in [0, 1] {
                 // If the newest superblock is lost, the space that an older one refers to may have been reused.
-                let is_outdated = Header::proves_checkpoint(
-                    sectors[copy],
-                    id,
-                    self.log.start.lsn,
-                    self.store.checksum,
-                );
-                self.require(!is_outdated, is_salvage)?;
+                let is_outdated =
+                    |it| Header::proves_checkpoint(it, id, self.log.start.lsn, self.store.checksum);
+                self.require(
+                    !is_outdated(stored[copy]) && !is_outdated(sectors[copy]),
+                    is_salvage,
+                )?;
                 let header = Header::decode(sectors[copy], id, sequence, self.store.checksum);
                 if header.as_ref().is_some_and(|it| !it.is_receipt())
                     || unreadable[copy] & 1 << at != 0
@@ -159,7 +186,9 @@ impl Pool {
                 // A later sync proves that this one was complete once.
                 self.require(header.sync == current.first, is_salvage)?;
                 if let Some(proven) = unproven.take() {
-                    repairs.lost_copies += proven.repairs.restores.len() as u64;
+                    if !proven.is_unmirrored {
+                        repairs.lost_copies += proven.repairs.count();
+                    }
                     self.restore_sync(proven, repairs, is_salvage)?;
                 }
                 if header.is_receipt() || header.sync != current.first {
@@ -168,8 +197,11 @@ impl Pool {
                 self.dropped_sync = true;
                 if (sequence, header.previous) == (current.next, current.previous) {
                     current.extend(&header, sectors[copy])?;
-                    if sectors[0] != sectors[1] {
-                        current.repairs.restore(copies[1 - copy], sectors[copy]);
+                    // A sector that was written with its data says nothing about that data.
+                    current.is_sealed &= !is_only_inline;
+                    current.is_unmirrored = header.is_inline() && !has_sector[1];
+                    for other in (0..2).filter(|it| stored[*it] != sectors[copy]) {
+                        current.repairs.restore(copies[other], sectors[copy]);
                     }
                 }
             }
@@ -189,9 +221,40 @@ impl Pool {
             }
             None => {}
         }
+        self.drop_later_inline_syncs(device, id, repairs).await;
         // What has been recovered may be read, so it must not be dropped by the next recovery.
         self.seal(self.end());
         Ok(())
+    }
+
+    fn staged_offset(&self, staged: u64) -> u64 {
+        offset_of(self.store.layout.staging_from(staged).start)
+    }
+
+    /// Erases the inline syncs past the log's end, which a later recovery could take for its continuation.
+    async fn drop_later_inline_syncs(
+        &mut self,
+        device: &mut dyn AsyncDevice,
+        id: u64,
+        repairs: &mut Repairs,
+    ) {
+        let ring_end = self.log.start.staged + u64::from(self.store.layout.geometry.log_blocks);
+        let (mut staged, mut sector) = (self.log.end.staged, vec![0; SECTOR_BYTES]);
+        let mut end = staged + INLINE_WINDOW;
+        while staged < end.min(ring_end) {
+            let offset = self.staged_offset(staged);
+            device.read_salvaging(offset, &mut sector).await;
+            if Header::is_from(
+                &sector,
+                id,
+                self.journal.durable.sector,
+                self.store.checksum,
+            ) {
+                repairs.erasures.push(offset);
+                (self.dropped_sync, end) = (true, staged + INLINE_WINDOW);
+            }
+            staged += 1;
+        }
     }
 
     /// False if a block has other contents than its record names. An unreadable block is no sign of a torn sync: it

@@ -4,6 +4,7 @@ use core::ops::Range;
 
 use super::Pool;
 use super::admission::GROWTH_CHUNKS;
+use super::inline::Inline;
 use crate::catalog::{Change, DatasetId, Kind};
 use crate::error::{Error, Result, ensure};
 use crate::io::{DiskError, Queue};
@@ -52,17 +53,24 @@ impl Pool {
         self.catalog.resolve(volume)?;
         let offered = u32::try_from(checksums.len()).unwrap_or(u32::MAX);
         self.check_writable(volume.slot, block..block.saturating_add(offered))?;
-        let staging = self.store.layout.staging_from(self.log.end.staged);
+        let has_inline = self.inline == Inline::Wanted;
+        let staging = self
+            .store
+            .layout
+            .staging_from(self.log.end.staged + u64::from(has_inline));
         let (operation, count) = match offered.min(CHUNK_BLOCKS - block % CHUNK_BLOCKS) {
             CHUNK_BLOCKS => (Operation::Direct, CHUNK_BLOCKS as usize),
             count => (Operation::Staged, staging.len().min(count as usize)),
         };
-        self.admit_inline(operation, count)?;
+        self.admit_inline(operation, count + usize::from(has_inline))?;
         let mut flags = Record::FIRST | self.admit_growth(io, volume.slot, block / CHUNK_BLOCKS)?;
         let address = match operation {
             Operation::Direct => self.store.space.allocate()? * CHUNK_BLOCKS,
             _ => staging.start,
         };
+        if has_inline && operation == Operation::Staged {
+            self.reserve_inline(volume.slot, block);
+        }
         let first = self.log.end.lsn;
         for (at, &checksum) in (0..).zip(&checksums[..count]) {
             self.push(Record {
@@ -103,6 +111,7 @@ impl Pool {
         let end = write.records.end;
         if result.is_err() {
             self.log.mark_lost(write.records);
+            self.journal.cancel_inline();
         }
         self.log.written(end);
         Lsn(end)

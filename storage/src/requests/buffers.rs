@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::io::{BLOCK_REQUESTS, CHUNK_REQUESTS, COPIES, COPY_BLOCKS, JOURNAL_DEPTH, Purpose, Tag};
+use crate::io::{BLOCK_REQUESTS, CHUNK_REQUESTS, COPIES, JOURNAL_DEPTH, Purpose, Tag};
 use crate::journal::RUN_SECTORS;
 use crate::layout::{BLOCK_BYTES, CHUNK_BYTES, SECTOR_BYTES};
 
@@ -14,6 +14,18 @@ pub const BUFFER_BYTES: usize = 2 << 20;
 pub trait Buffers: Send {
     /// A part of the memory.
     fn bytes(&mut self, range: Range<usize>) -> &mut [u8];
+}
+
+impl dyn Buffers {
+    /// Copies whole blocks. What lies between the two places may be in flight, and must not be borrowed.
+    #[inline(never)]
+    pub(super) fn copy_block_range(&mut self, from: Range<usize>, to: usize) {
+        let mut block = [0; BLOCK_BYTES];
+        for (from, to) in from.step_by(BLOCK_BYTES).zip((to..).step_by(BLOCK_BYTES)) {
+            block.copy_from_slice(self.bytes(from..from + BLOCK_BYTES));
+            self.bytes(to..to + BLOCK_BYTES).copy_from_slice(&block);
+        }
+    }
 }
 
 impl Buffers for Vec<u8> {
@@ -36,10 +48,12 @@ const BLOCKS: OwnBuffers = OwnBuffers {
     bytes: BLOCK_BYTES,
 };
 const JOURNAL: OwnBuffers = BLOCKS.followed_by(JOURNAL_DEPTH, RUN_SECTORS as usize * SECTOR_BYTES);
-pub const COPY_BUFFERS: OwnBuffers = JOURNAL.followed_by(COPIES, COPY_BLOCKS * BLOCK_BYTES);
+pub const COPY_BUFFERS: OwnBuffers = JOURNAL.followed_by(COPIES, BLOCK_BYTES);
 const CHUNKS: OwnBuffers = COPY_BUFFERS.followed_by(CHUNK_REQUESTS, CHUNK_BYTES);
+/// A command with an inline sync is assembled here.
+pub const INLINE_BUFFER: Range<usize> = CHUNKS.end()..CHUNKS.end() + CHUNK_BYTES;
 /// The pages that clients share.
-pub const CLIENT_PAGES: usize = (BUFFER_BYTES - CHUNKS.end()) / BLOCK_BYTES;
+pub const CLIENT_PAGES: usize = (BUFFER_BYTES - INLINE_BUFFER.end) / BLOCK_BYTES;
 
 impl OwnBuffers {
     pub fn of(tag: Tag) -> Self {
@@ -74,7 +88,7 @@ impl OwnBuffers {
 /// The bytes of `count` client pages.
 #[inline]
 pub fn page_bytes(first: usize, count: usize) -> Range<usize> {
-    let start = CHUNKS.end() + first * BLOCK_BYTES;
+    let start = INLINE_BUFFER.end + first * BLOCK_BYTES;
     start..start + count * BLOCK_BYTES
 }
 

@@ -10,7 +10,7 @@ use crate::error::Error;
 
 /// The most clients of one queue.
 pub const MAX_CLIENTS: usize = 192;
-const _: () = assert!(MAX_CLIENTS <= 1 << u8::BITS);
+const _: () = assert!(MAX_CLIENTS < 1 << u8::BITS);
 /// A client may hold this many times the pages that are free. Busy clients so get equal shares, and leave some over.
 const SHARE_OF_FREE: usize = 2;
 /// With fewer free pages than this, clients that hold none are served in the order in which they were refused.
@@ -58,6 +58,7 @@ pub enum OnFailure {
 pub struct State {
     pub is_open: bool,
     pub stops_on_failure: bool,
+    pub is_background: bool,
     pub failure: Option<Error>,
     pub outstanding: usize,
     pages: usize,

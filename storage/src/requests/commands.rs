@@ -1,14 +1,15 @@
-//! The transfers that wait for the disk or are in flight. Adjacent writes of clients share one command.
+//! The transfers that wait for the disk or are in flight. Adjacent ones share one command.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use super::buffers::{Buffers, COPY_BUFFERS, OwnBuffers};
+use super::buffers::{Buffers, COPY_BUFFERS, INLINE_BUFFER, OwnBuffers};
 use super::request::Slot;
 use crate::io::{MAX_REQUESTS, Purpose, Queue, Tag};
-use crate::pool::{Read, Write};
+use crate::layout::BLOCK_BYTES;
+use crate::pool::{Pool, Read, Write};
 
 /// The pool's own transfers come first, and the clients share the others.
 pub const MAX_TRANSFERS: usize = MAX_REQUESTS + 192;
@@ -67,6 +68,8 @@ pub enum Transfer {
         slot: Slot,
         write: Write,
     },
+    /// Of free space.
+    Discard,
 }
 
 #[derive(Default)]
@@ -83,8 +86,8 @@ pub struct Commands {
     pub entries: Vec<Entry>,
     pub free: Vec<u16>,
     pub queued: VecDeque<Command>,
-    /// The clients' newest transfer.
-    newest: u16,
+    /// The last transfer of the newest command, if another may join it.
+    newest: Option<u16>,
 }
 
 impl Commands {
@@ -110,11 +113,20 @@ impl Commands {
             CommandKind::Read
         };
         self.entries[usize::from(tag)].transfer = Some(transfer);
-        let previous = core::mem::replace(&mut self.newest, tag);
-        if let Some(last) = self.queued.back_mut()
-            && (last.kind, kind) == (CommandKind::Write, CommandKind::Write)
-            && usize::from(last.tag) >= MAX_REQUESTS
-            && self.entries[usize::from(last.tag)].failures == 0
+        // Longer reads are split if they fail. That of one block is final, so it must not fail for a neighbour.
+        let is_alone = kind == CommandKind::Read && buffer.len() == BLOCK_BYTES;
+        self.newest.take_if(|_| is_alone);
+        self.join(tag, kind, offset, buffer);
+        self.newest.take_if(|_| is_alone);
+    }
+
+    /// Adds a transfer to the newest command if it continues that, or else queues a command for it. The buffers of
+    /// copies and of clients are not adjacent, so those never share one.
+    #[inline(always)]
+    pub fn join(&mut self, tag: u16, kind: CommandKind, offset: u64, buffer: Range<usize>) {
+        if let Some(previous) = self.newest.replace(tag)
+            && let Some(last) = self.queued.back_mut()
+            && last.kind == kind
             && last.buffer.end == buffer.start
             && last.offset + last.buffer.len() as u64 == offset
             && buffer.end - last.buffer.start <= MAX_COMMAND_BYTES
@@ -143,12 +155,7 @@ impl Commands {
             to,
             buffer: buffer.clone(),
         });
-        self.queued.push_back(Command {
-            tag: at as u16,
-            kind: CommandKind::Read,
-            offset: from,
-            buffer,
-        });
+        self.join(at as u16, CommandKind::Read, from, buffer);
     }
 
     /// Queues a client's failed command again, and returns true, unless it has failed too often. A read of several
@@ -170,6 +177,7 @@ impl Commands {
         };
         entry.failures += 1;
         self.queued.push_front(command);
+        self.newest = None;
         true
     }
 
@@ -195,6 +203,7 @@ impl Commands {
             0..0
         };
         self.entries[at].transfer = Some(Transfer::Own { tag, data });
+        self.newest = None;
         self.queued.push_back(Command {
             tag: at as u16,
             kind,
@@ -217,9 +226,33 @@ impl Io {
             entries: (0..MAX_TRANSFERS).map(|_| Entry::default()).collect(),
             free: (MAX_REQUESTS as u16..MAX_TRANSFERS as u16).collect(),
             queued: VecDeque::with_capacity(MAX_TRANSFERS),
-            newest: 0,
+            newest: None,
         };
         Self { commands, buffers }
+    }
+
+    /// Ends the pool's batch, and puts its inline sync before the data of its first staged write.
+    pub fn attach_inline_sync(&mut self, pool: &mut Pool) {
+        let Some(offset) = pool.end_batch() else {
+            return;
+        };
+        let follows = |it: &&mut Command| {
+            (it.kind, it.offset) == (CommandKind::Write, offset + BLOCK_BYTES as u64)
+                && it.buffer.len() < INLINE_BUFFER.len()
+        };
+        if let Some(command) = self.commands.queued.iter_mut().rfind(follows)
+            && let Some(sector) = pool.inline_sector()
+        {
+            let buffer =
+                INLINE_BUFFER.start..INLINE_BUFFER.start + BLOCK_BYTES + command.buffer.len();
+            let (head, padding) =
+                self.buffers.bytes(buffer.clone())[..BLOCK_BYTES].split_at_mut(sector.len());
+            head.copy_from_slice(sector);
+            padding.fill(0);
+            self.buffers
+                .copy_block_range(command.buffer.clone(), buffer.start + BLOCK_BYTES);
+            (command.offset, command.buffer, self.commands.newest) = (offset, buffer, None);
+        }
     }
 }
 

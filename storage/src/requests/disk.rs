@@ -5,6 +5,7 @@ use core::ops::Range;
 
 use super::Requests;
 use super::commands::{Command, CommandKind, IoWithoutBuffers, MAX_TRANSFERS, Transfer};
+use super::scheduler::Work;
 use crate::error::Error;
 use crate::io::{Device, DiskError, MAX_REQUESTS, Purpose, Tag};
 use crate::pool::Pool;
@@ -24,11 +25,40 @@ impl Requests {
             .commands
             .queued
             .pop_front_if(|_| !self.is_disk_lost)?;
+        self.scheduler.begin_command();
         // Only clients' commands are retried.
         if usize::from(command.tag) >= MAX_REQUESTS {
             self.io.commands.entries[usize::from(command.tag)].command = Some(command.clone());
         }
         Some(command)
+    }
+
+    /// Takes an erase block that has become free, when it is its turn: a tag for [`Self::complete`], and its bytes in
+    /// the pool. Call it after each poll if the disk can discard. That is only a hint, so a failure does not matter.
+    pub fn next_discard(&mut self) -> Option<(u16, Range<u64>)> {
+        if !self.io.commands.can_write()
+            || !self.has_discard()
+            || !self.scheduler.is_background_turn()
+        {
+            return None;
+        }
+        self.needs_poll = true;
+        let (bytes, tag) = (self.pool.begin_discard()?, self.io.commands.free.pop()?);
+        self.io.commands.entries[usize::from(tag)].transfer = Some(Transfer::Discard);
+        self.scheduler.begin_command();
+        Some((tag, bytes))
+    }
+
+    /// Returns true if [`Self::next_discard`] may have something.
+    #[must_use]
+    #[inline]
+    pub fn has_discard(&self) -> bool {
+        self.pool.has_unused_space() && !self.is_disk_lost
+    }
+
+    /// Drops the discards that are due, for a disk that takes none.
+    pub fn forget_discards(&mut self) {
+        self.pool.forget_unused_space();
     }
 
     /// The memory of a command, for a disk without DMA.
@@ -54,6 +84,7 @@ impl Requests {
 
     #[inline(always)]
     fn complete_command(&mut self, tag: u16, result: Result<(), DiskError>) {
+        self.scheduler.end_command();
         self.needs_poll = true;
         if result.is_err() && !self.is_disk_lost && self.io.commands.retry(tag) {
             return;
@@ -67,26 +98,31 @@ impl Requests {
                 Some(Transfer::Own {
                     tag: Tag(Purpose::Copy(at)),
                     ..
-                }) => return self.pool.complete_copy(at, result.is_err()),
-                Some(Transfer::Own { tag, data }) => {
-                    return self.complete_own(tag, result.map(|()| data));
+                }) => {
+                    self.scheduler.charge(Work::Checkpoint);
+                    self.pool.complete_copy(at, result.is_err());
                 }
+                Some(Transfer::Own { tag, data }) => self.complete_own(tag, result.map(|()| data)),
                 Some(Transfer::Copy { tag, .. }) if result.is_err() => {
-                    return self.complete_own(tag, Err(DiskError));
+                    self.complete_own(tag, Err(DiskError))
                 }
                 Some(Transfer::Copy { tag, to, buffer }) => {
                     entry.transfer = Some(Transfer::Own { tag, data: 0..0 });
-                    return self.io.commands.queued.push_back(Command {
-                        tag: at,
-                        kind: CommandKind::Write,
-                        offset: to,
-                        buffer,
-                    });
+                    self.io.commands.join(at, CommandKind::Write, to, buffer);
+                }
+                Some(Transfer::Discard) => {
+                    self.io.commands.free.push(at);
+                    self.scheduler.charge(Work::Background);
+                    self.pool.is_discarding = false;
                 }
                 Some(Transfer::Read { slot, index, read }) => {
+                    self.io.commands.free.push(at);
                     self.complete_read(slot, index, read, result)
                 }
                 Some(Transfer::Write { slot, write }) => {
+                    self.io.commands.free.push(at);
+                    self.scheduler
+                        .end_write(self.requests[slot].lane, write.blocks());
                     if result.is_err()
                         && self.clients.states[self.requests[slot].client].stops_on_failure
                     {
@@ -98,12 +134,14 @@ impl Requests {
                     }
                 }
             }
-            self.io.commands.free.push(at);
         }
     }
 
     #[inline(never)]
     fn complete_own(&mut self, tag: Tag, result: Result<Range<usize>, DiskError>) {
+        if matches!(tag.0, Purpose::Checkpoint | Purpose::Move) {
+            self.scheduler.charge(Work::Checkpoint);
+        }
         let mut io = IoWithoutBuffers {
             commands: &mut self.io.commands,
             writes: Vec::new(),
@@ -132,7 +170,7 @@ impl Requests {
     #[must_use]
     pub fn has_own_commands(&self) -> bool {
         let own = &self.io.commands.entries[..MAX_REQUESTS];
-        own.iter().any(|it| it.transfer.is_some())
+        self.pool.is_discarding || own.iter().any(|it| it.transfer.is_some())
     }
 
     /// The number of open clients.

@@ -9,7 +9,7 @@
 //!
 //! In reading order:
 //! - `submit`: the clients' calls. `request`: the state of one request.
-//! - `clients`, `buffers`: who gets slots and memory.
+//! - `clients`, `buffers`: who gets slots and memory. `scheduler`: who gets the disk.
 //! - `ordered`, `reading`: how requests reach the pool.
 //! - `commands`, `disk`: how their transfers, and the pool's own, reach the disk.
 
@@ -20,6 +20,7 @@ mod disk;
 mod ordered;
 mod reading;
 mod request;
+mod scheduler;
 mod submit;
 
 use alloc::boxed::Box;
@@ -35,6 +36,7 @@ use commands::Io;
 pub use commands::{Command, CommandKind};
 pub use request::{BLOCK_SECTORS, Change, MAX_TRANSFER_BYTES, Sectors};
 use request::{MAX_OUTSTANDING, Request, Slot};
+use scheduler::{BACKGROUND, Scheduler};
 pub use submit::{Busy, Completion};
 
 use crate::catalog::DatasetId;
@@ -62,6 +64,9 @@ pub struct Requests {
     expendable: Vec<DatasetId>,
     clients: Clients,
     pages: Pages,
+    scheduler: Scheduler,
+    /// The requests of the background lane whose completions have not been taken.
+    background_requests: usize,
     requests: Vec<Request>,
     free: Vec<Slot>,
     /// Reads with blocks that have not been located, oldest first.
@@ -76,6 +81,7 @@ pub struct Requests {
     changes: u64,
     needs_poll: bool,
     is_disk_lost: bool,
+    allows_inline_syncs: bool,
 }
 
 impl Requests {
@@ -95,6 +101,8 @@ impl Requests {
         buffers: Box<dyn Buffers>,
     ) -> Self {
         Self {
+            scheduler: Scheduler::new(pool.has_write_cache()),
+            background_requests: 0,
             pool,
             io: Io::new(buffers),
             checksum,
@@ -113,6 +121,7 @@ impl Requests {
             changes: 0,
             needs_poll: true,
             is_disk_lost: false,
+            allows_inline_syncs: false,
         }
     }
 
@@ -148,12 +157,42 @@ impl Requests {
         call(&mut self.pool, &mut self.io)
     }
 
+    /// Lets a disk without a cache commit a small write with two commands. The first release with pools opens such a
+    /// pool, but finds only one copy of its newest syncs after a power cut.
+    #[inline]
+    pub fn allow_inline_syncs(&mut self, is_allowed: bool) {
+        self.allows_inline_syncs = is_allowed;
+    }
+
+    /// Tells the time in microseconds, before a poll. Without that, background work does not yield to guests.
+    #[inline]
+    pub fn set_time(&mut self, now_us: u64) {
+        self.scheduler.has_guest_request |=
+            self.free.len() + self.background_requests < MAX_OUTSTANDING;
+        self.scheduler
+            .set_time(now_us, || self.pool.needs_checkpoint());
+    }
+
+    /// When to set the time and poll again, if background work is resting.
+    #[must_use]
+    #[inline]
+    pub fn next_due_us(&self) -> Option<u64> {
+        self.scheduler.due
+    }
+
     /// Does a bounded amount of work. Call it after any other call, and again while it returns true. True also means
     /// that a client may have completions, or may succeed with what was [`Busy`].
     pub fn poll(&mut self) -> bool {
+        let mut has_worked = false;
+        if !self.pool.has_write_cache() {
+            // A flush goes before the next batch of writes.
+            self.finish_logged();
+            has_worked = self.pool.poll_parts(&mut self.io, false);
+        }
         self.start_requests();
         self.finish_logged();
-        let has_worked = self.pool.poll(&mut self.io) | self.fail_commands_if_lost();
+        let may_apply = !self.pool.is_applying() || self.scheduler.is_checkpoint_turn();
+        has_worked |= self.pool.poll_parts(&mut self.io, may_apply) | self.fail_commands_if_lost();
         self.finish_flushes();
         self.needs_poll = has_worked;
         self.clients.take_wakeup() | has_worked
@@ -166,7 +205,10 @@ impl Requests {
             self.locate_reads();
         }
         if !self.waiting.is_empty() {
-            self.log_waiting();
+            match self.pool.has_write_cache() {
+                true => self.log_waiting(),
+                false => self.log_batch(),
+            }
         }
     }
 
@@ -228,6 +270,9 @@ impl Requests {
         let request = &self.requests[slot];
         self.pages.free(request.pages.clone());
         self.clients.refund(request.client, request.cost());
+        if request.lane == BACKGROUND {
+            self.background_requests -= 1;
+        }
         self.free.push(slot);
     }
 }

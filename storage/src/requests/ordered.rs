@@ -4,10 +4,11 @@
 //! for room in the log holds up all later data, which would otherwise take that room bit by bit.
 
 use super::Requests;
-use super::buffers::page_bytes;
+use super::buffers::{INLINE_BUFFER, page_bytes};
 use super::clients::ClientSet;
 use super::commands::Transfer;
 use super::request::{Action, Slot};
+use super::scheduler::BACKGROUND;
 use crate::error::{Error, Result, ensure};
 use crate::io::DiskError;
 use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS};
@@ -18,7 +19,28 @@ use crate::record::Operation;
 const MAX_CHANGE_RECORDS: usize = 3 * MAX_GROUP;
 
 impl Requests {
+    /// A disk without a cache takes one command at a time, so writes lose nothing by waiting for the previous batch.
+    /// They then share a command.
+    #[inline(never)]
+    pub(super) fn log_batch(&mut self) {
+        if self.pool.is_writing_log() {
+            return;
+        }
+        let guests = self
+            .waiting
+            .iter()
+            .map(|it| &self.requests[*it])
+            .filter(|it| it.lane != BACKGROUND);
+        let blocks = guests.map(|it| it.span.blocks.len()).sum();
+        if self.allows_inline_syncs && blocks < INLINE_BUFFER.len() / BLOCK_BYTES {
+            self.pool.begin_batch(blocks);
+        }
+        self.log_waiting();
+        self.io.attach_inline_sync(&mut self.pool);
+    }
+
     pub(super) fn log_waiting(&mut self) {
+        let mut is_stalled = false;
         let (mut blocked_clients, mut is_log_full, mut kept) = (ClientSet::default(), false, 0);
         for at in 0..self.waiting.len() {
             let slot = self.waiting[at];
@@ -27,7 +49,7 @@ impl Requests {
             let is_blocked = kept > 0
                 && (blocked_clients.contains(client)
                     || is_log_full && !matches!(action, Action::Change | Action::Flush));
-            if !is_blocked {
+            if !is_blocked && self.is_turn(slot) {
                 if self.try_to_log(slot) {
                     continue;
                 }
@@ -37,12 +59,23 @@ impl Requests {
                     CHUNK_BLOCKS as usize
                 };
                 is_log_full |= self.pool.admit(Operation::Staged, records) == Err(Error::Busy);
+                is_stalled |=
+                    self.requests[slot].lane != BACKGROUND && self.requests[slot].unmerged == 0;
             }
             blocked_clients.insert(client);
             self.waiting[kept] = slot;
             kept += 1;
         }
         self.waiting.truncate(kept);
+        self.scheduler.is_writer_stalled = is_stalled || is_log_full;
+    }
+
+    #[inline(always)]
+    fn is_turn(&mut self, slot: Slot) -> bool {
+        let request = &self.requests[slot];
+        request.action != Action::Write
+            || self.scheduler.may_write(request.lane)
+            || request.is_urgent
     }
 
     /// Returns false if the request has to wait.
@@ -137,6 +170,7 @@ impl Requests {
                 self.pool.finish_write(write, Err(DiskError));
                 continue;
             }
+            self.scheduler.begin_write(request.lane, write.blocks());
             let buffer = page_bytes(request.pages.start + index, write.blocks() as usize);
             self.io
                 .commands

@@ -14,7 +14,8 @@ impl Requests {
         let mut kept = 0;
         for at in 0..self.reads.len() {
             let slot = self.reads[at];
-            match self.start_reads(slot) {
+            let is_turn = self.scheduler.may_read(self.requests[slot].lane);
+            match ensure(is_turn, Error::Busy).and_then(|()| self.start_reads(slot)) {
                 Ok(()) => {}
                 Err(Error::Busy) => {
                     self.reads[kept] = slot;
@@ -59,6 +60,7 @@ impl Requests {
                 Extent::Lost(_) => request.bad |= blocks,
                 Extent::Data(read) => {
                     request.reads_in_flight += 1;
+                    self.scheduler.begin_read(request.lane, count);
                     self.io.commands.push(
                         read.offset(),
                         buffer,
@@ -82,6 +84,7 @@ impl Requests {
     ) {
         let (request, count) = (&mut self.requests[slot], read.checksums().len());
         request.reads_in_flight -= 1;
+        self.scheduler.end_read(request.lane, count);
         if self.is_disk_lost {
             self.fail(slot, Error::DiskFailed);
         } else if result.is_err() && count > 1 {

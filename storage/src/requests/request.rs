@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use core::ops::Range;
 
 use super::buffers::CLIENT_PAGES;
+use super::scheduler::Lane;
 use crate::catalog::DatasetId;
 use crate::error::{Error, Result};
 use crate::layout::{BLOCK_BYTES, CHUNK_BYTES, SECTOR_BYTES};
@@ -113,6 +114,9 @@ impl Span {
 /// Masks and checksums are indexed like those pages. A partial write or discard has [`EDGES`] more for old contents.
 pub struct Request {
     pub client: usize,
+    pub lane: Lane,
+    /// It is a background write, but a guest's request waits behind it.
+    pub is_urgent: bool,
     pub id: u64,
     pub action: Action,
     pub span: Span,
@@ -140,6 +144,8 @@ impl Request {
     pub fn unused() -> Self {
         Self {
             client: 0,
+            lane: 0,
+            is_urgent: false,
             id: 0,
             action: Action::Flush,
             span: Span::NONE,

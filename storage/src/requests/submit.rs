@@ -4,6 +4,7 @@ use super::Requests;
 use super::buffers::page_bytes;
 use super::clients::{Client, OnFailure};
 use super::request::{Action, Change, EDGES, MAX_TRANSFER_BYTES, Sectors, Slot, Span, mask};
+use super::scheduler::{BACKGROUND, Lane};
 use crate::error::{Error, Result};
 use crate::layout::BLOCK_BYTES;
 
@@ -33,6 +34,21 @@ impl Requests {
     /// Returns `None` if there are [`MAX_CLIENTS`](super::MAX_CLIENTS).
     pub fn open_client(&mut self, on_failure: OnFailure) -> Option<Client> {
         self.clients.open(on_failure)
+    }
+
+    /// Lets the reads and writes that a client submits from now on yield to guests, or ends that.
+    #[inline]
+    pub fn set_background(&mut self, client: Client, is_background: bool) {
+        self.clients.states[client.index()].is_background = is_background;
+    }
+
+    /// Keeps a client's background writes from holding up the request that follows them.
+    #[cold]
+    fn promote_waiting(&mut self, client: usize) {
+        for &slot in &self.waiting {
+            let request = &mut self.requests[slot];
+            request.is_urgent |= request.client == client && request.lane == BACKGROUND;
+        }
     }
 
     /// Drops what has not entered the log, and all completions. The handle must not be used again.
@@ -238,7 +254,15 @@ impl Requests {
             return Err(Busy);
         };
         let slot = self.free.pop().expect("there is a slot for each page");
+        let mut lane = client as Lane;
+        if self.clients.states[client].is_background {
+            self.background_requests += 1;
+            lane = BACKGROUND;
+        } else if self.background_requests > 0 && action != Action::Read {
+            self.promote_waiting(client);
+        }
         let request = &mut self.requests[slot];
+        (request.lane, request.is_urgent) = (lane, false);
         (request.client, request.id, request.action) = (client, id, action);
         (request.next, request.span, request.pages) = (span.blocks.start, span, pages);
         (request.unread, request.unmerged, request.bad, request.holes) = (0, 0, 0, 0);

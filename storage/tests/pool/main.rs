@@ -1,6 +1,7 @@
 //! The pool on a simulated disk, against a map as its model.
 
 mod any_requests;
+mod card;
 mod costs;
 mod damage;
 mod dataset_info;
@@ -11,12 +12,14 @@ mod growth;
 mod histories;
 mod host;
 mod hostile;
+mod inline_syncs;
 mod model;
 mod operations;
 mod races;
 mod requests;
 mod salvage;
 mod scrub;
+mod sharing;
 mod space;
 mod unverified;
 mod walks;

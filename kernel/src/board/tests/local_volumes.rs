@@ -138,6 +138,44 @@ fn unflushed_writes_survive_a_clean_shutdown_and_an_idle_time() {
 }
 
 #[test]
+fn an_idle_pool_applies_its_log_and_discards_what_has_become_free() {
+    const BYTES: usize = 9 << 20;
+    let (mut lab, drive) = start(1);
+    change(&mut lab, |pool| {
+        pool.delete(pool.find("ballast").unwrap().id)
+    });
+    let pool = lab.boards[0].parts.pool;
+    let used = || pool.lock().unwrap().pool().usage().used;
+    for offset in (0..BYTES as u64).step_by(MAX_BYTES) {
+        lab.io(drive, Io::Write(offset / 512, vec![0; MAX_BYTES]))
+            .unwrap();
+    }
+    lab.io(drive, Io::Discard(0, (BYTES + MAX_BYTES) as u32 / 512))
+        .unwrap();
+    lab.run_ms(2500);
+    let discarded = lab.boards[0]
+        .disk
+        .as_ref()
+        .unwrap()
+        .state()
+        .discarded
+        .clone();
+    assert!(used() == 0 && !discarded.is_empty());
+    assert!(
+        discarded
+            .iter()
+            .all(|it| it.start % 8192 == 0 && it.end - it.start == 8192)
+    );
+
+    lab.io(drive, Io::Write(0, pattern(1, BLOCK_BYTES)))
+        .unwrap();
+    lab.run_ms(29_000);
+    assert_eq!(used(), 0);
+    lab.run_ms(2000);
+    assert!(used() > 0);
+}
+
+#[test]
 fn a_rotten_block_is_an_error_and_is_reported_until_it_is_overwritten() {
     let (mut lab, drive) = start(1);
     let data = [[1; BLOCK_BYTES], [0x77; BLOCK_BYTES]].concat();

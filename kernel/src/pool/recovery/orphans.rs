@@ -5,8 +5,8 @@ use storage::{DatasetId, Health, Pool};
 
 use super::RecoveryHost;
 use crate::guests::DeviceAddress;
+use crate::pool::idle::IdleTimer;
 use crate::pool::{BoardPool, OpenPool, Scrubber};
-use crate::time::AT_ONCE;
 
 /// A local volume whose pool has lost its disk. Its guest's requests are refused.
 pub struct Orphan {
@@ -65,7 +65,7 @@ impl BoardPool {
             ..pool.health()
         };
         (open.scrubber, open.bad_range) = (Scrubber::new(pool), None);
-        open.seal_due = AT_ONCE;
+        open.idle = IdleTimer::new(pool.end());
         open.queue.swap_pool(pool);
         // The lock is still held, so no request of an unharmed guest is refused between the check and the attachment.
         let (old_pool, mut harmed) = (&*pool, core::mem::take(&mut open.orphans));
