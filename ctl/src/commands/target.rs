@@ -92,8 +92,7 @@ impl Target {
         &self,
         command: impl FnOnce(&mut Client) -> Result<Output>,
     ) -> Result<Output> {
-        let config = ClusterConfig::load_essentials(&self.source())?;
-        Self::change_through(self.connect_with(config)?, command)
+        Self::change_through(self.connect_despite_mistakes()?, command)
     }
 
     fn change_through(
