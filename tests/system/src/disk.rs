@@ -47,7 +47,7 @@ impl Disk {
         let file = |name: &str, path: &Path| {
             // A comma ends a value of QEMU's; two are one in it.
             let path = path.display().to_string().replace(',', ",,");
-            format!("driver=file,node-name={name},filename={path}")
+            format!("driver=file,node-name={name},discard=unmap,filename={path}")
         };
         let fails = bad.map(|sector| {
             let rule = [
@@ -68,7 +68,7 @@ impl Disk {
             file("file", &self.image),
             option.clone(),
             format!(
-                "driver=blkdebug,node-name=image,image=file{}",
+                "driver=blkdebug,node-name=image,discard=unmap,image=file{}",
                 fails.unwrap_or_default()
             ),
             option.clone(),
@@ -76,7 +76,7 @@ impl Disk {
             option,
             // So the log's head tells how long it was at the last flush.
             format!(
-                "driver=blklogwrites,node-name=disk,file=image,log=log,log-super-update-interval={}",
+                "driver=blklogwrites,node-name=disk,discard=unmap,file=image,log=log,log-super-update-interval={}",
                 u32::MAX
             ),
             "-device".into(),
@@ -172,7 +172,7 @@ fn flushed_entries(log: &File) -> u64 {
     }
 }
 
-/// A write of the log, or a flush, which has no data.
+/// A write of the log, or a flush, which has no data. A discard leaves a hole, so it counts as a write of zeros.
 struct Entry {
     sector: u64,
     data: Vec<u8>,
@@ -183,10 +183,12 @@ fn entries(log: &File, count: u64) -> impl Iterator<Item = io::Result<Entry>> {
     let mut at = 1;
     (0..count).map(move |_| {
         let [sector, sectors, flags, _] = header(log, at)?;
-        assert!(flags & DISCARDS == 0, "a board discards nothing");
         let mut data = vec![0; (sectors * SECTOR) as usize];
-        log.read_exact_at(&mut data, (at + 1) * SECTOR)?;
-        at += 1 + sectors;
+        at += 1;
+        if flags & DISCARDS == 0 {
+            log.read_exact_at(&mut data, at * SECTOR)?;
+            at += sectors;
+        }
         Ok(Entry { sector, data })
     })
 }
