@@ -39,7 +39,7 @@ pub const FORMAT: &str = r#"A lab's configuration; paths start from its folder, 
   counter_hz = 54_000_000
   link_rate = "1gbit"        # or "off"
   link_up_time = "4s"        # after power-on or a cut; or "off"
-  sd_card = "typical"        # disks are as slow as an SD card that is "steady", "typical" or "worn"; or "off"
+  sd_card = "typical"        # disks act like an SD card that is "steady", "typical", "worn" or "slow"; or "off"
   gic = 2                    # these also in [[board]], for one board:
   cpu = "cortex-a72"
   smp = 2
@@ -187,7 +187,7 @@ fn sd_card<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Option<SdCardKi
     let text = String::deserialize(value)?;
     match clap::ValueEnum::from_str(&text, false).ok() {
         None if text != "off" => Err(D::Error::custom(format!(
-            "`{text}` is not a kind of SD card: write steady, typical, worn or off"
+            "`{text}` is not a kind of SD card: write steady, typical, worn, slow or off"
         ))),
         kind => Ok(Some(kind)),
     }
@@ -406,7 +406,7 @@ mod tests {
             ("counter_hz = 0", "must be from"),
             ("link_rate = 'fast'", "is not a rate"),
             ("link_up_time = '4'", "is not a time"),
-            ("sd_card = 'new'", "steady, typical, worn or off"),
+            ("sd_card = 'new'", "steady, typical, worn, slow or off"),
         ] {
             let Err(Failure::Mistakes(source, problems)) = read(line) else {
                 panic!("{line} was accepted")

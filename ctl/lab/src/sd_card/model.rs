@@ -23,6 +23,8 @@ const OPEN_STREAMS: usize = 2;
 const WRITES_PER_STALL: u64 = 2000;
 const TYPICAL_STALL_MS: RangeInclusive<u64> = 250..=2000;
 const WORN_STALL_MS: RangeInclusive<u64> = 250..=8000;
+/// The least time that any write to a slow card takes.
+const SLOW_WRITE: Duration = Duration::from_millis(100);
 
 /// How a [`ModelSdCard`] stalls by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
@@ -34,6 +36,8 @@ pub enum SdCardKind {
     Typical,
     /// One write in 2,000 takes 0.25 to 8 s.
     Worn,
+    /// Every write takes 0.1 s.
+    Slow,
 }
 
 impl fmt::Display for SdCardKind {
@@ -42,6 +46,7 @@ impl fmt::Display for SdCardKind {
             Self::Steady => "steady",
             Self::Typical => "typical",
             Self::Worn => "worn",
+            Self::Slow => "slow",
         })
     }
 }
@@ -107,6 +112,7 @@ impl ModelSdCard {
     /// Writes `bytes` at the byte `offset`.
     pub fn write(&mut self, now: Duration, offset: u64, bytes: u64) -> SdCardWrite {
         let overhead = match self.write_ends.contains(&Some(offset)) {
+            _ if self.kind == SdCardKind::Slow => SLOW_WRITE,
             true => SEQUENTIAL_WRITE,
             false => RANDOM_WRITE,
         };
@@ -151,7 +157,7 @@ impl ModelSdCard {
         let mut dice = self.seed.dice(self.writes);
         self.writes += 1;
         let range = match self.kind {
-            SdCardKind::Steady => return None,
+            SdCardKind::Steady | SdCardKind::Slow => return None,
             SdCardKind::Typical => TYPICAL_STALL_MS,
             SdCardKind::Worn => WORN_STALL_MS,
         };
