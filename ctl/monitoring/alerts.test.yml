@@ -149,6 +149,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'hearth_disk_slow{board="alpha"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthDiskSlow"})'
+        eval_time: 39m
+      - { expr: *firing, eval_time: 40m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'hearth_board_temperature_celsius{board="alpha"}', values: 79+0x9 80+0x80 }
     promql_expr_test:
       - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthBoardHot"})'

@@ -187,6 +187,15 @@ groups:
             Guests pause when it is full. Delete snapshots or volumes (`hearth volume list`), or run `fstrim` in its
             guests.
 
+      - alert: HearthDiskSlow
+        expr: hearth_disk_slow == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of {{ $labels.board }} is much slower than its peers
+          description: >-
+            Guests with a copy there wait for it, so replace it. `hearth status` says how to take them off it.
+
       - alert: HearthBoardHot
         expr: hearth_board_temperature_celsius >= 80
         for: 10m

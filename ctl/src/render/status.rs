@@ -57,6 +57,7 @@ impl Render for ClusterStatus {
             write_groups(f, &self.groups)?;
         }
         write_pools(f, self)?;
+        write_disks(f, self)?;
         write_protected(f, self)?;
         write_backups(f, self)
     }
@@ -117,6 +118,18 @@ fn write_pools(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resul
             scrub
         ]);
     }
+    table::write_section(f, &rows)
+}
+
+fn write_disks(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
+    let mut rows = table::headed("DISK | READ | WRITE | FLUSH | WRITTEN SINCE BOOT");
+    for board in &status.boards {
+        if let Some(io) = board.disk_io() {
+            let [read, write, flush] = [io.read, io.write, io.flush].map(or_dash);
+            rows.push(row![board.name, read, write, flush, Size(io.written_bytes)]);
+        }
+    }
+    table::drop_if_all(&mut rows, "FLUSH", "-");
     table::write_section(f, &rows)
 }
 

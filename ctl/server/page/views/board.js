@@ -91,7 +91,10 @@ function BoardActions({ board: { name, drained, disarmed } }) {
 function Disk({ board: { storage, damage } }) {
   if (!storage) return html`<${Card} title="Disk"><p class="muted">It has no disk for volumes.</p><//>`;
   const lastScrub = storage.last_scrub ? time(storage.last_scrub * 1_000) : "Not yet";
+  const { io } = storage;
+  const latency = (/** @type {Api<"DiskLatency">} */ it) => `${Number((it.median_us / 1_000).toPrecision(2))} ms`;
   return html`<${Card} title="Disk">
+    ${io?.slow && html`<${Problem} tone="warn" text="It is much slower than the other boards' disks. Replace it." />`}
     ${storage.nearly_full && html`<${Problem} tone="warn" text="It is nearly full. Delete a snapshot or a volume." />`}
     ${!!damage?.unrepaired && html`<${Problem} text="It has damage that is not repaired. The overview says where." />`}
     <${Facts} rows=${[
@@ -99,6 +102,10 @@ function Disk({ board: { storage, damage } }) {
       ["Size", size(storage.bytes)],
       ["Used", size(storage.used_bytes)],
       ["Reserved", size(storage.reserved_bytes)],
+      io?.read && ["Read latency", latency(io.read)],
+      io?.write && ["Write latency", latency(io.write)],
+      io?.flush && ["Flush latency", latency(io.flush)],
+      io && ["Written since boot", size(io.written_bytes)],
       ["Last scrub", storage.scrub_percent == null ? lastScrub : `Running, ${storage.scrub_percent} %`],
       damage && ["Damage", damage.found ? `${damage.found} found, ${damage.repaired} repaired` : "None found"],
     ]} />

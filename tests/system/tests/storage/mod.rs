@@ -8,5 +8,6 @@ mod limits;
 mod pool;
 mod postgres;
 mod replicas;
+mod slow_disk;
 mod takeover;
 mod volumes;

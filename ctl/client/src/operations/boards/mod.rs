@@ -1,9 +1,10 @@
 //! Boards: maintenance ([`drain`], [`failover`], [`key`]), and what each reports about itself ([`log`], [`alerts`],
-//! [`damage`], [`health`], [`storage`], [`self_test`]).
+//! [`damage`], [`health`], [`storage`], [`disk_io`], [`self_test`]).
 
 pub mod alerts;
 pub mod damage;
 pub(crate) mod diagnostics;
+pub mod disk_io;
 pub mod drain;
 pub mod failover;
 pub mod health;

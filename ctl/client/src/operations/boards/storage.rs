@@ -6,6 +6,7 @@ use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::disk_io::DiskIo;
 use crate::base::ids::FormatId;
 use crate::operations::volumes::catalog::{disk_report, pool_report};
 use crate::operations::volumes::convert::obstacle_text;
@@ -50,10 +51,15 @@ pub struct BoardStorage {
     /// The size of the guests' images that the pool should keep, and has no room for.
     #[serde(default)]
     pub unkept_image_bytes: u64,
+    /// Its latency and written bytes. Boards of earlier releases do not report them.
+    pub io: Option<DiskIo>,
 }
 
 impl BoardStorage {
-    fn new(view: &ClusterView, report: &DiskReport, pool: PoolReport) -> Self {
+    fn new(view: &ClusterView, report: &DiskReport, more: Option<PoolReport>) -> Self {
+        let pool = more
+            .filter(|_| report.format == DiskFormat::Pool)
+            .unwrap_or_default();
         let scrub = &report.scrub;
         let mut storage = Self {
             format: report.format.into(),
@@ -76,6 +82,7 @@ impl BoardStorage {
             not_convertible: obstacle_text(report),
             growth_bytes: pool.growth_bytes,
             unkept_image_bytes: pool.unkept_image_bytes,
+            io: more.map(|it| DiskIo::new(&it.activity)),
         };
         storage.nearly_full =
             storage.format == FormatId::Pool && storage.full_percent() >= NEARLY_FULL_PERCENT;
@@ -151,9 +158,9 @@ pub(crate) fn ask(
     board: BoardId,
 ) -> Result<Option<BoardStorage>> {
     let report = disk_report(client, view, board)?.filter(|it| it.format != DiskFormat::None);
-    let pool = match &report {
-        Some(it) if it.format == DiskFormat::Pool => pool_report(client, view, board)?,
-        _ => None,
+    let Some(report) = report else {
+        return Ok(None);
     };
-    Ok(report.map(|it| BoardStorage::new(view, &it, pool.unwrap_or_default())))
+    let more = pool_report(client, view, board)?;
+    Ok(Some(BoardStorage::new(view, &report, more)))
 }

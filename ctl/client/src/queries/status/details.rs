@@ -160,6 +160,7 @@ impl StatusDetails {
         }
         status.add_damage(view, &self.damage);
         status.add_storage(view, &self.storage);
+        status.add_slow_disks();
         status.add_backups(view, &self.backup, self.unix_ms / 1_000);
         status.add_encryption(self.wants_encryption);
         status.add_to_guests(&self.silent, |row, it| row.silent_s = Some(it));

@@ -10,6 +10,7 @@ mod details;
 pub(crate) mod encryption;
 pub(crate) mod leaderless;
 mod reports;
+mod slow_disks;
 mod top;
 pub(crate) mod troubles;
 mod types;
