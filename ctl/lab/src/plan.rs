@@ -271,16 +271,14 @@ impl Emulated {
             let (source, properties) = match sd_card {
                 // The model has to see the board's own commands, and the board a disk without a write cache.
                 Some(socket) => (
-                    format!(
-                        "file.driver=nbd,file.server.type=fd,file.server.str={socket},discard=unmap"
-                    ),
+                    format!("file.driver=nbd,file.server.type=fd,file.server.str={socket}"),
                     "request-merging=off,write-cache=off,config-wce=off,",
                 ),
                 // A comma ends a value of QEMU's; two are one in it.
                 None => (format!("file={}", text(disk).replace(',', ",,")), ""),
             };
             let cache = &machine.cache;
-            let drive = format!("{source},if=none,id=disk,format=raw,cache={cache}");
+            let drive = format!("{source},if=none,id=disk,format=raw,cache={cache},discard=unmap");
             let device = format!(
                 "virtio-blk-device,drive=disk,{properties}serial={}",
                 serial(name)
