@@ -11,6 +11,7 @@
 //! - [`dma`] and [`cache`] manage memory that is shared with a device.
 //! - [`nic`] and [`disk`] define the driver traits, and implement them for virtio, GENET Ethernet and SD cards.
 //! - [`virtio`] is the MMIO transport and the virtqueue that both virtio drivers use.
+//! - `pci` and `usb` lead to disks on USB. They need the feature `usb`, and a heap.
 //! - [`bcm2835`] has the Raspberry Pi's firmware mailbox, watchdog, GPIO and mini UART.
 //! - [`clock`] reads the real-time clock. [`framebuffer`] describes the memory that a monitor shows.
 //!
@@ -20,6 +21,9 @@
 //! - `spectre` asks the firmware for its Spectre mitigations.
 //! - `uart` drives the serial console.
 #![cfg_attr(not(test), no_std)]
+
+#[cfg(feature = "usb")]
+extern crate alloc;
 
 pub mod bcm2835;
 pub mod cache;
@@ -33,6 +37,8 @@ pub mod framebuffer;
 pub mod gic;
 pub mod mmio;
 pub mod nic;
+#[cfg(feature = "usb")]
+pub mod pci;
 #[cfg(target_os = "none")]
 pub mod smp;
 #[cfg(target_os = "none")]
@@ -40,4 +46,6 @@ pub mod spectre;
 pub mod tree;
 #[cfg(target_os = "none")]
 pub mod uart;
+#[cfg(feature = "usb")]
+pub mod usb;
 pub mod virtio;

@@ -2,10 +2,11 @@
 //!
 //! A message lies in memory, and its address in the mailbox. The firmware writes the answer over it.
 //!
-//! The board waits for an answer only while it boots or restarts. While guests run it uses [`Firmware::poll_health`],
-//! which never waits.
+//! The board waits for an answer only while it boots or restarts. While guests run it uses [`Firmware::poll_health`]
+//! and [`Firmware::poll_load_vl805`], which never wait.
 
 use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use core::task::Poll;
 
 use tock_registers::register_bitfields;
 
@@ -33,6 +34,8 @@ register_bitfields! { u32,
 
 /// How long an answer is waited for while the board boots or restarts, microseconds; Linux waits as long.
 const TIMEOUT_US: u64 = 1_000_000;
+/// A deadline that has always passed.
+const AT_ONCE: u64 = 0;
 /// What the message's second word says when it is answered, and the tag's third.
 const ANSWERED: u32 = 1 << 31;
 
@@ -43,6 +46,7 @@ const MOST_CLOCK: u32 = 0x0003_0004;
 const SET_CLOCK: u32 = 0x0003_8002;
 const REBOOT_FLAGS: u32 = 0x0003_8064;
 const REBOOTS: u32 = 0x0003_0048;
+const LOAD_VL805: u32 = 0x0003_0058;
 /// The cores' clock.
 const CORES: u32 = 3;
 /// Of the flags for the next start: the loader is to try another partition.
@@ -80,6 +84,8 @@ pub struct Firmware<H> {
     letter: u32,
     /// A question has been sent. The message is the firmware's until its answer has been taken from the mailbox.
     is_pending: bool,
+    /// The request to load the VL805's firmware, from when it is sent until its answer is collected.
+    vl805: Option<Poll<bool>>,
 }
 
 /// How the board is, as its firmware says.
@@ -113,6 +119,7 @@ impl<H: Host> Firmware<H> {
             message,
             letter: bus | LETTER::CHANNEL::Properties.value,
             is_pending: false,
+            vl805: None,
         })
     }
 
@@ -175,6 +182,13 @@ impl<H: Host> Firmware<H> {
             self.host
                 .take(dma::address(self.message), size_of::<Message>() as u64)
         };
+        if self.vl805 == Some(Poll::Pending) {
+            let mut tag = Tag::default();
+            let answer = self
+                .read_answer(&mut tag)
+                .and_then(|()| answer(LOAD_VL805, tag));
+            self.vl805 = Some(Poll::Ready(answer.is_some()));
+        }
         Some(())
     }
 
@@ -198,8 +212,6 @@ impl<H: Host> Firmware<H> {
 
     /// Returns the answer to an earlier call's question if it has come, and then asks again. This never waits.
     pub fn poll_health(&mut self) -> Option<Health> {
-        /// A deadline that has always passed.
-        const AT_ONCE: u64 = 0;
         let mut health = None;
         if self.is_pending {
             self.take_answer(AT_ONCE)?;
@@ -211,6 +223,20 @@ impl<H: Host> Firmware<H> {
         // If the mailbox is full, the next call asks.
         let _ = self.send(HEALTH.as_flattened(), AT_ONCE);
         health
+    }
+
+    /// Has the firmware of the VL805 at this ECAM offset loaded, and returns whether that was agreed to. It sends one
+    /// message, however often it is polled until it is ready, and never waits.
+    pub fn poll_load_vl805(&mut self, address: u32) -> Poll<bool> {
+        let is_free = !self.is_pending || self.take_answer(AT_ONCE).is_some();
+        if self.vl805.is_none() && is_free {
+            self.vl805 = self
+                .send(&tag(LOAD_VL805, &[address]), AT_ONCE)
+                .map(|()| Poll::Pending);
+        }
+        self.vl805
+            .take_if(|it| it.is_ready())
+            .unwrap_or(Poll::Pending)
     }
 
     /// Has the next start, and that one alone, be from the partition that is to be tried. Whether the firmware agrees.

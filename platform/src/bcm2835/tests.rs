@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::task::Poll;
 
 use super::firmware::{Firmware, Health};
 use super::gpio::Light;
@@ -27,6 +28,7 @@ struct Model {
     delay: Cell<u64>,
     /// The question that it works on, and when it answers.
     working: Cell<Option<(u32, u64)>>,
+    vl805_loads: Cell<u32>,
 }
 
 impl Model {
@@ -50,6 +52,10 @@ impl Model {
                 (0x0003_8002, 3, hz) => [3, hz],
                 (0x0003_8064, 1, _) => [1, 0],
                 (0x0003_0048, 0, _) => [0, 0],
+                (0x0003_0058, 0x10_0000, _) => {
+                    self.vl805_loads.update(|it| it + 1);
+                    [0, 0]
+                }
                 other => panic!("{other:x?}"),
             };
             tag[2] = 1 << 31 | 8;
@@ -392,4 +398,18 @@ fn an_led_shines_and_leaves_other_lines_alone() {
         Some(([true, false, true], 0xcfff_ffff, true))
     );
     assert_eq!(shines(60, false), None);
+}
+
+#[test]
+fn the_vl805_is_loaded_once_even_if_a_health_check_takes_the_answer() {
+    let (model, mut firmware) = firmware();
+    firmware.poll_health();
+    model.delay.set(1_000);
+    for _ in 0..3 {
+        assert_eq!(firmware.poll_load_vl805(0x10_0000), Poll::Pending);
+    }
+    model.now.update(|it| it + 1_000);
+    assert_eq!(firmware.poll_health(), None);
+    assert_eq!(firmware.poll_load_vl805(0x10_0000), Poll::Ready(true));
+    assert_eq!(model.vl805_loads.get(), 1);
 }

@@ -3,6 +3,8 @@
 use core::task::Poll;
 
 use super::sd::{SdCard, SdError};
+#[cfg(feature = "usb")]
+use super::usb::{self, UsbDisk};
 use super::virtio::VirtioDisk;
 use super::{
     Disk, Failure, Fault, Flush, Interrupts, Operation, Sector, Segment, SubmitError, Tag, sd,
@@ -15,6 +17,8 @@ pub const MOST_REQUESTS: usize = if virtio::SLOTS > sd::SLOTS {
 } else {
     sd::SLOTS
 };
+#[cfg(feature = "usb")]
+const _: () = assert!(usb::SLOTS <= MOST_REQUESTS);
 
 /// One of the disk drivers.
 #[allow(clippy::large_enum_variant)] // A board has one, for good.
@@ -23,6 +27,9 @@ pub enum AnyDisk {
     Virtio(VirtioDisk),
     /// An SD card.
     Card(SdCard),
+    /// A disk on USB.
+    #[cfg(feature = "usb")]
+    Usb(UsbDisk),
 }
 
 impl AnyDisk {
@@ -32,6 +39,8 @@ impl AnyDisk {
         match self {
             Self::Virtio(_) => u64::MAX,
             Self::Card(card) => card.poll_deadline(),
+            #[cfg(feature = "usb")]
+            Self::Usb(disk) => disk.poll_deadline(),
         }
     }
 
@@ -39,8 +48,18 @@ impl AnyDisk {
     #[inline]
     pub fn take_error(&mut self) -> Option<SdError> {
         match self {
-            Self::Virtio(_) => None,
             Self::Card(card) => card.take_error(),
+            _ => None,
+        }
+    }
+
+    /// Takes the last error that a request to a USB disk has met.
+    #[cfg(feature = "usb")]
+    #[inline]
+    pub fn take_usb_error(&mut self) -> Option<crate::usb::Error> {
+        match self {
+            Self::Usb(disk) => disk.take_error(),
+            _ => None,
         }
     }
 }
@@ -50,6 +69,8 @@ macro_rules! either {
         match $disk {
             AnyDisk::Virtio($it) => $do,
             AnyDisk::Card($it) => $do,
+            #[cfg(feature = "usb")]
+            AnyDisk::Usb($it) => $do,
         }
     };
 }

@@ -9,12 +9,15 @@
 //! If a device's DMA is not cache-coherent, its driver cleans and invalidates a request's memory before the transfer,
 //! and invalidates it again before it completes a read.
 //!
-//! The drivers are [`virtio`] for emulated boards and [`sd`] for SD cards. [`any`] holds either.
+//! The drivers are [`virtio`] for emulated boards, [`sd`] for SD cards, and `usb`. [`any`] holds any of them.
 
 pub mod any;
 pub mod sd;
+mod segments;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "usb")]
+pub mod usb;
 pub mod virtio;
 
 use core::fmt;
@@ -78,6 +81,8 @@ pub enum Fault {
     Queue(queue::Fault),
     /// The disk no longer answers: it was removed or has died.
     Gone,
+    /// The disk was reset, and may have lost completed writes that were not flushed.
+    Reset,
 }
 
 impl From<queue::Fault> for Fault {
@@ -91,6 +96,7 @@ impl fmt::Display for Fault {
         match self {
             Self::Queue(fault) => write!(f, "{fault}"),
             Self::Gone => write!(f, "it does not answer any more"),
+            Self::Reset => write!(f, "it was reset, and may have lost unflushed writes"),
         }
     }
 }

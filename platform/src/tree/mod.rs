@@ -29,6 +29,7 @@ mod handover;
 pub mod led;
 mod memory;
 mod node;
+mod pci;
 mod seeds;
 mod soc;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub use blob::{HEADER_BYTES, MAX_TREE_BYTES, total_bytes};
 pub use error::{Fault, LeftOut, TreeError};
 pub use ethernet::Genet;
 pub use handover::{Handover, ResetCause};
+pub use pci::{PciHost, PciKind};
 pub use seeds::erase_seeds;
 pub use window::DmaWindow;
 

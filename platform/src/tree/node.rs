@@ -178,38 +178,13 @@ impl<'a> Node<'a> {
         false
     }
 
-    /// The memory that the device reaches (section 2.3.9): the first window of the nearest bus that names any, or all
-    /// of memory. `None` where another bus above that one translates again.
+    /// The memory that the device reaches (section 2.3.9).
     pub(super) fn dma_window(&self) -> Option<DmaWindow> {
-        let mut found = None;
-        let mut node = self.parent();
-        while let Some(bus) = node {
-            node = bus.parent();
-            let ranges = bus.property("dma-ranges").unwrap_or_default();
-            let (Some(above), false) = (&node, ranges.is_empty()) else {
-                continue;
-            };
-            if found.is_some() {
-                return None;
-            }
-            let (address_cells, size_cells) = bus.child_cells();
-            let mut cells = Cells(ranges);
-            let first = cells.take(address_cells).ok()?;
-            let memory = cells.take(above.child_cells().0).ok()?;
-            let size = cells.take(size_cells).ok()?;
-            found = Some(DmaWindow {
-                memory: Region::new(memory, size)?,
-                bus: first,
-            });
-        }
-        found.or(Some(DmaWindow {
-            memory: Region::new(0, u64::MAX)?,
-            bus: 0,
-        }))
+        dma_through(self.parent()?, DmaWindow::IDENTITY)
     }
 
     /// How many cells addresses and sizes of this node's children have.
-    fn child_cells(&self) -> (usize, usize) {
+    pub(super) fn child_cells(&self) -> (usize, usize) {
         let cells = |name, default| self.cell(name).unwrap_or(default) as usize;
         (
             cells("#address-cells", DEFAULT_ADDRESS_CELLS),
@@ -283,7 +258,7 @@ impl<'a> Node<'a> {
 
 /// A GIC interrupt of three cells (Linux' binding arm,gic-v3.yaml and arm,gic.yaml): kind 0 is shared, kind 1 private
 /// to a core; flags 1 and 2 are edges, 4 and 8 levels.
-fn decode_interrupt(kind: u32, number: u32, flags: u32) -> Option<Interrupt> {
+pub(super) fn decode_interrupt(kind: u32, number: u32, flags: u32) -> Option<Interrupt> {
     const FIRST_PRIVATE: u32 = 16;
     const FIRST_SHARED: u32 = 32;
     const EDGES: u32 = 3;
@@ -313,9 +288,18 @@ pub(super) fn strings(mut value: &[u8]) -> impl Iterator<Item = &str> {
 }
 
 /// A list of cells that is read from its front.
-struct Cells<'a>(&'a [u8]);
+pub(super) struct Cells<'a>(pub(super) &'a [u8]);
 
 impl Cells<'_> {
+    /// The next entry of a list, whose numbers have these counts of cells. An entry of no cells ends the list.
+    pub(super) fn entry<const N: usize>(&mut self, counts: [usize; N]) -> Option<[u64; N]> {
+        let mut numbers = [0; N];
+        for (number, count) in numbers.iter_mut().zip(counts) {
+            *number = self.take(count).ok()?;
+        }
+        (counts != [0; N]).then_some(numbers)
+    }
+
     /// A number of `count` cells, up to two.
     fn take(&mut self, count: usize) -> Result<u64, Fault> {
         let value = match count {
@@ -330,7 +314,7 @@ impl Cells<'_> {
 }
 
 /// Carries a region of `bus`'s children up to the root, through each bus' `ranges` (section 2.3.8).
-fn translate(mut bus: Node<'_>, mut base: u64, size: u64) -> Result<Region, Fault> {
+pub(super) fn translate(mut bus: Node<'_>, mut base: u64, size: u64) -> Result<Region, Fault> {
     while let Some(above) = bus.parent() {
         let ranges = bus.property("ranges").ok_or(Fault::NoRanges)?;
         if !ranges.is_empty() {
@@ -339,6 +323,26 @@ fn translate(mut bus: Node<'_>, mut base: u64, size: u64) -> Result<Region, Faul
         bus = above;
     }
     Region::new(base, size).ok_or(Fault::Wraps)
+}
+
+/// Carries a window into the address space of `bus`'s children up to the root, through each bus' `dma-ranges`. Where
+/// several entries pass a part of it on, the first of the largest is taken: the smaller ones lead to registers.
+pub(super) fn dma_through(mut bus: Node<'_>, mut window: DmaWindow) -> Option<DmaWindow> {
+    while let Some(above) = bus.parent() {
+        let mut cells = Cells(bus.property("dma-ranges").unwrap_or_default());
+        if !cells.0.is_empty() {
+            let (address_cells, size_cells) = bus.child_cells();
+            let counts = [address_cells, above.child_cells().0, size_cells];
+            let parts =
+                core::iter::from_fn(|| cells.entry(counts)).filter_map(|[bus, base, size]| {
+                    let memory = Region::new(base, size)?;
+                    window.through(DmaWindow { memory, bus })
+                });
+            window = parts.min_by_key(|it| core::cmp::Reverse(it.memory.size()))?;
+        }
+        bus = above;
+    }
+    Some(window)
 }
 
 /// Finds the window of `ranges` that holds the whole region and moves it there.

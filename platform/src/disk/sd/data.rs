@@ -3,12 +3,12 @@
 //! Memory goes straight where every piece is whole cache lines that the controller reaches. Anything else in the
 //! piece's lines would be lost, since DMA may go past the caches; early Pi 4 reach the lowest GiB alone.
 
-use core::ptr;
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use super::{SECTOR_BYTES, Segment};
 use crate::cache::LINE_BYTES;
 use crate::device::Host;
+use crate::disk::segments::{gather, scatter, segments};
 use crate::dma::{self, Shared};
 use crate::tree::DmaWindow;
 
@@ -55,21 +55,6 @@ pub enum Direction {
     Buffered,
     /// A core moves each block; so many are moved.
     Ported(u64),
-}
-
-/// The parts of `data` in which the bytes from `skip` on lie, `bytes` of them.
-pub fn segments(data: &[Segment], skip: u64, bytes: u64) -> impl Iterator<Item = Segment> {
-    let mut start = 0;
-    data.iter().filter_map(move |segment| {
-        let (first, end) = (start, start + u64::from(segment.bytes));
-        start = end;
-        let from = first.max(skip);
-        let to = end.min(skip + bytes);
-        (from < to).then(|| Segment {
-            address: segment.address + (from - first),
-            bytes: (to - from) as u32,
-        })
-    })
 }
 
 impl Dma {
@@ -163,53 +148,6 @@ impl Dma {
                 host.take(buffer, bytes);
                 scatter(data, skip, bytes, buffer);
             }
-        }
-    }
-}
-
-/// Copies `bytes` of `data` to `to`.
-///
-/// # Safety
-/// As [`copy`] for each piece.
-pub unsafe fn gather(data: &[Segment], skip: u64, bytes: u64, mut to: u64) {
-    for piece in segments(data, skip, bytes) {
-        // SAFETY: the caller's promise.
-        unsafe { copy(piece.address, to, piece.bytes.into()) };
-        to += u64::from(piece.bytes);
-    }
-}
-
-/// Copies `from` to `bytes` of `data`.
-///
-/// # Safety
-/// As [`copy`] for each piece.
-pub unsafe fn scatter(data: &[Segment], skip: u64, bytes: u64, mut from: u64) {
-    for piece in segments(data, skip, bytes) {
-        // SAFETY: the caller's promise.
-        unsafe { copy(from, piece.address, piece.bytes.into()) };
-        from += u64::from(piece.bytes);
-    }
-}
-
-/// Copies memory that a guest may be changing.
-///
-/// # Safety
-/// Both ranges are mapped, apart, and memory to which nobody refers by reference but as to atomics.
-unsafe fn copy(from: u64, to: u64, bytes: u64) {
-    let mut at = 0;
-    // SAFETY: the caller's promise. Volatile: a guest may write meanwhile, and gets whatever comes of it.
-    unsafe {
-        if (from | to).is_multiple_of(8) {
-            while at + 8 <= bytes {
-                let word = ptr::read_volatile((from + at) as *const u64);
-                ptr::write_volatile((to + at) as *mut u64, word);
-                at += 8;
-            }
-        }
-        while at < bytes {
-            let byte = ptr::read_volatile((from + at) as *const u8);
-            ptr::write_volatile((to + at) as *mut u8, byte);
-            at += 1;
         }
     }
 }

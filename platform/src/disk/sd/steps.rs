@@ -8,6 +8,7 @@ use super::registers::{BLOCK, COMMAND, ERRORS, EVENTS, offset};
 use super::retry::TIMED_OUT;
 use super::{Completion, Link, STALL_TIMEOUT_US, SdCard, SdError, Step};
 use crate::device::Host;
+use crate::disk::segments::{gather, scatter};
 use crate::disk::{Failure, Fault, Operation, SECTOR_BYTES, Sector};
 
 /// How often a card is asked how it is, before it is given up.
@@ -177,11 +178,11 @@ impl<H: Host> SdCard<H> {
             Operation::Read => {
                 block.fill_with(|| self.controller.read(offset::DATA));
                 // SAFETY: `submit`'s caller promised it.
-                unsafe { data::scatter(&request.data, skip, SECTOR_BYTES, at) };
+                unsafe { scatter(&request.data, skip, SECTOR_BYTES, at) };
             }
             Operation::Write => {
                 // SAFETY: as above.
-                unsafe { data::gather(&request.data, skip, SECTOR_BYTES, at) };
+                unsafe { gather(&request.data, skip, SECTOR_BYTES, at) };
                 for word in block {
                     self.controller.write(offset::DATA, word);
                 }

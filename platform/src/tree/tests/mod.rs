@@ -3,6 +3,7 @@
 mod boards;
 mod ethernet;
 mod handover;
+mod pci;
 
 use std::vec::Vec;
 

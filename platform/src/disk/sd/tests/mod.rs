@@ -5,9 +5,10 @@ mod erase;
 mod model;
 mod stalls;
 
-use super::data::{BUFFER_SECTORS, MOST_SECTORS, segments};
+use super::data::{BUFFER_SECTORS, MOST_SECTORS};
 use super::registers::EVENTS;
 use super::*;
+use crate::disk::segments::segments;
 use cards::{Card, Fate, USUAL};
 use model::Model;
 use std::vec::Vec;

@@ -1,0 +1,50 @@
+//! What only VIA's VL805, the controller of a Raspberry Pi 4, needs. The rings avoid its other faults on every
+//! controller.
+
+use core::task::Poll;
+
+use crate::pci::{Board, Function, sleep, wait_until};
+use crate::tree::PciKind;
+use crate::usb::Error;
+
+const ID: [u16; 2] = [0x1106, 0x3483];
+/// In configuration space. It is zero without a firmware.
+const FIRMWARE_VERSION: usize = 0x50;
+const FIRST_WITH_SOUND_SPLITS: u32 = 0x01_38c0;
+const LOAD_TIMEOUT_US: u64 = 2_000_000;
+const START_US: u64 = 1_000;
+
+/// A controller's faults.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Quirks {
+    /// Bursts to a SuperSpeed device behind a hub may corrupt data.
+    pub corrupts_bursts_behind_hubs: bool,
+    /// Transfers through a transaction translator are unreliable.
+    pub mishandles_splits: bool,
+}
+
+/// Has a VL805's firmware loaded. Call it once after each PCIe reset: loading it twice breaks the controller.
+pub async fn prepare<B: Board>(
+    board: &B,
+    function: &Function<B::Host>,
+    bridge: PciKind,
+) -> Result<Quirks, Error> {
+    if function.id() != ID {
+        return Ok(Quirks::default());
+    }
+    if bridge == PciKind::Bcm2711 {
+        // A refusal is no failure, since on early boards the VL805 has an EEPROM of its own.
+        let has_answered = || board.load_vl805_firmware(function.ecam_offset()) != Poll::Pending;
+        if !wait_until(&function.host, LOAD_TIMEOUT_US, has_answered).await {
+            return Err(Error::NoFirmware);
+        }
+        sleep(&function.host, START_US).await;
+    }
+    match function.read_configuration(FIRMWARE_VERSION) {
+        0 => Err(Error::NoFirmware),
+        version => Ok(Quirks {
+            corrupts_bursts_behind_hubs: true,
+            mishandles_splits: version < FIRST_WITH_SOUND_SPLITS,
+        }),
+    }
+}
