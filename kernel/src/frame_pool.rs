@@ -83,6 +83,12 @@ impl FramePool {
         Some(start)
     }
 
+    pub(crate) fn allocate_within(&self, pages: usize, reach: Range<u64>) -> Option<Pa> {
+        let (all, bytes) = (self.addresses(), pages as u64 * PAGE_SIZE);
+        let mut runs = reach.start.max(all.start).div_ceil(bytes)..reach.end.min(all.end) / bytes;
+        runs.find_map(|run| self.allocate_at(Pa(run * bytes), pages))
+    }
+
     pub(crate) fn free(&self, start: Pa, pages: usize) {
         let mut allocator = self.allocator.lock();
         allocator.dealloc((start.0 / PAGE_SIZE) as usize, pages);
@@ -131,6 +137,13 @@ mod tests {
         // SAFETY: neither the pool nor these tests access the frames.
         unsafe { pool.add(blocks.start * BLOCK_2M..blocks.end * BLOCK_2M) };
         pool
+    }
+
+    #[test]
+    fn a_device_gets_only_frames_that_it_reaches() {
+        let pool = pool(3..10);
+        let allocate = || pool.allocate_within(BLOCK_PAGES, 4 * BLOCK_2M + 1..7 * BLOCK_2M - 1);
+        assert_eq!([allocate(), allocate()], [Some(Pa(5 * BLOCK_2M)), None]);
     }
 
     #[test]

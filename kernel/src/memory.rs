@@ -41,6 +41,11 @@ pub fn allocate(pages: usize) -> Option<Pa> {
     hearth_frames().allocate(pages)
 }
 
+/// Like [`allocate`], for a device that reaches only the addresses in `reach`.
+pub fn allocate_within(pages: usize, reach: Range<u64>) -> Option<Pa> {
+    hearth_frames().allocate_within(pages, reach)
+}
+
 /// Frees what [`allocate`] returned. Nothing may use the frames afterwards.
 pub(crate) fn free(start: Pa, pages: usize) {
     hearth_frames().free(start, pages);

@@ -21,7 +21,7 @@ use crate::interrupts::{self, Interrupts};
 use crate::percore::{self, InstructionCount};
 use crate::{
     board, console, disk, fault, health, led, memory, net, power, random, restart, screen, smp,
-    spectre, test_guest, wall_clock,
+    spectre, test_guest, usb, wall_clock,
 };
 
 /// QEMU's GICv2 does not resample its input lines when a guest deactivates a physical interrupt through a list
@@ -115,7 +115,7 @@ impl PhysicalCore {
             {
                 network.interrupt();
             }
-            if devices.disk == Some(intid)
+            if (devices.disk == Some(intid) || usb::has_interrupt(intid))
                 && let Some(disk) = disk::disk()
             {
                 disk.interrupt();

@@ -1,6 +1,7 @@
 //! The Raspberry Pi firmware's services: the cores' clock, temperature and throttling, and trial boots.
 
 use alloc::vec::Vec;
+use core::task::Poll;
 
 use cluster_proto::service::health::BoardHealth;
 use el2_hyp::lock::Mutex;
@@ -42,6 +43,14 @@ pub fn initialise(tree: &Tree) {
 pub fn request_trial_boot() -> bool {
     let mut firmware = FIRMWARE.lock();
     firmware.as_mut().is_none_or(Firmware::try_once)
+}
+
+/// See [`Firmware::poll_load_vl805`].
+pub fn load_vl805_firmware(address: u32) -> Poll<bool> {
+    let mut firmware = FIRMWARE.lock();
+    firmware
+        .as_mut()
+        .map_or(Poll::Ready(false), |it| it.poll_load_vl805(address))
 }
 
 /// The board's recent temperature and throttling, if its firmware reports them.

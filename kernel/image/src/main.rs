@@ -3,7 +3,7 @@
 //! It decides nothing about guests or clusters. In reading order:
 //! - [`boot`]: from the loader's jump to [`kernel_main`]. [`memory`]: EL2's own translation and heap.
 //! - [`smp`], [`errata`], [`spectre`], [`interrupts`], [`percore`]: bringing up the cores and the GIC.
-//! - [`devices`]: opening the drivers. [`console`], [`net`], [`disk`]: the library's parts on top of them.
+//! - [`devices`], [`usb`]: opening the drivers. [`console`], [`net`], [`disk`]: the library's parts on top of them.
 //! - [`power`], [`health`], [`led`], [`random`], [`wall_clock`]: the small devices.
 //! - [`board`]: the remaining statics. [`system`], [`hardware`]: the library's traits.
 //! - [`screen`]: the monitor. [`fault`]: the crash report. [`restart`]: what outlives a reset.
@@ -38,6 +38,7 @@ mod smp;
 mod spectre;
 mod system;
 mod test_guest;
+mod usb;
 mod wall_clock;
 
 use alloc::boxed::Box;
@@ -105,6 +106,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     health::initialise(&tree);
     led::initialise(&tree);
     random::initialise(&tree);
+    usb::initialise(&tree);
     let interface = interface(&tree);
     let host = initialise_core(0, interface);
     let package = match &tree.initrd {

@@ -230,6 +230,14 @@ fn map_range(map: &mut IdMap<El2>, range: Range<u64>, attributes: Attributes) {
     map.map_range(&region, attributes).expect("EL2's own map");
 }
 
+/// Maps registers that [`initialise`] has left out. Returns false if a page of them is mapped as something else.
+pub fn map_device(region: Region) -> bool {
+    let pages = pages(region.base()..region.end());
+    let pages = MemoryRegion::new(pages.start as usize, pages.end as usize);
+    MAP.get()
+        .is_some_and(|map| map.lock().map_range(&pages, DEVICE).is_ok())
+}
+
 /// Maps memory past the caches, so that whoever reads the RAM itself sees every store. Only plain loads and stores
 /// work there: a Raspberry Pi has no atomic read-modify-write for such memory. Returns `None` if a page is mapped
 /// already.

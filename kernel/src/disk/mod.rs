@@ -47,7 +47,9 @@ use el2_hyp::volume::table::{JOURNAL_START, Table};
 use el2_hyp::volume::{Extent, Label, Sector};
 use platform::disk::any::AnyDisk;
 use platform::disk::sd::{STALL_TIMEOUT_US, SdError};
+use platform::disk::usb::RETRY_WINDOW_US;
 use platform::disk::{Disk, Failure, Tag};
+use platform::usb::{self, COMMAND_TIMEOUT_US};
 
 use crate::alert;
 use crate::damage::DamageReports;
@@ -72,6 +74,8 @@ use written::WriteTracker;
 /// A disk that has not completed a request after this time is hung. The SD driver may send one command several times.
 pub(crate) const HANG_TIMEOUT_US: u64 = STALLS_IN_A_ROW * DISK_TIMEOUT.0;
 const _: () = assert!(DISK_STALL.0 < STALL_TIMEOUT_US && 2 * STALL_TIMEOUT_US < HANG_TIMEOUT_US);
+const _: () = assert!(DISK_TIMEOUT.0 < COMMAND_TIMEOUT_US);
+const _: () = assert!(RETRY_WINDOW_US + COMMAND_TIMEOUT_US < HANG_TIMEOUT_US);
 
 /// How the disk completed a request.
 pub type IoResult = Result<(), Failure>;
@@ -85,6 +89,10 @@ pub trait DiskDriver: Disk + 'static {
     /// Returns true for an SD card, which is expected to be slower than other disks.
     fn is_sd_card(&self) -> bool {
         false
+    }
+    /// Takes the last error that a request to a USB disk has met.
+    fn take_usb_error(&mut self) -> Option<usb::Error> {
+        None
     }
 }
 
@@ -104,6 +112,11 @@ impl DiskDriver for AnyDisk {
 
     fn is_sd_card(&self) -> bool {
         matches!(self, Self::Card(_))
+    }
+
+    #[inline]
+    fn take_usb_error(&mut self) -> Option<usb::Error> {
+        AnyDisk::take_usb_error(self)
     }
 }
 

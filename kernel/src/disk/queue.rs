@@ -378,6 +378,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         }
         let has_more = polled.is_ok() && driver.listen().unwrap_or(false);
         let sd_error = driver.take_sd_error();
+        let usb_error = driver.take_usb_error();
         self.timeout_at
             .store(driver.timeout_at(), Ordering::Relaxed);
         drop(driver);
@@ -386,6 +387,9 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.start_deferred_flushes();
         if let Some(error) = sd_error {
             alert!(DiskErrors, "the SD card: {error}");
+        }
+        if let Some(error) = usb_error {
+            alert!(DiskErrors, "the USB disk: {error}");
         }
         if has_more {
             self.is_woken.store(true, Ordering::Release);
