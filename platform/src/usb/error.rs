@@ -53,7 +53,7 @@ pub enum Error {
     Scsi(Sense),
     /// The disk has transferred less than it was asked to.
     Incomplete,
-    /// The disk was reset, or needed a reset, while completed writes were not flushed.
+    /// The disk may have emptied its cache while completed writes were not flushed.
     CacheLost,
     /// No attached disk has the ID.
     NotFound,
@@ -98,7 +98,7 @@ impl fmt::Display for Error {
             Self::NoMedium => "the device has no medium",
             Self::Scsi(sense) => return write!(f, "the disk reports {sense}"),
             Self::Incomplete => "the disk has transferred only a part of the data",
-            Self::CacheLost => "the disk was reset with unflushed writes. Check its cable and power",
+            Self::CacheLost => "the disk was reset or failed with unflushed writes. Check its cable and power",
             Self::NotFound => "the disk is not attached",
             Self::Ambiguous => "several disks have the same ID. Unplug all but one",
             Self::InUse => "the disk is in use",

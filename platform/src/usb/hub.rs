@@ -248,15 +248,16 @@ impl<H: Host> Hub<H> {
     }
 
     /// Resets the device at `port`, which is this hub's port `number`. It then answers at address 0.
-    pub async fn reset(&self, number: u8, port: Port) -> Result<Route, Error> {
+    pub async fn reset(&self, number: u8, port: Port, is_retry: bool) -> Result<Route, Error> {
         let host = self.controller.host();
         sleep(host, DEBOUNCE_US).await;
         let status = self.take_status(number).await?;
-        let (bit, feature) =
-            match status.is_link_stuck() || status.is_superspeed && !status.is_enabled() {
-                true => (port::WARM_RESET, feature::WARM_RESET),
-                false => (port::RESET, feature::RESET),
-            };
+        let (bit, feature) = match status.is_link_stuck()
+            || status.is_superspeed && (is_retry || !status.is_enabled())
+        {
+            true => (port::WARM_RESET, feature::WARM_RESET),
+            false => (port::RESET, feature::RESET),
+        };
         self.change(number, bit, SET_PORT_FEATURE, feature).await?;
         for _ in 0..RESET_POLLS {
             sleep(host, RESET_POLL_US).await;

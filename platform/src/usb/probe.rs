@@ -45,12 +45,19 @@ pub async fn probe(transport: &mut Transport<impl Host>, info: &mut DiskInfo) ->
     // Some bridges report a large disk's capacity modulo 2 TiB, so a small one proves nothing.
     let is_large = capacity.sectors > u32::MAX.into();
     if is_large || !inquiry.is_old_stick {
-        let bytes = query_optional(
+        let buffer = &mut buffer[..Capacity::LONG_BYTES];
+        let bytes = match query(
             transport,
             &Command::READ_CAPACITY_16,
-            &mut buffer[..Capacity::LONG_BYTES],
+            buffer,
+            Length::Variable,
         )
-        .await?;
+        .await
+        {
+            Err(Error::Scsi(sense)) if sense.condition() == Condition::Unsupported => &[],
+            outcome if is_large => outcome?,
+            outcome => optional(transport, outcome)?,
+        };
         match Capacity::parse_long(bytes) {
             Some(long) if is_large || long.sectors as u32 == capacity.sectors as u32 => {
                 capacity = long
@@ -63,13 +70,14 @@ pub async fn probe(transport: &mut Transport<impl Host>, info: &mut DiskInfo) ->
     if u64::from(capacity.sector_bytes) != SECTOR_BYTES {
         return Err(Error::SectorSize(capacity.sector_bytes));
     }
-    let mode = query_optional(
+    let mode = query(
         transport,
         &Command::MODE_SENSE,
         &mut buffer[..scsi::MODE_BYTES],
+        Length::Variable,
     )
-    .await?;
-    info.is_read_only = scsi::is_write_protected(mode);
+    .await;
+    info.is_read_only = scsi::is_write_protected(optional(transport, mode)?);
     // This shows whether the residues of reads are right. A bad sector does not make the disk unusable.
     let read = Command::transfer(Operation::Read, 0, 1, capacity.sectors);
     match query(transport, &read, &mut buffer, Length::Fixed).await {
@@ -86,12 +94,11 @@ enum Length {
 }
 
 /// The answer is empty if the disk cannot give it, and still works.
-async fn query_optional<'a>(
-    transport: &mut Transport<impl Host>,
-    command: &Command,
-    buffer: &'a mut [u8],
+fn optional<'a>(
+    transport: &Transport<impl Host>,
+    answer: Result<&'a [u8], Error>,
 ) -> Result<&'a [u8], Error> {
-    match query(transport, command, buffer, Length::Variable).await {
+    match answer {
         Err(error) if error == Error::NotReady || transport.device.check().is_err() => Err(error),
         outcome => Ok(outcome.unwrap_or_default()),
     }
@@ -120,7 +127,7 @@ async fn query<'a>(
         } else if transport.reset().await.is_err() {
             transport.device.abandon().await;
             break;
-        } else if core::mem::replace(&mut was_reset, true) || error == Error::Timeout {
+        } else if core::mem::replace(&mut was_reset, true) {
             break;
         }
     }

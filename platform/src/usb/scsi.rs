@@ -161,6 +161,7 @@ pub(crate) enum Condition {
     Unsupported,
     /// Another attempt would fail too.
     Refused,
+    MediumError,
     Other,
 }
 
@@ -195,6 +196,7 @@ impl Sense {
             (6, ..) | (_, 0x29, _) => Condition::Attention,
             (5, 0x20 | 0x24, _) => Condition::Unsupported,
             (5 | 7, ..) => Condition::Refused,
+            (3, ..) => Condition::MediumError,
             _ => Condition::Other,
         }
     }

@@ -17,12 +17,15 @@ use crate::tree::PciHost;
 
 /// How often one scan resets a device that fails its enumeration.
 const ATTEMPTS: usize = 2;
+/// How long a disk that is looked for may stay unusable before it is reset.
+const START_TIMEOUT_US: u64 = 20_000_000;
 
 /// A device with a slot.
 struct Node<H> {
     device: Device<H>,
     role: Role<H>,
     info: DiskInfo,
+    attached_at: u64,
     /// An open disk holds a clone.
     lease: Arc<()>,
     /// The buffer of its last user, which the controller may still access if the device has failed.
@@ -179,7 +182,9 @@ impl<B: Board> Topology<B> {
         number: u8,
         info: &mut DiskInfo,
     ) -> Result<(), Error> {
-        let route = hub.reset(number, info.port).await?;
+        let route = hub
+            .reset(number, info.port, info.unusable.is_some())
+            .await?;
         (info.speed, info.unusable) = (route.speed, None);
         let device = Device::new(hub.controller.clone(), route).await?;
         let role = enumerate(&device, route, &mut info.id).await;
@@ -190,6 +195,7 @@ impl<B: Board> Topology<B> {
             device,
             role: role?,
             info: info.clone(),
+            attached_at: self.board.now(),
             lease: Arc::new(()),
             bounce: None,
         });
@@ -220,31 +226,39 @@ impl<B: Board> Topology<B> {
         port: Option<Port>,
         knows_of_twin: bool,
     ) -> Result<Claim<B::Host>, Error> {
-        let mut matches = self.list();
-        matches.retain(|it| it.id == *id);
-        let has_twin = knows_of_twin || matches.len() > 1;
-        let missing = if matches.len() > 1 {
-            Error::Ambiguous
-        } else {
-            Error::NotFound
-        };
-        let info = matches
-            .into_iter()
-            .find(|it| !has_twin || Some(it.port) == port)
-            .ok_or(missing)?;
-        if let Some(error) = info.unusable.or(info.is_in_use.then_some(Error::InUse)) {
-            return Err(error);
-        }
-        let index = self
+        let is_match = |it: &Node<_>| it.info.id == *id && it.device.check().is_ok();
+        let matches = self.nodes.iter().filter(|it| is_match(it)).count();
+        let has_twin = knows_of_twin || matches > 1;
+        let is_wanted = |it: &DiskInfo| it.id == *id && (!has_twin || Some(it.port) == port);
+        let usable = self
             .nodes
             .iter()
-            .position(|it| it.info.port == info.port)
-            .ok_or(missing)?;
-        let Role::Disk(transport) = &self.nodes[index].role else {
-            return Err(missing);
+            .enumerate()
+            .find_map(|(index, it)| match &it.role {
+                Role::Disk(transport)
+                    if is_match(it) && is_wanted(&it.info) && it.info.unusable.is_none() =>
+                {
+                    Some((index, transport.clone()))
+                }
+                _ => None,
+            });
+        let Some((index, transport)) = usable else {
+            self.reset_stuck_disks(id);
+            let error = self
+                .list()
+                .into_iter()
+                .filter(is_wanted)
+                .find_map(|it| it.unusable);
+            return Err(error.unwrap_or(if matches > 1 {
+                Error::Ambiguous
+            } else {
+                Error::NotFound
+            }));
         };
-        let transport = transport.clone();
-        transport.device.check()?;
+        if self.nodes[index].is_in_use() {
+            return Err(Error::InUse);
+        }
+        let info = self.nodes[index].info.clone();
         let bounce = self.free_bounce_buffer(transport.device.host())?;
         self.nodes[index].bounce = Some(bounce.clone());
         Ok(Claim {
@@ -254,6 +268,20 @@ impl<B: Board> Topology<B> {
             lease: self.nodes[index].lease.clone(),
             has_twin,
         })
+    }
+
+    /// A bridge that has started before its disk may lack its serial number, or stay unready, until it is reset.
+    fn reset_stuck_disks(&self, id: &DiskId) {
+        for node in self
+            .nodes
+            .iter()
+            .filter(|it| matches!(it.role, Role::Disk(_)) && !it.is_in_use())
+        {
+            let is_alike = (node.info.id.vendor, node.info.id.product) == (id.vendor, id.product);
+            if is_alike && self.board.now() > node.attached_at + START_TIMEOUT_US {
+                node.device.mark_failed();
+            }
+        }
     }
 
     fn free_bounce_buffer(&mut self, host: &impl Host) -> Result<Arc<BounceBuffer>, Error> {

@@ -54,7 +54,7 @@ struct Connection<H: Host> {
 impl<H: Host> Drop for Connection<H> {
     fn drop(&mut self) {
         if self.is_listening {
-            self.device.controller.enable_interrupt(false);
+            self.device.controller.clear_interrupt(false);
         }
         if !self.is_idle || self.worker.is_err() {
             self.device.mark_failed();
@@ -72,6 +72,9 @@ enum Link<B: Board> {
 }
 
 /// A disk that is selected by its identity, whether it is attached or not.
+///
+/// Dropping it does not end a transfer, so the memory of requests in flight must then never be reused. Polling ends
+/// every request, if only by a timeout.
 pub struct UsbDisk<B: Board = Hooks> {
     usb: Usb<B>,
     id: DiskId,
@@ -354,7 +357,7 @@ impl<B: Board> Disk for UsbDisk<B> {
         self.check()?;
         if let Some(connection) = self.connection.as_mut().filter(|it| !it.is_listening) {
             connection.is_listening = true;
-            connection.device.controller.enable_interrupt(true);
+            connection.device.controller.clear_interrupt(true);
             self.work(false);
         }
         Ok(self.poll_at == AT_ONCE)
@@ -372,7 +375,7 @@ impl<B: Board> Disk for UsbDisk<B> {
 
     fn acknowledge_interrupt(&self) -> Interrupts {
         if let Some(connection) = self.connection.as_ref().filter(|it| it.is_listening) {
-            connection.device.controller.acknowledge_interrupt();
+            connection.device.controller.clear_interrupt(true);
         }
         Interrupts {
             queues: true,

@@ -54,6 +54,8 @@ pub struct Worker<H> {
     max_unmap_sectors: u32,
     /// A write has succeeded since the last flush that did.
     has_unflushed_writes: bool,
+    /// A flush has succeeded, so the disk knows the command.
+    has_flushed: bool,
 }
 
 impl<H: Host + Clone + Sync> Worker<H> {
@@ -73,6 +75,7 @@ impl<H: Host + Clone + Sync> Worker<H> {
             max_command_sectors: max_bytes / SECTOR_BYTES,
             max_unmap_sectors: 0,
             has_unflushed_writes: false,
+            has_flushed: false,
         }
     }
 
@@ -164,10 +167,16 @@ impl<H: Host + Clone + Sync> Worker<H> {
     /// Every disk is asked, since some bridges hide its cache, and FUA is broken on others.
     async fn flush(&mut self) -> Result<(), Abort> {
         match self.execute(&Command::SYNCHRONIZE_CACHE, Data::None).await {
+            Ok(()) => (self.has_unflushed_writes, self.has_flushed) = (false, true),
             // Such a disk claims to have no cache. In case it has one, its writes go on counting as unflushed.
-            Err(Abort::Request(Failure::Unsupported)) => Ok(()),
-            outcome => outcome.inspect(|()| self.has_unflushed_writes = false),
+            Err(Abort::Request(Failure::Unsupported)) if !self.has_flushed => {}
+            // The disk may have dropped what it could not write, and then the next flush would succeed.
+            Err(Abort::Request(_)) if self.has_unflushed_writes => {
+                return Err(Abort::Disk(Error::CacheLost));
+            }
+            Err(abort) => return Err(abort),
         }
+        Ok(())
     }
 
     async fn discard(&mut self, request: &Request) -> Result<(), Abort> {
@@ -230,13 +239,13 @@ impl<H: Host + Clone + Sync> Worker<H> {
         mut reply: Result<Reply, Error>,
     ) -> Result<(), Abort> {
         let deadline = self.transport.started_at + RETRY_WINDOW_US;
-        // A flush that succeeds after a failed one proves nothing: the disk may have dropped what it could not write.
+        // A flush that succeeds after a failed one proves nothing.
         let is_flush = matches!(data, Data::None);
         let mut failures = 0;
         while let Err(error) = self.diagnose(reply, data.shape().1).await {
             let condition = match error {
                 Error::Scsi(sense) => Some(sense.condition()),
-                Error::Incomplete => Some(Condition::Other),
+                Error::Incomplete => Some(Condition::MediumError),
                 _ => None,
             };
             let is_optional = !matches!(data, Data::Sectors { .. });
@@ -247,7 +256,11 @@ impl<H: Host + Clone + Sync> Worker<H> {
                 Some(Condition::Unsupported) => return Err(Abort::Request(Failure::Unsupported)),
                 Some(Condition::Refused) => return Err(Abort::Request(Failure::Medium)),
                 Some(Condition::NoMedium | Condition::Changed) => return Err(Abort::Disk(error)),
-                Some(Condition::Other | Condition::Recovered) => {
+                // This is also how a bridge reports a disk that has lost its power for a moment.
+                Some(Condition::Other) if self.has_unflushed_writes => {
+                    return Err(Abort::Disk(Error::CacheLost));
+                }
+                Some(Condition::MediumError | Condition::Other | Condition::Recovered) => {
                     failures += if is_flush { ATTEMPTS } else { 1 };
                     Abort::Request(Failure::Medium)
                 }

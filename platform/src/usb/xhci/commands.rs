@@ -16,6 +16,7 @@ const HISTORY: usize = 64;
 
 #[derive(Clone, Copy, Default)]
 struct Entry {
+    command: Trb,
     /// The address of its TRB, with the cycle bit.
     pointer: u64,
     event: Trb,
@@ -29,7 +30,7 @@ pub struct Commands {
     /// Of the oldest command that has not completed.
     deadline: u64,
     was_aborted: bool,
-    /// The doorbell has to wait until an abort has stopped the ring.
+    /// New commands have to wait until an abort has stopped the ring.
     is_stopping: bool,
 }
 
@@ -58,14 +59,20 @@ impl Commands {
             HISTORY => return Err(Error::Timeout),
             _ => {}
         }
-        self.entries[number % HISTORY].pointer = self.ring.enqueue_pointer();
+        self.entries[number % HISTORY].command = command;
         self.issued += 1;
-        self.ring.push(command);
-        self.ring.publish(host);
         if !self.is_stopping {
-            registers.ring_doorbell(0, 0);
+            self.send(registers, number);
         }
         Ok(number)
+    }
+
+    fn send(&mut self, registers: &Registers<impl Host>, number: usize) {
+        let entry = &mut self.entries[number % HISTORY];
+        entry.pointer = self.ring.enqueue_pointer();
+        self.ring.push(entry.command);
+        self.ring.publish(&registers.function.host);
+        registers.ring_doorbell(0, 0);
     }
 
     /// A command's event, once it has succeeded.
@@ -83,9 +90,10 @@ impl Commands {
         let oldest = &mut self.entries[self.completed % HISTORY];
         if event.code() == code::COMMAND_RING_STOPPED {
             self.is_stopping = false;
-            if is_busy {
-                registers.ring_doorbell(0, 0);
-            }
+            // The abort may have moved the controller's position, so the ring starts afresh.
+            self.ring = Ring::new(&registers.function.host, self.ring.page);
+            registers.set_command_ring(self.ring.enqueue_pointer());
+            (self.completed..self.issued).for_each(|number| self.send(registers, number));
         } else if is_busy && event.parameter == oldest.pointer & !1 {
             oldest.event = event;
             self.completed += 1;
@@ -102,11 +110,7 @@ impl Commands {
         if self.was_aborted {
             return false;
         }
-        let next = match self.completed + 1 {
-            next if next < self.issued => self.entries[next % HISTORY].pointer,
-            _ => self.ring.enqueue_pointer(),
-        };
-        registers.abort_command(next);
+        registers.abort_command(self.ring.page.bus);
         (self.was_aborted, self.is_stopping, self.deadline) = (true, true, now + TIMEOUT_US);
         true
     }

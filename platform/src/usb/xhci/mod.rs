@@ -145,17 +145,12 @@ impl<H: Host> Controller<H> {
         None
     }
 
-    /// After enabling it, [drive](Self::drive) the task that it wakes.
-    pub fn enable_interrupt(&self, is_enabled: bool) {
-        let _ = self.with_registers(|it| it.enable_interrupt(is_enabled));
-    }
-
-    /// Lowers the line of the enabled interrupt until it is rearmed.
+    /// Enables or disables the interrupt, and lowers its line until the task that it wakes is [driven](Self::drive).
     #[inline]
-    pub fn acknowledge_interrupt(&self) {
+    pub fn clear_interrupt(&self, is_enabled: bool) {
         let _ = self.with(|state| {
             state.is_acknowledged = true;
-            self.registers.clear_interrupt();
+            self.registers.clear_interrupt(is_enabled);
             Ok(())
         });
     }

@@ -168,7 +168,7 @@ impl<H: Host> Registers<H> {
         let function = &self.function;
         function.write(self.operational + ENABLED_SLOTS, self.slots.into());
         function.write_wide(self.operational + CONTEXT_TABLE, tables.contexts);
-        function.write_wide(self.operational + COMMAND_RING, tables.commands);
+        self.set_command_ring(tables.commands);
         function.write(self.interrupter + interrupter::MODERATION, 0);
         function.write(self.interrupter + interrupter::SEGMENTS, 1);
         function.write_wide(self.interrupter + interrupter::DEQUEUE, tables.events);
@@ -192,10 +192,15 @@ impl<H: Host> Registers<H> {
             == 0
     }
 
-    /// `pointer` takes effect only if the ring has stopped meanwhile.
+    /// Stops the command ring. If it stops between the register's halves, it takes `pointer` for its position.
     pub fn abort_command(&self, pointer: u64) {
+        self.set_command_ring(pointer | ABORT);
+    }
+
+    /// The ring has to be stopped, and the address a multiple of 64.
+    pub fn set_command_ring(&self, pointer: u64) {
         self.function
-            .write_wide(self.operational + COMMAND_RING, pointer | ABORT);
+            .write_wide(self.operational + COMMAND_RING, pointer);
     }
 
     /// Slot 0 and endpoint 0 stand for the command ring.
@@ -205,20 +210,15 @@ impl<H: Host> Registers<H> {
             .write(self.doorbells + 4 * usize::from(slot), endpoint.into());
     }
 
-    pub fn enable_interrupt(&self, is_enabled: bool) {
-        let value = if is_enabled { interrupter::ENABLED } else { 0 };
-        self.function
-            .write(self.interrupter + interrupter::MANAGEMENT, value);
-    }
-
-    /// Lowers the line of the enabled interrupt. It stays low until [`set_dequeue`](Self::set_dequeue) rearms it.
+    /// Lowers the interrupt's line until [`set_dequeue`](Self::set_dequeue) rearms it, and enables or disables it.
     #[inline]
-    pub fn clear_interrupt(&self) {
+    pub fn clear_interrupt(&self, is_enabled: bool) {
+        let enabled = if is_enabled { interrupter::ENABLED } else { 0 };
         let management = self.interrupter + interrupter::MANAGEMENT;
         self.function
             .write(self.operational + STATUS, HAS_INTERRUPTED);
         self.function
-            .write(management, interrupter::PENDING | interrupter::ENABLED);
+            .write(management, interrupter::PENDING | enabled);
         // The write is posted, and the line has to be low before the interrupt ends.
         self.function.read(management);
     }

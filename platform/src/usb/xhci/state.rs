@@ -206,7 +206,7 @@ impl State {
         }
         if rearms && (self.is_acknowledged || self.released < count) {
             if !core::mem::take(&mut self.is_acknowledged) {
-                registers.clear_interrupt();
+                registers.clear_interrupt(true);
             }
             self.released = count;
         } else if self.released + 1 < count {

@@ -38,13 +38,20 @@ pub async fn prepare<B: Board>(
         if !wait_until(&function.host, LOAD_TIMEOUT_US, has_answered).await {
             return Err(Error::NoFirmware);
         }
+        // The firmware is handed over in memory. The controller has just been reset, so it has no old transfers.
+        function.enable_dma();
         sleep(&function.host, START_US).await;
     }
-    match function.read_configuration(FIRMWARE_VERSION) {
-        0 => Err(Error::NoFirmware),
-        version => Ok(Quirks {
-            corrupts_bursts_behind_hubs: true,
-            mishandles_splits: version < FIRST_WITH_SOUND_SPLITS,
-        }),
+    let version = || function.read_configuration(FIRMWARE_VERSION);
+    if !wait_until(&function.host, LOAD_TIMEOUT_US, || {
+        !matches!(version(), 0 | u32::MAX)
+    })
+    .await
+    {
+        return Err(Error::NoFirmware);
     }
+    Ok(Quirks {
+        corrupts_bursts_behind_hubs: true,
+        mishandles_splits: version() < FIRST_WITH_SOUND_SPLITS,
+    })
 }
