@@ -135,6 +135,8 @@ pub struct Journal {
     pub requests: usize,
     /// The end of the last sync. Only inline ones take it past `durable`.
     pub encoded: Mark,
+    /// The checksum of the sector before that point, or 0 if it is unknown.
+    pub last_checksum: u32,
     pub durable: Mark,
     pub sealed: Mark,
     /// The log is to become durable up to this LSN.
@@ -156,6 +158,7 @@ impl Journal {
             previous: 0,
             requests: 0,
             encoded: start,
+            last_checksum: 0,
             durable: start,
             sealed: start,
             wanted_durable: 0,
@@ -193,6 +196,7 @@ impl Journal {
         match self.phase {
             Phase::Inline if log.visible.lsn >= self.target.lsn => {
                 (self.encoded, self.phase) = (self.target, Phase::Idle);
+                self.last_checksum = self.previous;
             }
             Phase::Idle if self.requests == 0 && self.is_due(log) => self.start_sync(log),
             Phase::Filling => self.fill_run(log),
@@ -300,6 +304,7 @@ impl Journal {
         while self.next_lsn < self.target.lsn && !self.target.sector.is_multiple_of(RUN_SECTORS) {
             self.fill_sector(log, flags);
         }
+        self.last_checksum = self.previous;
         self.phase = Phase::Writing { copy: 0, last: 1 };
     }
 

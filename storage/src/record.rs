@@ -58,7 +58,8 @@ pub struct Record {
     pub block: u32,
     /// The block on the disk; for a discard, the number of blocks.
     pub address: u32,
-    /// For a discard, an estimate of the leaves that applying it reads.
+    /// For a discard, an estimate of the leaves that applying it reads. With [`Self::INLINE`], the checksum of the
+    /// journal's previous sector.
     pub checksum: u32,
     pub position: u64,
 }

@@ -195,10 +195,11 @@ impl Space {
         self.free_chunks += count;
     }
 
-    /// The debt, in half chunks, that the free chunks and slabs can cover, if `data` of it needs no slab.
+    /// The debt, in half chunks, that the free chunks and slabs can cover, if `data` of it needs no slab, and `paid`
+    /// chunks have been allocated for it already.
     #[inline(always)]
-    pub fn credit(&self, data: u64) -> u64 {
-        let chunks = u64::from(self.free_chunks.saturating_sub(self.data.floor()));
+    pub fn credit(&self, data: u64, paid: u32) -> u64 {
+        let chunks = u64::from((self.free_chunks + paid).saturating_sub(self.data.floor()));
         let slabs = u64::from(self.free_slabs.saturating_sub(1));
         (2 * chunks)
             .min(4 * slabs + data)

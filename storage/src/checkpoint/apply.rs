@@ -74,6 +74,8 @@ pub struct Applier {
     entry: Entry,
     editor: Editor,
     pub mover: Mover,
+    /// The chunks that were allocated for data which is still in the log.
+    pub allocated: u32,
 }
 
 impl Applier {
@@ -86,6 +88,7 @@ impl Applier {
             chunk: ChunkWrites::default(),
             entry: Entry::default(),
             editor: Editor::new(),
+            allocated: 0,
             mover: Mover::new(log_blocks),
         }
     }
@@ -296,6 +299,7 @@ impl Applier {
         {
             (entry.chunk, entry.born) = (cx.store.space.allocate()?, self.editor.born);
             cx.store.space.own(entry.chunk);
+            self.allocated += 1;
             bits(entry.present & !to_move).for_each(|at| self.mover.sources[at] = home + at as u32);
             to_move = entry.present;
         }

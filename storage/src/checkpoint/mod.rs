@@ -131,6 +131,12 @@ impl Checkpoint {
         capacity - free / 8 - free * 3 / 4 * self.applier.remaining_work() / work
     }
 
+    /// The part of the log's debt that has been paid, in chunks.
+    #[inline]
+    pub fn allocated_chunks(&self) -> u32 {
+        self.applier.allocated
+    }
+
     pub fn mover(&mut self) -> &mut Mover {
         &mut self.applier.mover
     }
@@ -262,6 +268,7 @@ impl Checkpoint {
                 store.barrier()?;
                 self.catalog.dirty.fill(false);
                 log.trim(self.superblock.start);
+                self.applier.allocated = 0;
                 store.pins.start_drain();
                 self.phase = Phase::Release(0);
                 return Ok(Outcome::Committed);

@@ -118,7 +118,7 @@ impl SumWriter {
             let paths = self.sharers as u64;
             if self.phase == Phase::Survey
                 && self.sharers <= MAX_SHARERS
-                && debt + paths <= cx.store.space.credit(0)
+                && debt + paths <= cx.store.space.credit(0, 0)
             {
                 (self.phase, self.slot, cx.store.space.set_aside) = (Phase::Replace, 0, paths);
             } else {

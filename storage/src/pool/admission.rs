@@ -86,7 +86,33 @@ impl Pool {
     /// The chunks that are promised, or charged to writes in the log.
     #[inline]
     fn charged_chunks(&self) -> u64 {
-        self.promised_chunks() + GROWTH_CHUNKS * (self.log.end.growth - self.log.start.growth)
+        self.promised_chunks() + self.growth()
+    }
+
+    /// The chunks that are charged to writes in the log.
+    #[inline]
+    pub(super) fn growth(&self) -> u64 {
+        GROWTH_CHUNKS * (self.log.end.growth - self.log.start.growth)
+    }
+
+    /// For a write that needs space: starts a checkpoint before the log's charges take all, and keeps to its pace.
+    #[cold]
+    pub(super) fn pace_growth(&mut self) -> Result<()> {
+        if !self.is_applying() && !self.can_promise(self.growth()) {
+            self.apply(self.visible());
+        }
+        self.checkpoint
+            .applying()
+            .map_or(Ok(()), |Range { start, end }| {
+                let room = self
+                    .capacity_chunks()
+                    .saturating_sub(self.promised_chunks());
+                let taken = GROWTH_CHUNKS * (end.growth - start.growth);
+                ensure(
+                    self.growth() <= self.checkpoint.allowance(room, taken),
+                    Error::Busy,
+                )
+            })
     }
 
     /// True if `chunks` more can be promised.
@@ -156,7 +182,10 @@ impl Pool {
     fn credit(&self) -> u64 {
         let paths =
             self.log.end.operations - self.log.start.operations + self.log.discards() as u64;
-        self.store.space.credit(self.debt().saturating_sub(paths))
+        self.store.space.credit(
+            self.debt().saturating_sub(paths),
+            self.checkpoint.allocated_chunks(),
+        )
     }
 
     /// The most sectors that the journal needs for the present log. Each change may end a sector early and fill

@@ -2,9 +2,14 @@
 //!
 //! The sector lies in the sync's first staged block, where a recovery finds it without a search.
 
+use alloc::vec;
+
 use super::Pool;
-use crate::journal::{INLINE_WINDOW, SECTOR_RECORDS};
-use crate::layout::offset_of;
+use super::replay::Repairs;
+use crate::async_io::AsyncDevice;
+use crate::codec::Reader;
+use crate::journal::{HEADER_BYTES, Header, INLINE_WINDOW, SECTOR_RECORDS};
+use crate::layout::{SECTOR_BYTES, offset_of};
 use crate::record::{Operation, Record};
 
 /// The state of the batch that is being logged.
@@ -29,6 +34,7 @@ impl Pool {
         let (end, journal) = (&self.log.end, &self.journal);
         if end.staged == journal.encoded.staged
             && end.staged - journal.durable.staged < INLINE_WINDOW
+            && self.store.layout.staging_from(end.staged).len() > 1
             && end.lsn - journal.encoded.lsn + (records as u64) < SECTOR_RECORDS
         {
             self.inline = Inline::Wanted;
@@ -45,6 +51,7 @@ impl Pool {
             slot,
             block,
             address,
+            checksum: self.journal.last_checksum,
             ..Record::default()
         });
         self.inline = Inline::Reserved(address);
@@ -61,5 +68,75 @@ impl Pool {
     /// The sector for that block. The caller must store it with one of the batch's writes, or else fail that write.
     pub(crate) fn inline_sector(&mut self) -> Option<&[u8]> {
         self.journal.start_inline(&self.log)
+    }
+}
+
+/// Recovery.
+impl Pool {
+    /// Finds the checksum of the sector before the log's start, which the first inline sync names.
+    pub(super) async fn load_last_checksum(&mut self, device: &mut dyn AsyncDevice) {
+        let (sequence, mut sector) = (
+            self.log.start.sector.saturating_sub(1),
+            vec![0; SECTOR_BYTES],
+        );
+        for offset in self.store.layout.journal_sector(sequence) {
+            device.read_salvaging(offset, &mut sector).await;
+            if let Some(header) = self.header(&sector, sequence) {
+                return self.journal.last_checksum = header.checksum;
+            }
+        }
+    }
+
+    /// `None` unless `sector` is intact, and is the part of a sync that has this sequence number.
+    pub(super) fn header(&self, sector: &[u8], sequence: u64) -> Option<Header> {
+        Header::decode(
+            sector,
+            self.checkpoint.pool_id(),
+            sequence,
+            self.store.checksum,
+        )
+        .filter(|it| !it.is_receipt())
+    }
+
+    /// True if `sector` is an inline sync that follows the sector with the checksum `previous`. A release that knows
+    /// none leaves them behind when it continues the journal.
+    pub(super) fn is_inline_sync(&self, sector: &[u8], sequence: u64, previous: u32) -> bool {
+        let records = self.header(sector, sequence).map_or(0, |it| it.records);
+        let mut from = Reader(&sector[HEADER_BYTES..]);
+        (0..records)
+            .map_while(|_| Record::decode(&mut from))
+            .any(|(it, _)| {
+                it.has(Record::INLINE)
+                    && (it.checksum == previous || it.checksum == 0 || previous == 0)
+            })
+    }
+
+    pub(super) fn staged_offset(&self, staged: u64) -> u64 {
+        offset_of(self.store.layout.staging_from(staged).start)
+    }
+
+    /// Erases the inline syncs past the log's end, which a later recovery could take for its continuation.
+    pub(super) async fn drop_later_inline_syncs(
+        &mut self,
+        device: &mut dyn AsyncDevice,
+        repairs: &mut Repairs,
+    ) {
+        let ring_end = self.log.start.staged + u64::from(self.store.layout.geometry.log_blocks);
+        let (mut staged, mut sector) = (self.log.end.staged, vec![0; SECTOR_BYTES]);
+        let mut end = staged + INLINE_WINDOW;
+        while staged < end.min(ring_end) {
+            let offset = self.staged_offset(staged);
+            device.read_salvaging(offset, &mut sector).await;
+            if Header::is_from(
+                &sector,
+                self.checkpoint.pool_id(),
+                self.journal.durable.sector,
+                self.store.checksum,
+            ) {
+                repairs.erase([offset]);
+                (self.dropped_sync, end) = (true, staged + INLINE_WINDOW);
+            }
+            staged += 1;
+        }
     }
 }

@@ -8,9 +8,7 @@ use crate::async_io::AsyncDevice;
 use crate::catalog::Change;
 use crate::codec::Reader;
 use crate::error::{Error, Result, ensure};
-use crate::journal::{
-    HEADER_BYTES, Header, INLINE_WINDOW, MAX_UNSYNCED, RUN_SECTORS, SECTOR_RECORDS,
-};
+use crate::journal::{HEADER_BYTES, Header, MAX_UNSYNCED, RUN_SECTORS, SECTOR_RECORDS};
 use crate::layout::{BLOCK_BYTES, CHUNK_BLOCKS, SECTOR_BYTES, offset_of};
 use crate::log::{MAX_CHANGES, MAX_DISCARDS, Mark};
 use crate::record::{Operation, Record};
@@ -35,7 +33,7 @@ impl Repairs {
         self.restores.push((offset, good.into()));
     }
 
-    pub fn erase(&mut self, offsets: [u64; 2]) {
+    pub fn erase(&mut self, offsets: impl IntoIterator<Item = u64>) {
         self.erasures.extend(offsets);
     }
 
@@ -70,6 +68,8 @@ struct Sync {
     is_sealed: bool,
     /// It is inline, and no damage is needed to explain a missing copy.
     is_unmirrored: bool,
+    /// It is inline, and has not reached the journal, so no flush has covered it.
+    is_unflushed: bool,
     records: Vec<Record>,
     changes: Vec<Change>,
     /// Its restores apply if it counts, and its erasures if it does not.
@@ -130,6 +130,7 @@ impl Pool {
         // The last complete sync, while nothing has been seen of the one after it.
         let mut unproven: Option<Sync> = None;
         let mut current = Sync::at(start);
+        self.load_last_checksum(device).await;
         for sequence in start..start + u64::from(layout.geometry.journal_sectors) {
             if sequence >= current.first + LOOKAHEAD_SECTORS {
                 break;
@@ -145,25 +146,30 @@ impl Pool {
             let stored = runs
                 .each_ref()
                 .map(|run| &run[at as usize * SECTOR_BYTES..][..SECTOR_BYTES]);
-            let has_sector = stored.map(|it| {
-                Header::decode(it, id, sequence, self.store.checksum)
-                    .is_some_and(|it| !it.is_receipt())
-            });
-            let mut sectors = stored;
-            let mut is_only_inline = false;
+            let has_sector = stored.map(|it| self.header(it, sequence).is_some());
+            let is_unreadable = unreadable.map(|it| it & 1 << at != 0);
+            let (mut sectors, mut is_only_inline) = (stored, false);
             if sequence == current.first && has_sector == [false; 2] {
                 let staged = self.log.end.staged + unproven.as_ref().map_or(0, Sync::staged);
-                device
+                let previous = unproven
+                    .as_ref()
+                    .map_or(self.journal.last_checksum, |it| it.previous);
+                let is_readable = device
                     .read_salvaging(self.staged_offset(staged), &mut inline)
-                    .await;
-                let header = Header::decode(&inline, id, sequence, self.store.checksum);
-                if header.is_some_and(|it| it.is_inline()) {
+                    .await
+                    == 0;
+                // With a cache, one power cut can tear both.
+                self.require(
+                    is_readable || !is_unreadable[0] || device.has_write_cache(),
+                    is_salvage,
+                )?;
+                if self.is_inline_sync(&inline, sequence, previous) {
                     (sectors[0], is_only_inline) = (&inline, true);
                 }
             }
             // A journal that cannot be read must not be taken for one that ends here, and be erased.
             self.require(
-                sequence != current.next || unreadable[0] & unreadable[1] & 1 << at == 0,
+                sequence != current.next || is_unreadable != [true; 2],
                 is_salvage,
             )?;
             for copy in [0, 1] {
@@ -175,9 +181,7 @@ impl Pool {
                     is_salvage,
                 )?;
                 let header = Header::decode(sectors[copy], id, sequence, self.store.checksum);
-                if header.as_ref().is_some_and(|it| !it.is_receipt())
-                    || unreadable[copy] & 1 << at != 0
-                {
+                if header.as_ref().is_some_and(|it| !it.is_receipt()) || is_unreadable[copy] {
                     current.repairs.erasures.push(copies[copy]);
                 }
                 let Some(header) = header.filter(|it| it.sync >= current.first) else {
@@ -199,6 +203,7 @@ impl Pool {
                     current.extend(&header, sectors[copy])?;
                     // A sector that was written with its data says nothing about that data.
                     current.is_sealed &= !is_only_inline;
+                    current.is_unflushed = is_only_inline && !is_unreadable[0];
                     current.is_unmirrored = header.is_inline() && !has_sector[1];
                     for other in (0..2).filter(|it| stored[*it] != sectors[copy]) {
                         current.repairs.restore(copies[other], sectors[copy]);
@@ -212,7 +217,7 @@ impl Pool {
         }
         repairs.erasures = current.repairs.erasures;
         match unproven {
-            Some(last) if last.is_sealed || self.has_data(device, &last.records).await => {
+            Some(last) if last.is_sealed || self.has_data(device, &last).await => {
                 self.restore_sync(last, repairs, is_salvage)?
             }
             Some(torn) => {
@@ -221,47 +226,17 @@ impl Pool {
             }
             None => {}
         }
-        self.drop_later_inline_syncs(device, id, repairs).await;
+        self.drop_later_inline_syncs(device, repairs).await;
         // What has been recovered may be read, so it must not be dropped by the next recovery.
         self.seal(self.end());
         Ok(())
     }
 
-    fn staged_offset(&self, staged: u64) -> u64 {
-        offset_of(self.store.layout.staging_from(staged).start)
-    }
-
-    /// Erases the inline syncs past the log's end, which a later recovery could take for its continuation.
-    async fn drop_later_inline_syncs(
-        &mut self,
-        device: &mut dyn AsyncDevice,
-        id: u64,
-        repairs: &mut Repairs,
-    ) {
-        let ring_end = self.log.start.staged + u64::from(self.store.layout.geometry.log_blocks);
-        let (mut staged, mut sector) = (self.log.end.staged, vec![0; SECTOR_BYTES]);
-        let mut end = staged + INLINE_WINDOW;
-        while staged < end.min(ring_end) {
-            let offset = self.staged_offset(staged);
-            device.read_salvaging(offset, &mut sector).await;
-            if Header::is_from(
-                &sector,
-                id,
-                self.journal.durable.sector,
-                self.store.checksum,
-            ) {
-                repairs.erasures.push(offset);
-                (self.dropped_sync, end) = (true, staged + INLINE_WINDOW);
-            }
-            staged += 1;
-        }
-    }
-
-    /// False if a block has other contents than its record names. An unreadable block is no sign of a torn sync: it
-    /// stays an error, since dropping the sync could replace durable data with older data.
-    async fn has_data(&self, device: &mut dyn AsyncDevice, records: &[Record]) -> bool {
+    /// False if a block has other contents than its record names. If the sync may have been flushed, an unreadable
+    /// block stays an error, since dropping the sync could replace durable data with older data.
+    async fn has_data(&self, device: &mut dyn AsyncDevice, sync: &Sync) -> bool {
         let mut block = vec![0; BLOCK_BYTES];
-        for record in records {
+        for record in &sync.records {
             if !record.is_write() || record.has(Record::LOST) {
                 continue;
             }
@@ -270,7 +245,11 @@ impl Pool {
             }
             let offset = offset_of(record.address);
             let is_readable = device.read_salvaging(offset, &mut block).await == 0;
-            if is_readable && (self.store.checksum)(&block) != record.checksum {
+            let is_torn = match is_readable {
+                true => (self.store.checksum)(&block) != record.checksum,
+                false => sync.is_unflushed,
+            };
+            if is_torn {
                 return false;
             }
         }
@@ -294,6 +273,7 @@ impl Pool {
             },
             sync.is_sealed,
         );
+        self.journal.last_checksum = sync.previous;
         repairs.restores.extend(sync.repairs.restores);
         Ok(())
     }

@@ -215,26 +215,22 @@ impl Pool {
         self.log.push(record);
     }
 
-    /// Returns [`Record::GROWS`] if a write to chunk `index` is charged as growth. While there is space every write
-    /// is, so that none has to wait for its tree.
+    /// Returns [`Record::GROWS`] if a write to chunk `index` is charged as growth. Until half of the space is taken
+    /// every write is, so that none has to wait for its tree.
     #[inline]
     fn admit_growth(&mut self, io: &mut dyn Queue, slot: u16, index: u32) -> Result<u8> {
-        let has_room = self.can_promise(GROWTH_CHUNKS);
-        if has_room && self.log.end.lsn >= self.exact_until {
+        if self.can_promise(self.growth() + GROWTH_CHUNKS) && self.log.end.lsn >= self.exact_until {
             return Ok(Record::GROWS);
         }
-        self.admit_exact_growth(io, slot, index, has_room)
+        match self.admit_exact_growth(io, slot, index)? {
+            0 => Ok(0),
+            flag => self.pace_growth().map(|()| flag),
+        }
     }
 
     #[cold]
     #[inline(never)]
-    fn admit_exact_growth(
-        &mut self,
-        io: &mut dyn Queue,
-        slot: u16,
-        index: u32,
-        has_room: bool,
-    ) -> Result<u8> {
+    fn admit_exact_growth(&mut self, io: &mut dyn Queue, slot: u16, index: u32) -> Result<u8> {
         let volume = &self.catalog[slot];
         let is_reserved = volume.properties.kind == Kind::Reserved;
         let is_snapshot =
@@ -245,7 +241,7 @@ impl Pool {
             || self.log.changes().any(is_snapshot)
             || !is_reserved && self.has_discard(slot, index)
         {
-            return if has_room {
+            return if self.can_promise(GROWTH_CHUNKS) {
                 Ok(Record::GROWS)
             } else {
                 Err(self.await_checkpoint())

@@ -105,6 +105,62 @@ fn a_sync_behind_a_damaged_one_does_not_return_later() {
 }
 
 #[test]
+fn a_sync_that_an_earlier_release_has_left_behind_does_not_continue_its_journal() {
+    for is_applied in [false, true] {
+        let [(mut new, user), (mut old, _)] = [card(ROOMY), card(ROOMY)];
+        for value in [7, 8] {
+            new.write(user, 0..1, value);
+            new.wait(user);
+        }
+        old.disk = new.disk;
+        old.queue.allow_inline_syncs(false);
+        old.write(user, 1..2, 9);
+        old.commit(user, 0, 9);
+        if is_applied {
+            old.settle();
+        }
+        assert_eq!(contents(&mut old.reopened())[0], Some(9));
+    }
+}
+
+#[test]
+fn an_unreadable_block_is_an_error_if_it_was_flushed_and_is_dropped_otherwise() {
+    let (mut card, user) = card(ROOMY);
+    card.commit(user, 0, 7);
+    card.write(user, 0..1, 8);
+    card.wait(user);
+    let data = containing(&card.disk, &block_of(8))[0];
+    card.disk.unreadable.insert(data);
+    assert_eq!(contents(&mut card.reopened())[0], Some(7));
+    card.queue.flush(user.client, 0).unwrap();
+    card.wait(user);
+    assert_eq!(contents(&mut card.reopened())[0], None);
+
+    let both_copies = [data - BLOCK, card.executed.last().unwrap().offset];
+    card.disk.unreadable.extend(both_copies);
+    assert_eq!(
+        Host::open(card.disk, 1, checksum).err(),
+        Some(storage::Error::Damaged)
+    );
+}
+
+#[test]
+fn commits_continue_over_the_end_of_the_staging_ring() {
+    let (mut card, user) = card(SMALL);
+    card.write(user, 0..2, 1);
+    card.wait(user);
+    for value in 2..=SMALL.log_blocks {
+        card.commit(user, 0, value);
+        let mut disk = card.disk.clone();
+        lose_erase_block(&mut disk, 0);
+        assert_eq!(
+            contents(&mut Host::open(disk, 1, checksum).unwrap())[0],
+            Some(value)
+        );
+    }
+}
+
+#[test]
 fn a_failed_write_is_recorded_in_both_copies() {
     let (mut card, user) = card(ROOMY);
     card.write(user, 0..1, 1);

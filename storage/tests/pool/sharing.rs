@@ -102,16 +102,28 @@ fn a_checkpoint_reads_many_scattered_blocks_at_once_and_writes_a_busy_chunk_whol
 }
 
 #[test]
-fn no_commit_waits_for_a_whole_checkpoint() {
-    let (mut card, [user, _]) = card();
-    let (mut rng, mut longest) = (fastrand::Rng::with_seed(1), 0);
-    let start = card.queue.pool().applied();
-    while card.queue.pool().applied() == start {
-        let before = card.now_us;
-        card.commit(user, rng.u32(..BLOCKS), 0);
-        longest = longest.max(card.now_us - before);
+fn no_commit_waits_for_a_whole_checkpoint_whether_the_journal_or_space_is_short() {
+    for (bytes, blocks) in [(4 << 30, BLOCKS), (200 << 20, 40_000)] {
+        let mut card = Card::new(
+            Geometry {
+                bytes,
+                ..Geometry::for_disk(4 << 30)
+            },
+            &["a"],
+            blocks,
+        );
+        let (user, mut longest) = (card.user("a"), 0);
+        let start = card.queue.pool().applied();
+        for block in (0..).step_by(17) {
+            let before = card.now_us;
+            card.commit(user, block % blocks, 0);
+            longest = longest.max(card.now_us - before);
+            if card.queue.pool().applied() > start {
+                break;
+            }
+        }
+        assert!(longest < SECOND_US / 10, "{longest} µs on {bytes} bytes");
     }
-    assert!(longest < SECOND_US / 10, "{longest} µs");
 }
 
 #[test]
