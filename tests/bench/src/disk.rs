@@ -5,7 +5,8 @@ use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use system::Cluster;
+use system::{Cluster, paths};
+use tempfile::NamedTempFile;
 
 use crate::orders::LIMIT;
 
@@ -35,8 +36,7 @@ impl DiskFile {
 
     /// A pool whose [`VOLUME`] has data in every block, since holes are cheaper to read and to write.
     pub fn with_filled_volume(cluster: &Cluster, board: &str, mib: u64) -> Self {
-        let mut data = tempfile::NamedTempFile::new_in(cluster.folder()).expect("a file");
-        io::copy(&mut io::repeat(0x5a).take(mib << 20), &mut data).expect("space for the data");
+        let data = filling(mib);
         Self::with_volume(cluster, board, &format!("--from={}", data.path().display()))
     }
 
@@ -56,6 +56,13 @@ impl Drop for DiskFile {
         // The next run replaces one that stays.
         let _ = fs::remove_file(&self.0);
     }
+}
+
+/// The contents of a volume without holes.
+pub fn filling(mib: u64) -> NamedTempFile {
+    let mut data = NamedTempFile::new_in(paths::results()).expect("a file");
+    io::copy(&mut io::repeat(0x5a).take(mib << 20), &mut data).expect("space for the data");
+    data
 }
 
 /// Has the pools apply their logs. A listing needs that.

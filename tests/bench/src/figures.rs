@@ -219,6 +219,7 @@ pub const CARD: &[Figure] = &[
     at_least("burst_ratio", 5.0),
     at_least("pgbench_ratio", 1.25),
     figure("list_seconds", 1.0, 2),
+    figure("usb_block_instructions", 5_000.0, 0),
 ];
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,

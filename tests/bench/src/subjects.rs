@@ -187,6 +187,7 @@ const SINGLE_FIGURES: &[(&str, Measure)] = &[
     ("burst_ratio", card::local::burst),
     ("pgbench_ratio", card::pgbench::ratio),
     ("list_seconds", card::local::list),
+    ("usb_block_instructions", io::usb::blocks),
     ("kvm_block_ratio", kvm::blocks),
     ("pool_write_instructions", volumes::pool::write_instructions),
 ];

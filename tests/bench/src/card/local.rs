@@ -21,16 +21,16 @@ const BURST_WRITES: u32 = 4096;
 /// How often the volumes are listed while one length of the log is written.
 const LISTINGS: u32 = 4;
 const EIGHT_IN_FLIGHT: &str = "--ioengine=libaio --iodepth=8";
-/// The pace of the lab's time in a burst. An emulated core is several times slower than a real one, and at the full
-/// pace it could not keep eight requests in flight.
-const BURST_PACE: &str = "--pace=1/4";
+/// An emulated core is several times slower than a real one. At the lab's full pace it could not keep eight requests in
+/// flight, and the pool could find itself idle before fio has ended.
+const SLOW_PACE: &str = "--pace=1/4";
 
 /// Counts `commit_commands`.
 ///
 /// # Panics
 /// If the board does not do what it should.
 pub fn commit() -> Measured {
-    let usage = Testbed::hearth(&[]).measure(COMMITS, "--ioengine=psync --fdatasync=1");
+    let usage = Testbed::hearth(&[SLOW_PACE]).measure(COMMITS, "--ioengine=psync --fdatasync=1");
     let mut measured = Measured::from(vec![("commit_commands", usage.commands)]);
     usage.report(&mut measured, "commit_hearth");
     measured
@@ -42,7 +42,7 @@ pub fn commit() -> Measured {
 /// As [`commit`].
 pub fn burst() -> Measured {
     let [hearth, linux] = [Testbed::hearth, Testbed::linux]
-        .map(|start| start(&[BURST_PACE]).measure(BURST_WRITES, EIGHT_IN_FLIGHT));
+        .map(|start| start(&[SLOW_PACE]).measure(BURST_WRITES, EIGHT_IN_FLIGHT));
     let ratio = linux.microseconds / hearth.microseconds;
     let mut measured = Measured::from(vec![("burst_ratio", ratio)]);
     hearth.report(&mut measured, "burst_hearth");
@@ -86,7 +86,9 @@ impl Testbed {
         let cluster = Cluster::new("bench-card-hearth", &package.on(&[BOARD]).focused());
         let _disk = DiskFile::with_filled_volume(&cluster, BOARD, VOLUME_MIB);
         let lab = format!("cluster = 'cluster.toml'\nimage = {:?}\n", paths::image());
-        Self { cluster, _disk }.start(&lab, "", lab_options)
+        let testbed = Self { cluster, _disk }.start(&lab, "", lab_options);
+        disk::start_checkpoint(&testbed.cluster);
+        testbed
     }
 
     fn linux(lab_options: &[&str]) -> Self {

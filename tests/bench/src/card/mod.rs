@@ -26,6 +26,7 @@ pub fn all() -> Measured {
         .and(local::burst())
         .and(pgbench::ratio())
         .and(local::list())
+        .and(crate::io::usb::blocks())
 }
 
 /// What a card has done.

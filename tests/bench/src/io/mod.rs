@@ -5,6 +5,7 @@
 //! taken off.
 
 mod peer;
+pub mod usb;
 
 use std::fs::{self, File};
 use std::path::PathBuf;
@@ -267,11 +268,16 @@ struct Disk {
 }
 
 impl Disk {
-    fn new(name: &str, mib: u64) -> Self {
+    fn blank(name: &str, mib: u64) -> Self {
         let path = paths::results().join(name).with_extension("img");
         let file = File::create(&path).expect("a disk");
         file.set_len(mib << 20).expect("a disk");
-        let disk = Self { path };
+        Self { path }
+    }
+
+    /// With the volume in an extent.
+    fn new(name: &str, mib: u64) -> Self {
+        let disk = Self::blank(name, mib);
         disk.volume(&["init", "--format=extents"]);
         disk.volume(&["create", "data", "--size", &format!("{VOLUME_MIB}M")]);
         disk
