@@ -215,12 +215,20 @@ pub const WIREGUARD: &[Figure] = DRBD.split_at(3).1;
 
 /// The figures of `bench card`.
 pub const CARD: &[Figure] = &[
+    at_least("hot_ratio", 1.8),
+    at_least("scattered_ratio", 0.7),
+    at_least("sequential_ratio", 0.9),
+    at_least("background_ratio", 0.7),
+    at_least("background_share", 0.2),
     figure("commit_commands", 2.0, 3),
     at_least("burst_ratio", 5.0),
     at_least("pgbench_ratio", 1.25),
     figure("list_seconds", 1.0, 2),
     figure("usb_block_instructions", 5_000.0, 0),
 ];
+
+/// Those of [`CARD`] that need no board.
+pub const SUSTAINED: &[Figure] = CARD.split_at(5).0;
 
 /// The figures of `bench migrate`. The peers' are KVM's with QEMU at its defaults but for an unlimited bandwidth,
 /// counted on the same emulated board: the busy guest's.

@@ -113,6 +113,11 @@ const SUBJECTS: &[Subject] = &[
         measure: card::all,
     },
     Subject {
+        command: "sustained",
+        figures: figures::SUSTAINED,
+        measure: card::pool::all,
+    },
+    Subject {
         command: "services",
         figures: &SERVICES,
         measure: services::all,

@@ -2,10 +2,12 @@
 //!
 //! That clock is the sum of the times that the card's commands take, so it stands still while the card waits for the
 //! emulator. [`local`] measures a volume with one copy beside Debian without a hypervisor, and [`pgbench`] one with two
-//! copies beside DRBD.
+//! copies beside DRBD. [`pool`] has the long loads, which run on the [`host`].
 
+mod host;
 pub mod local;
 pub mod pgbench;
+pub mod pool;
 
 use hearth_lab::SdCardState;
 use system::Cluster;
@@ -22,7 +24,8 @@ pub const KERNEL_WORDS: &str = "mitigations=off cryptomgr.notests";
 /// # Panics
 /// If a board does not do what it should.
 pub fn all() -> Measured {
-    local::commit()
+    pool::all()
+        .and(local::commit())
         .and(local::burst())
         .and(pgbench::ratio())
         .and(local::list())
