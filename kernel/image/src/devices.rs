@@ -3,6 +3,7 @@
 //! A board has one of each, and a second network card if the cluster has a link of its own; more are told of and left
 //! alone.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use el2_hyp::arch::timer;
@@ -37,8 +38,8 @@ pub struct Devices {
     pub link_nic: Option<OpenedNic>,
     /// Network cards that were seen, also those that could not be opened.
     nic_count: usize,
-    /// The disk.
-    pub disk: Option<Opened<AnyDisk>>,
+    /// The SD card, or the virtio disk that stands for it.
+    pub disk: Option<Opened<Box<AnyDisk>>>,
 }
 
 /// Opens the first card and the first disk; if the board `has_link`, the second card, too.
@@ -89,7 +90,7 @@ pub fn driver_host(region: Region, coherent: bool) -> BoardHost {
 
 /// The SD card behind a controller, if there is one that can be used.
 #[inline(never)]
-fn open_sd_card(host: &SdHost) -> Option<Opened<AnyDisk>> {
+fn open_sd_card(host: &SdHost) -> Option<Opened<Box<AnyDisk>>> {
     let at = host.region.base();
     let interrupt = host.interrupt?;
     let below = driver_host(host.region, host.coherent);
@@ -105,7 +106,7 @@ fn open_sd_card(host: &SdHost) -> Option<Opened<AnyDisk>> {
                 identity.hz / 1_000_000,
                 if card.has_dma() { "ADMA2" } else { "no DMA" }
             );
-            let device = AnyDisk::Card(card);
+            let device = Box::new(AnyDisk::Card(card));
             Some(Opened { device, interrupt })
         }
         Err(IdentifyError::Absent) => None,
@@ -157,7 +158,7 @@ fn open_virtio(slot: &VirtioSlot, has_link: bool, found: &mut Devices) -> Result
         }
         Kind::Block if found.disk.is_none() => {
             let pages = pages(disk::virtio::PAGES).ok_or(OpenError::Memory)?;
-            let device = AnyDisk::Virtio(disk::virtio::open(device, pages)?);
+            let device = Box::new(AnyDisk::Virtio(disk::virtio::open(device, pages)?));
             found.disk = Some(Opened { device, interrupt });
         }
         Kind::Network | Kind::Block => {

@@ -1,14 +1,17 @@
 //! The board's [`kernel::disk::BoardDisk`] on its physical disk, with the volumes, journal and upgrade that live there.
 
+use alloc::boxed::Box;
 use core::sync::atomic::Ordering;
 
+use cluster_proto::package::Package;
 use el2_hyp::volume::Label;
 use kernel::convert::Converter;
 use kernel::damage::DamageReports;
-use kernel::disk::{DiskContents, DiskHooks};
+use kernel::disk::DiskHooks;
 use kernel::journal::DiskJournal;
 use kernel::led::ClusterRole;
 use kernel::log_file::LogFile;
+use kernel::media::{BootDisk, BootSetup, Media};
 use kernel::pool::BoardPool;
 use kernel::replication::Replicator;
 use kernel::time::Ticks;
@@ -18,13 +21,14 @@ use platform::disk::any::AnyDisk;
 use platform::tree::Tree;
 use spin::Once;
 
-use crate::devices::Opened;
 use crate::hardware::IS_STANDALONE;
+use crate::usb_disks::BoardPorts;
 use crate::{console, devices, health, led, power, restart};
 
 pub type BoardDisk = kernel::disk::BoardDisk<AnyDisk>;
 
 pub static DISK: Once<BoardDisk> = Once::new();
+pub static MEDIA: Media<AnyDisk> = Media::new();
 pub static POOL: BoardPool = BoardPool::new();
 pub static CONVERTER: Converter = Converter::new();
 pub static DAMAGE: DamageReports = DamageReports::new();
@@ -40,15 +44,29 @@ pub fn disk() -> Option<&'static BoardDisk> {
     DISK.get()
 }
 
-/// Takes over the disk and loads its volume table. See [`DiskHooks::on_direct_access`] for the hook.
-pub fn initialise(opened: Option<Opened<AnyDisk>>, on_direct_access: fn(&Label)) {
-    let Some(Opened { mut device, .. }) = opened else {
-        return;
+/// The disk that the board has booted from, if it has one.
+pub fn boot_disk() -> Option<&'static BoardDisk> {
+    MEDIA.boot_card().or(disk())
+}
+
+/// Finds the board's disk and loads its volumes. See [`DiskHooks::on_direct_access`] for the hook.
+pub fn initialise(
+    card: Option<Box<AnyDisk>>,
+    boot: BootDisk<'_>,
+    package: Option<&Package<'static>>,
+    on_direct_access: fn(&Label),
+) {
+    let setup = BootSetup {
+        card,
+        usb: Box::new(BoardPorts),
+        boot,
+        package,
+        hooks: hooks(on_direct_access),
     };
-    let hooks = hooks(on_direct_access);
-    let mut contents = DiskContents::load(&mut device, hooks);
-    POOL.install_from(&mut contents);
-    DISK.call_once(|| BoardDisk::new(device, contents, hooks));
+    MEDIA.open(setup, &DISK, &POOL);
+    if let Some(disk) = boot_disk().filter(|_| boot != BootDisk::Card) {
+        LOG_FILE.save_crash_report_to(&console::LOG, disk);
+    }
 }
 
 fn hooks(on_direct_access: fn(&Label)) -> DiskHooks {
@@ -74,7 +92,7 @@ pub fn save_crash_report(tree: &Tree) {
 pub fn poll_log_file() -> Ticks {
     let is_stranded =
         led::STATUS.role() == ClusterRole::Outside && !IS_STANDALONE.load(Ordering::Relaxed);
-    disk()
+    boot_disk()
         .map_or(Ticks::NEVER, |disk| LOG_FILE.poll(disk, is_stranded))
         .min(LOG_FILE.poll_crash_loop(&console::LOG))
 }

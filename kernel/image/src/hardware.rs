@@ -10,6 +10,7 @@ use kernel::agent::BoardInfo;
 use kernel::board::{Board, CoreState, Platform};
 use kernel::info;
 use kernel::log_file::LogFile;
+use kernel::media::Media;
 use kernel::restart::Ending;
 use kernel::time::{self, AtomicTicks, Ticks};
 use platform::disk::any::AnyDisk;
@@ -115,7 +116,8 @@ impl PhysicalCore {
             {
                 network.interrupt();
             }
-            if (devices.disk == Some(intid) || usb::has_interrupt(intid))
+            if (devices.disk == Some(intid) && !disk::MEDIA.interrupt_card()
+                || usb::has_interrupt(intid))
                 && let Some(disk) = disk::disk()
             {
                 disk.interrupt();
@@ -272,6 +274,11 @@ impl Platform for PhysicalCore {
 
     fn log_file(&self) -> Option<&LogFile> {
         Some(&disk::LOG_FILE)
+    }
+
+    #[inline(always)]
+    fn media(&self) -> Option<&'static Media<AnyDisk>> {
+        Some(&disk::MEDIA)
     }
 
     fn idle_until(&self, until: Ticks) {

@@ -3,7 +3,8 @@
 //! It decides nothing about guests or clusters. In reading order:
 //! - [`boot`]: from the loader's jump to [`kernel_main`]. [`memory`]: EL2's own translation and heap.
 //! - [`smp`], [`errata`], [`spectre`], [`interrupts`], [`percore`]: bringing up the cores and the GIC.
-//! - [`devices`], [`usb`]: opening the drivers. [`console`], [`net`], [`disk`]: the library's parts on top of them.
+//! - [`devices`], [`usb`], [`usb_disks`]: opening the drivers.
+//! - [`console`], [`net`], [`disk`]: the library's parts on top of them.
 //! - [`power`], [`health`], [`led`], [`random`], [`wall_clock`]: the small devices.
 //! - [`board`]: the remaining statics. [`system`], [`hardware`]: the library's traits.
 //! - [`screen`]: the monitor. [`fault`]: the crash report. [`restart`]: what outlives a reset.
@@ -39,6 +40,7 @@ mod spectre;
 mod system;
 mod test_guest;
 mod usb;
+mod usb_disks;
 mod wall_clock;
 
 use alloc::boxed::Box;
@@ -53,6 +55,7 @@ use el2_hyp::frame::Mac;
 use el2_hyp::guest::Hardware;
 use kernel::board::Core;
 use kernel::guests::GuestHardware;
+use kernel::media::BootDisk;
 use kernel::time::Ticks;
 use kernel::{agent, alert, info, warn};
 use platform::tree::{Gic, Handover, Tree};
@@ -95,8 +98,11 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     }
     restart::log_reason();
     power::start_watchdog(&tree);
+    let boot_disk = BootDisk::of(&tree.bootargs, handover.is_usb_boot);
     // This comes before all other devices, since whatever ended the previous boot may end this one too.
-    disk::save_crash_report(&tree);
+    if boot_disk == BootDisk::Card {
+        disk::save_crash_report(&tree);
+    }
     screen::initialise(&tree, framebuffer);
     errata::initialise(&tree);
     if let Err(error) = interrupts::initialise(&tree) {
@@ -135,7 +141,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
         spectre: spectre::initialise(&tree, is_mitigated),
     };
     wall_clock::initialise(&tree, package.as_ref().map_or(0, |it| it.settings().date));
-    start_devices(&tree, package.as_ref());
+    start_devices(&tree, boot_disk, package.as_ref());
     BOARD.guests.initialise(GuestHardware {
         cores: hardware,
         gicv: virtual_cpu_interface(&tree),
@@ -158,19 +164,9 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     host.run()
 }
 
-/// Not inlined: the driver and the volume table pass over the stack, which cannot hold them together with the
-/// temporaries of opening the devices.
-#[inline(never)]
-fn start_disk(found: &mut devices::Devices) {
-    disk::initialise(found.disk.take(), |volume| {
-        hardware::BOARD.note_direct_access(volume)
-    });
-    hardware::BOARD.connect_disk();
-}
-
 /// Opens the NICs and the disk. Not inlined, so that its stack frame is gone before guests are created.
 #[inline(never)]
-fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
+fn start_devices(tree: &Tree, boot_disk: BootDisk<'_>, package: Option<&Package<'static>>) {
     let has_link = package.is_some_and(|package| {
         let links = package.settings().links;
         links.has(BoardId(package.board_number().0))
@@ -182,11 +178,8 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
             "this board is to be on the cluster's own link, and has no second network card that can be used"
         );
     }
-    interrupts::enable_devices(
-        [&found.nic, &found.link_nic]
-            .map(|nic| nic.as_ref().map_or([None; 2], |nic| nic.interrupt)),
-        found.disk.as_ref().map(|disk| disk.interrupt),
-    );
+    let nic_interrupts = [&found.nic, &found.link_nic]
+        .map(|nic| nic.as_ref().map_or([None; 2], |nic| nic.interrupt));
     let board = package.map(Package::board);
     let addresses = net::Addresses {
         mac: board
@@ -200,8 +193,18 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     if let (Some(server), Some(network)) = (server, net::network()) {
         network.set_time_server(server);
     }
-    start_disk(&mut found);
-    if let Some((disk, loader)) = disk::disk().zip(tree.loader) {
+    let (card, card_interrupt) = found
+        .disk
+        .take()
+        .map(|it| (it.device, it.interrupt))
+        .unzip();
+    disk::initialise(card, boot_disk, package, |it| BOARD.note_direct_access(it));
+    BOARD.connect_disk();
+    interrupts::enable_devices(
+        nic_interrupts,
+        card_interrupt.filter(|_| !disk::MEDIA.boots_from_usb()),
+    );
+    if let Some((disk, loader)) = disk::boot_disk().zip(tree.loader) {
         disk::UPGRADE.initialise(disk, loader);
     }
     // Only a Raspberry Pi boots from such a card.
@@ -213,6 +216,7 @@ fn start_devices(tree: &Tree, package: Option<&Package<'static>>) {
     if let Some(network) = net::network() {
         network.interrupt();
     }
+    disk::MEDIA.interrupt_card();
     if let Some(disk) = disk::disk() {
         disk.interrupt();
     }

@@ -7,7 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::cluster::{BOARDS, Cluster};
-use crate::disk::Disk;
+use crate::disk::{Disk, name_on_bus};
 use crate::programs::hearth;
 use crate::{Package, json, paths, seed};
 
@@ -81,7 +81,7 @@ impl Cluster {
     /// If the lab does not come up.
     #[track_caller]
     pub fn on_disks(test: &str, package: &Package, memory: u32, disks: Disks<'_>) -> Self {
-        let cluster = Self::new(test, package);
+        let cluster = Self::new(&name_on_bus(test), package);
         let mut lab = String::from("[lab]\ncluster = \"cluster.toml\"\n");
         for board in BOARDS {
             let contents = disks.contents.filter(|_| board != BOARDS[2]);

@@ -5,6 +5,7 @@
 //! made anew from what it had when it was started and the log up to the last flush. Of what was written later each
 //! sector stays or goes, as dice decide.
 
+use std::cell::Cell;
 use std::fs::{self, File, OpenOptions};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
@@ -18,6 +19,22 @@ const SECTOR: u64 = 512;
 const MAGIC: u64 = 0x6a_736677_736872;
 /// Of an entry of the log: its bytes follow in the log unless it discards.
 const DISCARDS: u64 = 1 << 2;
+
+thread_local! {
+    static IS_ON_USB: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Runs a scenario with its boards' disks on USB.
+pub fn on_usb(scenario: fn()) {
+    IS_ON_USB.set(true);
+    scenario();
+    IS_ON_USB.set(false);
+}
+
+/// The name of a test's folder, which is another [on USB](on_usb).
+pub(crate) fn name_on_bus(test: &str) -> String {
+    format!("{test}{}", if IS_ON_USB.get() { "_usb" } else { "" })
+}
 
 /// The disk of a board.
 #[derive(Debug)]
@@ -43,7 +60,7 @@ impl Disk {
 
     /// QEMU's arguments for it. After each start of its board the first [`FAILED_READS`] reads of the sector `bad`
     /// fail.
-    pub fn arguments(&self, serial: &str, bad: Option<u64>) -> [String; 10] {
+    pub fn arguments(&self, serial: &str, bad: Option<u64>) -> Vec<String> {
         let file = |name: &str, path: &Path| {
             // A comma ends a value of QEMU's; two are one in it.
             let path = path.display().to_string().replace(',', ",,");
@@ -63,7 +80,7 @@ impl Disk {
             (0..FAILED_READS).map(numbered).collect::<String>()
         });
         let option = String::from("-blockdev");
-        [
+        let nodes = [
             option.clone(),
             file("file", &self.image),
             option.clone(),
@@ -79,9 +96,17 @@ impl Disk {
                 "driver=blklogwrites,node-name=disk,discard=unmap,file=image,log=log,log-super-update-interval={}",
                 u32::MAX
             ),
-            "-device".into(),
-            format!("virtio-blk-device,drive=disk,serial={serial}"),
-        ]
+        ];
+        let device = match IS_ON_USB.get() {
+            true => format!(
+                "-device qemu-xhci -device usb-storage,drive=disk,serial={serial} -append hearth.disk=usb:{serial}"
+            ),
+            false => format!("-device virtio-blk-device,drive=disk,serial={serial}"),
+        };
+        nodes
+            .into_iter()
+            .chain(device.split(' ').map(String::from))
+            .collect()
     }
 
     /// Sees to it that the next start of its board can be undone.

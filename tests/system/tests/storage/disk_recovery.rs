@@ -28,7 +28,7 @@ fn start(monitor: &Monitor) -> Writer {
     // This is the smallest size that QEMU takes for an SDHC card. The file is sparse.
     hearth(&["volume", "init", &card, "--size=4G", Format::Pool.option()]);
     let arguments = [
-        cluster.disk("alpha").arguments("alpha", None).to_vec(),
+        cluster.disk("alpha").arguments("alpha", None),
         [&pi::lab_arguments(NAME, &card)[..], &monitor.arguments()].concat(),
         Vec::new(),
     ];

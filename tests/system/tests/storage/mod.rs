@@ -9,5 +9,6 @@ mod pool;
 mod postgres;
 mod replicas;
 mod slow_disk;
+mod ssd;
 mod takeover;
 mod volumes;

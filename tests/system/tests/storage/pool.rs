@@ -336,3 +336,8 @@ fn the_good_copy_wins_over_damage_and_over_an_old_card() {
     cluster.is_in_sync();
     fs::remove_file(cluster.ends_with_equal_copies()).expect("it was made");
 }
+
+#[test]
+fn snapshots_on_usb_disks_outlive_a_board() {
+    system::disk::on_usb(snapshots_outlive_a_board_and_a_rollback_can_be_undone);
+}

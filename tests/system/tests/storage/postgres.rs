@@ -476,3 +476,8 @@ fn postgresql_is_backed_up_under_load_and_comes_up_on_a_new_cluster() {
         "all {commits} commits are on the new cluster, with {transactions} of pgbench"
     );
 }
+
+#[test]
+fn what_postgresql_has_committed_to_usb_disks_outlives_its_boards() {
+    system::disk::on_usb(what_postgresql_has_committed_outlives_its_boards);
+}

@@ -534,3 +534,8 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
     cluster.run(&["volume", "check", "data"]);
     reads("checked", "new");
 }
+
+#[test]
+fn a_volume_on_two_usb_disks_outlives_each_board_and_a_power_cut() {
+    system::disk::on_usb(a_volume_on_two_boards_outlives_each_of_them_and_a_power_cut);
+}
