@@ -23,7 +23,7 @@ SECTIONS
     ASSERT(SIZEOF(.rela.dyn) == 0, "a relocation that start.S does not know")
     .relr.dyn : { _relr_start = .; *(.relr.dyn) _relr_end = .; }
     /* Data is mostly zeros. scripts/build leaves it out of the flat image, which ends with its other bytes in this room. */
-    .packed_data : { _packed_data = .; BYTE(0) . += 60K; . = ALIGN(4K); _rodata_end = .; }
+    .packed_data : { _packed_data = .; BYTE(0) . += 80K; . = ALIGN(4K); _rodata_end = .; }
 
     .data : { _data_start = .; *(.data.rel.ro .data.rel.ro.*) *(.got .got.*) *(.data .data.*) }
 
