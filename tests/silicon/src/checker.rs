@@ -249,7 +249,8 @@ impl Checker {
     ) {
         let mut devices = self.options.devices.iter_mut();
         let Some(device) = devices.find(|it| it.registers.contains(&access.physical)) else {
-            return self.access_memory(core, access, machine);
+            self.access_memory(core, access, machine);
+            return self.poll_devices(access, machine);
         };
         let offset = access.physical - device.registers.start;
         let register = match access.is_store {
@@ -259,6 +260,18 @@ impl Checker {
         for handover in device.decoder.decode(register, machine) {
             self.dma
                 .hand_over(handover, access.place, &self.cache, &mut self.report);
+        }
+    }
+
+    fn poll_devices(&mut self, access: &Access, machine: &impl Machine) {
+        for device in &mut self.options.devices {
+            let is_polled = |address| access.range().contains(&address);
+            if !access.is_store && device.decoder.polled_address().is_some_and(is_polled) {
+                for handover in device.decoder.poll(machine) {
+                    self.dma
+                        .hand_over(handover, access.place, &self.cache, &mut self.report);
+                }
+            }
         }
     }
 

@@ -11,7 +11,7 @@ use crate::rules::instructions::Feature;
 pub struct Options {
     /// `reports=FOLDER`: where the report goes. It is named after QEMU's process ID, so boards can share the folder.
     pub reports: PathBuf,
-    /// `genet=ADDRESS`, `sdhci=ADDRESS`, `mailbox=ADDRESS`: devices whose DMA is not coherent.
+    /// `genet=ADDRESS`, `sdhci=ADDRESS`, `xhci=ADDRESS`, `mailbox=ADDRESS`: devices whose DMA is not coherent.
     pub devices: Vec<Device>,
     /// `ignore=dc-civac`, for a control run: instructions that count as not executed by EL2.
     pub ignored: Vec<&'static str>,

@@ -6,6 +6,7 @@
 mod genet;
 mod mailbox;
 mod sdhci;
+mod xhci;
 
 use std::ops::Range;
 
@@ -26,6 +27,16 @@ pub trait Decoder: Send {
     /// The buffers and descriptors that change hands with this access. Each one that goes to the driver has gone to the
     /// device before.
     fn decode(&mut self, access: RegisterAccess, machine: &dyn Machine) -> Vec<Handover>;
+
+    /// The byte of memory from which the driver learns of the next completion, if it does not from a register.
+    fn polled_address(&self) -> Option<u64> {
+        None
+    }
+
+    /// What changes hands when the driver has loaded that byte.
+    fn poll(&mut self, _machine: &dyn Machine) -> Vec<Handover> {
+        Vec::new()
+    }
 }
 
 /// A device of the board.
@@ -43,6 +54,7 @@ impl Device {
             "genet" => (genet::REGISTER_BYTES, Box::new(genet::Genet::new())),
             "mailbox" => (mailbox::REGISTER_BYTES, Box::<mailbox::Mailbox>::default()),
             "sdhci" => (sdhci::REGISTER_BYTES, Box::<sdhci::Sdhci>::default()),
+            "xhci" => (xhci::REGISTER_BYTES, Box::<xhci::Xhci>::default()),
             _ => return None,
         };
         let registers = base..base.checked_add(bytes)?;

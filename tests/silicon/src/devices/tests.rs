@@ -99,3 +99,49 @@ fn the_receiver_has_a_whole_ring_until_it_is_seen_to_have_stopped() {
     assert_eq!(decode(Write(0x3044, 0)), []);
     assert_eq!(decode(Read(0x3048, 1)).len(), 256);
 }
+
+#[test]
+fn a_usb_transfer_owns_its_data_until_the_driver_loads_its_event() {
+    let (mut xhci, mut machine) = (
+        Device::new("xhci", 0).unwrap().decoder,
+        FakeMachine::default(),
+    );
+    let trb =
+        |at, parameter, control: u64, length| [(at, parameter), (at + 8, control << 32 | length)];
+    let words = [
+        // The event segment, and a command that gives endpoint 1 IN of slot 1 a ring.
+        trb(0x100, 0x1000, 0, 16),
+        trb(0x2000, 0x3001, 1 << 24 | 3 << 16 | 16 << 10 | 1, 0),
+        // A link that toggles the cycle bit, and the transfer.
+        trb(0x3000, 0x4000, 6 << 10 | 3, 0),
+        trb(0x4000, 0x8000, 1 << 10 | 1 << 5, 0x200),
+        trb(0x4010, 0, 1, 0),
+    ];
+    machine.words.extend(words.concat());
+    let capabilities = [Read(0, 0x40), Read(0x14, 0x2000), Read(0x18, 0x1000)];
+    let start = [
+        (0x58, 0x2001),
+        (0x5c, 0),
+        (0x1030, 0x100),
+        (0x40, 1),
+        (0x2000, 0),
+    ];
+    for access in capabilities
+        .into_iter()
+        .chain(start.map(|(at, value)| Write(at, value)))
+    {
+        xhci.decode(access, &machine);
+    }
+    let (data, event) = (buffer(0x8000..0x8200, true), buffer(0x1000..0x1010, true));
+    let handovers = xhci.decode(Write(0x2004, 3), &machine);
+    assert!(
+        handovers.contains(&ToDevice(data.clone())) && !handovers.contains(&ToDriver(data.clone()))
+    );
+    assert_eq!(
+        xhci.poll(&machine),
+        [ToDevice(event.clone()), ToDriver(event)]
+    );
+    machine.words.extend(trb(0x1000, 0x4000, 32 << 10 | 1, 0));
+    assert_eq!(xhci.poll(&machine), [ToDriver(data)]);
+    assert_eq!(xhci.polled_address(), Some(0x101c));
+}
