@@ -49,20 +49,29 @@ pub unsafe fn scatter(data: &[Segment], skip: u64, bytes: u64, mut from: u64) {
 /// # Safety
 /// Both ranges are mapped, apart, and memory to which nobody refers by reference but as to atomics.
 unsafe fn copy(from: u64, to: u64, bytes: u64) {
-    let mut at = 0;
+    /// So many words are copied in one turn of the loop.
+    const RUN: usize = 8;
+    let words = if (from | to).is_multiple_of(8) {
+        bytes as usize / 8 / RUN * RUN
+    } else {
+        0
+    };
+    let (from, to) = (from as *const u64, to as *mut u64);
     // SAFETY: the caller's promise. Volatile: a guest may write meanwhile, and gets whatever comes of it.
     unsafe {
-        if (from | to).is_multiple_of(8) {
-            while at + 8 <= bytes {
-                let word = ptr::read_volatile((from + at) as *const u64);
-                ptr::write_volatile((to + at) as *mut u64, word);
-                at += 8;
+        for start in (0..words).step_by(RUN) {
+            for at in 0..RUN {
+                ptr::write_volatile(
+                    to.add(start).add(at),
+                    ptr::read_volatile(from.add(start).add(at)),
+                );
             }
         }
-        while at < bytes {
-            let byte = ptr::read_volatile((from + at) as *const u8);
-            ptr::write_volatile((to + at) as *mut u8, byte);
-            at += 1;
+        for at in 8 * words..bytes as usize {
+            ptr::write_volatile(
+                to.cast::<u8>().add(at),
+                ptr::read_volatile(from.cast::<u8>().add(at)),
+            );
         }
     }
 }

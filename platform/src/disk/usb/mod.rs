@@ -156,12 +156,7 @@ impl<B: Board> UsbDisk<B> {
         {
             return Err(SubmitError::Beyond);
         }
-        if self.is_read_only()
-            && matches!(
-                request.action,
-                Action::Transfer(Operation::Write) | Action::Discard
-            )
-        {
+        if self.is_read_only() && matches!(request.action, Action::Write | Action::Discard) {
             return Err(SubmitError::ReadOnly);
         }
         if self.in_flight == SLOTS {
@@ -275,7 +270,11 @@ impl<B: Board> Disk for UsbDisk<B> {
         if !has_segments || !bytes.is_multiple_of(SECTOR_BYTES) {
             return Err(SubmitError::Shape);
         }
-        let (action, sectors) = (Action::Transfer(operation), bytes / SECTOR_BYTES);
+        let sectors = bytes / SECTOR_BYTES;
+        let action = match operation {
+            Operation::Read => Action::Read,
+            Operation::Write => Action::Write,
+        };
         self.enqueue(
             Request {
                 tag,

@@ -4,12 +4,15 @@ use alloc::collections::VecDeque;
 
 use super::data::Segments;
 use super::{MOST_SEGMENTS, SLOTS};
-use crate::disk::{Failure, Operation, Segment, Tag};
+use crate::disk::{Failure, Segment, Tag};
 use crate::usb::Error;
 
+/// It fills a word, since padding in a [`Request`] would be copied byte by byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u64)]
 pub enum Action {
-    Transfer(Operation),
+    Read,
+    Write,
     Flush,
     Discard,
 }

@@ -84,13 +84,17 @@ impl<H: Host + Clone + Sync> Worker<H> {
         let host = self.transport.device.host().clone();
         let (mut data, mut mapped) = (Segments::new(), Segments::new());
         loop {
-            let request = match poll_fn(|_| self.poll_request(&mut data)).await {
-                Ok(request) => request,
-                Err(error) => return error,
+            let Some(request) = poll_fn(|_| self.poll_request(&mut data)).await else {
+                return self
+                    .transport
+                    .device
+                    .check()
+                    .err()
+                    .unwrap_or(Error::Disconnected);
             };
             let outcome = match request.action {
-                Action::Transfer(operation) => {
-                    self.transfer(&host, &bounce, (&request, operation), &data, &mut mapped)
+                Action::Read | Action::Write => {
+                    self.transfer(&host, &bounce, &request, &data, &mut mapped)
                         .await
                 }
                 Action::Flush => self.flush().await,
@@ -111,23 +115,30 @@ impl<H: Host + Clone + Sync> Worker<H> {
         }
     }
 
+    /// Returns `None` if the device has failed while it was idle.
     #[inline(always)]
-    fn poll_request(&self, data: &mut Segments) -> Poll<Result<Request, Error>> {
+    fn poll_request(&self, data: &mut Segments) -> Poll<Option<Request>> {
         if let Some(request) = self.queue.lock().pop(data) {
-            return Poll::Ready(Ok(request));
+            return Poll::Ready(Some(request));
         }
-        self.transport.device.check()?;
-        Poll::Pending
+        self.transport
+            .device
+            .check()
+            .map_or(Poll::Ready(None), |()| Poll::Pending)
     }
 
     async fn transfer(
         &mut self,
         host: &H,
         bounce: &BounceBuffer,
-        (request, operation): (&Request, Operation),
+        request: &Request,
         data: &Segments,
         mapped: &mut Segments,
     ) -> Result<(), Abort> {
+        let operation = match request.action {
+            Action::Read => Operation::Read,
+            _ => Operation::Write,
+        };
         let mut done = 0;
         while done < request.sectors {
             let bytes = (request.sectors - done).min(self.max_command_sectors) * SECTOR_BYTES;

@@ -48,6 +48,7 @@ impl<H: Host> Pipes<'_, H> {
         self.publish(id);
     }
 
+    #[inline]
     fn publish(&mut self, id: PipeId) {
         let (number, pipe) = (self.slot.id.number, self.slot.pipe(id));
         pipe.publish(&self.registers.function.host);

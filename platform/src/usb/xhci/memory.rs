@@ -37,7 +37,8 @@ impl SharedPage {
     #[inline(always)]
     pub fn give(self, host: &impl Host, words: Range<usize>) {
         let words = &self.words[words];
-        host.give(words.as_ptr() as u64, size_of_val(words) as u64);
+        host.clean(words.as_ptr() as u64, size_of_val(words) as u64);
+        host.settle();
     }
 
     /// Lets the cores see what the controller has written to these words.
@@ -45,7 +46,8 @@ impl SharedPage {
     pub fn take(self, host: &impl Host, words: Range<usize>) {
         let words = &self.words[words];
         // SAFETY: the lines lie in this page, which consists of atomics, and whatever was set in it has been given.
-        unsafe { host.take(words.as_ptr() as u64, size_of_val(words) as u64) };
+        unsafe { host.invalidate(words.as_ptr() as u64, size_of_val(words) as u64) };
+        host.settle();
     }
 
     /// Zeroes the page, which the controller must not be using.

@@ -21,6 +21,18 @@ pub enum PipeId {
     Out,
 }
 
+impl PipeId {
+    /// The pipe that an endpoint with this [index](Pipe::context_index) would have.
+    #[inline(always)]
+    pub fn of_context(index: u8) -> Self {
+        match index {
+            1 => Self::Control,
+            _ if index & 1 == 1 => Self::In,
+            _ => Self::Out,
+        }
+    }
+}
+
 /// How a transfer's success is reported. A failure always raises an interrupt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
@@ -78,7 +90,7 @@ impl Pipe {
     }
 
     /// Adds a transfer of the first `bytes` of `words`.
-    #[inline]
+    #[inline(always)]
     pub fn send(&mut self, host: &impl Host, words: &[u64], bytes: usize, notify: Notify) {
         for (index, word) in words.iter().enumerate() {
             self.ring.page.set(RING_WORDS + index, *word);
@@ -134,7 +146,7 @@ impl Pipe {
     }
 
     /// Adds a transfer of `segments`, which have bus addresses and `bytes` in all.
-    #[inline]
+    #[inline(always)]
     pub fn transfer(&mut self, segments: &[Segment], bytes: u32, notify: Notify) {
         let if_short = if self.context_index() & 1 == 1 {
             trb::EVENT_IF_SHORT
@@ -162,7 +174,7 @@ impl Pipe {
         self.bytes = bytes;
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn publish(&mut self, host: &impl Host) {
         self.batch = self.ring.publish(host);
         self.progress = Progress::Pending;
@@ -173,7 +185,7 @@ impl Pipe {
         self.batch.contains(&index) && index + 1 < self.batch.end && !self.ring.is_chained_at(index)
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn handle(&mut self, event: Trb) {
         let index = self.ring.index_of(event);
         match event.code() {

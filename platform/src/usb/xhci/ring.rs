@@ -20,6 +20,12 @@ pub const MAX_BATCH: usize = 96;
 const _: () = assert!(2 * (MAX_BATCH + 1) < RING_TRBS);
 pub const EVENT_TRBS: usize = PAGE_WORDS / 2;
 
+/// Where a TRB starts in its page.
+#[inline(always)]
+fn first_word(index: usize) -> usize {
+    2 * (index % EVENT_TRBS)
+}
+
 /// A command or transfer ring.
 ///
 /// It wraps right after a batch if the next one might not fit. So no transfer contains a link, and the enqueue pointer
@@ -54,34 +60,37 @@ impl Ring {
 
     /// The length of the data of a TRB.
     pub fn length_at(&self, index: usize) -> u32 {
-        self.page.get(2 * index + 1) as u32 & LENGTH_MASK
+        self.page.get(first_word(index) + 1) as u32 & LENGTH_MASK
     }
 
     pub fn is_chained_at(&self, index: usize) -> bool {
-        (self.page.get(2 * index + 1) >> 32) as u32 & CHAIN != 0
+        (self.page.get(first_word(index) + 1) >> 32) as u32 & CHAIN != 0
     }
 
     /// Adds a TRB to the batch. The first one stays invalid, which keeps the controller from all of them.
     #[inline]
     pub fn push(&mut self, trb: Trb) {
         let control = trb.control | (self.cycle ^ u32::from(self.batch.is_empty()));
-        self.page.set(2 * self.batch.end, trb.parameter);
-        self.page.set(
-            2 * self.batch.end + 1,
-            u64::from(control) << 32 | u64::from(trb.status),
-        );
+        let word = first_word(self.batch.end);
+        self.page.set(word, trb.parameter);
+        self.page
+            .set(word + 1, u64::from(control) << 32 | u64::from(trb.status));
         self.batch.end += 1;
     }
 
     /// Gives the batch, which is not empty, to the controller, and returns its indices.
-    #[inline]
+    #[inline(always)]
     pub fn publish(&mut self, host: &impl Host) -> Range<usize> {
         let batch = self.batch.clone();
         if batch.end + MAX_BATCH >= RING_TRBS {
             self.link_to_start();
         }
-        self.page.give(host, 2 * batch.start..2 * self.batch.end);
-        let first = 2 * batch.start + 1;
+        let first = first_word(batch.start) + 1;
+        match self.batch.len() {
+            // A TRB lies in one cache line, which reaches memory as a whole.
+            1 => barrier::write(),
+            _ => self.page.give(host, first - 1..first_word(self.batch.end)),
+        }
         self.page
             .set(first, self.page.get(first) ^ u64::from(CYCLE) << 32);
         self.page.give(host, first..first + 1);
@@ -125,7 +134,7 @@ impl EventRing {
 
     #[inline(always)]
     pub fn pop(&mut self, host: &impl Host) -> Option<Trb> {
-        let (lap, word) = (self.count / EVENT_TRBS, 2 * (self.count % EVENT_TRBS));
+        let (lap, word) = (self.count / EVENT_TRBS, first_word(self.count));
         self.page.take(host, word..word + 2);
         let second = self.page.get(word + 1);
         let (status, control) = (second as u32, (second >> 32) as u32);

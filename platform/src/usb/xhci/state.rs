@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use super::commands::Commands;
 use super::memory::{Arena, PAGE_WORDS, SharedPage};
+use super::pipe::PipeId;
 use super::registers::{Registers, Tables, port};
 use super::ring::{EVENT_TRBS, EventRing};
 use super::slot::{Route, SLOT_PAGES, Slot, SlotId};
@@ -136,7 +137,7 @@ impl State {
     }
 
     /// Reads the clock, handles the events, and now and then checks the controller.
-    #[inline]
+    #[inline(always)]
     pub fn poll(&mut self, registers: &Registers<impl Host>) {
         self.now = registers.function.host.now();
         self.take_events(registers);
@@ -155,19 +156,17 @@ impl State {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub fn take_events(&mut self, registers: &Registers<impl Host>) {
         while self.failure.is_none()
-            && self.events.count < self.released + EVENT_TRBS
+            && self.events.count.wrapping_sub(self.released) < EVENT_TRBS
             && let Some(event) = self.events.pop(&registers.function.host)
         {
             if event.kind() != kind::TRANSFER_EVENT {
                 self.handle_other(registers, event);
             } else if let Some(Some(slot)) = self.place(event.slot())
-                && let Some(pipe) = slot
-                    .pipes
-                    .iter_mut()
-                    .find(|it| it.context_index() == event.endpoint())
+                && let pipe = slot.pipe(PipeId::of_context(event.endpoint()))
+                && pipe.context_index() == event.endpoint()
             {
                 pipe.handle(event);
             }
@@ -175,6 +174,7 @@ impl State {
     }
 
     #[cold]
+    #[inline(never)]
     fn handle_other(&mut self, registers: &Registers<impl Host>, event: Trb) {
         match event.kind() {
             kind::COMMAND_EVENT => self.commands.handle(registers, event),
@@ -198,7 +198,7 @@ impl State {
     ///
     /// Only the task that the interrupt wakes `rearms` it. Any other may have consumed that task's event, so it keeps
     /// the last one back, for which the controller interrupts.
-    #[inline]
+    #[inline(always)]
     pub fn release_events(&mut self, registers: &Registers<impl Host>, rearms: bool) {
         let count = self.events.count;
         if self.failure.is_some() {
