@@ -3,7 +3,7 @@
 //! QEMU has no GENET, and its Raspberry Pi a controller of SD cards that reads no memory. So the image runs on `virt`
 //! under a device tree of this module's, which names what `aside` (`tests/guests/src/bin/aside.rs`) puts beside it: a
 //! card whose registers are memory, behind which another core stands, that EL2 does not know of; and a controller of SD
-//! cards on the PCI bus.
+//! cards on the PCI bus. For USB it names `virt`'s own PCIe controller, but not as coherent.
 
 use std::fs;
 use std::path::Path;
@@ -21,6 +21,10 @@ const GENET: ([u64; 2], [u32; 3]) = ([0x4010_0000, 0x1_0000], [0, 200, 1]);
 const CARD_HOST: ([u64; 2], [u32; 3]) = ([0x1000_0000, 0x100], [0, 4, 4]);
 /// Where `virt` puts its first virtio device.
 const VIRTIO: ([u64; 2], [u32; 3]) = ([0xa00_3e00, 0x200], [0, 47, 1]);
+/// `virt`'s PCI configuration space and window, and where in that the image puts a controller's registers.
+const ECAM: [u64; 2] = [0x3f00_0000, 0x100_0000];
+const PCI_WINDOW: [u64; 2] = [0x1000_0000, 0x2000_0000];
+const XHCI: u64 = PCI_WINDOW[0] + PCI_WINDOW[1] / 2;
 const GIC: u32 = 1;
 const PHY: u32 = 2;
 
@@ -31,6 +35,11 @@ pub enum Device {
     Genet,
     /// A controller of SD cards.
     CardHost,
+    /// An xHCI controller as PCI device 1.
+    Usb {
+        /// How many bytes from the start of memory it reaches.
+        reach: u64,
+    },
 }
 
 impl Device {
@@ -39,6 +48,7 @@ impl Device {
         match self {
             Self::Genet => GENET.0[0],
             Self::CardHost => CARD_HOST.0[0],
+            Self::Usb { .. } => XHCI,
         }
     }
 }
@@ -155,6 +165,7 @@ fn tree(device: Device, gic: u8, is_in_lab: bool) -> Result<Vec<u8>, Error> {
     )?;
     match device {
         Device::Genet => genet(&mut fdt)?,
+        Device::Usb { reach } => pcie(&mut fdt, reach)?,
         Device::CardHost => {
             let (registers, interrupt) = CARD_HOST;
             let kind = "brcm,bcm2835-sdhci";
@@ -181,6 +192,23 @@ fn tree(device: Device, gic: u8, is_in_lab: bool) -> Result<Vec<u8>, Error> {
     }
     fdt.end_node(root)?;
     fdt.finish()
+}
+
+fn pcie(fdt: &mut FdtWriter, reach: u64) -> Result<(), Error> {
+    const MEMORY_SPACE: u32 = 0x200_0000;
+    let identity = |[base, size]: [u64; 2]| {
+        let numbers = [base, base, size].map(u64::to_be_bytes);
+        [&MEMORY_SPACE.to_be_bytes(), numbers.as_flattened()].concat()
+    };
+    node(fdt, "pcie@3f000000", |fdt| {
+        fdt.property_string("compatible", "pci-host-ecam-generic")?;
+        fdt.property_array_u64("reg", &ECAM)?;
+        fdt.property_u32("#address-cells", 3)?;
+        fdt.property_u32("#size-cells", 2)?;
+        fdt.property("ranges", &identity(PCI_WINDOW))?;
+        fdt.property("dma-ranges", &identity([ASIDE[0], reach]))?;
+        fdt.property_array_u32("interrupt-map", &[1 << 11, 0, 0, 1, GIC, 0, 4, 4])
+    })
 }
 
 /// The network card and its PHY.

@@ -69,7 +69,7 @@ pub struct Control {
 }
 
 /// The controls. Rule 2 has one for each direction of each device.
-pub const CONTROLS: [Control; 10] = {
+pub const CONTROLS: [Control; 12] = {
     const NOT_CLEANED: &[&str] = &["not cleaned before the doorbell", "platform/src/"];
     const NOT_INVALIDATED: &[&str] = &["not invalidated before it is accessed", "platform/src/"];
     const fn control(
@@ -94,6 +94,8 @@ pub const CONTROLS: [Control; 10] = {
         ),
         control("dma", "ignore=dc-cvac", SD_POOL, NOT_CLEANED),
         control("dma", "ignore=dc-ivac", SD_POOL, NOT_INVALIDATED),
+        control("dma", "ignore=dc-cvac", USB_POOL, NOT_CLEANED),
+        control("dma", "ignore=dc-ivac", USB_POOL, NOT_INVALIDATED),
         control("dma", "ignore=dc-cvac", GENET, NOT_CLEANED),
         control("dma", "ignore=dc-ivac", GENET, NOT_INVALIDATED),
         control("dma", "ignore=dc-cvac", RASPI4B, NOT_CLEANED),

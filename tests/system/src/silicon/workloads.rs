@@ -45,10 +45,25 @@ pub const GENET: Workload = workload("genet", &["dma"], genet);
 pub const SD_POOL: Workload = workload("sd_pool", &["dma"], |run| sd_card(run, "pool"));
 /// The same with extents, where the controller accesses the guest's own memory.
 pub const SD_EXTENTS: Workload = workload("sd_extents", &["dma"], |run| sd_card(run, "extents"));
+/// A guest writes and reads a volume in a pool on a USB disk, whose controller reaches all memory.
+pub const USB_POOL: Workload = workload("usb_pool", &["dma"], |run| usb_disk(run, "pool", 1 << 32));
+/// The same with extents, and a controller that reaches so little that most data is bounced.
+pub const USB_EXTENTS: Workload = workload("usb_extents", &["dma"], |run| {
+    usb_disk(run, "extents", 16 << 20)
+});
 
 /// All workloads.
-pub const WORKLOADS: [Workload; 8] = [
-    LIFECYCLE, RASPI4B, DEBIAN, UEFI, CLUSTER, GENET, SD_POOL, SD_EXTENTS,
+pub const WORKLOADS: [Workload; 10] = [
+    LIFECYCLE,
+    RASPI4B,
+    DEBIAN,
+    UEFI,
+    CLUSTER,
+    GENET,
+    SD_POOL,
+    SD_EXTENTS,
+    USB_POOL,
+    USB_EXTENTS,
 ];
 
 impl Run {
@@ -66,10 +81,16 @@ impl Run {
         let kind = match device {
             Device::Genet => "genet",
             Device::CardHost => "sdhci",
+            Device::Usb { .. } => "xhci",
         };
         let plugin = self.arguments(Some((kind, device.base())));
         let more = [&pi::arguments(&self.name, device, 2), &plugin, more].concat();
-        self.boot(Machine::virt(2).counted(), guest, &more)
+        let machine = match device {
+            // Counted in instructions, the waits of an enumeration would take minutes.
+            Device::Usb { .. } => Machine::virt(1),
+            _ => Machine::virt(2).counted(),
+        };
+        self.boot(machine, guest, &more)
     }
 }
 
@@ -229,6 +250,21 @@ fn sd_card(run: &Run, format: &str) {
     let guest = Guest::bare_metal("io", 1).with("blocks=512").volume("data");
     let mut board = run.boot_with_device(Device::CardHost, guest, &card);
     board.expect_all(&["ADMA2", "IO ready"], LIMIT);
+    order(&mut board, "vwr");
+    board.power_off();
+    hearth(&["volume", "check", &disk.0]);
+}
+
+fn usb_disk(run: &Run, format: &str, reach: u64) {
+    let disk = Disk::new(run, "256M", format);
+    disk.create("data", "--size=16M");
+    let devices = disk.arguments(
+        "-device qemu-xhci,addr=1 -device usb-hub,port=1 -device usb-storage,drive=disk,serial=ours,port=1.1 \
+         -append hearth.disk=usb:ours",
+    );
+    let guest = Guest::bare_metal("io", 1).with("blocks=512").volume("data");
+    let mut board = run.boot_with_device(Device::Usb { reach }, guest, &devices);
+    board.expect("IO ready", LIMIT);
     order(&mut board, "vwr");
     board.power_off();
     hearth(&["volume", "check", &disk.0]);

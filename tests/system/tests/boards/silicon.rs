@@ -44,6 +44,12 @@ fn the_drivers_of_a_raspberry_pi_break_no_rule() {
 }
 
 #[test]
+fn a_usb_disk_breaks_no_rule() {
+    has_no_violation(silicon::USB_POOL);
+    has_no_violation(silicon::USB_EXTENTS);
+}
+
+#[test]
 fn debian_breaks_no_rule() {
     has_no_violation(silicon::DEBIAN);
 }

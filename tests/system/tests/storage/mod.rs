@@ -11,4 +11,5 @@ mod replicas;
 mod slow_disk;
 mod ssd;
 mod takeover;
+mod usb;
 mod volumes;
