@@ -1,4 +1,4 @@
-//! What the driver keeps of an attached device, and the contexts that describe it to the controller (xHCI, section 6.2).
+//! What the driver keeps of a device, and the contexts that describe it to the controller (xHCI, section 6.2).
 
 use super::memory::{PAGE_WORDS, SharedPage};
 use super::pipe::{Pipe, PipeId};
