@@ -86,6 +86,7 @@ impl Cache {
     }
 
     /// The slot that has a node. The whole pointer is the key, since node numbers are reused.
+    #[inline(always)]
     pub fn find(&mut self, pointer: &Pointer, level: usize) -> Option<usize> {
         let at = self
             .set_of(pointer)

@@ -74,6 +74,20 @@ impl Store {
         }
     }
 
+    /// Like [`Self::load`], without a call if the node is in the cache.
+    #[inline(always)]
+    fn load_cached(
+        &mut self,
+        io: &mut dyn Queue,
+        pointer: &Pointer,
+        level: usize,
+    ) -> Result<Option<usize>> {
+        match self.cache.find(pointer, level) {
+            Some(at) if matches!(self.cache.slots[at].state, State::Ready) => Ok(Some(at)),
+            _ => self.load(io, pointer, level),
+        }
+    }
+
     /// The cache slot of a node, or `None` for a hole and for a lost or damaged node. Busy while it is being read.
     pub fn load(
         &mut self,
@@ -254,9 +268,19 @@ impl Store {
         }
     }
 
-    pub fn entry(&mut self, io: &mut dyn Queue, root: Pointer, index: u32) -> Result<Entry> {
-        let path = self.descend(io, root, index, &|_, _| true)?;
-        Ok(self.entry_at(&path, index))
+    /// The entry of chunk `index`. Every read needs one, so this keeps no [`Path`].
+    pub fn entry(&mut self, io: &mut dyn Queue, mut pointer: Pointer, index: u32) -> Result<Entry> {
+        let mut level = LEVELS - 1;
+        while pointer.is_stored()
+            && let Some(at) = self.load_cached(io, &pointer, level)?
+        {
+            if level == 0 {
+                return Ok(self.cache.nodes[at].entry(index));
+            }
+            pointer = self.cache.nodes[at].pointer(level, index);
+            level -= 1;
+        }
+        Ok(Entry::placeholder(&pointer))
     }
 
     /// Busy unless the checkpoint may submit two more writes.

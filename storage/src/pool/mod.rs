@@ -108,6 +108,15 @@ impl Pool {
 
     /// Like [`Self::poll`], but a checkpoint only continues if it `may_apply`.
     pub(crate) fn poll_parts(&mut self, io: &mut dyn Queue, may_apply: bool) -> bool {
+        let visible = self.log.visible.lsn;
+        if self.checkpoint.is_idle()
+            && self.failure.is_none()
+            && (self.can_reap
+                || self.checkpoint.is_wanted_by_scrub()
+                || visible > self.log.start.lsn && self.needs_checkpoint())
+        {
+            self.start_checkpoint();
+        }
         let steps = (0..POLL_STEPS)
             .take_while(|_| self.step(io, may_apply))
             .count();
@@ -118,14 +127,6 @@ impl Pool {
     fn step(&mut self, io: &mut dyn Queue, may_apply: bool) -> bool {
         if self.failure.is_some() {
             return false;
-        }
-        let visible = self.log.visible.lsn;
-        if self.checkpoint.is_idle()
-            && (self.can_reap
-                || self.checkpoint.is_wanted_by_scrub()
-                || visible > self.log.start.lsn && self.needs_checkpoint())
-        {
-            self.start_checkpoint();
         }
         let is_area_busy = self.store.writes > 0 && self.checkpoint.writes_mirrored_area();
         if self

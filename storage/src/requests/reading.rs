@@ -20,6 +20,7 @@ impl Requests {
                 Err(Error::Busy) => {
                     self.reads[kept] = slot;
                     kept += 1;
+                    continue;
                 }
                 Err(error) => {
                     self.fail(slot, error);
@@ -110,6 +111,7 @@ impl Requests {
         self.finish_if_read(slot);
     }
 
+    #[inline(always)]
     fn finish_if_read(&mut self, slot: Slot) {
         let request = &mut self.requests[slot];
         if request.action == Action::Read && request.unread == 0 && request.reads_in_flight == 0 {
