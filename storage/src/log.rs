@@ -117,14 +117,12 @@ impl Log {
         self.discards.len()
     }
 
-    pub fn visible_discards(&self, slot: u16) -> impl Iterator<Item = &Record> {
-        let visible = self
-            .discards
-            .iter()
-            .take_while(|lsn| **lsn < self.visible.lsn);
-        visible
-            .map(|lsn| self.record(*lsn))
-            .filter(move |it| it.slot == slot)
+    /// A volume's discards before `limit`, with their LSNs.
+    pub fn discards_of(&self, slot: u16, limit: u64) -> impl Iterator<Item = (u64, &Record)> {
+        let earlier = self.discards.iter().take_while(move |lsn| **lsn < limit);
+        earlier
+            .map(|lsn| (*lsn, self.record(*lsn)))
+            .filter(move |it| it.1.slot == slot)
     }
 
     #[inline]

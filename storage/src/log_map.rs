@@ -6,13 +6,35 @@
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::catalog::DatasetId;
+use crate::catalog::{Catalog, DatasetId};
 use crate::layout::CHUNK_BLOCKS;
 use crate::log::Log;
+use crate::record::Record;
 
 /// More walks than this at a time take longer.
 const WINDOWS: usize = 8;
 const WINDOW_CHUNKS: u32 = 8192;
+
+/// Selects the records from a position and an LSN on. The default selects all.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Since {
+    pub position: u64,
+    pub lsn: u64,
+}
+
+impl Since {
+    pub fn includes(self, lsn: u64, record: &Record) -> bool {
+        record.position >= self.position && lsn >= self.lsn
+    }
+}
+
+/// The slots whose records make up a dataset, newest first, each with the LSN at which its part ends. A dataset whose
+/// creation is in the log continues its origin, and the last slot has the tree.
+pub fn layers(catalog: &Catalog, slot: u16, end: u64) -> impl Iterator<Item = (u16, u64)> {
+    core::iter::successors(Some((slot, end)), |&(slot, _)| {
+        Some((catalog[slot].origin?, catalog[slot].created))
+    })
+}
 
 /// A set of chunks: exact in one window, and with its first member after that.
 #[derive(Clone)]
@@ -56,16 +78,16 @@ impl ChunkSet {
 #[derive(Clone)]
 pub struct Window {
     dataset: Option<DatasetId>,
-    since: u64,
+    since: Since,
     /// The LSN up to which the sets cover the log.
     scanned: u64,
     pub written: ChunkSet,
-    /// The chunks that were written at position `since` or later.
+    /// The chunks whose writes `since` selects.
     pub written_since: ChunkSet,
 }
 
 impl Window {
-    fn new(dataset: Option<DatasetId>, since: u64, first: u32) -> Self {
+    fn new(dataset: Option<DatasetId>, since: Since, first: u32) -> Self {
         Self {
             dataset,
             since,
@@ -86,28 +108,37 @@ impl LogMap {
 
     pub fn new() -> Self {
         Self {
-            windows: vec![Window::new(None, 0, 0); WINDOWS],
+            windows: vec![Window::new(None, Since::default(), 0); WINDOWS],
             newest: 0,
         }
     }
 
-    /// A volume's visible writes around chunk `index`.
-    pub fn window(&mut self, log: &Log, volume: DatasetId, since: u64, index: u32) -> &Window {
+    /// A dataset's visible writes around chunk `index`.
+    pub fn window(
+        &mut self,
+        log: &Log,
+        catalog: &Catalog,
+        id: DatasetId,
+        since: Since,
+        index: u32,
+    ) -> &Window {
         let first = index - index % WINDOW_CHUNKS;
         let matches =
-            |it: &Window| (it.dataset, it.since, it.written.first) == (Some(volume), since, first);
+            |it: &Window| (it.dataset, it.since, it.written.first) == (Some(id), since, first);
         let at = self.windows.iter().position(matches).unwrap_or_else(|| {
             self.newest = (self.newest + 1) % WINDOWS;
-            self.windows[self.newest] = Window::new(Some(volume), since, first);
+            self.windows[self.newest] = Window::new(Some(id), since, first);
             self.newest
         });
         let window = &mut self.windows[at];
-        for lsn in window.scanned.max(log.start.lsn)..log.visible.lsn {
-            let record = log.record(lsn);
-            if record.slot == volume.slot && record.is_write() {
-                window.written.insert(record.block / CHUNK_BLOCKS);
-                if record.position >= since {
-                    window.written_since.insert(record.block / CHUNK_BLOCKS);
+        for (slot, end) in layers(catalog, id.slot, log.visible.lsn) {
+            for lsn in window.scanned.max(log.start.lsn).max(catalog[slot].created)..end {
+                let record = log.record(lsn);
+                if record.slot == slot && record.is_write() {
+                    window.written.insert(record.block / CHUNK_BLOCKS);
+                    if since.includes(lsn, record) {
+                        window.written_since.insert(record.block / CHUNK_BLOCKS);
+                    }
                 }
             }
         }

@@ -2,6 +2,7 @@
 
 mod admission;
 mod audit;
+mod backlog;
 mod datasets;
 mod inline;
 mod metadata;
@@ -16,6 +17,7 @@ mod write;
 
 pub use admission::Usage;
 pub use audit::Audit;
+pub use backlog::{Backlog, Forecast};
 pub use datasets::{DatasetInfo, MAX_GROUP, Rollback, Snapshot, Update};
 pub use open::OpenMode;
 pub use read::{Extent, Read, StoredChecksum};

@@ -179,7 +179,12 @@ impl Pool {
 
     /// Finds the newest record of each block from `first` on, and returns the tree that has the other blocks. A dataset
     /// whose creation is still in the log has no tree yet: it continues its origin as that was then.
-    fn search_log(&self, mut slot: u16, first: u32, newest: &mut [Option<u64>]) -> Pointer {
+    pub(super) fn search_log(
+        &self,
+        mut slot: u16,
+        first: u32,
+        newest: &mut [Option<u64>],
+    ) -> Pointer {
         let mut limit = self.log.visible.lsn;
         loop {
             for (block, newest) in (first..).zip(&mut *newest) {

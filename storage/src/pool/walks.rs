@@ -2,12 +2,13 @@
 
 use core::ops::Range;
 
-use super::{Extent, Pool};
+use super::Pool;
 use crate::catalog::DatasetId;
 use crate::checkpoint::reap::{Exclusive, Victim};
 use crate::error::{Error, Result, ensure};
 use crate::io::Queue;
-use crate::layout::{CHUNK_BLOCKS, CHUNK_BYTES};
+use crate::layout::{CHUNK_BLOCKS, CHUNK_BYTES, PerBlock};
+use crate::log_map::{Since, layers};
 use crate::node::{self, Entry, LEVELS, Pointer, TREE_CHUNKS};
 use crate::record::Lsn;
 
@@ -73,11 +74,10 @@ pub struct Reclaimable {
 
 impl Pool {
     /// Classifies a range that starts at `block` by whether it was written or discarded at position `since` or later.
-    /// This covers all visible operations. A new snapshot or clone first waits for a checkpoint.
+    /// This covers all visible operations.
     ///
     /// # Errors
-    /// `Busy`, `NotFound`, `Invalid` for a block outside the dataset, or the pool's failure if that keeps the dataset
-    /// from getting its tree.
+    /// `Busy`, `NotFound`, or `Invalid` for a block outside the dataset.
     pub fn next_change(
         &mut self,
         io: &mut dyn Queue,
@@ -85,25 +85,32 @@ impl Pool {
         block: u32,
         since: u64,
     ) -> Result<Changed> {
-        self.await_tree(id)?;
-        let (dataset, index) = (&self.catalog[id.slot], block / CHUNK_BLOCKS);
-        ensure(block < dataset.properties.blocks, Error::Invalid)?;
+        let size = self.catalog.resolve(id)?.properties.blocks;
+        ensure(block < size, Error::Invalid)?;
+        self.classify(io, id, block..size, since).map(Changed::from)
+    }
+
+    /// Classifies the start of `blocks`, which may lie past the dataset's end.
+    fn classify(
+        &mut self,
+        io: &mut dyn Queue,
+        id: DatasetId,
+        blocks: Range<u32>,
+        position: u64,
+    ) -> Result<Run> {
+        let (root, index) = (self.root_of(id)?, blocks.start / CHUNK_BLOCKS);
         let path = self
             .store
-            .descend(io, dataset.tree.root, index, &|it, _| it.position >= since)?;
-        let blocks = block
-            ..dataset
-                .properties
-                .blocks
-                .min(path.end(index) * CHUNK_BLOCKS);
+            .descend(io, root, index, &|it, _| it.position >= position)?;
         let entry = self.store.entry_at(&path, index);
         let mut run = Run {
             blocks,
-            is_changed: entry.position >= since,
+            is_changed: entry.position >= position,
             is_zeros: entry.is_hole(),
         };
-        self.overlay_log(id, since, &mut run);
-        Ok(run.into())
+        run.limit(path.end(index) * CHUNK_BLOCKS);
+        self.overlay_log(id, Since { position, lsn: 0 }, &mut run);
+        Ok(run)
     }
 
     /// Classifies a range that starts at `block` as zeros or data.
@@ -111,22 +118,7 @@ impl Pool {
     /// # Errors
     /// `Busy`, `NotFound`, or `Invalid` for a block outside the dataset.
     pub fn next_data(&mut self, io: &mut dyn Queue, id: DatasetId, block: u32) -> Result<Changed> {
-        let dataset = self.catalog.resolve(id)?;
-        if dataset.origin.is_none() || self.failure.is_none() {
-            return self.next_change(io, id, block, 0);
-        }
-        // A read-only pool never gives the dataset a tree.
-        Ok(
-            match self.locate(io, id.slot, block..dataset.properties.blocks)? {
-                Extent::Zeros(count) => Changed::ToZeros(block..block + count),
-                Extent::Lost(count) => Changed::ToData(block..block + count),
-                Extent::Data(read) => {
-                    let count = read.checksums().len() as u32;
-                    self.finish_read(read);
-                    Changed::ToData(block..block + count)
-                }
-            },
-        )
+        self.next_change(io, id, block, 0)
     }
 
     /// Classifies a range of `to` that starts at `block` by whether it may differ from `from`, which counts as zeros
@@ -141,7 +133,7 @@ impl Pool {
         to: DatasetId,
         block: u32,
     ) -> Result<Changed> {
-        let roots = [self.await_tree(from)?, self.await_tree(to)?];
+        let roots = [self.root_of(from)?, self.root_of(to)?];
         let size = self.catalog[to.slot].properties.blocks;
         ensure(block < size, Error::Invalid)?;
         let trees = self.compare(io, roots, block / CHUNK_BLOCKS)?;
@@ -150,10 +142,32 @@ impl Pool {
             is_changed: !trees.is_same,
             is_zeros: false,
         };
-        self.overlay_log(from, 0, &mut run);
+        let since = Since {
+            position: 0,
+            lsn: self.fork_of(from.slot, to.slot),
+        };
+        self.overlay_log(from, since, &mut run);
         run.is_zeros = trees.entries[1].is_hole();
-        self.overlay_log(to, 0, &mut run);
+        self.overlay_log(to, since, &mut run);
+        // Most of what a file system discards has been a hole before. That is left out by whole chunks.
+        if run.is_changed && run.is_zeros {
+            let old = self.classify(io, from, run.blocks.clone(), 0)?;
+            let whole_chunks_end = old.blocks.end - old.blocks.end % CHUNK_BLOCKS;
+            run.is_changed = !old.is_zeros || whole_chunks_end <= block;
+            run.limit(match run.is_changed {
+                true => old.blocks.end.next_multiple_of(CHUNK_BLOCKS),
+                false => whole_chunks_end,
+            });
+        }
         Ok(run.into())
+    }
+
+    /// The LSN before which two datasets have the same records in the log.
+    fn fork_of(&self, one: u16, other: u16) -> u64 {
+        let layers = |slot| layers(&self.catalog, slot, self.log.visible.lsn);
+        layers(one)
+            .find_map(|(slot, end)| Some(layers(other).find(|it| it.0 == slot)?.1.min(end)))
+            .unwrap_or(0)
     }
 
     /// Descends two trees together towards chunk `index`, until they meet or both end.
@@ -198,22 +212,27 @@ impl Pool {
 
     /// Corrects what a dataset's tree says about `run` by the log, and shortens it as needed.
     #[inline(never)]
-    fn overlay_log(&mut self, id: DatasetId, since: u64, run: &mut Run) {
+    fn overlay_log(&mut self, id: DatasetId, since: Since, run: &mut Run) {
         let (dataset, block) = (&self.catalog[id.slot], run.blocks.start);
-        if dataset.properties.is_snapshot() || dataset.position < since {
+        if dataset.properties.is_snapshot() && dataset.origin.is_none()
+            || dataset.position < since.position
+        {
             return;
         }
-        for discard in self.log.visible_discards(id.slot) {
+        let layers = layers(&self.catalog, id.slot, self.log.visible.lsn);
+        for (lsn, discard) in layers.flat_map(|(slot, end)| self.log.discards_of(slot, end)) {
             if discard.block > block {
                 run.limit(discard.block);
             } else if discard.blocks().end > block {
                 run.limit(discard.blocks().end);
-                run.is_changed |= discard.position >= since;
+                run.is_changed |= since.includes(lsn, discard);
                 run.is_zeros = true;
             }
         }
         let index = block / CHUNK_BLOCKS;
-        let window = self.log_map.window(&self.log, id, since, index);
+        let window = self
+            .log_map
+            .window(&self.log, &self.catalog, id, since, index);
         let relevant = if run.is_changed {
             &window.written
         } else {
@@ -222,20 +241,15 @@ impl Pool {
         let next = relevant.next(index, run.blocks.end.div_ceil(CHUNK_BLOCKS));
         run.limit(next.max(index + 1) * CHUNK_BLOCKS);
         if next == index && (run.is_zeros || !run.is_changed) {
-            let is_logged = |block| {
-                self.log
-                    .last_write(id.slot, block, self.log.visible.lsn)
-                    .is_some()
-            };
-            let is_written = is_logged(block);
-            run.limit(
-                run.blocks
-                    .clone()
-                    .find(|it| is_logged(*it) != is_written)
-                    .unwrap_or(u32::MAX),
-            );
-            run.is_changed |= is_written;
-            run.is_zeros &= !is_written;
+            let newest = &mut PerBlock::default()[..run.blocks.len()];
+            self.search_log(id.slot, block, newest);
+            let mut is_write = newest
+                .iter()
+                .map(|it| it.map(|lsn| self.log.record(lsn).is_write()));
+            let first = is_write.next().flatten();
+            run.limit(block + 1 + is_write.take_while(|it| *it == first).count() as u32);
+            run.is_changed |= first.is_some();
+            run.is_zeros &= first != Some(true);
         }
     }
 
@@ -251,12 +265,18 @@ impl Pool {
         volume: DatasetId,
         count: &mut Reclaimable,
     ) -> Result<Option<u64>> {
-        let roots = [self.await_tree(snapshot)?, self.await_tree(volume)?];
-        ensure(!self.can_reap, self.failure.unwrap_or(Error::Busy))?;
-        if count.index >= TREE_CHUNKS {
+        let roots = [self.root_of(snapshot)?, self.root_of(volume)?];
+        if count.index >= TREE_CHUNKS || roots[0] == roots[1] {
             return Ok(Some(count.chunks * CHUNK_BYTES as u64));
         }
-        let inherited = self.catalog.shared_until(snapshot.slot, count.index);
+        // What a deleted ancestor shares with its only child is about to be the child's.
+        let catalog = &self.catalog;
+        let inherited = core::iter::successors(Some(self.base_of(snapshot.slot)), |it| {
+            catalog[*it].tree.parent
+        })
+        .skip(1)
+        .find(|it| !catalog[*it].is_deleted || catalog.children(*it).nth(1).is_some())
+        .map_or(0, |it| catalog[it].created);
         let own = self
             .store
             .descend(io, roots[0], count.index, &|it, _| it.born > inherited)?;
@@ -273,7 +293,7 @@ impl Pool {
     }
 
     /// Continues a count of what only this dataset holds, and returns its bytes when it is complete. It is exact
-    /// if no checkpoint commits meanwhile.
+    /// if no checkpoint commits meanwhile. Unlike the other walks, it waits for a new dataset's tree and for deletions.
     ///
     /// # Errors
     /// As [`Self::next_change`].
@@ -283,7 +303,10 @@ impl Pool {
         id: DatasetId,
         count: &mut Reclaimable,
     ) -> Result<Option<u64>> {
-        self.await_tree(id)?;
+        if self.catalog.resolve(id)?.origin.is_some() {
+            self.apply(Lsn(id.created + 1));
+            return Err(self.failure.unwrap_or(Error::Busy));
+        }
         // The tree of a relative that is half freed cannot be compared with.
         ensure(!self.can_reap, self.failure.unwrap_or(Error::Busy))?;
         let Some(victim) =
@@ -304,13 +327,20 @@ impl Pool {
         Ok(None)
     }
 
-    /// A dataset's root. A snapshot or clone gets it from the first checkpoint after its creation.
-    fn await_tree(&mut self, id: DatasetId) -> Result<Pointer> {
+    /// The slot with the tree that a dataset's records overlay: its own, once its creation has been applied.
+    pub(super) fn base_of(&self, slot: u16) -> u16 {
+        layers(&self.catalog, slot, 0)
+            .last()
+            .map_or(slot, |it| it.0)
+    }
+
+    /// The root of that tree. A new snapshot or clone waits for the writes before it.
+    fn root_of(&self, id: DatasetId) -> Result<Pointer> {
         let dataset = self.catalog.resolve(id)?;
-        if dataset.origin.is_none() {
-            return Ok(dataset.tree.root);
-        }
-        self.apply(Lsn(id.created + 1));
-        Err(self.failure.unwrap_or(Error::Busy))
+        ensure(
+            dataset.origin.is_none() || id.created < self.log.visible.lsn,
+            Error::Busy,
+        )?;
+        Ok(self.catalog[self.base_of(id.slot)].tree.root)
     }
 }

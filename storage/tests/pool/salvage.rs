@@ -91,5 +91,5 @@ fn a_truncated_disk_gives_up_even_a_snapshot_that_has_no_tree_yet() {
     assert_eq!(host.read(host.id("second"), 0..3), [8, 7, 0].map(Some));
     let mut ranges = host.walk("second", Pool::next_data);
     ranges.retain(|it| matches!(it, Changed::ToData(_)));
-    assert_eq!(ranges, [Changed::ToData(0..1), Changed::ToData(1..2)]);
+    assert_eq!(ranges, [Changed::ToData(0..16)]);
 }

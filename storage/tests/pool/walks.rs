@@ -32,6 +32,72 @@ fn changes_in_the_log_are_found_by_block_and_without_a_checkpoint() {
 }
 
 #[test]
+fn new_snapshots_and_clones_are_walked_without_a_checkpoint() {
+    let mut host = Host::new(Geometry::for_disk(1 << 30), 1, true);
+    let volume = host.create("data", Kind::Thin, LEAF_BLOCKS).unwrap();
+    host.fill(volume, 0..16, 1).unwrap();
+    host.settle();
+    let applied = host.pool.applied();
+    host.fill(volume, 16..48, 2).unwrap();
+    let old = host.snapshot(volume, "old").unwrap();
+    host.pool.discard(volume, 32..LEAF_BLOCKS, 3).unwrap();
+    host.fill(volume, 70..71, 4).unwrap();
+    host.snapshot(volume, "new").unwrap();
+    host.fill(volume, 90..91, 5).unwrap();
+    let clone = host
+        .pool
+        .create(properties("clone", Kind::Thin, LEAF_BLOCKS), Some(old))
+        .unwrap();
+    host.fill(clone, 3..4, 6).unwrap();
+    assert_eq!(
+        host.difference("old", "new"),
+        [ToZeros(32..48), ToZeros(64..70), ToData(70..71)]
+    );
+    assert_eq!(host.difference("new", "data"), [ToData(90..91)]);
+    assert_eq!(host.difference("old", "clone"), [ToData(3..4)]);
+    assert_eq!(
+        host.changes("clone", 2),
+        [ToData(3..4), ToData(16..32), ToData(32..48)]
+    );
+    assert_eq!(host.pool.applied(), applied);
+}
+
+#[test]
+fn the_backlog_foresees_what_a_checkpoint_will_find() {
+    let mut host = Host::new(Geometry::for_disk(1 << 30), 1, true);
+    let thin = host.create("thin", Kind::Thin, LEAF_BLOCKS).unwrap();
+    let small = host.create("small", Kind::Reserved, 32).unwrap();
+    host.fill(small, 0..16, 1).unwrap();
+    host.settle();
+    let mut backlog = Backlog::default();
+    for _ in 0..3 {
+        host.fill(thin, 0..33, 2).unwrap();
+        host.fill(small, 15..17, 2).unwrap();
+        backlog.update(&host.pool);
+    }
+    let template = host.snapshot(thin, "template").unwrap();
+    host.snapshot(small, "old").unwrap();
+    host.fill(small, 0..1, 3).unwrap();
+    let mut chunks = |pool: &Pool| {
+        backlog.update(pool);
+        let [thin, template, small] = [thin, template, small].map(|it| backlog.forecast(pool, it));
+        let growth = backlog.usage(pool).used - pool.usage().used;
+        [
+            thin.mapped_bytes,
+            template.mapped_bytes,
+            small.mapped_bytes,
+            small.displaced_bytes,
+            growth,
+        ]
+        .map(|it| it / CHUNK_BYTES as u64)
+    };
+    assert_eq!(chunks(&host.pool), [3, 3, 2, 1, 5]);
+    host.settle();
+    assert_eq!(chunks(&host.pool), [3, 3, 2, 0, 0]);
+    assert_eq!(backlog.steps(), 0);
+}
+
+#[test]
 fn two_branches_differ_in_what_either_has_changed() {
     let mut host = Host::new(SMALL, 1, true);
     let volume = host.create("data", Kind::Thin, 100 * LEAF_BLOCKS).unwrap();
