@@ -6,6 +6,7 @@
 
 use super::fault::Mutation;
 use super::owner::Owner;
+use super::pacing::Pacer;
 use super::peer::{Progress, Stream};
 use super::request::RequestKind;
 use super::status::Differing;
@@ -16,6 +17,8 @@ use crate::wire::codec::record;
 
 /// A resync gives up after this many lost blocks, 16 MiB: the disk is failing, and the other copy is left as it is.
 const MAX_LOST_BLOCKS: u32 = 4_096;
+/// A pool gets the whole segment if so many of its blocks differ. That is one disk command, and no checkpoint moves it.
+const WHOLE_SEGMENT_BLOCKS: u32 = 8;
 
 record! {
     /// How far that is.
@@ -166,6 +169,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         else {
             return;
         };
+        self.pacer = Pacer::default();
         self.previous_comparison = self.comparing.replace(Comparing {
             request,
             joined: request.id,
@@ -246,6 +250,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 (None, false) => own.right,
             };
         } else {
+            if stream.pool_resync.is_some()
+                && own.lost == 0
+                && sent.count_ones() >= WHOLE_SEGMENT_BLOCKS
+            {
+                sent = blocks;
+            }
             stream.lost += own.lost.count_ones() * u32::from(is_read);
             if stream.lost > MAX_LOST_BLOCKS {
                 self.membership.given_up.set(stream.board, true);

@@ -76,6 +76,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 has_failed: false,
                 was_resynced: false,
                 is_resyncing: false,
+                last_urgent: 0,
                 tail: Deque::new(),
                 has_tail: false,
                 metadata,

@@ -7,6 +7,10 @@ use super::{Board, Position, RING, SEGMENT, SEGMENT_SECTORS};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet};
 
+/// The guest fills no more entries than this while segments are compared, since each waits behind all earlier writes.
+/// The rest of its share still bridges a stall of the follower's disk.
+const ENTRIES_IN_TURN: usize = 12;
+
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Whether the guest may now read, flush, or write up to a [`SEGMENT`]. The first call asks for the volumes to be
     /// opened.
@@ -15,6 +19,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // During a comparison, part of the queue is reserved for it.
         let compares = self.streams().any(|it| self.compared_next(it).is_some());
         let (most, least) = match compares || self.needs_queue_space {
+            true if self.queue.has_reads() && !self.pacer.is_stalled => {
+                (RING / 2, ENTRIES - ENTRIES_IN_TURN)
+            }
             true => (RING / 2, ENTRIES / 4),
             false => (RING, 1),
         };
@@ -88,6 +95,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub fn flush(&mut self, token: u32) {
         let pushed = self.push_flush(Some(token));
         assert!(pushed.is_some(), "who flushes has asked for room");
+    }
+
+    /// Whether the guest is writing, so that its next writes would queue up behind a comparison.
+    pub(super) fn is_guest_writing(&self) -> bool {
+        self.queue.is_recent(self.writes.queued)
+    }
+
+    /// Whether the guest would have to wait if the queue's reads did.
+    pub(super) fn are_reads_urgent(&self) -> bool {
+        let set = &self.membership;
+        let is_paused = set.is_wanted && (!set.is_open || set.lacks_copies);
+        is_paused || self.reads > 0 || self.is_guest_writing()
     }
 
     /// The followers that get the guest's writes.

@@ -18,7 +18,8 @@
 //! - `membership` decides which followers a write waits for, by what `members` finds out about them. `newest` finds
 //!   the newest replica when the cluster state does not know it. `outage` keeps them through a network outage.
 //! - [`changes`] is the dirty bitmap. A *barrier*, a periodic flush of all replicas, clears it.
-//! - `resync` brings a replica back in sync, and [`comparison`] verifies replicas on request.
+//! - `resync` brings a replica back in sync, and [`comparison`] verifies replicas on request. `pacing` keeps both from
+//!   crowding out the guest.
 //! - [`intents`] knows which checksums can be trusted after a power cut. [`repair`] and [`read_repair`] replace the
 //!   blocks that fail `verification`, and `staleness` recognises a disk that has gone back in time.
 //! - [`fault`] has the deliberate faults that the simulator has to find.
@@ -47,6 +48,7 @@ mod newest;
 mod numbered;
 mod outage;
 pub mod owner;
+mod pacing;
 mod peer;
 pub mod pool;
 pub mod pool_messages;

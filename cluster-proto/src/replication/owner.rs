@@ -12,6 +12,7 @@ use super::fault::Fault;
 use super::full_pool::FullPool;
 use super::link::Link;
 use super::membership::SetMembership;
+use super::pacing::Pacer;
 use super::peer::{Peer, Progress, Stream};
 use super::queue::{Action, DiskState, ENTRIES, Entry, RequestQueue};
 use super::read_repair::Fetch;
@@ -105,6 +106,7 @@ pub struct Owner<R> {
     /// True if the guest has made a request since a resync last looked. The resync then `yields_until` a later time.
     pub(super) has_guest_request: bool,
     pub(super) yields_until: Micros,
+    pub(super) pacer: Pacer,
     /// True if the disk has finished a request that has not been completed yet.
     pub(super) may_complete: bool,
 }
@@ -154,6 +156,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             full: FullPool::default(),
             has_guest_request: false,
             yields_until: now,
+            pacer: Pacer::default(),
             may_complete: false,
         }
     }
@@ -381,6 +384,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return now;
         }
         let mut next = self.membership.deadline(now);
+        if self.pacer.paused_until > now {
+            next = next.min(self.pacer.paused_until);
+        }
         for peer in &self.peers {
             if let Some(stream) = &peer.stream {
                 // Saving checksums can be slow, so the follower is polled for it, but cannot time out over it.

@@ -149,6 +149,9 @@ pub trait PoolVolumes {
     /// up no other kind of request.
     fn update(&mut self, tag: Tag, update: Update<'_>) -> bool;
 
+    /// Says whether the reads and writes that start from now on can wait for those of guests.
+    fn set_background(&mut self, _is_background: bool) {}
+
     /// Accepts updates again; none is in flight.
     fn resume(&mut self);
 
@@ -174,4 +177,12 @@ pub trait PoolVolumes {
     /// The stretch that starts at `sector`, a multiple of a segment. A dataset is one hole beyond its end, which may
     /// differ from a larger snapshot. Whatever cannot be determined is selected. All completed updates are seen.
     fn walk(&mut self, dataset: Dataset, filter: Filter, sector: u64) -> Poll<Stretch>;
+}
+
+/// Calls [`PoolVolumes::set_background`] if the board has a pool.
+#[cold]
+pub(super) fn set_background(board: &mut impl super::Board, is_background: bool) {
+    if let Some(pool) = board.pool() {
+        pool.set_background(is_background);
+    }
 }

@@ -19,7 +19,7 @@ use crate::ids::{BoardSet, Micros, Span};
 
 /// How often a pass records its progress on the disks.
 const RESUME_POINT_EVERY: Span = Span::millis(5_000);
-/// For this long after a request of the guest, only one segment is compared at a time.
+/// For this long after a request of the guest, all resyncs together take no more of the ring than one does.
 const YIELD_FOR: Span = Span::millis(20);
 /// The most steps of one poll. Each may descend a tree twice.
 const STEP_BUDGET: usize = 32;
@@ -163,6 +163,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Skips or compares the next stretch.
     fn continue_pass(&mut self, at: usize, now: Micros, board: &mut impl Board) -> Stepped {
+        let resyncs = self
+            .peers_where(|it| matches!(it, Progress::Resyncing { .. }))
+            .len();
         let stream = self.peers[at].stream.as_mut()?;
         let resync = stream.pool_resync.as_mut()?;
         let (
@@ -218,18 +221,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     first: sector,
                     sectors: (size - sector).min(SEGMENT_SECTORS) as u32,
                 };
-                let most = if now < self.yields_until {
-                    1
-                } else {
-                    MAX_COMPARISONS
+                let (snapshot, entry) = (resync.source.snapshot, self.queue.next_number());
+                let reads_twice = snapshot.is_some() && resync.had_data;
+                let weight = match now < self.yields_until {
+                    true => resyncs << u8::from(reads_twice),
+                    false => 1,
                 };
-                let snapshot = resync.source.snapshot;
-                if in_flight >= most {
+                if in_flight * weight >= MAX_COMPARISONS || !self.pacer.admits(now, entry) {
                     return Some(Break(()));
                 }
                 // The snapshot's data may replace the only good copy of a block of the volume itself. So that is
                 // verified here first, and the comparison waits for any repair.
-                if snapshot.is_some() && resync.had_data {
+                if reads_twice {
                     if !self.has_space_to_compare(2) {
                         return Some(Break(()));
                     }
@@ -239,6 +242,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     return Some(Break(()));
                 }
                 self.queue.newest_mut()?.snapshot = snapshot;
+                self.count_segment(now, entry);
                 sector + u64::from(run.sectors)
             }
         };

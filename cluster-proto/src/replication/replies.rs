@@ -112,7 +112,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if let Some(damaged) = pool.damaged.filter(|it| it.number > stream.damage_reports) {
                 (stream.damaged, stream.damage_reports) = (Some(damaged), damaged.number);
             }
-            // A walk may have to wait for a long checkpoint. Unless something else is overdue, that holds up nobody.
+            // An earlier release's walk may wait for a long checkpoint. That holds up nobody, unless something else is
+            // overdue.
             if stream.awaits_answer() && stream.link.is_all_acked() && !self.queue.has_reads() {
                 stream.progress_at = now;
             }

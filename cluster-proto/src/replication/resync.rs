@@ -4,6 +4,7 @@
 use super::fault::Mutation;
 use super::link::RecordOrigin;
 use super::owner::{Owner, OwnerError};
+use super::pacing::Pacer;
 use super::peer::{Progress, Scope, Stream};
 use super::queue::{Action, DiskState, ENTRIES, RequestQueue, SectorRange};
 use super::record::Record;
@@ -166,6 +167,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             ..ReplicaMetadata::NONE
         };
         if self.push_metadata(at, metadata) {
+            self.pacer = Pacer::default();
             self.advance(at, Progress::Resyncing { volume: 0, next: 0 });
         }
     }
@@ -223,6 +225,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         else {
             return;
         };
+        self.pacer.set_time(now);
         // Repairs are cut short then, so a comparison would pass over blocks.
         if self.membership.error.is_some() {
             return;
@@ -257,9 +260,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 sectors: (sectors - first).min((SEGMENT / SECTOR) as u64) as u32,
             };
             if is_all || board.changes().may_differ(at, &run) {
-                if in_flight == MAX_COMPARISONS || !self.push_compare(at, run) {
+                let entry = self.queue.next_number();
+                if in_flight == MAX_COMPARISONS
+                    || !self.pacer.admits(now, entry)
+                    || !self.push_compare(at, run)
+                {
                     return;
                 }
+                self.count_segment(now, entry);
                 in_flight += 1;
             }
             let next = first + u64::from(run.sectors);
@@ -270,6 +278,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             self.compare_from(at, place.0, place.1);
         }
         self.poll_again = true;
+    }
+
+    /// Tells the pacer of the segment that has just been queued, from the entry with the number `first` on.
+    pub(super) fn count_segment(&mut self, now: Micros, first: u64) {
+        let is_contended = self.is_guest_writing();
+        self.pacer
+            .count(now, first..self.queue.next_number(), is_contended);
     }
 
     /// All was compared that this board knows of. What is left of the replica's tail comes next. Returns true if
@@ -381,7 +396,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 }
 
 /// The next blocks that were found to differ on a board, as a record that writes them, and where their bytes are. A
-/// follower that `has_pool` discards the blocks of zeros instead.
+/// follower that `has_pool` discards the blocks of zeros instead, unless they are a part of a whole segment of data.
 pub(super) fn next_repair(
     queue: &mut RequestQueue<Request>,
     on: BoardId,
@@ -411,8 +426,12 @@ pub(super) fn next_repair(
             );
             has_pool && board.memory(at, block.bytes()).iter().all(|it| *it == 0)
         });
-        let is_zeros = zeros.next() == Some(true);
-        let count = 1 + zeros.take_while(|it| *it == is_zeros).count() as u32;
+        let mut is_zeros = zeros.next() == Some(true);
+        let mut count = 1 + zeros.take_while(|it| *it == is_zeros).count() as u32;
+        // A pool writes a whole chunk once, and its parts twice.
+        if *blocks == u16::MAX && count < u16::BITS {
+            (is_zeros, count) = (false, u16::BITS);
+        }
         // Sixteen in a row are all that there are.
         let run = ((1_u32 << count) - 1) << first;
         *blocks &= !(run as u16);

@@ -15,7 +15,7 @@ use super::fault::{Fault, Mutation};
 use super::link::RecordOrigin;
 use super::owner::{Owner, Send};
 use super::peer::{Progress, Stream};
-use super::pool::{Dataset, PoolVolumes};
+use super::pool::{Dataset, PoolVolumes, set_background};
 use super::queue::{Action, DiskState, Entry, RequestQueue, SectorRange};
 use super::record::{DIGEST, HEAD, Record};
 use super::request::{Request, RequestKind};
@@ -67,7 +67,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             self.queue.submit_updates(board, is_ready, still_blocks);
         }
         if !has_pool || self.queue.has_reads() {
+            let is_background = has_pool && !self.are_reads_urgent();
+            if is_background {
+                set_background(board, true);
+            }
             self.queue.submit(board, operation, still_blocks);
+            if is_background {
+                set_background(board, false);
+            }
         }
     }
 

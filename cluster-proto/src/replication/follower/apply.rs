@@ -5,6 +5,7 @@ use heapless::Vec;
 use super::pool_tasks::Pruned;
 use super::state::{ReplicaState, RequestKind};
 use crate::bulk::frame::StreamKey;
+use crate::replication::pool::set_background;
 use crate::replication::queue::{Action, DiskState, Entry, SectorRange};
 use crate::replication::record::DIGEST;
 use crate::replication::status::{Differing, FollowerHealth};
@@ -26,6 +27,12 @@ impl ReplicaState {
             }
             RequestKind::Flush { .. } | RequestKind::Mark { .. } | RequestKind::Update => None,
         };
+        // The queue drains in order, so only a resync or a check that has it to itself can wait for other guests.
+        let is_background = (self.is_resyncing || self.queue.has_reads())
+            && !self.queue.is_recent(self.last_urgent);
+        if is_background {
+            set_background(board, true);
+        }
         if has_pool && self.has_failed {
             self.queue.drop_updates();
         } else if has_pool {
@@ -33,6 +40,9 @@ impl ReplicaState {
         }
         if !has_pool || self.queue.has_reads() {
             self.queue.submit(board, operation, |_| false);
+        }
+        if is_background {
+            set_background(board, false);
         }
         self.queue.release(Entry::is_settled);
         // A flush or a metadata write waits for all earlier requests.

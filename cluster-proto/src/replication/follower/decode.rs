@@ -131,7 +131,9 @@ impl ReplicaState {
                 Ok(())
             }
             Record::Fetch { number, run } => {
-                self.push(run, run.bytes(), RequestKind::Fetch { number })?;
+                self.last_urgent = self
+                    .push(run, run.bytes(), RequestKind::Fetch { number })?
+                    .number;
                 Ok(())
             }
             Record::Lost { run, checksum } => {
@@ -213,6 +215,9 @@ impl ReplicaState {
         board.changes().note(&run);
         if let Some(intents) = board.intents() {
             intents.expect_write(&run);
+        }
+        if position.is_some() {
+            self.last_urgent = self.queue.next_number() - 1;
         }
         // A resyncing replica needs no tail: it joins the set only when all members have what it has.
         let Some(position) = position.filter(|_| !self.is_resyncing) else {

@@ -55,6 +55,8 @@ pub(super) struct ReplicaState {
     pub was_resynced: bool,
     /// True between the metadata records that start and end a resync.
     pub is_resyncing: bool,
+    /// The number of the newest entry that the guest may be waiting for.
+    pub last_urgent: u64,
     /// The most recent writes (see [`Tail`]), valid if `has_tail`. No owner has more writes in flight than this holds.
     pub tail: Deque<SectorRange, ENTRIES>,
     pub has_tail: bool,

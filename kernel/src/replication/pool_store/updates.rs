@@ -118,6 +118,14 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
     }
 
     #[cold]
+    fn set_background(&mut self, is_background: bool) {
+        let (mut queue, _) = self.access.lock();
+        for client in [self.update_client, self.general_client] {
+            queue.set_background(client, is_background);
+        }
+    }
+
+    #[cold]
     fn resume(&mut self) {
         self.access.lock().0.resume(self.update_client);
     }
