@@ -134,6 +134,16 @@ record! {
         unkept_image_bytes: u64,
         /// The disk's latency and written bytes, whatever its format.
         activity: DiskActivity,
+        /// The most that will be used when the log has been applied. The [`DiskReport`] is as of the last checkpoint.
+        max_used_bytes: u64,
+        /// The same for what is used or reserved.
+        max_promised_bytes: u64,
+        /// A checkpoint or a deletion has yet to make the figures of used space exact.
+        is_lagging: bool,
+        /// What snapshots hold has not been counted since the last checkpoint.
+        is_count_outdated: bool,
+        /// It is being counted.
+        is_counting: bool,
     }
 }
 
@@ -164,7 +174,7 @@ record! {
         time: u64,
         /// Its size.
         bytes: u64,
-        /// The data that it maps, shared or not.
+        /// The data that it maps, shared or not. While its writes are in the log, this is an upper bound.
         used_bytes: u64,
         /// For a volume, what only its snapshots hold, as of the last [`Measure`](super::jobs::JobTask::Measure).
         snapshot_bytes: Option<u64>,

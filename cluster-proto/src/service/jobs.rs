@@ -136,7 +136,7 @@ tagged! {
             /// A volume with its snapshots, or `None` for the whole pool.
             volume: Option<Name>,
         },
-        /// Brings the figures of used space up to date, and counts what snapshots hold.
+        /// Waits for a checkpoint and for deletions, and then counts what snapshots hold.
         7 => Measure {},
         /// Turns a disk with extents into a pool.
         8 => Convert {},
@@ -190,6 +190,9 @@ tagged! {
         },
         /// Restarts the board, whose pool takes the unused space of its disk meanwhile.
         13 => GrowPool {},
+        /// Starts to count what snapshots hold, without waiting for a long checkpoint. The
+        /// [pool's report](super::datasets::PoolReport) shows when that has ended.
+        14 => Refresh {},
     }
 }
 

@@ -10,6 +10,11 @@ export function size(bytes) {
   return `${Number(amount.toFixed(amount < 100 ? 1 : 0))}\u00a0${SIZE_UNITS[power]}`;
 }
 
+/** @param {{ used_bytes?: number | null, estimated?: boolean }} volume */
+export function usedSize({ used_bytes, estimated }) {
+  return used_bytes == null ? "–" : `${estimated ? "about " : ""}${size(used_bytes)}`;
+}
+
 /** @param {number | null | undefined} value */
 export function percent(value) {
   return value == null ? "–" : `${Math.round(value)}\u00a0%`;

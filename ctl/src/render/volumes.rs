@@ -14,6 +14,8 @@ use super::{Render, row, table, write_lines};
 const BLOCK_BYTES: u64 = 4 << 10;
 const SEGMENT_BYTES: u64 = 64 << 10;
 const IN_PROGRESS: &str = "`hearth volume list` shows when that is done";
+const ESTIMATED: &str =
+    "used and free space are estimates: `hearth volume list --wait` counts the latest changes";
 
 impl Render for VolumeList {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -23,6 +25,9 @@ impl Render for VolumeList {
             if disk.has_pool() {
                 writeln!(f, "{summary}; {} used", size(disk.used_bytes))?;
                 write_pool(f, disk)?;
+                if disk.is_estimated() {
+                    writeln!(f, "  {ESTIMATED}")?;
+                }
             } else {
                 writeln!(f, "{summary}")?;
                 write_extents(f, disk)?;

@@ -231,7 +231,7 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
 
     fn pool_report(&self) -> PoolReport {
         let growth = self.host.board_disk().map(|it| it.growth());
-        PoolReport {
+        self.host.volumes().with_figures(PoolReport {
             unkept_image_bytes: self.state.archived.unkept_bytes,
             activity: self
                 .host
@@ -239,7 +239,7 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
                 .map(|it| it.activity())
                 .unwrap_or_default(),
             ..growth.unwrap_or_default()
-        }
+        })
     }
 
     fn datasets(&self, from: u16) -> DatasetPage {

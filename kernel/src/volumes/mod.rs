@@ -29,7 +29,7 @@ use cluster_proto::bulk::frame::Addressee;
 use cluster_proto::ids::{BoardId, GuestId, Micros, MigrationId};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::contents::CHUNK_PIECE;
-use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
+use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::volumes::{DiskVolumes, VolumeError, VolumeRequest, VolumeState};
 use cluster_proto::state::readiness::Readiness;
@@ -179,6 +179,17 @@ impl<D: DiskDriver> Volumes<D> {
             report::of_pool(it, cluster, guests).or_else(|| extents::disk_report(it))
         });
         report.unwrap_or_else(|| DiskReport::new(DiskFormat::None))
+    }
+
+    /// Adds to a report what the pool's log will take, and how exact the figures of used space are.
+    #[cold]
+    pub(crate) fn with_figures(&self, mut report: PoolReport) -> PoolReport {
+        self.with_state(|state| {
+            if let Some(queue) = self.context.get().and_then(|it| it.pool.lock()) {
+                state.pool.figures.describe(queue.pool(), &mut report);
+            }
+        });
+        report
     }
 
     /// See [`Jobs::list`].
@@ -369,7 +380,7 @@ impl<D: DiskDriver> Volumes<D> {
             || has_extent_job
             || self.snapshot.is_active();
         self.is_busy
-            .store(is_busy || !state.pool.is_idle(), Ordering::Relaxed);
+            .store(is_busy || state.pool.is_busy(), Ordering::Relaxed);
         let mut paused_until = AT_ONCE;
         if host.guests().all().next().is_some() {
             paused_until = time::now().after(Ticks(time::now().since(started).0 / PAUSE_DIVISOR));

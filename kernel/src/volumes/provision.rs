@@ -219,8 +219,10 @@ pub fn footprint_mib(
         match dataset.properties.kind {
             // A new copy starts as a clone of the template.
             Kind::Thin => {
-                let shared = template.map_or(0, |it| it.mapped_bytes);
-                others += dataset.mapped_bytes.saturating_sub(shared);
+                let figures = &mut jobs.jobs.figures;
+                figures.update(pool);
+                let shared = template.map_or(0, |it| figures.used_bytes(pool, it.id));
+                others += figures.used_bytes(pool, dataset.id).saturating_sub(shared);
             }
             _ => reserved += size(dataset),
         }

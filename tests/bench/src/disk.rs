@@ -65,9 +65,9 @@ pub fn filling(mib: u64) -> NamedTempFile {
     data
 }
 
-/// Has the pools apply their logs. A listing needs that.
+/// Has the pools apply their logs.
 pub fn start_checkpoint(cluster: &Cluster) {
-    cluster.good(&["volume", "list"]);
+    cluster.good(&["volume", "list", "--wait"]);
 }
 
 /// Waits until a count of the disks' traffic stands still, and returns it.

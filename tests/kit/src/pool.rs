@@ -237,7 +237,7 @@ impl Disk {
             JobTask::Scrub { volume } => change(volume.as_slice(), &mut |it| {
                 pool.report.scrub.checked_bytes = used_bytes(&it.bytes)
             })?,
-            JobTask::Measure {} => {}
+            JobTask::Measure {} | JobTask::Refresh {} => {}
             // The tool then transfers plain volumes in fragments.
             _ => return Err(JobError::NeedsPool),
         }

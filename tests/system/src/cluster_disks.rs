@@ -137,7 +137,10 @@ impl Cluster {
     /// If the board is not listed.
     #[track_caller]
     pub fn listed_disk(&self, board: &str) -> Value {
-        let disks: Vec<Value> = json::field(self.good(&["volume", "list", "--json"]), "/boards");
+        let disks: Vec<Value> = json::field(
+            self.good(&["volume", "list", "--wait", "--json"]),
+            "/boards",
+        );
         let disk = disks.iter().find(|it| it["board"] == board);
         disk.unwrap_or_else(|| panic!("no {board} in {disks:?}"))
             .clone()

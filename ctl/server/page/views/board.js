@@ -2,7 +2,7 @@
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { perform } from "../actions.js";
 import { path } from "../api.js";
-import { MIB, boardCondition, byName, count, size, time, words } from "../format.js";
+import { MIB, boardCondition, byName, count, size, time, usedSize, words } from "../format.js";
 import { useResource, useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import { Action, Badge, Card, Empty, Facts, Heading, Problem, Table, loaded } from "../parts/basics.js";
@@ -124,7 +124,7 @@ function Volumes({ name }) {
         ${volumes.map((it) => html`<tr key=${it.name}>
           <th scope="row">${it.name}${!it.used && html` <small>no guest has it</small>`}</th>
           <td>${size(it.bytes)}</td>
-          <td>${it.used_bytes == null ? "–" : size(it.used_bytes)}</td>
+          <td>${usedSize(it)}</td>
           <td>${it.snapshots?.length || "–"}</td>
         </tr>`)}
       <//>`;

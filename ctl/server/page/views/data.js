@@ -1,7 +1,7 @@
 // Where backups go, and what deleted guests have left behind: their backups and their volumes.
 import { perform } from "../actions.js";
 import { path } from "../api.js";
-import { byName, count, listed, size, time } from "../format.js";
+import { byName, count, listed, size, time, usedSize } from "../format.js";
 import { taskRevision, useResource, useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import { Action, Card, Empty, Facts, Heading, Problem, Select, Table, loaded } from "../parts/basics.js";
@@ -124,7 +124,7 @@ function UnusedVolumes({ revision }) {
  */
 function volumeRow(name, copies) {
   const unused = copies.filter((it) => !it.used);
-  const [{ bytes, used_bytes, ready, snapshots }] = unused;
+  const [{ bytes, ready, snapshots }] = unused;
   const boards = unused.map((it) => it.board);
   const remarks = [
     !ready && "incomplete",
@@ -134,7 +134,7 @@ function volumeRow(name, copies) {
   return html`<tr key=${name}>
     <th scope="row">${name} <small>${remarks.filter(Boolean).join(", ")}</small></th>
     <td>${size(bytes)}</td>
-    <td>${used_bytes == null ? "–" : size(used_bytes)}</td>
+    <td>${usedSize(unused[0])}</td>
     <td>${boards.join(", ")}</td>
     <td>${isAdmin() && html`<div class="buttons">
       <${Prompt} kind="small" label="Export" title="Export ${name}" disabled=${!ready}

@@ -1,7 +1,7 @@
 // A guest's volumes and snapshots.
 import { perform } from "../actions.js";
 import { path } from "../api.js";
-import { listed, size, time } from "../format.js";
+import { listed, size, time, usedSize } from "../format.js";
 import { taskRevision, useResource } from "../hooks.js";
 import { html } from "../html.js";
 import { Action, Badge, Card, Empty, Input, NAME_INPUT, Problem, Progress, Table, loaded } from "../parts/basics.js";
@@ -50,10 +50,10 @@ function Volumes({ guest, list }) {
       return html`<${Badge} label="${board}: ${SYNC_STATES[standing].label}" tone=${SYNC_STATES[standing].tone} />`;
     });
   };
-  const row = (/** @type {Api<"VolumeInfo">} */ { name, bytes, used_bytes, read_only }) => html`<tr key=${name}>
+  const row = (/** @type {Api<"VolumeInfo">} */ { name, bytes, read_only, ...usage }) => html`<tr key=${name}>
     <th scope="row">${name}${read_only && html` <small>read-only</small>`}</th>
     <td>${size(bytes)}</td>
-    <td>${used_bytes == null ? "–" : size(used_bytes)}</td>
+    <td>${usedSize(usage)}</td>
     <td><div class="row">${copies(name)}</div></td>
     <td>${isOperator() && html`<div class="buttons">
       <${Action} kind="small" label="Check ${name}"

@@ -58,6 +58,9 @@ enum Command {
     List {
         /// The disk, if its board is off.
         disk: Option<PathBuf>,
+        /// Wait for exact figures of used space. After many writes to an SD card that can take minutes.
+        #[arg(long)]
+        wait: bool,
         #[command(flatten)]
         target: Target,
     },
@@ -85,9 +88,16 @@ enum Command {
 
 pub fn run(arguments: &Arguments) -> Result<Output> {
     match &arguments.command {
-        Command::List { disk: None, target } => {
-            target.change(|client| Ok(Output::of(&hearth_client::volumes::list(client)?)))
-        }
+        Command::List {
+            disk: None,
+            wait,
+            target,
+        } => target.change(|client| {
+            Ok(Output::of(&match wait {
+                true => hearth_client::volumes::list_exact(client)?,
+                false => hearth_client::volumes::list(client)?,
+            }))
+        }),
         Command::List {
             disk: Some(disk), ..
         } => offline::list(existing_disk(disk)?).map(Output::displayed),

@@ -20,8 +20,8 @@ use super::commit::Commit;
 use super::host::{ensure, job_error};
 use super::{edits, replica_state};
 
-/// The writes in flight. They keep the disk busy, and a guest's request waits behind no more than these.
-const WRITE_DEPTH: usize = 6;
+/// The writes in flight. They fill one of the turns that the pool gives to background work.
+const WRITE_DEPTH: usize = 8;
 /// The most blocks of one discard: 1 TiB.
 const DISCARD_BLOCKS: u32 = 1 << 28;
 

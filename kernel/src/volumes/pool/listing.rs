@@ -70,12 +70,8 @@ impl PoolJobs {
             id: metadata.id,
             time: metadata.time,
             bytes: size(dataset),
-            used_bytes: dataset.mapped_bytes,
-            snapshot_bytes: self
-                .measured
-                .iter()
-                .find(|it| it.volume == dataset.id)
-                .map(|it| it.bytes),
+            used_bytes: self.figures.used_bytes(pool, dataset.id),
+            snapshot_bytes: None,
             is_thin: dataset.properties.kind != Kind::Reserved,
             is_read_only: metadata.is_read_only,
             is_taken: is_new || self.is_filling(role, now),
@@ -85,12 +81,13 @@ impl PoolJobs {
         };
         if let Role::Volume(_) = role {
             entry.replica = pool_metadata(&metadata.replication).map_or(0, |it| it.name);
+            entry.snapshot_bytes = self.figures.snapshot_bytes(pool, dataset);
             entry.version = pool_version(&dataset);
         } else if let Role::Part { .. } = role {
             entry.is_read_only = true;
             for part in parts(pool, name).skip(1) {
                 entry.bytes += size(part);
-                entry.used_bytes += part.mapped_bytes;
+                entry.used_bytes += self.figures.used_bytes(pool, part.id);
             }
         }
         Some(entry)
@@ -102,6 +99,7 @@ impl PoolRunner<'_> {
     #[cold]
     pub(super) fn dataset_page(&mut self, from: u16) -> DatasetPage {
         let (now, pool) = (self.host.now(), self.host.queue().pool());
+        self.jobs.figures.update(pool);
         let (mut page, mut edition) = (DatasetPage::default(), 0);
         for (index, dataset) in (0..).zip(pool.datasets()) {
             edition = mix(!edition, dataset.properties.name.as_bytes());

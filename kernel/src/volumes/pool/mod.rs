@@ -38,7 +38,7 @@ pub use edits::{RollbackTarget, delete as delete_dataset, take_snapshot};
 pub use host::{JobHost, VolumeUser};
 use job::{Job, Work};
 pub use listing::{free_bytes, size};
-use measure::SnapshotUse;
+use measure::Figures;
 use plan::Planner;
 
 /// The most jobs at a time.
@@ -51,19 +51,13 @@ const POLL_INTERVAL: Span = Span::millis(1);
 const RESUME_WINDOW: Span = Span::millis(24 * 60 * 60 * 1_000);
 /// The ID of the job that deletes leftovers. Tools never use it.
 const CLEAN_UP: u64 = 0;
-/// The ID of the job that measures snapshots for the board itself. Nobody asks for its result.
-const OWN_MEASURE: u64 = u64::MAX;
-/// A measurement is out of date once the used space has changed by this fraction of the pool.
-const MEASURE_TOLERANCE: u64 = 64;
 
 /// The state of a pool's jobs.
 #[derive(Default)]
 pub struct PoolJobs {
     running: Vec<Job>,
     results: Results,
-    measured: Vec<SnapshotUse>,
-    /// The pool's used bytes when that was measured.
-    measured_use: u64,
+    pub(super) figures: Figures,
     /// When interrupted imports are deleted; `None` until the clean-up after the boot.
     expires_at: Option<Micros>,
 }
@@ -72,6 +66,11 @@ impl PoolJobs {
     /// True if no job is running.
     pub fn is_idle(&self) -> bool {
         self.running.is_empty()
+    }
+
+    /// True if a job or a count of snapshots waits for the disk.
+    pub(super) fn is_busy(&self) -> bool {
+        !self.is_idle() || self.figures.is_counting()
     }
 
     /// True if a job waits for the save with this ID.
@@ -114,17 +113,14 @@ impl PoolRunner<'_> {
     /// What only the snapshots of a volume hold. If that is not known, it is measured, and the caller asks again.
     #[cold]
     pub(super) fn snapshot_bytes(&mut self, volume: DatasetId) -> Option<u64> {
-        let usage = self.host.queue().pool().usage();
-        let is_current =
-            usage.used.abs_diff(self.jobs.measured_use) <= usage.capacity / MEASURE_TOLERANCE;
-        let known = self.jobs.measured.iter().find(|it| it.volume == volume);
-        let known = known.filter(|_| is_current).map(|it| it.bytes);
-        if known.is_none() && self.jobs.get(OWN_MEASURE).is_none() {
-            self.begin(OWN_MEASURE, &mut |planner| {
-                planner.task(&JobTask::Measure {})
-            });
+        let (figures, queue) = (&mut self.jobs.figures, self.host.queue());
+        let pool = queue.pool();
+        figures.update(pool);
+        let known = figures.snapshot_bytes(pool, pool.get(volume).ok()?);
+        let known = known.filter(|_| figures.is_count_recent(pool));
+        if known.is_none() {
+            figures.refresh(queue);
         }
-        self.touch(OWN_MEASURE);
         known
     }
 
@@ -144,12 +140,14 @@ impl PoolRunner<'_> {
         match plan(&mut Planner {
             job: &mut job,
             others,
+            figures: &mut self.jobs.figures,
             host: self.host,
         }) {
             Ok(work) if is_long(&work) && long_jobs == MAX_LONG_JOBS => job.fail(JobError::Busy),
             Ok(work) => job.work = work,
             Err(error) => job.fail(error),
         }
+        self.host.queue().set_background(client, is_long(&job.work));
         self.jobs.running.push(job);
     }
 
@@ -166,8 +164,7 @@ impl PoolRunner<'_> {
         }
         match (job.work, result) {
             (Work::Measure(measure), Ok(())) => {
-                self.jobs.measured = measure.results;
-                self.jobs.measured_use = self.host.queue().pool().usage().used;
+                self.jobs.figures.adopt(self.host.queue().pool(), measure);
             }
             (Work::Import(_), Err(_)) => {
                 self.jobs.expires_at = self
@@ -257,13 +254,16 @@ impl Jobs for PoolRunner<'_> {
                 self.finish(index, result);
             }
         }
+        if self.jobs.figures.is_counting() {
+            self.jobs.figures.poll(self.host.queue());
+        }
         if self.jobs.is_idle() && self.jobs.expires_at.is_none_or(|at| at <= now) {
             self.clean_up();
         }
         self.host.unlock();
         self.jobs
             .expires_at
-            .filter(|_| self.jobs.is_idle())
+            .filter(|_| !self.jobs.is_busy())
             .unwrap_or(now.after(POLL_INTERVAL))
     }
 

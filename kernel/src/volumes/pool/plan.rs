@@ -18,7 +18,7 @@ use super::fragments::Fragments;
 use super::host::{JobHost, VolumeUser, ensure, job_error};
 use super::import::{Destination, Import};
 use super::job::{Job, Work};
-use super::measure::Measure;
+use super::measure::{Figures, Measure};
 use super::repair::Repair;
 use crate::volumes::jobs::Effect;
 
@@ -29,6 +29,7 @@ pub struct Planner<'a> {
     pub job: &'a mut Job,
     /// The jobs that are running.
     pub others: &'a [Job],
+    pub figures: &'a mut Figures,
     pub host: &'a mut dyn JobHost,
 }
 
@@ -180,7 +181,11 @@ impl Planner<'_> {
                 self.host.start_scrub(volume.as_deref());
                 Ok(Work::Nothing)
             }
-            JobTask::Measure {} => Ok(Work::Measure(Measure::new(self.host.queue()))),
+            JobTask::Measure {} => Ok(Work::Measure(Measure::exact(self.host.queue()))),
+            JobTask::Refresh {} => {
+                self.figures.refresh(self.host.queue());
+                Ok(Work::Nothing)
+            }
             JobTask::Convert {} | JobTask::GrowPool {} => Ok(Work::Nothing),
             JobTask::Import {
                 name, mib, target, ..

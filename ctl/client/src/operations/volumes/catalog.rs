@@ -65,6 +65,10 @@ pub fn read_pool(
     board: BoardId,
     report: &DiskReport,
 ) -> Result<Option<Disk>> {
+    let pool = match pool_report(client, view, board)? {
+        None if view.supports(board, GROWTH_SINCE) => return Ok(None),
+        pool => pool.unwrap_or_default(),
+    };
     let Some(mut entries) = read_entries(client, board)? else {
         return Ok(None);
     };
@@ -73,8 +77,11 @@ pub fn read_pool(
         board: view.board_name(board),
         format: report.format.into(),
         bytes: report.bytes,
-        free_bytes: report.free_bytes,
-        used_bytes: Some(report.used_bytes),
+        // No plan may count on space that the writes in the log can still take.
+        free_bytes: report
+            .free_bytes
+            .min(report.bytes.saturating_sub(pool.max_promised_bytes)),
+        used_bytes: Some(report.used_bytes.max(pool.max_used_bytes.min(report.bytes))),
         ..Disk::default()
     };
     for entry in &entries {
@@ -93,6 +100,10 @@ pub fn read_pool(
             }),
             DatasetKind::Snapshot => {}
         }
+    }
+    for volume in disk.volumes.iter_mut().chain(&mut disk.interrupted) {
+        volume.estimated =
+            pool.is_lagging || pool.is_count_outdated && !volume.snapshots.is_empty();
     }
     Ok(Some(disk))
 }
@@ -147,6 +158,7 @@ fn volume(entry: &DatasetEntry, all: &[DatasetEntry]) -> VolumeInfo {
         thin: entry.is_thin,
         used_bytes: Some(entry.used_bytes),
         snapshot_bytes: entry.snapshot_bytes,
+        estimated: false,
         snapshots: snapshots.collect(),
         replica: entry.replica,
         version: entry.version,

@@ -12,10 +12,11 @@ use serde::{Deserialize, Serialize};
 use super::cleanup::{clean_up, remove_dropped};
 use super::create::{VolumeSpec, check_copy_count};
 use super::disks::{
-    Disk, VolumeInfo, attachments, disk_of, disks, hosts, no_disk, optional_board, snapshots_on,
+    Disk, VolumeInfo, attachments, disk_of, hosts, no_disk, optional_board, snapshots_on,
     volume_name,
 };
 use super::drop_replica::{DroppedReplica, replica_loss};
+use super::figures::counted_disks;
 use super::relocate::NewReplica;
 use crate::cluster::submit::{accepted, submit, would_accept};
 use crate::cluster::wait::wait_asking;
@@ -244,8 +245,8 @@ impl SecondCopy {
         veto: impl Fn(BoardId) -> Option<String>,
     ) -> Result<Self> {
         let (from, guest_name) = (owner(view, guest)?, view.guest_name(guest));
-        let disks = disks(client, view, &[])?;
         let names = names_of(&view.state, guest);
+        let disks = counted_disks(client, view, &names)?;
         let originals = originals(
             disk_of(&disks, from).ok_or_else(|| no_disk(view, from))?,
             &names,

@@ -196,9 +196,10 @@ fn growable_on(
         }
         if volume.growth_bytes(bytes) > disk.free_bytes {
             let why = format!(
-                "the disk of {} has only {} free: see `hearth volume list`",
+                "the disk of {} has only {} free: see `hearth volume list`{}",
                 disk.board,
-                Size(disk.free_bytes)
+                Size(disk.free_bytes),
+                disk.estimate_advice()
             );
             return Err(refusal(Code::NoSpace, why));
         }

@@ -58,6 +58,9 @@ pub struct VolumeInfo {
     /// On a pool, what only its snapshots hold.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_bytes: Option<u64>,
+    /// True while those two figures and the pool's own are estimates, because recent changes have yet to be counted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub estimated: bool,
     /// Its snapshots, oldest first.
     #[serde(default)]
     pub snapshots: Vec<SnapshotInfo>,
@@ -111,6 +114,22 @@ impl Disk {
     /// True if it has a pool, which snapshots, templates and thin volumes need.
     pub fn has_pool(&self) -> bool {
         self.format == FormatId::Pool
+    }
+
+    /// True if its figures of used and free space are estimates.
+    pub fn is_estimated(&self) -> bool {
+        self.volumes
+            .iter()
+            .chain(&self.interrupted)
+            .any(|it| it.estimated)
+    }
+
+    /// What to append to a refusal for lack of space.
+    pub(crate) fn estimate_advice(&self) -> &'static str {
+        match self.is_estimated() {
+            true => ". That is a cautious estimate: try again after `hearth volume list --wait`",
+            false => "",
+        }
     }
 
     /// Checks that it has a pool. `what` needs one, and is a plural.
@@ -176,9 +195,10 @@ impl Disk {
                 format!("{board} has {MAX_VOLUMES} volumes, and no more fit; remove one first"),
             ),
             None if bytes > self.free_bytes + reused => Code::NoSpace.error(format!(
-                "{board} has no space for {}: the largest volume that fits has {}",
+                "{board} has no space for {}: the largest volume that fits has {}{}",
                 Size(bytes),
-                Size(self.free_bytes)
+                Size(self.free_bytes),
+                self.estimate_advice()
             )),
             None => return Ok(()),
         })
@@ -232,10 +252,11 @@ impl Disk {
             return Ok(());
         }
         Err(Code::NoSpace.error(format!(
-            "{} needs {} of free space {purpose}, and has {}: see `hearth volume list`",
+            "{} needs {} of free space {purpose}, and has {}: see `hearth volume list`{}",
             self.board,
             Size(bytes),
-            Size(self.free_bytes)
+            Size(self.free_bytes),
+            self.estimate_advice()
         )))
     }
 

@@ -18,7 +18,7 @@ use super::disks::name_list;
 use super::fill::{abort, fill};
 use super::import::{Import, ImportMode};
 pub use super::task::new_job_id;
-use super::task::{SILENCE_TIMEOUT, status_interval, wire_name};
+use super::task::{SILENCE_TIMEOUT, explain_delay, status_interval, wire_name};
 use super::trouble::{job_error, unresponsive};
 use crate::base::clock::Stopwatch;
 use crate::cluster::wait::POLL_INTERVAL;
@@ -159,6 +159,7 @@ impl<'a> Job<'a> {
             Task::Fill(_) | Task::Import { .. } | Task::SnapshotOnSave { .. }
         );
         let (meter, started) = (client.meter(self.label()), client.stopwatch());
+        let mut may_be_slow = matches!(self.task, Task::Create | Task::Grow | Task::Remove);
         let worker = |&board| Worker {
             board,
             done: None,
@@ -192,6 +193,9 @@ impl<'a> Job<'a> {
                 slowest.is_some_and(|done| done > 0 || !matches!(self.task, Task::Snapshot(_)));
             if has_begun && !needs_client && is_over(wait, &started) {
                 return Ok(false);
+            }
+            if slowest == Some(0) {
+                explain_delay(client, workers[0].board, &started, &mut may_be_slow);
             }
             let done = slowest.unwrap_or(0);
             meter.show(done / 10, (u64::from(self.mib) << 20) / 1000 * done);

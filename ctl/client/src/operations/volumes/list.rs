@@ -1,15 +1,14 @@
 //! Lists the volumes of all boards.
 
-use cluster_proto::service::datasets::DiskFormat;
 use cluster_proto::service::jobs::JobTask;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::catalog::disk_report;
 use super::disks::{Disk, disk, disk_of, hosts, marked_disks, name_list};
+use super::figures::{pools, refresh};
 use super::task::run_task;
 use crate::operations::replicas::{boards_of, names_of};
-use crate::{Client, Result};
+use crate::{Client, ClusterView, Result};
 
 /// The disks of all boards.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -20,31 +19,40 @@ pub struct VolumeList {
     pub without: Vec<String>,
 }
 
-/// Lists the volumes on the disks of all boards.
+/// Lists the volumes on the disks of all boards. A pool that has yet to apply recent writes gives estimates.
 ///
 /// # Errors
 /// No board answers.
 pub fn list(client: &mut Client) -> Result<VolumeList> {
     let view = client.view()?;
-    let mut pools = Vec::new();
-    for board in hosts(&view) {
-        if disk_report(client, &view, board)?.is_some_and(|it| it.format == DiskFormat::Pool) {
-            pools.push(board);
-        }
+    let pools = pools(client, &view)?;
+    let late = name_list(&view, &refresh(client, &view, &pools)?);
+    let mut list = read_list(client, &view)?;
+    // A board of an earlier release does not say so itself.
+    for disk in list.boards.iter_mut().filter(|it| late.contains(&it.board)) {
+        disk.volumes.iter_mut().for_each(|it| it.estimated = true);
     }
-    if !pools.is_empty()
-        && let Err(why) = run_task(client, &view, &pools, JobTask::Measure {})
-    {
-        client.note(format!(
-            "{why}; the figures of used space may be out of date"
-        ));
-    }
-    let disks = marked_disks(client, &view, &[])?;
-    let mut without = hosts(&view);
+    Ok(list)
+}
+
+/// Like [`list`], after the pools have applied all earlier writes and deletions. On an SD card that can take minutes.
+///
+/// # Errors
+/// No board answers, or one cannot count its used space.
+pub fn list_exact(client: &mut Client) -> Result<VolumeList> {
+    let view = client.view()?;
+    let pools = pools(client, &view)?;
+    run_task(client, &view, &pools, JobTask::Measure {})?;
+    read_list(client, &view)
+}
+
+fn read_list(client: &mut Client, view: &ClusterView) -> Result<VolumeList> {
+    let disks = marked_disks(client, view, &[])?;
+    let mut without = hosts(view);
     without.retain(|it| disk_of(&disks, *it).is_none());
     Ok(VolumeList {
         boards: disks.into_iter().map(|it| it.1).collect(),
-        without: name_list(&view, &without),
+        without: name_list(view, &without),
     })
 }
 

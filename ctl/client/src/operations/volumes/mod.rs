@@ -3,7 +3,7 @@
 //! The building blocks, in reading order: `disks` and `catalog` ask for the `inventory` of boards, `job` runs one task
 //! on them (`trouble` has its errors), and `task` one that only pools know. `import` and `download` stream a volume's
 //! contents; `fill` and `read` send them in fragments, for earlier releases. `cleanup` frees what is no longer needed.
-//! `template_copy` brings a template to the boards that need it.
+//! `template_copy` brings a template to the boards that need it. `figures` has boards count their used space.
 //!
 //! `create`, `remove` (with import), `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
 //! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub` and `block_repair`),
@@ -22,6 +22,7 @@ pub(crate) mod disks;
 pub(crate) mod download;
 pub(crate) mod drop_replica;
 mod export;
+pub(crate) mod figures;
 pub(crate) mod fill;
 mod force;
 pub(crate) mod grow;
@@ -52,7 +53,7 @@ pub use export::{ExportRequest, Exported, plan_export};
 pub use force::{ForceRequest, plan_force};
 pub use grow::{GrowRequest, Grown, plan_grow};
 pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
-pub use list::{VolumeList, list, list_of_guest};
+pub use list::{VolumeList, list, list_exact, list_of_guest};
 pub use relocate::{MoveRequest, plan_move};
 pub use remove::{ImportRequest, RemoveRequest, plan_import, plan_remove};
 pub use scrub::ScrubResult;

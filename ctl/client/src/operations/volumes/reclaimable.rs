@@ -1,42 +1,23 @@
 //! What takes space in a pool and can go, each with the command that removes it.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::jobs::{JobStatus, JobTask};
 use cluster_proto::state::types::Manager;
 use hearth_pack::Size;
 
 use super::disks::{Disk, VolumeInfo};
-use super::task::{BoardJob, status_interval};
+use crate::ClusterView;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
-use crate::{Client, ClusterView, Result};
 
 /// How many things a note names.
 const MAX_LISTED: usize = 3;
-/// How long a status waits for a board to measure its snapshots.
-const MEASURE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Item {
     /// What removing it frees at most; `None` if that has not been measured.
     bytes: Option<u64>,
     what: String,
     command: String,
-}
-
-/// Has a board count what its snapshots hold. If it is slow, its listing keeps the earlier figures.
-pub fn measure(client: &mut Client, board: BoardId) -> Result<()> {
-    let (job, started) = (
-        BoardJob::new(board, JobTask::Measure {})?,
-        client.stopwatch(),
-    );
-    while matches!(job.poll(client)?, JobStatus::Running { .. })
-        && started.elapsed() < MEASURE_TIMEOUT
-    {
-        client.sleep(status_interval(&started));
-    }
-    Ok(())
 }
 
 /// Names the largest things that can go from the pool of `board`, if any can.

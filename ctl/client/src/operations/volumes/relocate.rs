@@ -7,8 +7,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::create::{VolumeSpec, create_volume};
-use super::disks::{Disk, VolumeInfo, disk_of, disks, no_disk, optional_board};
+use super::disks::{Disk, VolumeInfo, disk_of, no_disk, optional_board};
 use super::drop_replica::choose_from;
+use super::figures::counted_disks;
 use super::job::{Job, Task};
 use crate::cluster::submit::{submit, would_accept};
 use crate::cluster::words::listed;
@@ -141,7 +142,7 @@ impl NewReplica {
     ) -> Result<Self> {
         let guest_name = view.guest_name(guest);
         let replicas = replicas::require(view, guest)?;
-        let disks = disks(client, view, &[])?;
+        let disks = counted_disks(client, view, &replicas::names_of(&view.state, guest))?;
         let Some(to) = to.or_else(|| most_free_space(view, guest, replicas, &disks)) else {
             return Err(Code::NoSpace.error(format!(
                 "no other board may run {guest_name}, answers and has a disk with volumes: \

@@ -13,6 +13,7 @@ use super::disks::{
     VolumeInfo, attachments, board_ids, disk_of, expected_boards, hosts, marked_disks, name_list,
     no_disk, no_volume, volume_name,
 };
+use super::figures::count_snapshots;
 use super::import::{summarize, thin_bytes};
 use super::job::{Job, Task};
 use crate::cluster::words::listed;
@@ -159,7 +160,10 @@ impl ImportRequest {
         let (name, view) = (volume_name(&self.name)?, client.view()?);
         let named = board_ids(client, &self.boards)?;
         let mut copies = Vec::new();
-        let disks = marked_disks(client, &view, &named)?;
+        let mut disks = marked_disks(client, &view, &named)?;
+        if count_snapshots(client, &view, &disks, std::slice::from_ref(&name))? {
+            disks = marked_disks(client, &view, &named)?;
+        }
         if let Some(&silent) = named.iter().find(|it| disk_of(&disks, **it).is_none()) {
             return Err(no_disk(&view, silent));
         }

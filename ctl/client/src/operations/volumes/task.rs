@@ -26,6 +26,18 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const STATUS_INTERVAL: Duration = Duration::from_millis(3);
 /// How often a long job is polled.
 const MAX_STATUS_INTERVAL: Duration = Duration::from_millis(100);
+/// A change of a pool that takes longer than this is explained.
+const SLOW_CHANGE: Duration = Duration::from_secs(10);
+
+/// Says once why a job that reserves or frees space has not begun. `is_due` is cleared then.
+pub fn explain_delay(client: &mut Client, board: BoardId, started: &Stopwatch, is_due: &mut bool) {
+    if started.elapsed() > SLOW_CHANGE && std::mem::take(is_due) {
+        client.note(format!(
+            "{} is still working off earlier writes and deletions, which can take minutes on an SD card",
+            client.board_name(board)
+        ));
+    }
+}
 
 /// How long to wait before polling a job again. Some take minutes, so this grows with the time since it `started`.
 pub fn status_interval(started: &Stopwatch) -> Duration {
@@ -146,6 +158,7 @@ pub fn run_task(
         task,
         JobTask::Snapshot { .. } | JobTask::DeleteSnapshot { .. }
     );
+    let mut may_be_slow = !is_limited;
     let (started, mut first_error) = (client.stopwatch(), None);
     loop {
         jobs.retain(|job| {
@@ -160,6 +173,7 @@ pub fn run_task(
         if jobs.is_empty() {
             return first_error.map_or(Ok(()), Err);
         }
+        explain_delay(client, jobs[0].board, &started, &mut may_be_slow);
         if is_limited && started.elapsed() > SNAPSHOT_TIMEOUT {
             return Err(Code::Timeout.error(format!(
                 "{} has not finished, and may do so later: `hearth status` shows whether the guest's writes wait",

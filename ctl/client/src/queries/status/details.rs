@@ -27,7 +27,7 @@ use crate::operations::services::ServiceReports;
 use crate::operations::snapshots::gaps;
 use crate::operations::templates;
 use crate::operations::volumes::disks::hosts;
-use crate::operations::volumes::reclaimable;
+use crate::operations::volumes::{figures, reclaimable};
 use crate::{Client, ClusterView, Result};
 
 /// What only the boards themselves know: load, alerts, temperature, damage, disk space and more.
@@ -114,9 +114,8 @@ impl StatusDetails {
     /// Adds notes on the snapshots and templates that some pools lack, and on what can go from a full one.
     pub(super) fn ask_pools(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
         // Measuring reads the snapshots' trees, which only a pool that is about to stop its guests is worth.
-        for (board, _) in self.storage.iter().filter(|it| it.1.is_full()) {
-            reclaimable::measure(client, *board)?;
-        }
+        let full = self.storage.iter().filter(|it| it.1.is_full());
+        figures::refresh(client, view, &Vec::from_iter(full.map(|it| it.0)))?;
         let pools = self.storage.iter();
         let pools = pools.filter_map(|(id, disk)| (disk.format == FormatId::Pool).then_some(*id));
         let listings = gaps::Listings::ask(client, view, pools.collect())?;

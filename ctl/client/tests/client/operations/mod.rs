@@ -23,4 +23,5 @@ pub mod rig;
 mod snapshots;
 mod stale_plans;
 mod upgrade;
+mod used_space;
 mod volumes;

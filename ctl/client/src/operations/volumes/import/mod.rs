@@ -16,7 +16,7 @@ use cluster_proto::service::jobs::{
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 
-use super::task::{BoardJob, require_release, status_interval, wire_name};
+use super::task::{BoardJob, explain_delay, require_release, status_interval, wire_name};
 use super::trouble::{stream_blocked, task_error, unresponsive};
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Error, Result};
@@ -170,12 +170,18 @@ impl Import<'_> {
             client.meter(format!("clearing {}", self.name)),
             client.stopwatch(),
         );
+        let mut may_be_slow = true;
         loop {
             let (mut points, mut progress) = (Vec::new(), Vec::new());
             for job in &mut *jobs {
                 match job.poll(client)? {
                     JobStatus::Receiving { resume } => points.push(resume),
-                    JobStatus::Running { done } => progress.push(u64::from(done)),
+                    JobStatus::Running { done } => {
+                        if done == 0 {
+                            explain_delay(client, job.board, &started, &mut may_be_slow);
+                        }
+                        progress.push(u64::from(done));
+                    }
                     JobStatus::Failed {
                         error: JobError::InUse,
                     } if started.elapsed() < TAKEOVER_TIMEOUT => {
