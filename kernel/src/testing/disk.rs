@@ -16,6 +16,7 @@ use platform::disk::{
 use storage::DiskError;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
 
+use super::card::Card;
 use super::machine::advance_us;
 use crate::disk::{BoardDisk, DiskContents, DiskDriver, DiskHooks, IoResult};
 use crate::info;
@@ -63,6 +64,8 @@ pub struct DiskState {
     pub stalls: VecDeque<u64>,
     /// When the first started command's stall ends, if it has one.
     stalled_until: Option<Ticks>,
+    /// Makes it an SD card, if it is set before the boot.
+    pub card: Option<Card>,
     /// The next request finds the queue full, as if another core emptied it just afterwards.
     pub is_full_once: bool,
     pub is_gone: bool,
@@ -255,9 +258,31 @@ impl DiskState {
             return false;
         }
         if self.stalled_until.is_none() {
-            self.stalled_until = self.stalls.pop_front().map(time::after_us);
+            self.stalled_until = self
+                .stalls
+                .pop_front()
+                .map(time::after_us)
+                .or_else(|| self.start_on_card());
         }
         self.stalled_until.is_none_or(|it| it <= time::now())
+    }
+
+    /// When the card, if it is one, ends the first started command.
+    fn start_on_card(&mut self) -> Option<Ticks> {
+        let (card, (_, Request::Transfer(operation, first, data))) =
+            (self.card.as_mut()?, self.started.front()?)
+        else {
+            return None;
+        };
+        let bytes = data.iter().map(|it| u64::from(it.bytes)).sum();
+        Some(match operation {
+            Operation::Read => card.read(bytes),
+            Operation::Write => {
+                // SAFETY: the submitter has lent this memory, at least a sector, until the completion.
+                let start = unsafe { *(data[0].address as *const [u8; 8]) };
+                card.write(first.0 * SECTOR as u64, bytes, start == [Card::TRACED; 8])
+            }
+        })
     }
 
     fn sector(&self, at: u64) -> [u8; SECTOR] {
@@ -308,6 +333,9 @@ impl DiskState {
                         // This keeps the copy of a whole pool small.
                         Operation::Write
                             if *sector == [0; SECTOR] && self.sector(at) == *sector => {}
+                        Operation::Write if self.card.is_some() => {
+                            _ = self.durable.insert(at, *sector)
+                        }
                         Operation::Write => _ = self.cached.insert(at, *sector),
                     }
                 }
@@ -349,6 +377,9 @@ impl Disk for FakeDisk {
     }
 
     fn flush(&mut self, tag: Tag) -> Result<Flush, SubmitError> {
+        if self.state().card.is_some() {
+            return Ok(Flush::Needless);
+        }
         self.queue(tag, Request::Flush).map(|()| Flush::Underway)
     }
 
@@ -367,6 +398,9 @@ impl Disk for FakeDisk {
 
     fn kick(&mut self) {
         let state = &mut *self.state();
+        if state.started.is_empty() {
+            state.card.iter_mut().for_each(Card::wake);
+        }
         state.started.append(&mut state.queued);
     }
 

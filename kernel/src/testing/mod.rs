@@ -6,6 +6,7 @@
 //! - `devices` and `disk`: a UART, a NIC and a disk. `pool`: that disk's volumes. `usb`: ports for more disks.
 //! - `host`: a board with guests and nothing else.
 
+pub mod card;
 mod cpu;
 mod devices;
 mod disk;

@@ -49,6 +49,8 @@ pub struct Cluster {
     pub received: Vec<Received>,
     /// Decides which frames are lost.
     pub drops: Box<dyn FnMut(&Hop<'_>) -> bool>,
+    /// Is called before each step, to keep a guest busy. Steps are then as short as they can be.
+    pub each_step: Option<Box<dyn FnMut()>>,
     pub tool: Client<ClusterKey>,
     /// The frames that have reached the tool, and those that it sends in the next step.
     pub to_tool: VecDeque<Vec<u8>>,
@@ -90,6 +92,7 @@ impl Cluster {
                 .collect(),
             received: Vec::new(),
             drops: Box::new(|_| false),
+            each_step: None,
             tool: Client::new(
                 ClusterKey::new(&key.key),
                 &key.key,
@@ -232,6 +235,10 @@ impl Cluster {
     pub fn step(&mut self) {
         let mut frames = Vec::from_iter(self.from_tool.drain(..).map(|frame| (None, frame)));
         let mut due = Ticks::NEVER;
+        if let Some(call) = &mut self.each_step {
+            call();
+            due = AT_ONCE;
+        }
         for (number, board) in self
             .boards
             .iter_mut()

@@ -1,5 +1,6 @@
 //! Volume jobs on whole boards. The client's tests run the same jobs against the real tool.
 
+mod background;
 mod released;
 mod snapshots;
 mod streams;
