@@ -146,11 +146,18 @@ async fn attempt(
     } else {
         Data::Answer(buffer)
     };
-    let reply = transport.run(command, &mut data).await?;
-    if reply.status.has_passed {
-        transport.has_wrong_residues |=
+    // One residue may be the truth about padded data. Only one that comes every time is the bridge's mistake.
+    for round in 1..=ATTEMPTS {
+        let reply = transport.run(command, &mut data).await?;
+        if !reply.status.has_passed {
+            break;
+        }
+        let is_doubtful =
             length == Length::Fixed && reply.bytes == wanted && reply.status.residue != 0;
-        return Ok(reply.bytes);
+        transport.has_wrong_residues |= is_doubtful && round == ATTEMPTS;
+        if !is_doubtful || transport.has_wrong_residues {
+            return Ok(reply.bytes);
+        }
     }
     let sense = transport.sense().await?;
     if sense.condition() == Condition::Stopped {

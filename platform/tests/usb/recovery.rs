@@ -105,6 +105,16 @@ fn stalls_are_cleared_at_every_position_of_the_rings() {
 }
 
 #[test]
+fn true_residue_while_probing_does_not_disable_the_check_of_residues() {
+    let rig = Rig::new(DIRECT);
+    rig.bridge(|it| it.shortfall = Shortfall::Padding);
+    rig.bridge(|it| it.glitches.push_back(Glitch::Partial));
+    let mut disk = rig.disk();
+    rig.bridge(|it| it.glitches.push_back(Glitch::Partial));
+    rig.round_trip(&mut disk, 0);
+}
+
+#[test]
 fn bad_sector_fails_only_its_request() {
     let rig = Rig::new(DIRECT);
     let mut disk = rig.disk();
