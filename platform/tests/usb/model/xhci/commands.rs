@@ -105,7 +105,7 @@ impl Xhci {
     fn input(&self, trb: Trb) -> (u32, u32, SlotContext) {
         let (at, size) = (trb.parameter, self.context_bytes);
         assert!(
-            at % 16 == 0 && at % 4096 + 33 * size <= 4096,
+            at.is_multiple_of(16) && at % 4096 + 33 * size <= 4096,
             "a misplaced input context"
         );
         let [dropped, added] = self.dma.words(at);

@@ -70,7 +70,7 @@ impl Dma {
     pub fn pointer(&self, at: u64, bytes: u64) -> u64 {
         let [low, high] = self.words(at);
         assert!(
-            low % 64 == 0 && u64::from(low) % 4096 + bytes <= 4096,
+            low.is_multiple_of(64) && u64::from(low) % 4096 + bytes <= 4096,
             "a misplaced structure"
         );
         join(low, high)
@@ -174,7 +174,7 @@ impl Interrupter {
     pub fn set_table(&mut self, dma: &Dma, table: u64) {
         let [low, high, trbs] = dma.words(table);
         assert!(
-            table.is_multiple_of(64) && low % 64 == 0,
+            table.is_multiple_of(64) && low.is_multiple_of(64),
             "a misaligned event ring"
         );
         assert!(
