@@ -14,21 +14,38 @@ const TRANSACTIONS: u32 = 2_000;
 /// # Panics
 /// If a board does not do what it should, or the copies do not stay in sync.
 pub fn ratio() -> Measured {
-    let mut measured = Measured::from(Vec::new());
-    let mut busier = |keeper, keys: [&'static str; 2]| {
-        let [owner, follower] = transaction(keeper);
-        owner.report(&mut measured, keys[0]);
-        follower.report(&mut measured, keys[1]);
-        owner.microseconds.max(follower.microseconds)
-    };
-    let hearth = busier(Keeper::Hearth, ["pgbench_owner", "pgbench_follower"]);
-    let drbd = busier(Keeper::Drbd, ["pgbench_primary", "pgbench_secondary"]);
-    measured.values.push(("pgbench_ratio", drbd / hearth));
+    let [hearth, drbd] = [Keeper::Hearth, Keeper::Drbd].map(transaction);
+    let busier = |[one, other]: [Usage; 2]| one.microseconds.max(other.microseconds);
+    let mut measured = Measured::from(vec![(
+        "pgbench_ratio",
+        busier(drbd.at_rest) / busier(hearth.at_rest),
+    )]);
+    let early_ratio = busier(drbd.at_rest) / busier(hearth.at_end);
+    measured.extra.push((
+        "pgbench_ratio_before_checkpoint",
+        format!("{early_ratio:.3}"),
+    ));
+    for (key, usage) in [
+        ("pgbench_owner", hearth.at_rest[0]),
+        ("pgbench_follower", hearth.at_rest[1]),
+        ("pgbench_owner_before_checkpoint", hearth.at_end[0]),
+        ("pgbench_primary", drbd.at_rest[0]),
+        ("pgbench_secondary", drbd.at_rest[1]),
+    ] {
+        usage.report(&mut measured, key);
+    }
     measured
 }
 
-/// What a transaction takes of each board's card, with its share of the pool's checkpoint.
-fn transaction(keeper: Keeper) -> [Usage; 2] {
+/// What a transaction takes of each board's card.
+struct Transaction {
+    /// Until pgbench has ended.
+    at_end: [Usage; 2],
+    /// With its share of the pool's checkpoint.
+    at_rest: [Usage; 2],
+}
+
+fn transaction(keeper: Keeper) -> Transaction {
     let pair = Pair::start(keeper, Wire::Clear, Meter::Card, "postgres.ext4");
     let said = pair.order("postgres-alone");
     assert!(
@@ -36,19 +53,21 @@ fn transaction(keeper: Keeper) -> [Usage; 2] {
         "PostgreSQL does not start\n{said}"
     );
     let in_sync = pair.in_sync();
-    let [before, after] = [WARM_UP, TRANSACTIONS].map(|transactions| {
+    let usage = || PAIR.map(|board| Usage::of(&pair.cluster, board));
+    let [[_, before], after] = [WARM_UP, TRANSACTIONS].map(|transactions| {
         let order = format!("pgbench-{transactions}");
         orders::assert_done(&order, transactions, &pair.order(&order));
+        let at_end = usage();
         if keeper == Keeper::Hearth {
             disk::start_checkpoint(&pair.cluster);
         }
-        disk::at_rest(&pair.cluster, || {
-            PAIR.map(|board| Usage::of(&pair.cluster, board))
-        })
+        [at_end, disk::at_rest(&pair.cluster, usage)]
     });
     assert!(
         in_sync.is_some() && pair.in_sync() == in_sync,
         "the disks did not stay in sync"
     );
-    [0, 1].map(|board| after[board].each_since(before[board], TRANSACTIONS))
+    let [at_end, at_rest] =
+        after.map(|after| [0, 1].map(|board| after[board].each_since(before[board], TRANSACTIONS)));
+    Transaction { at_end, at_rest }
 }
