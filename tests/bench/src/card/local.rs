@@ -83,7 +83,14 @@ impl Testbed {
     fn hearth(lab_options: &[&str]) -> Self {
         let guest = Guest::debian_on(ROOT, "guest", "shell").memory(MEMORY_MIB);
         let package = Package::of([guest.with(KERNEL_WORDS).volume(VOLUME)]);
-        let cluster = Cluster::new("bench-card-hearth", &package.on(&[BOARD]).focused());
+        let package = package.on(&[BOARD]).focused();
+        let cluster = Cluster::new("bench-card-hearth", &package);
+        // A standalone board answers no tool.
+        let configuration = package
+            .configuration()
+            .replace("[cluster]\n", "[cluster]\nstandalone = false\n");
+        fs::write(cluster.folder().join("cluster.toml"), configuration)
+            .expect("the configuration is written");
         let _disk = DiskFile::with_filled_volume(&cluster, BOARD, VOLUME_MIB);
         let lab = format!("cluster = 'cluster.toml'\nimage = {:?}\n", paths::image());
         let testbed = Self { cluster, _disk }.start(&lab, "", lab_options);

@@ -1,6 +1,7 @@
 //! A lab of two boards: one that is counted, with a Debian that takes orders, and its peer on the network.
 
 use std::fs;
+use std::time::Duration;
 
 use system::cluster::BOARDS;
 use system::{Cluster, Guest, Package, paths};
@@ -21,6 +22,8 @@ const PEER_ADDRESS: &str = "10.7.0.11";
 const ROOT: &str = "fio.ext4";
 const DEBIAN: &str = "initramfs-disk.cpio.gz";
 const VOLUME_MIB: u64 = 136;
+/// An idle pool starts a checkpoint within this. No tool can ask a standalone board for one.
+const IDLE_CHECKPOINT: Duration = Duration::from_secs(3);
 
 /// What lies between Debian and the board.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +107,7 @@ impl Testbed {
         let said = orders::give(&self.cluster, order);
         if order.ends_with("write") {
             if self.host == Host::Hearth {
-                disk::start_checkpoint(&self.cluster);
+                self.cluster.sleep(IDLE_CHECKPOINT);
             }
             disk::at_rest(&self.cluster, || self.counter.disk());
         }
