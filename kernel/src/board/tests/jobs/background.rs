@@ -145,7 +145,7 @@ impl Site {
             .fold(0.0, f64::max);
         println!(
             "{what}: the guest keeps {ratio:.2} of {alone:.0} requests/s and waits up to {gap_ms:.0} ms; \
-             the job has {share:.2} of the card"
+             the job has {share:.3} of the card"
         );
         assert!(ratio >= 0.7 && share >= 0.2, "{what}");
     }
@@ -215,14 +215,14 @@ fn an_import_yields_to_a_guest() {
 #[test]
 #[ignore = "a benchmark"]
 fn jobs_yield_to_every_load() {
+    let mut results = Vec::new();
     for load in [Load::Burst, Load::Commits, Load::Sequential] {
-        std::thread::spawn(move || import(load, 3)).join().unwrap();
+        results.push(std::thread::spawn(move || import(load, 3)).join());
         for slowness in [[1, 1], [0, 1]] {
-            std::thread::spawn(move || resync(0, load, slowness, 3))
-                .join()
-                .unwrap();
+            results.push(std::thread::spawn(move || resync(0, load, slowness, 3)).join());
         }
     }
+    assert!(results.iter().all(Result::is_ok));
 }
 
 #[test]
