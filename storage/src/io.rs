@@ -8,7 +8,7 @@ pub(crate) const DEPTH: usize = 8;
 /// The same for the journal.
 pub(crate) const JOURNAL_DEPTH: usize = 2;
 /// The most copies in flight, of one block each.
-pub(crate) const COPIES: usize = 16;
+pub(crate) const COPIES: usize = 32;
 /// The most requests of up to a block: for nodes, a probe and a repair.
 pub(crate) const BLOCK_REQUESTS: usize = DEPTH + 2;
 /// The most requests of up to a chunk: the checkpoint's writes, its read, and the scrub's.

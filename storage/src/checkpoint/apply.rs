@@ -140,7 +140,7 @@ impl Applier {
             }
             Phase::Copy(_) if self.mover.deferred == 0 => self.end_segment(cx, log),
             Phase::Copy(lsn) => {
-                self.phase = Phase::Copy(self.mover.copy_deferred(cx.io, log, lsn)?);
+                self.phase = Phase::Copy(self.mover.copy_deferred(cx.io, cx.store, log, lsn)?);
                 Ok(())
             }
             Phase::Gather | Phase::Merge | Phase::Move => self.apply_writes(cx, log),

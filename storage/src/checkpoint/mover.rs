@@ -18,7 +18,9 @@ use crate::store::Store;
 const READ_ATTEMPTS: u8 = 3;
 /// A step searches this many records for blocks to copy.
 const SEARCH_RECORDS: usize = 512;
-const _: () = assert!(COPIES == u16::BITS as usize);
+const _: () = assert!(COPIES == u32::BITS as usize);
+/// A card gets this many copies at a time, since a guest may have to wait for all of them.
+const CARD_COPIES: usize = 16;
 
 /// The bits for a range of a chunk's blocks.
 #[inline]
@@ -68,8 +70,8 @@ pub struct Mover {
     pub deferred: u64,
     copies: [HostCopy; COPIES],
     /// A bit for each of `copies` in that state.
-    copying: u16,
-    failed: u16,
+    copying: u32,
+    failed: u32,
 }
 
 impl Mover {
@@ -99,10 +101,21 @@ impl Mover {
     }
 
     /// Starts the next batch of copies, of the records from `lsn` on. Returns the record at which to continue.
-    pub fn copy_deferred(&mut self, io: &mut dyn Queue, log: &Log, mut lsn: u64) -> Result<u64> {
+    pub fn copy_deferred(
+        &mut self,
+        io: &mut dyn Queue,
+        store: &Store,
+        log: &Log,
+        mut lsn: u64,
+    ) -> Result<u64> {
         ensure(self.copying == 0, Error::Busy)?;
         let (end, mut count) = (lsn + SEARCH_RECORDS as u64, 0);
-        while lsn < end && count < COPIES && self.deferred > 0 {
+        let most = if store.has_write_cache {
+            COPIES
+        } else {
+            CARD_COPIES
+        };
+        while lsn < end && count < most && self.deferred > 0 {
             if let target @ 1.. = core::mem::take(self.target_of(lsn)) {
                 let (source, tag) = (log.record(lsn).address, Tag(Purpose::Copy(count as u8)));
                 io.copy(tag, offset_of(source), offset_of(target), BLOCK_BYTES);
@@ -112,7 +125,7 @@ impl Mover {
             }
             lsn += 1;
         }
-        self.copying = mask(0..count as u32);
+        self.copying = !u32::MAX.unbounded_shl(count as u32);
         Ok(lsn)
     }
 
@@ -151,9 +164,10 @@ impl Mover {
     /// Repeats failed copies through the buffer, which tells read errors from write errors. Call it between chunks.
     #[inline]
     pub fn repeat_failed(&mut self, io: &mut dyn Queue, store: &mut Store) -> Result<()> {
-        while self.failed | self.to_read | self.to_write != 0 {
+        while self.failed != 0 || self.to_read | self.to_write != 0 {
             self.move_through_buffer(io, store)?;
-            if let Some(at) = bits(self.failed).next() {
+            if self.failed != 0 {
+                let at = self.failed.trailing_zeros() as usize;
                 let HostCopy { source, target } = self.copies[at];
                 let block = target % CHUNK_BLOCKS;
                 self.sources[block as usize] = source;
@@ -197,7 +211,7 @@ impl Mover {
 
     pub fn complete_copy(&mut self, at: u8, has_failed: bool) {
         self.copying &= !(1 << at);
-        self.failed |= u16::from(has_failed) << at;
+        self.failed |= u32::from(has_failed) << at;
     }
 
     /// Takes the completion of a read, which failed if there is no `data`.

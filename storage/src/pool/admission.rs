@@ -226,22 +226,26 @@ impl Pool {
     /// Returns true if writers have to wait for the running checkpoint to make progress.
     pub(super) fn outruns_checkpoint(&self) -> bool {
         let (checkpoint, geometry) = (&self.checkpoint, &self.store.layout.geometry);
-        checkpoint.applying().is_some_and(|Range { start, end }| {
-            let exceeds =
-                |capacity, from, to, now| now - from > checkpoint.allowance(capacity, to - from);
-            let sector = self.journal.encoded.sector;
-            exceeds(
-                geometry.log_blocks.into(),
-                start.lsn,
-                end.lsn,
-                self.log.end.lsn,
-            ) || exceeds(
-                geometry.journal_sectors.into(),
-                start.sector,
-                end.sector,
-                sector,
-            ) || exceeds(self.credit(), start.debt, end.debt, self.log.end.debt)
-        })
+        checkpoint
+            .applying()
+            .filter(|it| it.end.lsn < self.log.end.lsn)
+            .is_some_and(|Range { start, end }| {
+                let exceeds = |capacity, from, to, now| {
+                    now - from > checkpoint.allowance(capacity, to - from)
+                };
+                let sector = self.journal.encoded.sector;
+                exceeds(
+                    geometry.log_blocks.into(),
+                    start.lsn,
+                    end.lsn,
+                    self.log.end.lsn,
+                ) || exceeds(
+                    geometry.journal_sectors.into(),
+                    start.sector,
+                    end.sector,
+                    sector,
+                ) || exceeds(self.credit(), start.debt, end.debt, self.log.end.debt)
+            })
     }
 
     /// How many discards the log may hold now.
