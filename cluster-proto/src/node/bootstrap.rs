@@ -230,6 +230,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let proposes = self.bootstrap.acks.has(self.board);
         if self.bootstrap.reform.is_some()
             || is_led
+            || self.package.is_outranked
             || !self.remembers_nothing()
             || !names_us
             || self.hears_existing_cluster()

@@ -43,8 +43,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.package.is_confirmed = is_confirmed;
     }
 
-    /// Says that the disk with this board's journal is missing. The node then founds no cluster from its package, since
-    /// that cluster would replace the one on the disks when they return.
+    /// Says that the disk with this board's journal is missing. The node then takes no part in a founding, since
+    /// the new cluster would replace the one on the disks when they return.
     pub fn report_missing_journal(&mut self) {
         self.package.is_outranked = true;
     }

@@ -14,7 +14,7 @@ use spin::Once;
 use storage::label::PoolLabel;
 use storage::relocation::{DiskMark, Redirect};
 
-use super::contents::{disk_signature, starts_volumes};
+use super::contents::{disk_signature, has_volumes};
 use super::usb::connect;
 use super::{Disks, Fallible, Media, State, Task, UsbDevice, UsbPorts, sleep_us, step};
 use crate::disk::{BlockingIo, BoardDisk, DiskContents, DiskDriver, DiskHooks};
@@ -24,6 +24,7 @@ use crate::{alert, cores, info, time};
 /// How long a USB disk may take to appear.
 const APPEAR_US: u64 = 20_000_000;
 const RESCAN_US: u64 = 200_000;
+const NOT_FLASHED: &str = "no USB disk was written by `hearth flash`";
 const BOOT_OPTION: &str = "hearth.disk=usb";
 
 /// The disk that stands in the place of a board's SD card.
@@ -65,13 +66,16 @@ pub struct BootSetup<'a, D> {
     pub hooks: DiskHooks,
 }
 
+/// The board's disk, and its mark if it has one.
+type Chosen<D> = (Box<D>, Option<DiskMark>);
+
 /// How a USB disk is recognised.
 #[derive(Clone, Copy)]
 enum Wanted<'a> {
     Mark(u64),
     Serial(&'a str),
-    /// It has boot partitions, and this number in its partition table.
-    Flashed(u32),
+    /// It has boot partitions, and this number in its partition table. The list has those of all boards.
+    Flashed(u32, &'a [u32]),
 }
 
 impl<D: DiskDriver> Media<D> {
@@ -97,40 +101,42 @@ impl<D: DiskDriver> Media<D> {
                 String::from(it.board().name.as_str()),
             )
         });
+        let number_of = |board: &str| crc32c(format!("{cluster}/{board}").as_bytes());
+        let boards = package.into_iter().flat_map(|it| it.manifest().boards());
+        let numbers = Vec::from_iter(boards.map(|it| number_of(it.name.as_str())));
         let mut io = card.as_deref_mut().map(|it| BlockingIo::new(it, hooks));
         let boot_disk = match boot {
             BootDisk::Usb(serial) => Some(Wanted::Serial(serial)),
-            BootDisk::FlashedUsb if !io.as_mut().is_some_and(is_only_for_volumes) => Some(
-                Wanted::Flashed(crc32c(format!("{cluster}/{board}").as_bytes())),
-            ),
+            BootDisk::FlashedUsb if !io.as_mut().is_some_and(is_only_for_volumes) => {
+                Some(Wanted::Flashed(number_of(&board), &numbers))
+            }
             _ => None,
         };
         let redirect = io
             .filter(|_| boot_disk.is_none())
             .and_then(|mut it| follow_redirect(&mut it));
         let found = match (boot_disk, &redirect) {
-            (Some(wanted), _) => await_disk(&*usb, wanted, hooks).map_err(|why| {
-                alert!(Disk, "its USB disk is missing. Attach it, and switch the board off and on ({why})")
-            }),
-            (None, Some((redirect, true))) => await_disk(&*usb, Wanted::Mark(redirect.id), hooks).map_err(|why| {
-                alert!(
-                    Disk,
-                    "its USB disk {} is missing. Attach it or another, and run `hearth board disks {board}` ({why})",
-                    redirect.model
-                )
-            }),
-            (None, Some((_, false))) => {
-                alert!(
-                    Disk,
-                    "its SD card cannot be written, so its USB disk is not used. Flash a new card, and run \
-                     `hearth board disks {board}`"
-                );
-                Err(())
-            }
-            (None, None) => card.take().map(|it| (it, None)).ok_or(()),
+            (Some(wanted), _) => await_boot_disk(&*usb, wanted, hooks),
+            (None, Some((redirect, true))) => await_disk(&*usb, Wanted::Mark(redirect.id), hooks)
+                .map(Some)
+                .map_err(|why| {
+                    format!(
+                        "its USB disk {} is missing. Attach it or another, and run \
+                         `hearth board disks {board}` ({why})",
+                        redirect.model
+                    )
+                }),
+            (None, Some((_, false))) => Err(format!(
+                "its SD card cannot be written, so its USB disk is not used. Flash a new card, and run \
+                 `hearth board disks {board}`"
+            )),
+            (None, None) => Ok(card.take().map(|it| (it, None))),
         };
-        if let Ok((driver, mark)) = found {
-            install(driver, mark, hooks, slot, pool);
+        let is_missing = found.is_err();
+        match found {
+            Ok(Some((driver, mark))) => install(driver, mark, hooks, slot, pool),
+            Ok(None) => {}
+            Err(why) => alert!(Disk, "{why}"),
         }
         match card {
             Some(card) if redirect.is_some() => self.keep_card(card, hooks),
@@ -141,6 +147,7 @@ impl<D: DiskDriver> Media<D> {
             usb,
             hooks,
             owner: format!("{board} in cluster {cluster}"),
+            is_missing,
             boots_from_usb: boot_disk.is_some(),
             redirect: redirect.map(|it| it.0),
             card: self
@@ -206,8 +213,8 @@ fn install<D: DiskDriver>(
 /// True for an SD card that has volumes and nothing to boot. Earlier releases use it beside a USB disk that boots.
 fn is_only_for_volumes(card: &mut BlockingIo<'_, impl DiskDriver>) -> bool {
     let first = card.read_sector(Sector(0));
-    first.is_some_and(|it| BootSlots::find(&it, card.sectors()).is_none())
-        && card.with_volumes(|it, _| starts_volumes(it)) == Some(true)
+    first.is_none_or(|it| BootSlots::find(&it, card.sectors()).is_none())
+        && card.with_volumes(|it, _| has_volumes(it)) == Some(true)
 }
 
 /// Returns the card's redirect, and whether nothing is left there that could bring its old pool back.
@@ -227,12 +234,30 @@ fn block_on<T>(hooks: DiskHooks, mut task: Task<T>) -> T {
     }
 }
 
+/// Returns `None` for a board that boots from a plain USB stick, and so never had a disk.
+fn await_boot_disk<D: DiskDriver>(
+    usb: &dyn UsbPorts<D>,
+    wanted: Wanted<'_>,
+    hooks: DiskHooks,
+) -> Fallible<Option<Chosen<D>>> {
+    match await_disk(usb, wanted, hooks) {
+        Ok(disk) => Ok(Some(disk)),
+        Err(why) if why == NOT_FLASHED => {
+            alert!(Hardware, "it has no disk for volumes: {why}");
+            Ok(None)
+        }
+        Err(why) => Err(format!(
+            "its USB disk is missing. Attach it, and switch the board off and on ({why})"
+        )),
+    }
+}
+
 #[inline(never)]
 fn await_disk<D: DiskDriver>(
     usb: &dyn UsbPorts<D>,
     wanted: Wanted<'_>,
     hooks: DiskHooks,
-) -> Fallible<(Box<D>, Option<DiskMark>)> {
+) -> Fallible<Chosen<D>> {
     info!(
         "disk: waiting up to {} s for this board's USB disk",
         APPEAR_US / 1_000_000
@@ -253,8 +278,8 @@ fn choose<D: DiskDriver>(
     wanted: Wanted<'_>,
     is_last: bool,
     hooks: DiskHooks,
-) -> Fallible<(Box<D>, Option<DiskMark>)> {
-    let (count, mut matches) = (devices.len(), Vec::new());
+) -> Fallible<Chosen<D>> {
+    let (count, mut plain, mut matches) = (devices.len(), 0, Vec::new());
     let mut why = String::from(if count == 0 {
         "none is attached"
     } else {
@@ -276,12 +301,17 @@ fn choose<D: DiskDriver>(
             Wanted::Mark(id) => mark.as_ref().is_some_and(|it| it.id == id),
             Wanted::Serial(serial) => device.serial == serial,
             // A renamed board has another number, but can only have booted from its sole disk.
-            Wanted::Flashed(number) => io.read_sector(Sector(0)).is_some_and(|first| {
-                BootSlots::find(&first, io.sectors()).is_some()
-                    && (disk_signature(&first) == number || is_last && count == 1)
+            Wanted::Flashed(own, all) => io.read_sector(Sector(0)).is_some_and(|first| {
+                let is_flashed = BootSlots::find(&first, io.sectors()).is_some();
+                let number = disk_signature(&first);
+                plain += usize::from(!is_flashed);
+                is_flashed && (number == own || is_last && count == 1 && !all.contains(&number))
             }),
         };
         matches.extend(is_wanted.then_some((device, mark)));
+    }
+    if plain == count.max(1) {
+        return Err(NOT_FLASHED.into());
     }
     let (device, mark) = matches.pop().ok_or(why)?;
     if let Some((twin, _)) = matches.pop() {

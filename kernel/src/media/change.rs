@@ -274,6 +274,18 @@ fn commit<D: DiskDriver>(
                 .into(),
         );
     }
+    let is_left_behind = disks.uses_usb() && copied.is_some();
+    if let Some(old) = disks.disk.filter(|it| is_left_behind && !it.is_lost()) {
+        // This only warns an operator who would adopt it, so a failure changes nothing.
+        let owner = format!("{}, outdated by a move", disks.owner);
+        let mark = DiskMark {
+            id: 0,
+            is_new: false,
+            discard: false,
+            owner,
+        };
+        let _ = old.blocking(|io| io.with_volumes(|it, _| mark.write(it, checksum)));
+    }
     info!("disk: this board uses {} from now on", change.disk.name);
     Ok(())
 }

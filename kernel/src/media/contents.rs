@@ -9,8 +9,9 @@ use core::ops::Range;
 
 use el2_hyp::volume::SECTOR_BYTES;
 use el2_hyp::volume::partition::{self, FirstSector};
+use el2_hyp::volume::table::COPY_START;
 use storage::label::{PoolLabel, tail_offset};
-use storage::relocation::{DiskMark, LABEL_AREA_BYTES};
+use storage::relocation::{DiskMark, LABEL_AREA_BYTES, Redirect};
 use storage::{Device, DiskError};
 
 use super::Fallible;
@@ -68,10 +69,13 @@ pub fn disk_signature(first: &FirstSector) -> u32 {
     number(&first[MBR_SIGNATURE]) as u32
 }
 
-/// True if a partition starts with a label, a redirect or a volume table.
-pub fn starts_volumes(partition: &mut dyn Device) -> bool {
+/// True if a partition has any copy of a label, a redirect or a volume table.
+pub fn has_volumes(partition: &mut dyn Device) -> bool {
     let mut first = [0; SECTOR];
-    partition.read(0, &mut first).is_ok() && first.starts_with(VOLUMES_MAGIC)
+    COPY_START.iter().any(|at| {
+        partition.read(at.0 * SECTOR_BYTES, &mut first).is_ok() && first.starts_with(VOLUMES_MAGIC)
+    }) || PoolLabel::find(partition, checksum).is_some()
+        || Redirect::find(partition, checksum).is_some()
 }
 
 fn file_system(start: &[u8]) -> &'static str {

@@ -66,6 +66,8 @@ struct Disks<D: 'static> {
     /// The board and its cluster.
     owner: String,
     boots_from_usb: bool,
+    /// The board has a USB disk, and has not found it.
+    is_missing: bool,
     redirect: Option<Redirect>,
     /// The SD card, which may be `disk` too.
     card: Option<&'static BoardDisk<D>>,
@@ -76,7 +78,7 @@ struct Disks<D: 'static> {
 
 impl<D> Disks<D> {
     fn uses_usb(&self) -> bool {
-        self.boots_from_usb || self.redirect.is_some()
+        self.is_missing || self.redirect.is_some() || self.boots_from_usb && self.disk.is_some()
     }
 }
 
@@ -186,8 +188,7 @@ impl<D: DiskDriver> Media<D> {
 
     /// Returns true if the board has a USB disk, and has not found it.
     pub(crate) fn is_disk_missing(&self) -> bool {
-        (self.state.lock().as_ref())
-            .is_some_and(|it| it.disks.uses_usb() && it.disks.disk.is_none())
+        (self.state.lock().as_ref()).is_some_and(|it| it.disks.is_missing)
     }
 
     /// When [`poll`](Self::poll) must be called next, after a poll of the boot card.

@@ -294,9 +294,11 @@ fn a_missing_disk_brings_nothing_back_and_a_late_one_is_found() {
 }
 
 #[test]
-fn boards_that_all_miss_their_disks_found_no_other_cluster() {
+fn boards_that_miss_their_disks_take_no_part_in_founding_another_cluster() {
     let mut lab = Lab::new(3);
-    for board in 0..3 {
+    lab.cluster.boards[2].disk = None;
+    lab.cluster.reboot(2);
+    for board in 0..2 {
         lab.cluster.boards[board].usb.state().bootargs = "hearth.disk=usb:absent";
         lab.cluster.reboot(board);
     }
@@ -337,6 +339,7 @@ fn a_pool_moves_on_to_another_usb_disk_which_discards_only_on_request() {
     lab.cluster.boards[0].usb.plug(&[&lab.ssd, &next]);
     lab.use_disk("usb2", PoolSource::Copy);
     assert!(lab.logged("at usb2") && !lab.list()[2].discard);
+    assert!(lab.list()[1].contents.ends_with("outdated by a move"));
     let request = lab.request("usb2", PoolSource::Existing, true);
     lab.ask(request);
     lab.switch();
@@ -463,6 +466,7 @@ fn a_board_that_boots_from_usb_takes_only_its_own_flashed_disk() {
     own.write(0, &first);
     lab.cluster.boards[0].usb.state().bootargs = "hearth.disk=usb";
     // A card that has only volumes stays in use, as in earlier releases.
+    lab.card.write(0, &[0xff; 512]);
     lab.boot_with(&[&other, &own]);
     lab.expect(0, 1);
     lab.card.replace_with(&flashed());
@@ -470,4 +474,6 @@ fn a_board_that_boots_from_usb_takes_only_its_own_flashed_disk() {
     assert!(lab.logged("at usb2") && lab.datasets() == Some(0));
     lab.boot_with(&[&other, &blank_disk()]);
     assert!(lab.logged(MISSING) && other.equals(&flashed()) && lab.card.equals(&flashed()));
+    lab.boot_with(&[&blank_disk()]);
+    assert!(lab.logged("no disk for volumes") && !lab.media().is_disk_missing());
 }

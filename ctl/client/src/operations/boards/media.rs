@@ -130,6 +130,7 @@ impl AttachedDisks {
             DiskUse::Own => ("", "restarts the board with its disk"),
             DiskUse::InUse | DiskUse::Unusable => return None,
             _ if !self.has_card() => return None,
+            DiskUse::Pool if self.in_use().is_some_and(|it| it.name != CARD) => return None,
             DiskUse::Pool => (
                 " --adopt",
                 "uses the volumes on that disk instead of the present ones",

@@ -139,7 +139,7 @@ struct Survey {
     plan: UseDiskPlan,
     board: OutdatedBoard,
     change: DiskChange,
-    /// The board has no disk and its cluster no leader, so there is nothing to drain and nobody to do it.
+    /// The board lacks its disk and its cluster a leader, so it cannot be drained.
     is_stranded: bool,
 }
 
@@ -153,7 +153,9 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
         .discard
         .unwrap_or(disk.discard && source == PoolSource::Existing);
     let complete = disk.role == DiskUse::InUse && discard == disk.discard;
-    let is_stranded = list.in_use().is_none() && view.leader.is_none();
+    // The disk that a new SD card adopts may have the vote that the quorum lacks.
+    let adopts = disk.role == DiskUse::Pool && source == PoolSource::Existing;
+    let is_stranded = (list.in_use().is_none() || adopts) && view.leader.is_none();
     let mut board = OutdatedBoard::to_restart(&view, id);
     board.limit_s = RESTART_TIMEOUT.as_secs();
     let (title, mut steps, mut destroys) = (disk.title(), Vec::new(), Vec::new());
@@ -175,6 +177,9 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
         steps.extend(discard.then(|| {
             "freed space is discarded on that disk, which some USB adapters get wrong".into()
         }));
+    }
+    if adopts {
+        steps.push(format!("{name} adopts {}", disk.contents));
     }
     if source != PoolSource::Existing && (disk.name != CARD || disk.role == DiskUse::Own) {
         destroys.push(format!(
