@@ -9,14 +9,7 @@ use system::writer::Writer;
 use system::{Cluster, Guest, Package, paths};
 
 const RECOVERED: &str = "the disk had failed and is in use again";
-
-/// Starts a cluster of one board, with these lines under `[lab]`. Its guest has the local volume `data`.
-fn single_board(test: &str, guest: Guest, lab: &str) -> Cluster {
-    let package = Package::of([guest.named(GUEST).volume("data")])
-        .on(&["alpha"])
-        .in_lab(&format!("smp = 1\ndisk_size = '256M'\n{lab}"));
-    start(test, &package, "1")
-}
+const USB_LAB: &str = "smp = 1\nmemory = 768\ndisk_size = '256M'\ndisk_bus = 'usb'\n";
 
 /// Starts a lab with new disks, and creates the volume `data`.
 fn start(test: &str, package: &Package, boards: &str) -> Cluster {
@@ -49,11 +42,10 @@ fn replug(cluster: &Cluster, board: &str) {
 
 #[test]
 fn a_board_moves_to_its_ssd_and_takes_it_back_after_it_was_unplugged() {
-    let cluster = &single_board(
-        "ssd_move",
-        Guest::bare_metal("boots", 1),
-        "memory = 384\nssd_size = '1G'\n",
-    );
+    let package = Package::of([Guest::bare_metal("boots", 1).volume("data").named(GUEST)])
+        .on(&["alpha"])
+        .in_lab("smp = 1\nmemory = 384\ndisk_size = '256M'\nssd_size = '1G'\n");
+    let cluster = &start("ssd_move", &package, "1");
     cluster.wait_for_line("alpha", "BOOTS [1,");
     cluster.good(&["guest", "stop", GUEST, "--wait"]);
     cluster.good(&["guest", "snapshot", GUEST, "first"]);
@@ -74,10 +66,13 @@ fn a_board_moves_to_its_ssd_and_takes_it_back_after_it_was_unplugged() {
 #[test]
 fn a_guest_with_a_sole_copy_is_restarted_if_its_disk_is_unplugged_under_load() {
     let guest = Guest::debian_on("fio.ext4", GUEST, "shell").quick();
-    let cluster = &single_board("ssd_sole", guest, "memory = 768\ndisk_bus = 'usb'\n");
+    let package = Package::of([guest.with_volumes_on("alpha").volume("data")]);
+    let cluster = &start("ssd_sole", &package.on(&BOARDS).in_lab(USB_LAB), "3");
+    cluster.settles(GUEST);
     let mut shell = Console::of_shell(cluster, GUEST);
     shell.run(cluster, "echo flushed | dd of=/dev/vdb conv=fsync");
-    shell.run(cluster, "{ while dd if=/dev/urandom of=/dev/vdb bs=4k seek=1 count=999 oflag=direct 2>/dev/null; do :; done & }");
+    let write = "dd if=/dev/urandom of=/dev/vdb bs=4k seek=1 count=999 oflag=direct 2>/dev/null";
+    shell.run(cluster, &format!("{{ while {write}; do :; done & }}"));
     shell = Console::after_boot(cluster, GUEST, || replug(cluster, "alpha"));
     shell.run(cluster, "head -c 7 /dev/vdb | grep -q flushed");
 }
@@ -85,9 +80,7 @@ fn a_guest_with_a_sole_copy_is_restarted_if_its_disk_is_unplugged_under_load() {
 #[test]
 fn a_guest_with_two_copies_outlives_the_unplugging_of_either_disk() {
     let package = Package::of([Writer::guest().volume_on_two("data").named(GUEST)]);
-    let package = package
-        .on(&BOARDS)
-        .in_lab("smp = 1\nmemory = 640\ndisk_size = '256M'\ndisk_bus = 'usb'\n");
+    let package = package.on(&BOARDS).in_lab(USB_LAB);
     let writer = Writer {
         cluster: start("ssd_replicas", &package, "3"),
     };

@@ -34,7 +34,7 @@ pub const ROWS: &[Row] = &[
             Run("board use-disk gamma S1", "already"),
             Refused("board use-disk gamma card --yes", 3, "does not move back"),
             Refused("board use-disk gamma usb2 --erase --yes", 3, "no pool shrinks"),
-            Refused("upgrade --image hearth.img --yes", 3, "cannot use the USB disk of gamma"),
+            Refused("upgrade --image hearth.img --all --yes", 3, "cannot use the USB disk of gamma"),
             Run("guest start files --wait", "runs"),
             SAME,
         ],
