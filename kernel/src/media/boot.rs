@@ -74,8 +74,8 @@ type Chosen<D> = (Box<D>, Option<DiskMark>);
 enum Wanted<'a> {
     Mark(u64),
     Serial(&'a str),
-    /// It has boot partitions, and this number in its partition table. The list has those of all boards.
-    Flashed(u32, &'a [u32]),
+    /// It has boot partitions, and this number in its partition table.
+    Flashed(u32),
 }
 
 impl<D: DiskDriver> Media<D> {
@@ -101,14 +101,12 @@ impl<D: DiskDriver> Media<D> {
                 String::from(it.board().name.as_str()),
             )
         });
-        let number_of = |board: &str| crc32c(format!("{cluster}/{board}").as_bytes());
-        let boards = package.into_iter().flat_map(|it| it.manifest().boards());
-        let numbers = Vec::from_iter(boards.map(|it| number_of(it.name.as_str())));
+        let number = crc32c(format!("{cluster}/{board}").as_bytes());
         let mut io = card.as_deref_mut().map(|it| BlockingIo::new(it, hooks));
         let boot_disk = match boot {
             BootDisk::Usb(serial) => Some(Wanted::Serial(serial)),
             BootDisk::FlashedUsb if !io.as_mut().is_some_and(is_only_for_volumes) => {
-                Some(Wanted::Flashed(number_of(&board), &numbers))
+                Some(Wanted::Flashed(number))
             }
             _ => None,
         };
@@ -265,7 +263,7 @@ fn await_disk<D: DiskDriver>(
     let deadline = time::after_us(APPEAR_US);
     loop {
         let is_last = time::now() >= deadline;
-        let found = block_on(hooks, usb.scan()).and_then(|it| choose(it, wanted, is_last, hooks));
+        let found = block_on(hooks, usb.scan()).and_then(|it| choose(it, wanted, hooks));
         if found.is_ok() || is_last {
             return found;
         }
@@ -276,7 +274,6 @@ fn await_disk<D: DiskDriver>(
 fn choose<D: DiskDriver>(
     devices: Vec<UsbDevice<D>>,
     wanted: Wanted<'_>,
-    is_last: bool,
     hooks: DiskHooks,
 ) -> Fallible<Chosen<D>> {
     let (count, mut plain, mut matches) = (devices.len(), 0, Vec::new());
@@ -300,12 +297,16 @@ fn choose<D: DiskDriver>(
         let is_wanted = match wanted {
             Wanted::Mark(id) => mark.as_ref().is_some_and(|it| it.id == id),
             Wanted::Serial(serial) => device.serial == serial,
-            // A renamed board has another number, but can only have booted from its sole disk.
-            Wanted::Flashed(own, all) => io.read_sector(Sector(0)).is_some_and(|first| {
+            Wanted::Flashed(own) => io.read_sector(Sector(0)).is_some_and(|first| {
                 let is_flashed = BootSlots::find(&first, io.sectors()).is_some();
-                let number = disk_signature(&first);
                 plain += usize::from(!is_flashed);
-                is_flashed && (number == own || is_last && count == 1 && !all.contains(&number))
+                if is_flashed && disk_signature(&first) != own {
+                    why = format!(
+                        "{} is another board's: `hearth flash --update --adopt` takes it",
+                        device.name
+                    );
+                }
+                is_flashed && disk_signature(&first) == own
             }),
         };
         matches.extend(is_wanted.then_some((device, mark)));

@@ -472,7 +472,7 @@ fn a_board_that_boots_from_usb_takes_only_its_own_flashed_disk() {
     lab.card.replace_with(&flashed());
     lab.boot_with(&[&other, &own]);
     assert!(lab.logged("at usb2") && lab.datasets() == Some(0));
-    lab.boot_with(&[&other, &blank_disk()]);
+    lab.boot_with(&[&other]);
     assert!(lab.logged(MISSING) && other.equals(&flashed()) && lab.card.equals(&flashed()));
     lab.boot_with(&[&blank_disk()]);
     assert!(lab.logged("no disk for volumes") && !lab.media().is_disk_missing());
