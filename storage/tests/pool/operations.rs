@@ -51,6 +51,7 @@ fn a_snapshot_holds_exactly_what_was_overwritten_or_discarded_since() {
     host.retry(|pool, _| pool.discard(volume, 800..816, 3))
         .unwrap();
     host.snapshot(volume, "tuesday").unwrap();
+    host.settle();
     assert_eq!(
         host.changes("tuesday", 2),
         [Changed::ToData(16..32), Changed::ToZeros(800..816)]

@@ -53,7 +53,10 @@ fn new_snapshots_and_clones_are_walked_without_a_checkpoint() {
         host.difference("old", "new"),
         [ToZeros(32..48), ToZeros(64..70), ToData(70..71)]
     );
-    assert_eq!(host.difference("new", "data"), [ToData(90..91)]);
+    assert_eq!(
+        host.difference("new", "data"),
+        [ToZeros(80..90), ToData(90..91)]
+    );
     assert_eq!(host.difference("old", "clone"), [ToData(3..4)]);
     assert_eq!(
         host.changes("clone", 2),
