@@ -360,7 +360,7 @@ impl<D: DiskDriver> BootCard<D> {
         }
     }
 
-    /// Fails the step in progress. A hung disk may yet write the buffer to the sector of a request that has been failed.
+    /// Fails the step in progress. A hung disk may yet write the buffer to the sector of a failed request.
     fn note_loss(&mut self) {
         if self.image.take().is_some() {
             (self.verified_bytes, self.installed, self.error) = (0, None, Trouble::Disk);
