@@ -105,6 +105,11 @@ pub trait AgentHost<const B: usize, const G: usize, const D: usize>: GuestHost<B
         false
     }
 
+    /// Whether the host will try to bring a lost journal back.
+    fn may_journal_recover(&self) -> bool {
+        false
+    }
+
     /// The start of the digest of the hypervisor image that the board runs; 0 for a witness.
     fn image(&self) -> u64 {
         0

@@ -371,6 +371,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(host);
     }
 
+    /// Requests the migration of a guest that runs here, because this board's disk has failed.
+    #[cold]
+    pub fn evacuate<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, epoch: Epoch, host: &mut H) {
+        self.submit_operation(Operation::Evacuate { guest, epoch }, host);
+        self.poll_journal(host);
+        self.finish_input(host);
+    }
+
     /// Submits an operation of this board's own. Its result shows in the cluster state.
     fn submit_operation<H: AgentHost<B, G, D>>(&mut self, operation: Operation, host: &mut H) {
         self.own_requests += 1;
@@ -389,12 +397,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let mut written = false;
         loop {
             let progress = host.persisted();
+            let may_recover = progress.is_err() && host.may_journal_recover();
             let has_recovered = progress == Ok(0) && host.take_journal_recovery();
             let (node, out) = node_and_out!(self, host);
             match progress {
                 Ok(0) if has_recovered => node.resume_journal(self.now, out),
                 Ok(0) => return written,
                 Ok(count) => node.persisted(self.now, count, out),
+                Err(JournalLost) if may_recover => node.interrupt_journal(self.now, out),
                 Err(JournalLost) => node.lose_journal(self.now, out),
             }
             written = true;

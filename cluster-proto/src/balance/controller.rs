@@ -110,7 +110,11 @@ impl<const B: usize, const G: usize> Controller<B, G> {
             }
             let was_moved = matches!(
                 guest.reason,
-                Reason::Balanced | Reason::Needed | Reason::Operator | Reason::Drained
+                Reason::Balanced
+                    | Reason::Needed
+                    | Reason::Operator
+                    | Reason::Drained
+                    | Reason::DiskFailed
             );
             if was_moved || guest.stays > 0 || guest.moving.is_some() {
                 self.balancer.start_cooldown(now, id);

@@ -242,6 +242,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.all_understand(Reason::POOL_FULL_SINCE)
     }
 
+    /// Whether all boards know [`Reason::DiskFailed`], and the operation that records it.
+    #[must_use]
+    pub fn can_evacuate(&self) -> bool {
+        self.all_understand(VERSION_8)
+    }
+
     /// Replaces a reason that some board could not decode.
     pub(super) fn known_to_all(&self, mut seen: Observation) -> Observation {
         if let Observation::Gone {

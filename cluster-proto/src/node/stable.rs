@@ -5,6 +5,7 @@
 
 use super::{Node, Sink};
 use crate::ids::{Index, Micros, Span};
+use crate::limits::JOURNAL_GRACE;
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Message, Role, VoteResponse};
 
@@ -26,6 +27,8 @@ pub(super) struct Stable {
     owes_answer: bool,
     /// Whether nothing is written any more.
     lost: bool,
+    /// Until then a lost journal is waited for, rather than given up at the cost of a reform.
+    awaited_until: Micros,
 }
 
 impl Stable {
@@ -37,6 +40,7 @@ impl Stable {
         owes_vote: false,
         owes_answer: false,
         lost: false,
+        awaited_until: Micros(0),
     };
 
     /// The driver was given a record.
@@ -74,6 +78,7 @@ impl Stable {
             in_flight: (self.waiting, last),
             vote: self.waiting,
             lost: self.lost,
+            awaited_until: self.awaited_until,
             ..Self::NEW
         };
     }
@@ -133,6 +138,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.finish_input(out);
     }
 
+    /// Like [`lose_journal`](Self::lose_journal), for a disk that may return. Unless the others are a majority, it has
+    /// [`JOURNAL_GRACE`] for that, since a reform would restart every guest.
+    pub(crate) fn interrupt_journal(&mut self, now: Micros, out: &mut dyn Sink) {
+        self.stable.awaited_until = now.after(JOURNAL_GRACE);
+        self.lose_journal(now, out);
+    }
+
     /// A [lost](Self::lose_journal) journal can be written again. The driver must not report the records from before as
     /// durable.
     ///
@@ -166,7 +178,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let is_led = self.role == Role::Leader
             || self.now.since(self.leader_heard) < self.timing.era_timeout();
         let all_are_there = heard().count() == others().count();
-        if remember.count() < self.config.majority() && !all_are_there && is_led {
+        let may_wait = self.now < self.stable.awaited_until || !all_are_there && is_led;
+        if remember.count() < self.config.majority() && may_wait {
             return;
         }
         self.journaled = false;

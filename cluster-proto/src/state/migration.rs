@@ -215,6 +215,22 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
+    /// Migrates a guest away from a failed disk.
+    pub(super) fn evacuate(&mut self, id: GuestId, epoch: Epoch) -> Result<u16, Denied> {
+        let guest = self.guest(id).ok_or(Denied::Unknown)?;
+        if self.epoch(id) != epoch || !guest.is_settled() || self.awaits_board(id) {
+            return Err(Denied::Outdated);
+        }
+        if pinned_by_volume(self, id).is_some() {
+            return Err(Denied::LocalVolume);
+        }
+        // A long pause is better than a reboot.
+        let downtime = (guest.stay == Reason::NotConverged).then_some(DOWNTIME_MS_MAX);
+        let to = choose_live(self, id).ok_or(Denied::NoBoard)?;
+        self.record_migration(id, to, Reason::DiskFailed, downtime);
+        Ok(id.0)
+    }
+
     pub(super) fn cancel_migration(&mut self, id: GuestId) -> Result<u16, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
         if guest.moving.is_none() {

@@ -14,7 +14,9 @@ use super::services::ServiceSpec;
 use super::settings::{CapLimits, DeviceSpec};
 use super::site_placements::SitePlacement;
 use super::volume_options::VolumeOptionList;
-use crate::ids::{BoardId, BoardSet, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId};
+use crate::ids::{
+    BoardId, BoardSet, Epoch, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId,
+};
 use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::tagged;
 use crate::wire::frame::{SERVICES_SINCE, VERSION, VERSION_8};
@@ -418,6 +420,13 @@ tagged! {
             /// The board that the configuration names.
             board: BoardId,
         },
+        /// Migrates a guest to another in-sync copy, because its owner's disk has failed.
+        56 => Evacuate {
+            /// The guest.
+            guest: GuestId,
+            /// The epoch in which that board owns it.
+            epoch: Epoch,
+        },
     }
 }
 
@@ -493,6 +502,7 @@ impl Operation {
             | Self::SetRejoinGrace { .. }
             | Self::RecordBackupDamage { .. }
             | Self::RecordMove { .. }
+            | Self::Evacuate { .. }
             | Self::DescribeHome { .. } => VERSION_8,
             _ => VERSION,
         }

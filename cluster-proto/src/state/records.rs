@@ -360,6 +360,8 @@ choice! {
         Reset = 27,
         /// It kept failing its check.
         CheckFailed = 28,
+        /// Its board's disk has failed, so it migrates to another copy.
+        DiskFailed = 29,
     }
 }
 

@@ -25,6 +25,7 @@ impl Reason {
         match self {
             Self::Reset if version < VERSION_8 => Self::Crashed,
             Self::CheckFailed if version < VERSION_8 => Self::Hung,
+            Self::DiskFailed if version < VERSION_8 => Self::Drained,
             Self::PoolFull if version < Self::POOL_FULL_SINCE => Self::StartFailed,
             Self::PoweredOff if version < SERVICES_SINCE => Self::Crashed,
             Self::ShutDown if version < SERVICES_SINCE => Self::Operator,

@@ -99,15 +99,36 @@ impl Guest {
         }
     }
 
+    /// Ends a request without telling the guest. It is submitted again when the disk has room, which may be after a
+    /// migration. The board's disk must no longer access its buffers.
+    #[cold]
+    pub fn requeue<H: Host>(&self, host: &H, slot: usize, tag: Tag) {
+        if self.variables_slot == Some(slot as u8) {
+            return self.flash().iter_mut().for_each(|it| it.requeue());
+        }
+        let Some(Device::Block(_, block)) = self.devices.get(slot) else {
+            return;
+        };
+        let is_queued = block.lock().requeue(tag);
+        match is_queued {
+            true => _ = self.stalled.fetch_or(1 << slot, Ordering::AcqRel),
+            false => self.complete(host, slot, [(tag, false)]),
+        }
+    }
+
     /// Fails all requests in flight, because the board's disk is broken.
     pub fn lose_disk<H: Host>(&self, host: &H) {
-        self.complete_flash(host, false);
-        for (slot, device) in self.devices.iter().enumerate() {
-            if let Device::Block(signals, block) = device {
-                let mut block = block.lock();
-                block.lose_disk(&self.memory, signals);
-                self.update_line(host, slot, signals);
-            }
+        (0..self.devices.len()).for_each(|slot| self.fail_requests(host, slot));
+    }
+
+    /// Like [`lose_disk`](Self::lose_disk), for the device in one virtio slot.
+    pub fn fail_requests<H: Host>(&self, host: &H, slot: usize) {
+        if self.variables_slot == Some(slot as u8) {
+            self.complete_flash(host, false);
+        } else if let Some(Device::Block(signals, block)) = self.devices.get(slot) {
+            let mut block = block.lock();
+            block.lose_disk(&self.memory, signals);
+            self.update_line(host, slot, signals);
         }
     }
 

@@ -22,6 +22,7 @@ use cluster_proto::state::types::Reason;
 use el2_hyp::host::Network as _;
 
 use super::copy::GuestCopy;
+use super::host::MemberHost;
 use super::state::AgentState;
 use crate::limits::{BoardAgent, BoardClusterState};
 use crate::migration::{Arrival, MAX_ARRIVALS, Stage};
@@ -40,7 +41,7 @@ const NO_CAPACITY: ReceiverStatus = ReceiverStatus::Refused(Refusal::NoRoom);
 pub fn answer_pending(
     agent: &mut BoardAgent,
     agent_host: &mut (impl AgentHost<BOARDS, GUESTS, VOLUMES> + AsMut<AgentState>),
-    host: &impl TaskHost,
+    host: &impl MemberHost,
 ) {
     while let Some(pending) = host.streams().pending.pop() {
         let (state, era) = (agent_host.as_mut(), agent.node().era());
@@ -53,6 +54,10 @@ pub fn answer_pending(
         }
         let StreamId { guest, epoch, id } = key.name();
         let result = match agent.await_guest(time::now_micros(), (guest, epoch, id), agent_host) {
+            ArrivalStatus::Here if host.replication().has_failed(guest) => {
+                warn!("guest {guest} is refused: this board's copy of its volumes has failed");
+                Err(NO_CAPACITY)
+            }
             ArrivalStatus::Here => accept(
                 agent_host.as_mut(),
                 host,

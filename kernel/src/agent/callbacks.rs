@@ -495,6 +495,10 @@ impl<H: MemberHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.host.journal().write(position, record);
     }
 
+    fn may_journal_recover(&self) -> bool {
+        self.host.pool().is_present() && self.host.journal().can_recover()
+    }
+
     fn take_journal_recovery(&mut self) -> bool {
         self.host.journal().take_recovery()
     }

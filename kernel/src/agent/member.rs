@@ -409,6 +409,9 @@ fn reconcile_volumes(agent: &mut BoardAgent, turn: &mut Turn<'_, impl MemberHost
     replication.proposals(|guest, epoch, change| {
         agent.request_in_sync_set(now_micros(), (guest, epoch), change, turn)
     });
+    while let Some((guest, epoch)) = replication.next_evacuation(agent) {
+        agent.evacuate(guest, epoch, turn);
+    }
     while let Some((slot, reason)) = replication.take_failed_guest() {
         turn.fail_guest(slot, reason);
     }

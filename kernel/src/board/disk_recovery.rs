@@ -5,6 +5,7 @@ use platform::disk::Failure;
 use super::core::Core;
 use super::parts::Platform;
 use crate::disk::BoardDisk;
+use crate::guests::DeviceAddress;
 use crate::media::Media;
 use crate::pool::RecoveryHost;
 use crate::system::AlertKind;
@@ -42,15 +43,24 @@ impl<P: Platform> Core<P> {
 impl<P: Platform> RecoveryHost for Core<P> {
     fn lose_pool(&self) {
         let board = self.board();
+        // The groups must know first, or a worker could pass the pool's errors on to a guest.
+        board.replication.lose_disk();
         board.pool.lose_disk();
         self.platform
             .media()
             .into_iter()
             .for_each(Media::note_fault);
-        for slot in board.guests.all() {
-            slot.guest.lose_disk(self);
+        for guest in board.guests.all().map(|it| &it.guest) {
+            for device in 0..guest.slots().into() {
+                let address = DeviceAddress {
+                    guest: guest.id,
+                    device,
+                };
+                if !board.replication.has_requests_of(address) {
+                    guest.fail_requests(self, device);
+                }
+            }
         }
-        board.replication.lose_disk();
     }
 
     fn is_journal_lost(&self) -> bool {

@@ -81,6 +81,10 @@ pub struct ReplicaGroup<S> {
     is_retired: bool,
     /// A write to the disk has failed, so the replica is incomplete until it is resynced.
     has_disk_failed: bool,
+    /// It had failed before the guest started or arrived here.
+    began_failed: bool,
+    /// The disk was lost with requests in flight, which nothing will complete.
+    has_lost_requests: bool,
     /// The disk has recovered from a failure since the boot, so the board's incarnation says nothing about the replica.
     has_disk_recovered: bool,
     last_change: Option<LastChange>,
@@ -118,6 +122,8 @@ impl<S: Store> ReplicaGroup<S> {
             has_era_changed: false,
             is_retired: false,
             has_disk_failed: false,
+            began_failed: false,
+            has_lost_requests: false,
             has_disk_recovered: false,
             last_change: None,
             was_full: false,
@@ -181,7 +187,10 @@ impl<S: Store> ReplicaGroup<S> {
 
     /// How many more requests the guest may submit.
     pub fn free_slots(&self) -> usize {
-        self.requests.free_slots()
+        match self.is_out_of_service() {
+            true => 0,
+            false => self.requests.free_slots(),
+        }
     }
 
     /// The number of the guest's requests that have not completed.
@@ -217,12 +226,23 @@ impl<S: Store> ReplicaGroup<S> {
         }
     }
 
-    /// Drops all requests because the disk is broken. The guest's devices have failed theirs already.
+    /// Whether the disk's failure ends the guest's pending requests, and keeps new ones out.
+    #[inline]
+    pub(super) fn is_out_of_service(&self) -> bool {
+        self.has_disk_failed && self.has_disk_failed()
+    }
+
+    /// Whether the guest found the disk failed when it came. If it migrated again, it could go back and forth between
+    /// two failed disks.
+    pub(super) fn began_failed(&self) -> bool {
+        self.began_failed
+    }
+
+    /// Gives up a broken disk. The next poll fails the guest's requests.
     #[cold]
     pub fn lose_disk(&mut self) {
         self.store.lose_disk();
-        self.requests.clear();
-        self.has_disk_failed = true;
+        (self.has_disk_failed, self.has_lost_requests) = (true, true);
         match &mut self.role {
             Role::Owner(owner) => owner.lose_disk(),
             Role::Follower(follower) => follower.lose_disk(),
@@ -291,6 +311,9 @@ impl<S: Store> ReplicaGroup<S> {
             self.complete(completion, host);
         }
         self.update_role(now, host);
+        if self.is_out_of_service() {
+            self.fail_requests(host);
+        }
         self.fail_orphaned_requests(now, host);
         let due = match self.role {
             Role::None => now.after(POLL_INTERVAL),
@@ -333,6 +356,17 @@ impl<S: Store> ReplicaGroup<S> {
             }
             // A follower makes requests only for a stream, and a role ends only when it has none.
             (StoreRequest::Protocol(_), ..) => {}
+        }
+    }
+
+    /// Ends the guest's requests as soon as the failed disk no longer uses their buffers.
+    #[cold]
+    #[inline(never)]
+    fn fail_requests(&mut self, host: &mut impl GroupHost) {
+        let has_owner = self.owner_mut().map(Owner::close).is_some();
+        self.requests.fail_pending(has_owner, host);
+        if core::mem::take(&mut self.has_lost_requests) {
+            self.requests.fail_in_flight(host);
         }
     }
 
@@ -415,6 +449,7 @@ impl<S: Store> ReplicaGroup<S> {
             } else {
                 GroupEvent::OwnerFailed(error)
             });
+            return now;
         }
         if has_more { now } else { due.min(latest) }
     }

@@ -26,7 +26,7 @@ pub enum GroupEvent {
     Resynced(ResyncStats),
     /// A comparison of the replicas has ended.
     Compared(Comparison),
-    /// The guest cannot continue on this replica, and has to be stopped. It is reported once for each epoch.
+    /// The guest cannot continue on this replica, and has to migrate or stop. It is reported once for each epoch.
     OwnerFailed(OwnerError),
     /// The guest starts here, although that board has later writes. It is reported once for each epoch.
     CopyOverruled(BoardId),

@@ -6,6 +6,7 @@
 mod changes;
 mod conversion;
 mod device;
+mod evacuation;
 mod group_host;
 mod poll;
 mod reconcile;
@@ -45,6 +46,7 @@ use crate::wakeup::WorkSet;
 pub use changes::VolumeChange;
 use conversion::Conversion;
 pub use device::ReplicatedDevice;
+use evacuation::Evacuation;
 use group_host::Endpoints;
 use poll::Poller;
 use reconcile::Reconciler;
@@ -67,7 +69,9 @@ struct Replica<D: 'static> {
     endpoints: Endpoints,
     /// Set while the running guest's volumes change between local and replicated.
     conversion: Option<Conversion>,
+    /// Why the guest cannot stay. With [`Reason::DiskFailed`] it is evacuated instead of stopped.
     stop_reason: Option<Reason>,
+    evacuation: Evacuation,
     /// The guest's devices may have smaller sizes than their volumes.
     must_announce_sizes: bool,
     /// The guest has stopped, and the pool is to be sealed once it has the last writes.
@@ -271,7 +275,7 @@ impl<D: DiskDriver> Replicator<D> {
         self.request_poll();
     }
 
-    /// Tells all groups that the disk is broken. The guests' devices must have failed their requests already.
+    /// Tells all groups that the disk is broken.
     #[cold]
     pub fn lose_disk(&self) {
         self.checksums.lose_disk();
@@ -317,7 +321,8 @@ impl<D: DiskDriver> Replicator<D> {
 
     /// Takes the slot of a guest that must be stopped because of its replica here, and the reason.
     pub fn take_failed_guest(&self) -> Option<(usize, Reason)> {
-        let take = |it: &mut Replica<D>| Some((it.guest_slot?, it.stop_reason.take()?));
+        let is_final = |reason: &mut Reason| *reason != Reason::DiskFailed;
+        let take = |it: &mut Replica<D>| Some((it.guest_slot?, it.stop_reason.take_if(is_final)?));
         self.attached().find_map(|index| self.with(index, take)?)
     }
 

@@ -320,11 +320,12 @@ impl Requests {
         each_bit(self.reads).for_each(|slot| self.slots[slot].forget_owner_request());
     }
 
-    /// Drops all requests without completing them. None may be in flight.
-    pub fn clear(&mut self) {
-        self.slots.iter_mut().for_each(|it| it.open_parts = 0);
-        self.waiting.clear();
-        (self.used, self.count, self.reads) = (0, 0, 0);
+    /// Fails what [`fail_pending`](Self::fail_pending) has left to a disk that is lost.
+    pub fn fail_in_flight(&mut self, host: &mut impl GroupHost) {
+        for slot in each_bit(self.used) {
+            self.slots[slot].open_parts = 1;
+            self.complete_part(slot, false, host);
+        }
     }
 
     /// Completes one part, and the whole request if that was its last.
@@ -342,7 +343,7 @@ impl Requests {
         }
     }
 
-    /// Fails the requests of a guest that has stopped. Those with parts in flight start no more, and end with them.
+    /// Fails all requests. Those with parts in flight start no more, and end with them.
     #[cold]
     pub fn fail_pending(&mut self, has_owner: bool, host: &mut impl GroupHost) {
         while let Some(slot) = self.waiting.pop() {

@@ -154,6 +154,7 @@ identifiers! {
         ShutDown = "shut_down",
         Reset = "guest_rebooted",
         CheckFailed = "check_failed",
+        DiskFailed = "disk_failed",
         NotRestored = "restore_failed",
         Busy = "busy",
     }

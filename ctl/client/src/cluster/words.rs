@@ -70,6 +70,7 @@ pub fn reason(reason: Reason) -> &'static str {
         Reason::PoweredOff => "it powered itself off",
         Reason::ShutDown => "it shut down after its power button was pressed",
         Reason::Reset => "it rebooted itself",
+        Reason::DiskFailed => "its board's disk failed",
         Reason::CheckFailed => "it kept failing its check",
         Reason::Hung => "it hung, and its watchdog ended it",
         Reason::NotConverged => "it wrote to its memory faster than that could be copied",

@@ -91,6 +91,14 @@ impl Flash {
         }
     }
 
+    /// Ends the request in flight without a result, so that its transfer starts again.
+    pub(crate) fn requeue(&mut self) {
+        if let Some(volume) = &mut self.volume {
+            volume.complete(false);
+            volume.reset();
+        }
+    }
+
     /// Whether the board's disk has a request, and so may access the bank by DMA.
     pub fn is_in_flight(&self) -> bool {
         self.volume.as_ref().is_some_and(Volume::is_in_flight)

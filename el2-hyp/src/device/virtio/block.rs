@@ -447,6 +447,15 @@ impl<'a> Block<'a> {
         }
     }
 
+    /// Takes request `tag` back instead of completing it, unless the driver no longer waits for it. This changes neither
+    /// the guest's memory nor the set of requests in a record, so it is allowed during a [pause](Self::pause).
+    pub(crate) fn requeue(&mut self, tag: Tag) -> bool {
+        match &mut self.backend {
+            Backend::Ephemeral(_) => false,
+            Backend::Local(local) => local.requeue(tag),
+        }
+    }
+
     /// Defers completions, so that their requests stay in flight. A checkpoint saves the guest's memory and this device
     /// at different moments, and a completion in between would appear in only one of them.
     pub fn pause(&mut self) {

@@ -120,6 +120,20 @@ fn variables_survive_the_loss_of_the_board() {
 }
 
 #[test]
+fn a_command_is_finished_on_the_other_copy_if_the_disk_fails() {
+    for steps in (0..12).step_by(2) {
+        let mut cluster = start_replicated();
+        (0..steps).for_each(|_| cluster.step());
+        cluster.boards[0].disk.as_ref().unwrap().state().is_gone = true;
+        set_variables(&mut cluster);
+        assert_eq!((cluster.owner("web"), BOOTS.get()), (Some(1), 1));
+        MUST_RESET.set(true);
+        cluster.run_until("it reads the volume", |_| BOOTS.get() == 2);
+        set_variables(&mut cluster);
+    }
+}
+
+#[test]
 fn a_standby_finishes_the_command_and_its_volume_has_it() {
     for steps in (0..24).step_by(4) {
         let mut cluster = start_replicated();

@@ -2,6 +2,7 @@
 
 mod disk_recovery;
 mod divergence;
+mod evacuation;
 mod full_pools;
 mod outages;
 mod power;

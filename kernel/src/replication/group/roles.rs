@@ -229,12 +229,16 @@ impl<S: Store> ReplicaGroup<S> {
             return;
         };
         let (board, incarnation) = (view.local.board, view.local.incarnation);
+        let is_kept = view.is_kept;
         let (sizes, metadata) = (self.store.sizes(), self.store.metadata());
         self.store.begin_role(self.owned_epoch().is_some());
         match self.owned_epoch() {
             // The attached guest may be an earlier instance that is still stopping. The new epoch is for the next one.
             Some(epoch) if epoch > self.epoch && !host.is_guest_gone() => {
                 self.epoch = epoch;
+                if !is_kept {
+                    self.began_failed = self.has_disk_failed;
+                }
                 (self.has_reported_failure, self.has_reported_overruling) = (false, false);
                 let setup = Setup {
                     board,

@@ -56,7 +56,7 @@ impl<D: DiskDriver> Replicator<D> {
         };
         let (group, mut is_local) = (&mut replica.group, false);
         match (replica.conversion, guest) {
-            (Some(Conversion::ToReplicated), _) if group.pending_requests() == in_flight => {
+            (Some(Conversion::ToReplicated), _) if group.pending_requests() >= in_flight => {
                 guest.inspect(|it| parts.pool.detach(it.id));
                 replica.conversion = None;
             }

@@ -8,7 +8,7 @@ use el2_hyp::device::virtio::block::disk::{
 };
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 
-use super::{Conversion, Replica, Replicator};
+use super::{Conversion, Evacuation, Replica, Replicator};
 use crate::disk::{DiskDriver, VolumeError};
 use crate::guests::DeviceAddress;
 use crate::replication::host::RequestId;
@@ -132,7 +132,7 @@ impl<D: DiskDriver> Replicator<D> {
         for index in self.attached() {
             self.with(index, |replica| {
                 if replica.guest_slot.take_if(|it| *it == slot).is_some() {
-                    replica.stop_reason = None;
+                    (replica.stop_reason, replica.evacuation) = (None, Evacuation::NEW);
                     replica.group.detach();
                     self.attached.fetch_and(!(1 << index), Ordering::Relaxed);
                     self.wake(1 << index);

@@ -7,6 +7,7 @@ use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{Body, StreamKey};
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::PEERS;
+use cluster_proto::replication::owner::OwnerError;
 use cluster_proto::state::types::Reason;
 use el2_hyp::device::virtio::block::disk::DmaSegment;
 use el2_hyp::gate::Cleared;
@@ -87,7 +88,10 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
             GroupEvent::CopyDiverged(board) => report::diverged_copy(self.id, board),
             GroupEvent::OwnerFailed(error) => {
                 report::failure(self.id, error);
-                *self.stop_reason = self.guest.map(|_| Reason::OldVolumes);
+                *self.stop_reason = self.guest.map(|_| match error {
+                    OwnerError::DiskFailed => Reason::DiskFailed,
+                    OwnerError::Older | OwnerError::Lost => Reason::OldVolumes,
+                });
             }
             GroupEvent::PoolFull(true) => crate::warn!(
                 "guest {}: this board's pool is full, and the copy of its volumes here waits for space",

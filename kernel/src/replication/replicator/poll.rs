@@ -139,6 +139,7 @@ impl<D: DiskDriver> Replicator<D> {
             parts.pool.seal();
         }
         let must_announce_sizes = replica.must_announce_sizes;
+        let requeues_failures = replica.requeues_failures();
         match replica.group.is_idle() {
             true => self.busy.fetch_and(!(1 << index), Ordering::SeqCst),
             false => self.busy.fetch_or(1 << index, Ordering::SeqCst),
@@ -146,6 +147,12 @@ impl<D: DiskDriver> Replicator<D> {
         drop(locked);
         batch.finish();
         if let Some(guest) = guest.filter(|_| !completions.is_empty()) {
+            if requeues_failures {
+                for failed in completions.iter().filter(|it| !it.succeeded) {
+                    guest.requeue(host, failed.request.device, failed.request.tag);
+                }
+                completions.retain(|it| it.succeeded);
+            }
             for run in completions.chunk_by(|one, other| one.request.device == other.request.device)
             {
                 guest.complete(

@@ -16,6 +16,7 @@ use el2_hyp::volume::{Extent, Label, Sector};
 use storage::requests::BLOCK_SECTORS;
 
 use super::device::VolumeAddress;
+use super::evacuation::Evacuation;
 use super::repairs::PendingRepairs;
 use super::{
     AnyStore, BoardExtents, Conversion, Endpoints, MAX_GROUPS, PoolStore, Replica, ReplicaParts,
@@ -250,6 +251,7 @@ impl<D: DiskDriver> Replicator<D> {
             endpoints: Endpoints::new(),
             conversion: guest.map(|_| Conversion::ToReplicated),
             stop_reason: None,
+            evacuation: Evacuation::NEW,
             must_announce_sizes: false,
             must_seal: false,
         });

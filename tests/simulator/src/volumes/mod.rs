@@ -181,6 +181,7 @@ pub const RARE: &[&str] = &[
     "deaf",
     "disk_failed",
     "disk_replaced",
+    "evacuated",
     "fence",
     "grown",
     "kill",

@@ -5,7 +5,9 @@ use cluster_proto::replication::SECTOR;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::owner::OwnerError;
 use cluster_proto::replication::queue::SectorRange;
-use cluster_proto::state::types::{Command, Observation, Origin, Phase, Reason, Replicas};
+use cluster_proto::state::types::{
+    Command, Observation, Operation, Origin, Phase, Reason, Replicas,
+};
 use kernel::replication::{GroupEvent, RequestKind};
 
 use super::checksums::BLOCK_SECTORS;
@@ -73,6 +75,7 @@ impl World {
                     format!("board {at}: {} blocks differ", it.differing),
                 );
             }
+            GroupEvent::OwnerFailed(OwnerError::DiskFailed) if self.evacuate(at) => {}
             GroupEvent::OwnerFailed(why) => {
                 let has_started = self.boards[at].instance.is_some_and(|it| it.has_started);
                 // With a broken disk it goes on at another board.
@@ -98,6 +101,19 @@ impl World {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Has the guest migrate away from this board's failed disk. Returns false if it has to be stopped instead.
+    fn evacuate(&mut self, at: usize) -> bool {
+        if !self.runs_on(at) || self.boards[at].instance.is_some_and(|it| !it.has_started) {
+            return false;
+        }
+        let epoch = self.newest().epoch(GUEST);
+        self.submit(Operation::Evacuate {
+            guest: GUEST,
+            epoch,
+        });
+        (self.newest().guest(GUEST)).is_some_and(|it| it.moving.is_some())
     }
 
     /// Whether the guest's newest instance is on this board, and is not stopping.
@@ -130,6 +146,9 @@ impl World {
                 .guest(GUEST)
                 .is_some_and(|it| it.phase == Phase::Starting);
             self.stats.see(if has_moved { "moved" } else { "kept" });
+            if has_moved && self.boards[at].group().has_disk_failed() {
+                self.stats.see("evacuated");
+            }
         }
     }
 
@@ -176,6 +195,10 @@ impl World {
         }
         if let Some(moving) = self.newest().guest(GUEST).and_then(|it| it.moving.as_ref()) {
             self.hand_over(at, moving.id);
+            return Ok(());
+        }
+        if self.boards[at].group().has_disk_failed() {
+            self.boards[at].stop_guest(Reason::StartFailed);
             return Ok(());
         }
         // Repairs could hide a deliberate fault.

@@ -95,7 +95,9 @@ fn a_guest_with_two_copies_outlives_the_unplugging_of_either_disk() {
         )
     });
     writer.settles();
-    writer.outlives(|it| replug(it, owner));
+    writer.bears(|it| replug(it, owner));
+    let events = writer.cluster.good(&["events"]);
+    assert!(events.contains("its board's disk failed"), "{events}");
     writer.settles();
     writer.cluster.good(&["volume", "check", "data"]);
 }

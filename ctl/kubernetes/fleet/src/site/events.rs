@@ -67,6 +67,7 @@ fn event(record: &EventRecord, regarding: Reference, now: Now) -> Event {
                 | ReasonId::NoVolume
                 | ReasonId::OldVolumes
                 | ReasonId::PoolFull
+                | ReasonId::DiskFailed
         )
     );
     let mut letters = record.what.chars();

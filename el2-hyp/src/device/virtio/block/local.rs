@@ -68,7 +68,7 @@ pub struct Local {
     /// Whether the driver has accepted VIRTIO_BLK_F_FLUSH. If not, it expects write-through, so each write is flushed
     /// before it completes (virtio specification, section 5.2.5.1).
     driver_flushes: bool,
-    /// Requests that were in flight in the checkpoint from which the guest resumed. They are submitted again first.
+    /// Requests that were [requeued](Self::requeue), or pending in the guest's record. They are submitted first.
     pub resubmit: PendingHeads,
 }
 
@@ -151,6 +151,19 @@ impl Local {
     /// Counts the requests that wait between two parts as submitted, so that they can be failed like the others.
     pub fn abandon_next_parts(&mut self) {
         self.between_parts = 0;
+    }
+
+    /// Frees the slot of a request that has ended without a result, and has the request submitted again. Returns false
+    /// if the driver does not wait for it.
+    pub fn requeue(&mut self, Tag(index): Tag) -> bool {
+        let slot = self.slots.get(index as usize);
+        let awaited = slot.filter(|it| !it.orphan && self.submitted() & 1 << index != 0);
+        // No new request starts while one waits here, so the list has space.
+        let is_queued = awaited.is_some_and(|it| self.resubmit.push(it.chain.head().0).is_ok());
+        if is_queued {
+            self.free |= 1 << index;
+        }
+        is_queued
     }
 
     /// Takes the last slot of a new device out of use.

@@ -19,14 +19,14 @@ const RESTARTED: &str = "guest db is restarted";
 const IO_ERROR: u8 = 1;
 
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+pub(super) enum Fault {
     /// The disk is unplugged, and loses its cache.
     Gone,
     RefusesWrites,
     Hangs,
 }
 
-const FAULTS: [Fault; 3] = [Fault::Gone, Fault::RefusesWrites, Fault::Hangs];
+pub(super) const FAULTS: [Fault; 3] = [Fault::Gone, Fault::RefusesWrites, Fault::Hangs];
 
 impl Lab {
     /// The third board has a volume of the same name, and so does not take a copy over.
@@ -34,7 +34,7 @@ impl Lab {
         Self::replicated(|_| pool())
     }
 
-    fn set(&mut self, board: usize, fault: Fault, is_faulty: bool) {
+    pub(super) fn set(&mut self, board: usize, fault: Fault, is_faulty: bool) {
         let disk = self.disk(board);
         match fault {
             Fault::Gone => disk.state().is_gone = is_faulty,
@@ -109,8 +109,8 @@ fn a_replica_rejoins_and_its_guest_keeps_every_write() {
         lab.set(board, fault, false);
         lab.wait_for_log(board, RECOVERED, 1);
         lab.wait_for_members(&[0, 1]);
-        let starts = lab.cluster.boards[other].logged("is to start here");
-        assert_eq!((lab.cluster.owner("db"), starts), (Some(other), 1));
+        let starts = [0, 1].map(|it| lab.cluster.boards[it].logged("is to start here"));
+        assert_eq!((lab.cluster.owner("db"), starts), (Some(other), [1, 0]));
         lab.cluster.boards[other].kill();
         lab.expect(8, 2);
         lab.expect(24, 3);
