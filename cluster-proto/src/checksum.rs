@@ -7,8 +7,20 @@ pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
     })
 }
 
+static CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
+
 /// CRC-32C (RFC 3720, section 12.1; the polynomial of arm64's CRC32C instructions), in software.
 pub fn crc32c(bytes: &[u8]) -> u32 {
-    const CRC: crc::Crc<u32> = crc::Crc::<u32>::new(&crc::CRC_32_ISCSI);
     CRC.checksum(bytes)
+}
+
+/// The number in the partition table of a disk that `hearth flash` has written. It tells whose disk that is, even while
+/// its files are half written.
+#[must_use]
+pub fn disk_id(cluster: &str, board: &str) -> u32 {
+    let mut digest = CRC.digest();
+    for part in [cluster, "/", board] {
+        digest.update(part.as_bytes());
+    }
+    digest.finalize()
 }

@@ -21,7 +21,7 @@ mod tests;
 
 use heapless::Vec;
 
-pub use crate::checksum::crc32c;
+pub use crate::checksum::{crc32c, disk_id};
 use crate::manifest::{
     Backing, Board, BoardNumber, Guest, Image, ImageNumber, MAX_GUEST_DISKS, ManifestView, Name,
 };

@@ -5,11 +5,12 @@ use std::io::{Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
+use cluster_proto::package::disk_id;
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 
-use super::layout::{Layout, SIGNATURE, disk_id};
+use super::layout::{Layout, SIGNATURE};
 use crate::volume;
 
 /// What a partition with a pool or with extents begins with.

@@ -29,11 +29,6 @@ const NO_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
 /// FAT32 takes less than this fraction of a partition to boot from.
 const BOOT_PER_OVERHEAD: u64 = 256;
 
-/// The number of a board's card. It tells whose card it is, even while its files are half written.
-pub fn disk_id(cluster: &str, board: &str) -> u32 {
-    hearth_pack::crc32c(format!("{cluster}/{board}").as_bytes())
-}
-
 /// A card's partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Layout {
@@ -104,7 +99,7 @@ impl Layout {
         bytes - bytes / BOOT_PER_OVERHEAD
     }
 
-    /// The [number](disk_id) in a card's first sector.
+    /// The [number](cluster_proto::package::disk_id) in a card's first sector.
     pub fn id(first: &FirstSector) -> u32 {
         u32::from_le_bytes([0, 1, 2, 3].map(|at| first[DISK_ID + at]))
     }

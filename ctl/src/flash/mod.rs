@@ -19,6 +19,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
+use cluster_proto::package::disk_id;
 use cluster_proto::wire::frame::VERSION_8;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_client::{Code, Error};
@@ -33,7 +34,7 @@ use answer::{Flashed, SdCard};
 use contents::Contents;
 use existing::Volumes;
 pub use firmware::Firmware;
-use layout::{Layout, disk_id};
+use layout::Layout;
 use target::Target;
 
 /// Of an image, unless told: the smallest that QEMU takes for an SDHC card.

@@ -7,16 +7,17 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::task::Poll;
 
-use cluster_proto::package::{Package, crc32c};
+use cluster_proto::package::{Package, disk_id};
 use el2_hyp::volume::Sector;
 use el2_hyp::volume::slots::BootSlots;
+use platform::usb::poll_task;
 use spin::Once;
 use storage::label::PoolLabel;
 use storage::relocation::{DiskMark, Redirect};
 
 use super::contents::{disk_signature, has_volumes};
 use super::usb::connect;
-use super::{Disks, Fallible, Media, State, Task, UsbDevice, UsbPorts, sleep_us, step};
+use super::{Disks, Fallible, Media, State, Task, UsbDevice, UsbPorts, sleep_us};
 use crate::disk::{BlockingIo, BoardDisk, DiskContents, DiskDriver, DiskHooks};
 use crate::pool::{BoardPool, checksum};
 use crate::{alert, cores, info, time};
@@ -101,7 +102,7 @@ impl<D: DiskDriver> Media<D> {
                 String::from(it.board().name.as_str()),
             )
         });
-        let number = crc32c(format!("{cluster}/{board}").as_bytes());
+        let number = disk_id(&cluster, &board);
         let mut io = card.as_deref_mut().map(|it| BlockingIo::new(it, hooks));
         let boot_disk = match boot {
             BootDisk::Usb(serial) => Some(Wanted::Serial(serial)),
@@ -224,7 +225,7 @@ fn follow_redirect(card: &mut BlockingIo<'_, impl DiskDriver>) -> Option<(Redire
 
 fn block_on<T>(hooks: DiskHooks, mut task: Task<T>) -> T {
     loop {
-        if let Poll::Ready(result) = step(&mut task) {
+        if let Poll::Ready(result) = poll_task(&mut task) {
             return result;
         }
         (hooks.while_blocked)();

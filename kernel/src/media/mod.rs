@@ -23,10 +23,11 @@ use alloc::string::String;
 use core::future::{Future, poll_fn};
 use core::pin::Pin;
 use core::sync::atomic::Ordering;
-use core::task::{Context, Poll, Waker};
+use core::task::Poll;
 
 use cluster_proto::service::media::{DiskChange, Reply, Request};
 use el2_hyp::lock::Mutex;
+use platform::usb::poll_task;
 use spin::Once;
 use storage::relocation::Redirect;
 
@@ -110,16 +111,12 @@ impl<T> Job<T> {
     /// Returns true while it is unfinished.
     fn step(&mut self) -> bool {
         if self.result.is_none()
-            && let Poll::Ready(result) = step(&mut self.task)
+            && let Poll::Ready(result) = poll_task(&mut self.task)
         {
             self.result = Some(result);
         }
         self.result.is_none()
     }
-}
-
-fn step<T>(task: &mut Task<T>) -> Poll<T> {
-    task.as_mut().poll(&mut Context::from_waker(Waker::noop()))
 }
 
 fn until(mut is_reached: impl FnMut() -> bool) -> impl Future<Output = ()> {

@@ -48,8 +48,9 @@ pub const PAGES: usize = 256;
 /// Work that is polled without ever being woken.
 pub(crate) type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
+/// Polls a task that nothing wakes.
 #[inline(always)]
-pub(crate) fn poll_task<T>(task: &mut Task<T>) -> Poll<T> {
+pub fn poll_task<F: Future + ?Sized>(task: &mut Pin<Box<F>>) -> Poll<F::Output> {
     task.as_mut().poll(&mut Context::from_waker(Waker::noop()))
 }
 

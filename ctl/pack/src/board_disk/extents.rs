@@ -79,9 +79,11 @@ impl Disk {
             if let (TableError::None, Err(failure)) = (&error, self.check_raw()) {
                 return failure;
             }
-if self.has_moved() {
- return Failure::Trouble(format!("{shown}: its volumes have moved to its board's USB disk; name that disk instead"));
-}
+            if self.has_moved() {
+                return Failure::Trouble(format!(
+                    "{shown}: its volumes have moved to its board's USB disk; name that disk instead"
+                ));
+            }
             let help = match error {
                 TableError::None => format!("make it ready with `hearth volume init {shown}`"),
                 TableError::Version(_) => "use the `hearth` that made it".into(),

@@ -110,16 +110,6 @@ impl<B: Board> UsbDisk<B> {
         }
     }
 
-    /// The disk as it was when it was last found.
-    pub fn info(&self) -> Option<&DiskInfo> {
-        self.info.as_ref()
-    }
-
-    /// Changes [`Options::unmap`].
-    pub fn set_unmap(&mut self, is_allowed: bool) {
-        self.options.unmap = is_allowed;
-    }
-
     /// Why the disk was given up, or why the last attempt to reconnect has failed.
     pub fn error(&self) -> Option<Error> {
         self.error
