@@ -131,6 +131,7 @@ impl<D: DiskDriver> Media<D> {
             )),
             (None, None) => Ok(card.take().map(|it| (it, None))),
         };
+        let discard = matches!(&found, Ok(Some((_, Some(mark)))) if mark.discard);
         let is_missing = found.is_err();
         match found {
             Ok(Some((driver, mark))) => install(driver, mark, hooks, slot, pool),
@@ -147,6 +148,7 @@ impl<D: DiskDriver> Media<D> {
             hooks,
             owner: format!("{board} in cluster {cluster}"),
             is_missing,
+            discard,
             boots_from_usb: boot_disk.is_some(),
             redirect: redirect.map(|it| it.0),
             card: self

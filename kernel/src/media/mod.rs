@@ -69,6 +69,8 @@ struct Disks<D: 'static> {
     boots_from_usb: bool,
     /// The board has a USB disk, and has not found it.
     is_missing: bool,
+    /// What the mark of `disk` asks for. Its driver stops discarding after a failure, but only until the next boot.
+    discard: bool,
     redirect: Option<Redirect>,
     /// The SD card, which may be `disk` too.
     card: Option<&'static BoardDisk<D>>,

@@ -191,7 +191,7 @@ impl<D: DiskDriver> Disks<D> {
             (None, Some(own)) => {
                 let disk = AttachedDisk {
                     is_boot: self.boots_from_usb,
-                    discard: own.can_discard(),
+                    discard: self.discard,
                     ..plain(own_role(own))
                 };
                 return Found { disk, usb: None };

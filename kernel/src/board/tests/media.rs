@@ -343,6 +343,9 @@ fn a_pool_moves_on_to_another_usb_disk_which_discards_only_on_request() {
     let request = lab.request("usb2", PoolSource::Existing, true);
     lab.ask(request);
     lab.switch();
+    assert!(!next.state().cannot_discard);
+    // A driver that has given discards up must not hide that the next boot sends them again.
+    next.state().cannot_discard = true;
     assert!(lab.list()[2].discard);
     lab.expect(0, 1);
 }

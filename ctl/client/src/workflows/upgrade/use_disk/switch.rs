@@ -57,9 +57,6 @@ impl Survey {
             );
             return Ok(report);
         };
-        if self.change.discard && !disk.discard {
-            client.note(format!("{} does not offer discards", disk.name));
-        }
         let view = client.view()?;
         let size = Size(report_of(client, &view, self.board.id())?.bytes);
         let done = format!("{name} uses {title} now, with {size} for volumes{rest}");
