@@ -98,7 +98,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     }
     restart::log_reason();
     power::start_watchdog(&tree);
-    let boot_disk = BootDisk::of(&tree.bootargs, handover.is_usb_boot);
+    let boot_disk = BootDisk::of(&tree.bootargs, tree.loader.filter(|_| handover.is_usb_boot));
     // This comes before all other devices, since whatever ended the previous boot may end this one too.
     if boot_disk == BootDisk::Card {
         disk::save_crash_report(&tree);

@@ -9,7 +9,8 @@ use core::task::Poll;
 
 use cluster_proto::package::{Package, disk_id};
 use el2_hyp::volume::Sector;
-use el2_hyp::volume::slots::BootSlots;
+use el2_hyp::volume::slots::{BootSlots, SLOTS};
+use platform::tree::Loader;
 use platform::usb::poll_task;
 use spin::Once;
 use storage::label::PoolLabel;
@@ -25,8 +26,7 @@ use crate::{alert, cores, info, time};
 /// How long a USB disk may take to appear.
 const APPEAR_US: u64 = 20_000_000;
 const RESCAN_US: u64 = 200_000;
-const NOT_FLASHED: &str = "no USB disk was written by `hearth flash`";
-const BOOT_OPTION: &str = "hearth.disk=usb";
+const BOOT_OPTION: &str = "hearth.disk=";
 
 /// The disk that stands in the place of a board's SD card.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,14 +40,16 @@ pub enum BootDisk<'a> {
 }
 
 impl<'a> BootDisk<'a> {
-    /// Follows the command line, and otherwise the loader.
-    pub fn of(bootargs: &'a str, is_usb_boot: bool) -> Self {
+    /// Follows the command line, and otherwise the loader, if that has booted from USB.
+    pub fn of(bootargs: &'a str, usb_loader: Option<Loader>) -> Self {
+        // A plain stick boots from its first partition, which a flashed disk never does.
+        let is_flashed = usb_loader.is_some_and(|it| SLOTS.map(u32::from).contains(&it.partition));
         let option = bootargs
             .split_ascii_whitespace()
             .find_map(|it| it.strip_prefix(BOOT_OPTION));
-        match option.and_then(|it| it.strip_prefix(':')) {
+        match option.and_then(|it| it.strip_prefix("usb:")) {
             Some(serial) => Self::Usb(serial),
-            None if is_usb_boot || option == Some("") => Self::FlashedUsb,
+            None if option.map_or(is_flashed, |it| it == "usb") => Self::FlashedUsb,
             None => Self::Card,
         }
     }
@@ -96,18 +98,14 @@ impl<D: DiskDriver> Media<D> {
             package,
             hooks,
         } = setup;
-        let (cluster, board) = package.map_or_else(Default::default, |it| {
-            (
-                String::from(it.cluster().as_str()),
-                String::from(it.board().name.as_str()),
-            )
+        let (cluster, board) = package.map_or(("", "BOARD"), |it| {
+            (it.cluster().as_str(), it.board().name.as_str())
         });
-        let number = disk_id(&cluster, &board);
         let mut io = card.as_deref_mut().map(|it| BlockingIo::new(it, hooks));
         let boot_disk = match boot {
             BootDisk::Usb(serial) => Some(Wanted::Serial(serial)),
             BootDisk::FlashedUsb if !io.as_mut().is_some_and(is_only_for_volumes) => {
-                Some(Wanted::Flashed(number))
+                Some(Wanted::Flashed(disk_id(cluster, board)))
             }
             _ => None,
         };
@@ -115,7 +113,15 @@ impl<D: DiskDriver> Media<D> {
             .filter(|_| boot_disk.is_none())
             .and_then(|mut it| follow_redirect(&mut it));
         let found = match (boot_disk, &redirect) {
-            (Some(wanted), _) => await_boot_disk(&*usb, wanted, hooks),
+            (Some(Wanted::Flashed(_)), _) if package.is_none() => Err(String::from(
+                "its USB disk cannot be recognised without a usable boot package. Write one with \
+                 `hearth flash --update`",
+            )),
+            (Some(wanted), _) => await_disk(&*usb, wanted, hooks).map(Some).map_err(|why| {
+                format!(
+                    "its USB disk is missing. Attach it, and switch the board off and on ({why})"
+                )
+            }),
             (None, Some((redirect, true))) => await_disk(&*usb, Wanted::Mark(redirect.id), hooks)
                 .map(Some)
                 .map_err(|why| {
@@ -235,24 +241,6 @@ fn block_on<T>(hooks: DiskHooks, mut task: Task<T>) -> T {
     }
 }
 
-/// Returns `None` for a board that boots from a plain USB stick, and so never had a disk.
-fn await_boot_disk<D: DiskDriver>(
-    usb: &dyn UsbPorts<D>,
-    wanted: Wanted<'_>,
-    hooks: DiskHooks,
-) -> Fallible<Option<Chosen<D>>> {
-    match await_disk(usb, wanted, hooks) {
-        Ok(disk) => Ok(Some(disk)),
-        Err(why) if why == NOT_FLASHED => {
-            alert!(Hardware, "it has no disk for volumes: {why}");
-            Ok(None)
-        }
-        Err(why) => Err(format!(
-            "its USB disk is missing. Attach it, and switch the board off and on ({why})"
-        )),
-    }
-}
-
 #[inline(never)]
 fn await_disk<D: DiskDriver>(
     usb: &dyn UsbPorts<D>,
@@ -279,8 +267,8 @@ fn choose<D: DiskDriver>(
     wanted: Wanted<'_>,
     hooks: DiskHooks,
 ) -> Fallible<Chosen<D>> {
-    let (count, mut plain, mut matches) = (devices.len(), 0, Vec::new());
-    let mut why = String::from(if count == 0 {
+    let mut matches = Vec::new();
+    let mut why = String::from(if devices.is_empty() {
         "none is attached"
     } else {
         "only others are attached"
@@ -302,20 +290,13 @@ fn choose<D: DiskDriver>(
             Wanted::Serial(serial) => device.serial == serial,
             Wanted::Flashed(own) => io.read_sector(Sector(0)).is_some_and(|first| {
                 let is_flashed = BootSlots::find(&first, io.sectors()).is_some();
-                plain += usize::from(!is_flashed);
                 if is_flashed && disk_signature(&first) != own {
-                    why = format!(
-                        "{} is another board's: `hearth flash --update --adopt` takes it",
-                        device.name
-                    );
+                    why = format!("{} was flashed for another board", device.name);
                 }
                 is_flashed && disk_signature(&first) == own
             }),
         };
         matches.extend(is_wanted.then_some((device, mark)));
-    }
-    if plain == count.max(1) {
-        return Err(NOT_FLASHED.into());
     }
     let (device, mark) = matches.pop().ok_or(why)?;
     if let Some((twin, _)) = matches.pop() {

@@ -123,7 +123,7 @@ impl TestBoard {
         let setup = BootSetup {
             card: disk.clone().map(Box::new),
             usb: Box::new(usb.clone()),
-            boot: BootDisk::of(usb.state().bootargs, false),
+            boot: BootDisk::of(usb.state().bootargs, None),
             package: package.as_ref(),
             hooks,
         };

@@ -17,7 +17,7 @@ use storage::label::PoolLabel;
 use super::cluster::Cluster;
 use super::growth::{SMALL_SECTORS, flashed_card};
 use crate::agent::{MemberHost as _, answer_media};
-use crate::media::Media;
+use crate::media::{BootDisk, Media};
 use crate::pool::checksum;
 use crate::testing::FakeDisk;
 use crate::testing::disk_program::{Answer, Drive, Io};
@@ -477,6 +477,28 @@ fn a_board_that_boots_from_usb_takes_only_its_own_flashed_disk() {
     assert!(lab.logged("at usb2") && lab.datasets() == Some(0));
     lab.boot_with(&[&other]);
     assert!(lab.logged(MISSING) && other.equals(&flashed()) && lab.card.equals(&flashed()));
+    assert!(lab.logged("another board") && !lab.logged("--adopt"));
     lab.boot_with(&[&blank_disk()]);
-    assert!(lab.logged("no disk for volumes") && !lab.media().is_disk_missing());
+    assert!(lab.media().is_disk_missing());
+    lab.cluster.replace_package(0, vec![0; 512]);
+    lab.boot_with(&[&own]);
+    assert!(lab.logged("without a usable boot package") && !lab.logged("another board"));
+}
+
+#[test]
+fn a_board_that_boots_from_a_plain_stick_uses_its_card() {
+    for (bootargs, partition, expected) in [
+        ("", 0, BootDisk::Card),
+        ("", 1, BootDisk::Card),
+        ("", 2, BootDisk::FlashedUsb),
+        ("", 3, BootDisk::FlashedUsb),
+        ("hearth.disk=card", 2, BootDisk::Card),
+        ("hearth.disk=usb", 1, BootDisk::FlashedUsb),
+    ] {
+        let loader = Loader {
+            partition,
+            can_try: true,
+        };
+        assert_eq!(BootDisk::of(bootargs, Some(loader)), expected);
+    }
 }
