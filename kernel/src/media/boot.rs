@@ -138,9 +138,28 @@ impl<D: DiskDriver> Media<D> {
             (None, None) => Ok(card.take().map(|it| (it, None))),
         };
         let discard = matches!(&found, Ok(Some((_, Some(mark)))) if mark.discard);
-        let is_missing = found.is_err();
+        let mut is_missing = found.is_err();
         match found {
-            Ok(Some((driver, mark))) => install(driver, mark, hooks, slot, pool),
+            Ok(Some((mut driver, mark))) => {
+                let expects_volumes = match boot_disk {
+                    // Only a disk that is named by its serial number may never have been initialised.
+                    Some(Wanted::Serial(_)) => {
+                        let mut io = BlockingIo::new(&mut *driver, hooks);
+                        io.with_volumes(|it, _| has_volumes(it)) != Some(false)
+                    }
+                    Some(_) => true,
+                    None => redirect.is_some(),
+                };
+                install(driver, mark, hooks, slot, pool);
+                is_missing = expects_volumes && slot.get().and_then(BoardDisk::partition).is_none();
+                if is_missing {
+                    alert!(
+                        Disk,
+                        "its USB disk has no volumes that it can read. Switch the board off and on. If that does not \
+                         help, run `hearth board disks {board}`"
+                    );
+                }
+            }
             Ok(None) => {}
             Err(why) => alert!(Disk, "{why}"),
         }

@@ -67,7 +67,7 @@ struct Disks<D: 'static> {
     /// The board and its cluster.
     owner: String,
     boots_from_usb: bool,
-    /// The board has a USB disk, and has not found it.
+    /// The board has a USB disk, and has not found it or could not open its volumes.
     is_missing: bool,
     /// What the mark of `disk` asks for. Its driver stops discarding after a failure, but only until the next boot.
     discard: bool,
@@ -185,7 +185,7 @@ impl<D: DiskDriver> Media<D> {
         true
     }
 
-    /// Returns true if the board has a USB disk, and has not found it.
+    /// Returns true if the board has a USB disk, and has not found it or could not open its volumes.
     pub(crate) fn is_disk_missing(&self) -> bool {
         (self.state.lock().as_ref()).is_some_and(|it| it.disks.is_missing)
     }

@@ -127,7 +127,7 @@ impl<D: DiskDriver> Disks<D> {
             None => summary.is_none(),
         };
         let is_own = |id| {
-            self.disk.is_none_or(BoardDisk::is_lost)
+            (self.is_missing || self.disk.is_none_or(BoardDisk::is_lost))
                 && self.redirect.as_ref().is_some_and(|it| it.id == id)
         };
         match (label, mark, summary) {

@@ -22,6 +22,8 @@ pub struct UsbState {
     pub appears_at: Option<Ticks>,
     /// Why every scan fails.
     pub error: Option<&'static str>,
+    /// Called for each new driver. Unlike the faults of a disk, it outlasts a power cut.
+    pub on_open: Option<fn(&FakeDisk)>,
     pub scans: usize,
 }
 
@@ -60,6 +62,7 @@ impl UsbPorts<FakeDisk> for FakeUsb {
     fn scan(&self) -> Task<Result<Vec<UsbDevice<FakeDisk>>, String>> {
         let mut state = self.state();
         state.scans += 1;
+        let on_open = state.on_open;
         let is_visible = state.appears_at.is_none_or(|it| it <= time::now());
         let ports = (1..)
             .zip(&state.ports)
@@ -76,6 +79,9 @@ impl UsbPorts<FakeDisk> for FakeUsb {
                 driver: Box::new(move |discard| {
                     assert!(claim.strong_count() <= 1, "a disk has one driver");
                     disk.state().cannot_discard = !discard;
+                    if let Some(hook) = on_open {
+                        hook(&disk);
+                    }
                     Box::new(disk.claimed(claim.upgrade().unwrap_or_default()))
                 }),
             }

@@ -308,6 +308,27 @@ fn boards_that_miss_their_disks_take_no_part_in_founding_another_cluster() {
 }
 
 #[test]
+fn a_disk_that_fails_while_its_pool_is_opened_counts_as_missing_but_a_blank_one_does_not() {
+    fn fail_after_flush(disk: &FakeDisk) {
+        let same = disk.clone();
+        disk.state().after_flush = Some(Rc::new(move || same.state().is_gone = true));
+    }
+    let mut lab = Lab::moved();
+    let usb = lab.cluster.boards[0].usb.clone();
+    usb.state().on_open = Some(fail_after_flush);
+    for bootargs in ["", "hearth.disk=usb:S1"] {
+        usb.state().bootargs = bootargs;
+        lab.cluster.reboot(0);
+        assert!(lab.logged("no volumes that it can read") && lab.media().is_disk_missing());
+    }
+    usb.state().on_open = None;
+    lab.cluster.reboot(0);
+    lab.expect(0, 1);
+    lab.boot_with(&[&blank_disk()]);
+    assert!(!lab.media().is_disk_missing());
+}
+
+#[test]
 fn a_dead_card_or_a_dead_disk_is_replaced() {
     let mut lab = Lab::moved();
     let ssd = lab.ssd.clone();
