@@ -94,6 +94,10 @@ pub trait DiskDriver: Disk + 'static {
     fn take_usb_error(&mut self) -> Option<usb::Error> {
         None
     }
+    /// Why a USB disk is not connected.
+    fn connection_error(&self) -> Option<usb::Error> {
+        None
+    }
 }
 
 impl DiskDriver for AnyDisk {
@@ -117,6 +121,13 @@ impl DiskDriver for AnyDisk {
     #[inline]
     fn take_usb_error(&mut self) -> Option<usb::Error> {
         AnyDisk::take_usb_error(self)
+    }
+
+    fn connection_error(&self) -> Option<usb::Error> {
+        match self {
+            Self::Usb(disk) => disk.error(),
+            _ => None,
+        }
     }
 }
 

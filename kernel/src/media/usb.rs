@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 use alloc::rc::Rc;
-use alloc::string::String;
+use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 use core::future::poll_fn;
 
@@ -52,7 +52,9 @@ pub(super) async fn connect<D: DiskDriver>(
     let mut driver = (device.driver)(discard);
     match poll_fn(|_| driver.reconnect()).await {
         true => Ok(driver),
-        false => Err(FAILED.into()),
+        false => Err(driver
+            .connection_error()
+            .map_or_else(|| FAILED.into(), |it| it.to_string())),
     }
 }
 

@@ -17,8 +17,9 @@ use crate::tree::PciHost;
 
 /// How often one scan resets a device that fails its enumeration.
 const ATTEMPTS: usize = 2;
-/// How long a disk that is looked for may stay unusable before it is reset.
-const START_TIMEOUT_US: u64 = 20_000_000;
+/// How long a disk may stay unusable before it is reset. One that takes 10 s to start is left alone, and one that is
+/// stuck has time to come back within the 20 s that a boot waits.
+const START_TIMEOUT_US: u64 = 12_000_000;
 
 /// A device with a slot.
 struct Node<H> {
@@ -90,6 +91,7 @@ impl<B: Board> Topology<B> {
     /// Visits every port. Devices that work stay as they are.
     pub async fn scan(&mut self, root: &Hub<B::Host>) -> Result<(), Error> {
         self.failures.clear();
+        self.reset_stuck_disks(|it| matches!(it.unusable, Some(Error::NotReady | Error::NoMedium)));
         let mut hubs = alloc::vec![root.clone()];
         while let Some(hub) = hubs.pop() {
             for number in 1..=hub.ports {
@@ -243,7 +245,7 @@ impl<B: Board> Topology<B> {
                 _ => None,
             });
         let Some((index, transport)) = usable else {
-            self.reset_stuck_disks(id);
+            self.reset_stuck_disks(|it| (it.id.vendor, it.id.product) == (id.vendor, id.product));
             let error = self
                 .list()
                 .into_iter()
@@ -271,14 +273,13 @@ impl<B: Board> Topology<B> {
     }
 
     /// A bridge that has started before its disk may lack its serial number, or stay unready, until it is reset.
-    fn reset_stuck_disks(&self, id: &DiskId) {
+    fn reset_stuck_disks(&self, is_suspect: impl Fn(&DiskInfo) -> bool) {
         for node in self
             .nodes
             .iter()
             .filter(|it| matches!(it.role, Role::Disk(_)) && !it.is_in_use())
         {
-            let is_alike = (node.info.id.vendor, node.info.id.product) == (id.vendor, id.product);
-            if is_alike && self.board.now() > node.attached_at + START_TIMEOUT_US {
+            if is_suspect(&node.info) && self.board.now() > node.attached_at + START_TIMEOUT_US {
                 node.device.mark_failed();
             }
         }

@@ -155,6 +155,20 @@ fn disk_that_appears_or_becomes_ready_ten_seconds_late_is_found() {
 }
 
 #[test]
+fn scan_resets_a_bridge_that_stays_unready() {
+    let rig = Rig::new(DIRECT);
+    let error_after = |seconds: u64| {
+        rig.machine().advance(seconds * SECOND);
+        rig.scan().unwrap()[0].unusable
+    };
+    rig.bridge(|it| it.drive.ready_at = u64::MAX);
+    assert_eq!(error_after(0), Some(Error::NotReady));
+    rig.bridge(|it| it.reset_makes_ready = true);
+    assert_eq!(error_after(10), Some(Error::NotReady));
+    assert_eq!(error_after(3), None);
+}
+
+#[test]
 fn disk_whose_serial_number_comes_late_is_found() {
     let rig = Rig::new(DIRECT);
     rig.machine().device(DIRECT.0).serial = "";

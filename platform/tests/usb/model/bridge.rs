@@ -66,6 +66,8 @@ pub struct Bridge {
     pub sends_empty_packet: bool,
     /// Any reset loses the drive's cache, without a unit attention.
     pub reset_loses_cache: bool,
+    /// Any reset makes the drive ready.
+    pub reset_makes_ready: bool,
     pub max_transfer_bytes: Option<usize>,
     command: Command,
 }
@@ -89,6 +91,9 @@ struct Command {
 impl Bridge {
     pub fn reset(&mut self) {
         self.command = Command::default();
+        if self.reset_makes_ready {
+            self.drive.ready_at = 0;
+        }
         if self.reset_loses_cache {
             self.drive.cache.clear();
         }
