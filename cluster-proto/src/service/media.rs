@@ -104,6 +104,8 @@ choice! {
         Foreign = 5,
         /// It cannot be used.
         Unusable = 6,
+        /// It has volumes that cannot be adopted, since they are not in a pool.
+        Extents = 7,
     }
 }
 

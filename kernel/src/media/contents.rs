@@ -52,6 +52,8 @@ const _: () = assert!(LABEL_AREA_BYTES as usize <= BUFFER_BYTES);
 pub struct Contents {
     pub label: Option<PoolLabel>,
     pub mark: Option<DiskMark>,
+    /// See [`has_volumes`].
+    pub has_volumes: bool,
     /// Its partitions or its file system; `None` if it starts with zeros.
     pub summary: Option<String>,
     /// The checksum of its start.
@@ -153,6 +155,7 @@ pub async fn inspect(disk: &mut SpareDisk<impl DiskDriver>) -> Fallible<Contents
             head,
             tail: &tail,
         };
+        contents.has_volumes = has_volumes(ends);
         (contents.label, contents.mark) = (
             PoolLabel::find(ends, checksum),
             DiskMark::find(ends, checksum),

@@ -146,6 +146,10 @@ impl<D: DiskDriver> Disks<D> {
                 DiskRole::Pool,
                 summary.as_deref().unwrap_or("a damaged pool").into(),
             ),
+            (None, _, _) if contents.has_volumes => (
+                DiskRole::Extents,
+                summary.as_deref().unwrap_or("Hearth volumes").into(),
+            ),
             (None, _, Some(summary)) => (DiskRole::Foreign, summary.clone()),
             (None, _, None) => (DiskRole::Blank, "no partitions or known file system".into()),
         }

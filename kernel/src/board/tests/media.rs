@@ -450,6 +450,9 @@ fn a_disk_is_named_by_its_contents_and_left_alone_if_it_changes_after_the_listin
         "2 partitions: NTFS (100 MiB), beyond the end (0 MiB)"
     );
     assert!(lab.ssd.equals(&before));
+    assert_eq!(lab.roles()[1], DiskRole::Foreign);
+    lab.ssd.replace_with(&FakeDisk::with_extents(SMALL_SECTORS));
+    assert_eq!(lab.roles()[1], DiskRole::Extents);
 }
 
 #[test]

@@ -34,6 +34,8 @@ identifiers! {
         Leftover = "leftover",
         /// It has a pool that the board does not use.
         Pool = "pool",
+        /// It has volumes that cannot be adopted, since they are not in a pool.
+        Extents = "extents",
         /// It has anything else.
         Foreign = "foreign",
         /// It cannot be used.

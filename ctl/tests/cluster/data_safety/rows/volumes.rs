@@ -32,6 +32,8 @@ pub const ROWS: &[Row] = &[
             Run("guest stop files --wait", "stopped"),
             Asks("board use-disk gamma usb1", 0, "everything on usb1 (Fake SSD, 1 GiB) is erased"),
             Run("board use-disk gamma S1", "already"),
+            Run("board use-disk gamma S1 --empty", "gamma keeps its volumes"),
+            Refused("board use-disk gamma card --empty", 3, "files loses the only current copy of volume store"),
             Refused("board use-disk gamma card --yes", 3, "does not move back"),
             Refused("board use-disk gamma usb2 --erase --yes", 3, "no pool shrinks"),
             Refused("upgrade --image hearth.img --all --yes", 3, "cannot use the USB disk of gamma"),

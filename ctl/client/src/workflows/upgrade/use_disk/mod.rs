@@ -1,12 +1,15 @@
 //! Gives a board another disk for its pool and journal. This file plans that, and `switch` carries it out.
 
 mod switch;
+#[cfg(test)]
+mod tests;
 
 use std::slice;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::datasets::DiskFormat;
 use cluster_proto::service::media::{DiskChange, PoolSource, Reply, Request};
+use cluster_proto::state::types::VolumeKind;
 use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack::Size;
 use schemars::JsonSchema;
@@ -21,6 +24,7 @@ use crate::operations::boards::media::{
     AttachedDisk, AttachedDisks, CARD, DiskUse, ask, attached_disks,
 };
 use crate::operations::volumes::catalog::read_pool;
+use crate::operations::volumes::disks;
 use crate::operations::volumes::trouble::unresponsive;
 use crate::plan::executor::{self, refusal, stale_plan};
 use crate::{Client, ClusterView, Code, Plan, Planned, Preview, Result};
@@ -36,7 +40,7 @@ pub struct UseDiskRequest {
     /// Which volumes the board has afterwards.
     #[serde(default)]
     pub mode: UseDiskMode,
-    /// Whether a pool on that disk may be erased.
+    /// Whether Hearth's volumes on that disk may be erased.
     #[serde(default)]
     pub erase: bool,
     /// Whether a USB disk is told of freed space. By default that stays as it is, and is off for a new disk.
@@ -167,7 +171,7 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
     if source == PoolSource::Copy {
         let used = Size(report_of(client, &view, id)?.used_bytes);
         steps.push(format!(
-            "{name} copies its volumes and snapshots ({used}) to {title}, while its guests run"
+            "{name} copies its volumes and snapshots (about {used}) to {title}, while its guests run"
         ));
     }
     if !complete {
@@ -190,11 +194,24 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
     let is_own = matches!(disk.role, DiskUse::InUse | DiskUse::Own);
     if source == PoolSource::Empty || source == PoolSource::Existing && !is_own {
         destroys.extend(abandoned(client, &view, id, &list)?);
+        let proviso = match adopts {
+            true => ", unless the adopted disk has it",
+            false => "",
+        };
+        destroys.extend(sole_copies(&view, id).into_iter().map(|it| it + proviso));
     }
     let mut done = match complete {
         true => format!("{name} uses {title} already"),
         false => "nothing was changed".into(),
     };
+    // This is no error, since it may be the repetition of a command that has succeeded.
+    if disk.role == DiskUse::InUse && request.mode == UseDiskMode::Empty {
+        let kept = format!("{name} keeps its volumes: --empty does not erase the disk in use");
+        match complete {
+            true => done += &format!(". {kept}"),
+            false => steps.push(kept),
+        }
+    }
     if complete && view.state.board(id).is_some_and(|it| it.drained) {
         done += &format!(". It is drained: `hearth undrain {name}` lets it take guests");
     }
@@ -251,6 +268,10 @@ fn choose_source(
         _ if disk.name == CARD && request.discard.is_some() => {
             Err("discards can be chosen only for a USB disk".into())
         }
+        (DiskUse::Own, UseDiskMode::Empty) if !request.erase => Err(format!(
+            "{title} may still have the volumes of {board}. Leave out --empty to restart the board with it, or add \
+             --erase to destroy them"
+        )),
         (DiskUse::Own, UseDiskMode::Empty) => Ok(PoolSource::Empty),
         (DiskUse::InUse | DiskUse::Own, _) => Ok(PoolSource::Existing),
         _ if !list.has_card() => Err(format!(
@@ -263,6 +284,9 @@ fn choose_source(
         )),
         (DiskUse::Pool, _) if !request.erase => Err(format!(
             "{title} has {contents}. Add --adopt to use those volumes, or --erase to destroy them"
+        )),
+        (DiskUse::Extents, _) if !request.erase => Err(format!(
+            "{title} has {contents}. Add --erase to destroy those volumes"
         )),
         (_, UseDiskMode::Empty) => Ok(PoolSource::Empty),
         (_, UseDiskMode::Move) => match list.needed_bytes {
@@ -296,12 +320,24 @@ fn abandoned(
         "{name} gives up the journal and the volumes of its present disk. Only what other boards have too is copied back"
     )];
     let report = report_of(client, view, board)?;
-    if list.in_use().is_some() && report.format == DiskFormat::Pool {
-        let pool =
-            read_pool(client, view, board, &report)?.ok_or_else(|| unresponsive(client, board))?;
-        let volumes = pool.volumes.iter().map(|it| ("volume", &it.name, it.bytes));
+    let present = match list.in_use() {
+        None => None,
+        Some(_) if report.format == DiskFormat::Pool => {
+            let pool = read_pool(client, view, board, &report)?;
+            Some(pool.ok_or_else(|| unresponsive(client, board))?)
+        }
+        // A damaged table cannot be listed, and must not keep the board on that disk.
+        Some(_) => disks::disk(client, view, board)?,
+    };
+    if present.is_none() && view.leader.is_none() {
+        losses.push(
+            "the cluster has no leader, so guests that are not named here may lose volumes".into(),
+        );
+    }
+    if let Some(disk) = present {
+        let volumes = disk.volumes.iter().map(|it| ("volume", &it.name, it.bytes));
         let all = volumes.chain(
-            pool.templates
+            disk.templates
                 .iter()
                 .map(|it| ("template", &it.name, it.bytes)),
         );
@@ -313,6 +349,29 @@ fn abandoned(
         }));
     }
     Ok(losses)
+}
+
+/// The losses of guests whose volumes are current only on `board`. The cluster state knows them without the disk.
+fn sole_copies(view: &ClusterView, board: BoardId) -> Vec<String> {
+    let mut losses = Vec::new();
+    for (guest, ..) in view.state.guests() {
+        let is_sole_replica = view.state.replicas(guest).is_some_and(|it| {
+            let current = match it.in_sync.is_empty() {
+                true => it.boards,
+                false => it.members(),
+            };
+            current.iter().eq([board])
+        });
+        let lost = view.state.volumes_of(guest).filter(|it| {
+            it.kind == VolumeKind::Local && it.board == board
+                || it.kind == VolumeKind::Replicated && is_sole_replica
+        });
+        let name = view.guest_name(guest);
+        losses.extend(
+            lost.map(|it| format!("{name} loses the only current copy of volume {}", it.name)),
+        );
+    }
+    losses
 }
 
 /// Refuses to give these boards an image without USB if one of them has its pool there.
