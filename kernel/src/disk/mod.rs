@@ -351,8 +351,8 @@ impl<D: DiskDriver> BoardDisk<D> {
             true => {}
             false if self.is_boot_card => alert!(
                 Package,
-                "the SD card that it boots from has failed ({reason}). Its volumes are safe on its USB disk: drain the \
-                 board, and restart it with this card or a newly flashed one"
+                "the SD card that it boots from has failed. Its volumes are safe: drain the board and restart it. If \
+                 it needs a new card, run `hearth board use-disk BOARD DISK --adopt` afterwards ({reason})"
             ),
             false => alert!(
                 Disk,

@@ -133,7 +133,7 @@ impl<D: DiskDriver> Media<D> {
                 }),
             (None, Some((_, false))) => Err(format!(
                 "its SD card cannot be written, so its USB disk is not used. Flash a new card, and run \
-                 `hearth board disks {board}`"
+                 `hearth board use-disk {board} DISK --adopt`"
             )),
             (None, None) => Ok(card.take().map(|it| (it, None))),
         };

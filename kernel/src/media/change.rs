@@ -210,7 +210,8 @@ fn check<D: DiskDriver>(
                 && role == DiskRole::Own
                 && disks.disk.is_some_and(|it| it.is_lost()) =>
         {
-            "it cannot tell what is on that disk before it has restarted: run the command without --empty first"
+            "it cannot tell what is on that disk before it has restarted. Drain the board, switch it off and on, \
+             and repeat the command"
         }
         _ => return Ok(None),
     };

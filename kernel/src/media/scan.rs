@@ -87,7 +87,10 @@ fn entry(
 
 fn own_role(disk: &BoardDisk<impl DiskDriver>) -> (DiskRole, &'static str) {
     match disk.partition() {
-        _ if disk.is_lost() => (DiskRole::Own, "it has failed, and was not taken back"),
+        _ if disk.is_lost() => (
+            DiskRole::Own,
+            "unknown contents: it has failed or was replaced",
+        ),
         Some(_) => (DiskRole::InUse, "the board's volumes and journal"),
         None => (DiskRole::Own, "no volumes that the board can read"),
     }

@@ -334,7 +334,7 @@ fn a_dead_card_or_a_dead_disk_is_replaced() {
     let ssd = lab.ssd.clone();
     lab.card.state().is_gone = true;
     lab.write(0, 2);
-    assert!(lab.logged("the SD card that it boots from has failed"));
+    assert!(lab.logged("the SD card that it boots from has failed") && lab.logged("--adopt"));
     lab.card.replace_with(&pool());
     lab.boot_with(&[&ssd]);
     assert_eq!(

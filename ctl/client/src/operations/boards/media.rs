@@ -119,18 +119,18 @@ impl AttachedDisks {
     pub(crate) fn has_card(&self) -> bool {
         self.disks
             .iter()
-            .any(|it| it.name == CARD && it.role != DiskUse::Unusable)
+            .any(|it| it.name == CARD && matches!(it.role, DiskUse::InUse | DiskUse::Leftover))
     }
 
-    fn advise(&self, disk: &AttachedDisk) -> Option<String> {
-        let has_own = self
-            .disks
-            .iter()
-            .any(|it| matches!(it.role, DiskUse::InUse | DiskUse::Own));
+    /// The command that fits a disk, and what it does.
+    pub(crate) fn advise(&self, disk: &AttachedDisk) -> Option<String> {
         let fits = disk.name != CARD && self.needed_bytes.is_some_and(|it| it <= disk.bytes);
         let (option, effect) = match disk.role {
-            DiskUse::Own => ("", "restarts the board with its disk"),
-            DiskUse::InUse | DiskUse::Unusable => return None,
+            DiskUse::Own => (
+                "",
+                "restarts the board with its disk. If its volumes stay unreadable, add --empty --erase to destroy them",
+            ),
+            DiskUse::InUse | DiskUse::Extents | DiskUse::Unusable => return None,
             _ if !self.has_card() => return None,
             DiskUse::Pool if self.in_use().is_some_and(|it| it.name != CARD) => return None,
             DiskUse::Pool => (
@@ -138,10 +138,10 @@ impl AttachedDisks {
                 "uses the volumes on that disk instead of the present ones",
             ),
             _ if fits => ("", "erases that disk, and moves the board's volumes there"),
-            _ if has_own => return None,
+            _ if self.in_use().is_some() => return None,
             _ => (
                 " --empty",
-                "gives the missing disk up, and starts without volumes",
+                "gives the board's own disk up if that is beyond repair, and starts without volumes",
             ),
         };
         Some(format!(

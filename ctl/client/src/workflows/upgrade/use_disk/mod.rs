@@ -274,9 +274,13 @@ fn choose_source(
         )),
         (DiskUse::Own, UseDiskMode::Empty) => Ok(PoolSource::Empty),
         (DiskUse::InUse | DiskUse::Own, _) => Ok(PoolSource::Existing),
+        _ if !list.disks.iter().any(|it| it.name == CARD) => Err(format!(
+            "{board} has no SD card on which to note a change of disk. If this is its own disk, switch the board off \
+             and on. Otherwise write the disk with `hearth flash`, or copy the old one to it on a computer"
+        )),
         _ if !list.has_card() => Err(format!(
-            "{board} has no working SD card to boot from, so it cannot change its disk. Give it one from `hearth flash`, \
-             or copy its disk to the other on a computer"
+            "{board} has no working SD card, so it cannot change its disk. Start it with a new one from \
+             `hearth flash`. If its volumes are on a USB disk, then run `hearth board use-disk {board} DISK --adopt`"
         )),
         (DiskUse::Pool, UseDiskMode::Adopt) => Ok(PoolSource::Existing),
         (_, UseDiskMode::Adopt) => Err(format!(

@@ -58,3 +58,20 @@ fn a_guest_is_named_if_no_other_copy_is_in_sync() {
         ["web loses the only current copy of volume data"]
     );
 }
+
+#[test]
+fn a_disk_whose_pool_does_not_open_can_be_given_up() {
+    let list = attached(DiskUse::Leftover, DiskUse::Own);
+    let advice = |index: usize| list.advise(&list.disks[index]).unwrap();
+    assert!(advice(0).contains("alpha card --empty"));
+    assert!(advice(1).contains("--empty --erase"));
+}
+
+#[test]
+fn a_failed_card_is_replaced_before_a_disk_is_adopted() {
+    for card in [DiskUse::Own, DiskUse::Unusable] {
+        let list = attached(card, DiskUse::Blank);
+        assert_eq!(list.advise(&list.disks[1]), None);
+        assert!(empty(&list, false).unwrap_err().contains("--adopt"));
+    }
+}
