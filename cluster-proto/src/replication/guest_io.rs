@@ -9,7 +9,7 @@ use crate::ids::{BoardId, BoardSet};
 
 /// The guest fills no more entries than this while segments are compared, since each waits behind all earlier writes.
 /// The rest of its share still bridges a stall of the follower's disk.
-const ENTRIES_IN_TURN: usize = 24;
+const ENTRIES_IN_TURN: usize = 18;
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Whether the guest may now read, flush, or write up to a [`SEGMENT`]. The first call asks for the volumes to be

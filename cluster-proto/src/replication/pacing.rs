@@ -11,7 +11,7 @@ use crate::ids::{Micros, Span};
 /// The segments of a turn: many more than the queues hold, so that little of its work falls into the pause.
 const TURN_SEGMENTS: u32 = 64;
 /// The part of its rate that the guest keeps. A pause therefore never lasts much more than three turns.
-const GUEST_PERCENT: u64 = 76;
+const GUEST_PERCENT: u64 = 77;
 /// A pause is extended in steps of this fraction of its turn.
 const STEPS_PER_TURN: u64 = 16;
 /// A shorter pause would not show the guest's rate.

@@ -151,8 +151,8 @@ fn a_guest_with_three_copies_goes_to_the_one_that_works() {
     }
 }
 
-/// Two boards without a witness have no majority without either journal.
-fn two_voters() -> Lab {
+/// Of two boards without a witness, board 0 is the only voter.
+fn two_boards() -> Lab {
     let mut lab = Lab::with_boards(2, &[replicated("data")], |_| pool());
     lab.cluster.run_until("there are two copies", |it| {
         it.state(0, |state| state.in_sync(DB).len() == 2)
@@ -162,9 +162,9 @@ fn two_voters() -> Lab {
 }
 
 #[test]
-fn two_voters_restart_no_guest_if_a_disk_returns_in_time() {
+fn two_boards_restart_no_guest_if_a_disk_returns_in_time() {
     for board in 0..2 {
-        let mut lab = two_voters();
+        let mut lab = two_boards();
         lab.write(8, 2);
         lab.set(board, Fault::Gone, true);
         let write = lab.drive.start(Io::Write(16, vec![3; BLOCK_BYTES]));
@@ -180,11 +180,11 @@ fn two_voters_restart_no_guest_if_a_disk_returns_in_time() {
 }
 
 #[test]
-fn two_voters_reform_if_a_disk_stays_away() {
-    let mut lab = two_voters();
+fn two_boards_reform_if_their_voters_disk_stays_away() {
+    let mut lab = two_boards();
     let era = |it: &Cluster| (it.boards[0].parts.member).inspect(|it| it.node().era());
     let before = era(&lab.cluster);
-    lab.set(1, Fault::Gone, true);
+    lab.set(0, Fault::Gone, true);
     lab.cluster.run_ms(JOURNAL_GRACE.0 / 1_000 - 1_000);
     assert_eq!(era(&lab.cluster), before);
     lab.cluster.run_until("a new era", |it| era(it) != before);
