@@ -5,7 +5,8 @@
 //! is not flushed, but once the disk has stored it, damage to the last sync cannot be mistaken for a torn write.
 //!
 //! An *inline* sync has one sector, which is first written to the staging ring with its data. That stands in for the
-//! second copy until a run is full or the log is sealed, so a flush writes only the first.
+//! second copy until a run is full or the log is sealed, so a flush writes only the first. For a run's last sector it
+//! stands in for the first copy instead, which gets that sector with its next write.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -21,7 +22,7 @@ use crate::record::{DATA_RECORD_BYTES, MAX_CHANGE_BYTES};
 pub const MAX_UNSYNCED: u64 = 8192;
 /// The most writes that are not durable. After a power cut a resync may have to send a chunk for each: 64 MiB.
 pub const MAX_UNSYNCED_OPERATIONS: u64 = 1024;
-/// Requests do not cross a multiple of this many sectors, nor therefore the ring's end or an erase block's.
+/// The most sectors of a request. The ring and its erase blocks end at multiples of this.
 pub const RUN_SECTORS: u64 = 64;
 /// Inline syncs start within this many staged blocks of the last durable one. A writer that has gone further is not
 /// about to flush.
@@ -112,18 +113,19 @@ enum Phase {
     Flushing,
 }
 
-/// Where some sectors of one run are in the buffer.
+/// Where some sectors are in the buffer. They belong to one run, except that the first may precede it.
 #[inline]
 fn buffer_range(sectors: Range<u64>) -> Range<usize> {
-    let start = (sectors.start % RUN_SECTORS) as usize * SECTOR_BYTES;
-    start..start + (sectors.end - sectors.start) as usize * SECTOR_BYTES
+    let last = 1 + ((sectors.end - 1) % RUN_SECTORS) as usize;
+    let end = (last + 1) * SECTOR_BYTES;
+    end - (sectors.end - sectors.start) as usize * SECTOR_BYTES..end
 }
 
 pub struct Journal {
     pool: u64,
     checksum: Checksum,
     has_write_cache: bool,
-    /// The current run of sectors.
+    /// The previous run's last sector if the first copy lacks it, and then the current run.
     buffer: Vec<u8>,
     /// The first sector that each copy lacks.
     written: [u64; 2],
@@ -150,7 +152,7 @@ impl Journal {
             pool,
             checksum,
             has_write_cache,
-            buffer: vec![0; RUN_SECTORS as usize * SECTOR_BYTES],
+            buffer: vec![0; (1 + RUN_SECTORS as usize) * SECTOR_BYTES],
             written: [start.sector; 2],
             phase: Phase::Idle,
             target: start,
@@ -198,12 +200,16 @@ impl Journal {
                 (self.encoded, self.phase) = (self.target, Phase::Idle);
                 self.last_checksum = self.previous;
             }
-            Phase::Idle if self.requests == 0 && self.is_due(log) => self.start_sync(log),
+            Phase::Idle if self.requests == 0 && self.is_due(log) => self.start_sync(layout, log),
             Phase::Filling => self.fill_run(log),
             Phase::Writing { copy, last } if can_write() => {
-                let first = core::mem::replace(&mut self.written[copy], self.target.sector);
-                self.write(io, layout, copy, first..self.target.sector);
-                self.phase = if copy < last {
+                let first = self.written[copy];
+                let end = self.target.sector.min(first + RUN_SECTORS);
+                self.written[copy] = end;
+                self.write(io, layout, copy, first..end);
+                self.phase = if end < self.target.sector {
+                    Phase::Writing { copy, last }
+                } else if copy < last {
                     Phase::Writing { copy: last, last }
                 } else if self.next_lsn < self.target.lsn {
                     Phase::Filling
@@ -218,7 +224,7 @@ impl Journal {
             }
             Phase::Written if self.requests == 0 => {
                 (self.durable, self.phase) = (self.target, Phase::Idle);
-                if self.written[1] == self.target.sector {
+                if self.mirrored() == self.target.sector {
                     self.synced(self.target, true);
                 }
             }
@@ -249,7 +255,12 @@ impl Journal {
             || self.is_run_full()
     }
 
-    /// True if the buffer has no room until both copies have its inline syncs.
+    /// The first sector that is not in both copies.
+    fn mirrored(&self) -> u64 {
+        self.written[0].min(self.written[1])
+    }
+
+    /// True if the buffer has no room until the second copy has its inline syncs.
     #[inline]
     fn is_run_full(&self) -> bool {
         self.written[1] < self.encoded.sector && self.encoded.sector.is_multiple_of(RUN_SECTORS)
@@ -260,12 +271,25 @@ impl Journal {
         self.phase == Phase::Idle && !self.is_due(log)
     }
 
-    fn start_sync(&mut self, log: &Log) {
+    /// True if the first copy lacks only the newest sector, and can get it in one request with the next.
+    fn can_carry_over(&self, layout: &Layout) -> bool {
+        let [lacking, next] =
+            [self.written[0], self.encoded.sector].map(|it| layout.journal_sector(it)[0]);
+        lacking + SECTOR_BYTES as u64 == next
+    }
+
+    fn start_sync(&mut self, layout: &Layout, log: &Log) {
         let is_encoded = self.encoded.lsn == log.visible.lsn
             || (self.durable.lsn + 1..=self.encoded.lsn).contains(&self.wanted_durable);
-        if self.is_run_full() || self.written[1] < self.encoded.sector && is_encoded {
+        let is_sealing = self.wanted_sealed > self.sealed.lsn;
+        if self.is_run_full() && !is_sealing && self.can_carry_over(layout) {
             self.set_target(self.encoded);
-            let last = usize::from(self.is_run_full() || self.wanted_sealed > self.sealed.lsn);
+            self.buffer
+                .copy_within(buffer_range(self.written[0]..self.encoded.sector), 0);
+            self.phase = Phase::Writing { copy: 1, last: 1 };
+        } else if self.is_run_full() || self.mirrored() < self.encoded.sector && is_encoded {
+            self.set_target(self.encoded);
+            let last = usize::from(self.is_run_full() || is_sealing);
             self.phase = Phase::Writing { copy: 0, last };
         } else {
             self.set_target(log.visible);

@@ -148,6 +148,9 @@ impl Pool {
                 .map(|run| &run[at as usize * SECTOR_BYTES..][..SECTOR_BYTES]);
             let has_sector = stored.map(|it| self.header(it, sequence).is_some());
             let is_unreadable = unreadable.map(|it| it & 1 << at != 0);
+            // An inline sync is flushed to the first copy, or at the end of a run possibly to the second.
+            let ends_run = at == RUN_SECTORS - 1;
+            let may_hide_flush = is_unreadable[0] || ends_run && is_unreadable[1];
             let (mut sectors, mut is_only_inline) = (stored, false);
             if sequence == current.first && has_sector == [false; 2] {
                 let staged = self.log.end.staged + unproven.as_ref().map_or(0, Sync::staged);
@@ -160,7 +163,7 @@ impl Pool {
                     == 0;
                 // With a cache, one power cut can tear both.
                 self.require(
-                    is_readable || !is_unreadable[0] || device.has_write_cache(),
+                    is_readable || !may_hide_flush || device.has_write_cache(),
                     is_salvage,
                 )?;
                 if self.is_inline_sync(&inline, sequence, previous) {
@@ -203,8 +206,8 @@ impl Pool {
                     current.extend(&header, sectors[copy])?;
                     // A sector that was written with its data says nothing about that data.
                     current.is_sealed &= !is_only_inline;
-                    current.is_unflushed = is_only_inline && !is_unreadable[0];
-                    current.is_unmirrored = header.is_inline() && !has_sector[1];
+                    current.is_unflushed = is_only_inline && !may_hide_flush;
+                    current.is_unmirrored = header.is_inline() && (!has_sector[1] || ends_run);
                     for other in (0..2).filter(|it| stored[*it] != sectors[copy]) {
                         current.repairs.restore(copies[other], sectors[copy]);
                     }

@@ -15,6 +15,12 @@ const ROOMY: Geometry = Geometry {
     journal_sectors: 1024,
     ..SMALL
 };
+/// Several runs of the journal fit before a checkpoint.
+const LARGE: Geometry = Geometry {
+    bytes: 256 << 20,
+    log_blocks: 4096,
+    ..ROOMY
+};
 
 fn card(geometry: Geometry) -> (Card, User) {
     let mut card = Card::new(geometry, &["data"], BLOCKS);
@@ -44,6 +50,76 @@ fn commits_are_two_sequential_streams_once_inline_syncs_are_allowed() {
     card.commit(user, 0, 41);
     assert_eq!(card.executed.len(), 3);
     assert_eq!(card.reopened().pool.health(), Default::default());
+}
+
+/// Commits block 0 until a flush goes to the journal's second copy, and returns the value of that commit.
+fn commit_to_end_of_run(card: &mut Card, user: User) -> u32 {
+    let ends_run = |value: &u32| {
+        card.commit(user, 0, *value);
+        card.executed.last().unwrap().offset / ERASE_BYTES == 1
+    };
+    (1..=64).find(ends_run).unwrap()
+}
+
+#[test]
+fn a_commit_at_the_end_of_a_run_takes_two_commands_and_survives_any_erase_block() {
+    let (mut card, user) = card(LARGE);
+    for value in 1..=130 {
+        card.commit(user, 0, value);
+        assert_eq!(card.executed.len(), 2 * value as usize);
+        for number in 0..3 {
+            let mut disk = card.disk.clone();
+            lose_erase_block(&mut disk, number);
+            let host = Host::open(disk, 1, checksum).unwrap();
+            assert_eq!(host.pool.end(), card.queue.pool().end());
+        }
+    }
+}
+
+#[test]
+fn the_first_copy_gets_the_end_of_a_run_with_a_sync_of_any_length() {
+    for chunks in [0, 1, 90] {
+        let (mut card, user) = card(LARGE);
+        commit_to_end_of_run(&mut card, user);
+        for _ in 0..chunks {
+            card.write(user, 16..32, 99);
+            card.wait(user);
+        }
+        card.queue.with_pool(|pool, _| pool.seal(pool.end()));
+        while card.step() {}
+        assert_eq!(card.queue.pool().sealed(), card.queue.pool().end());
+        let longest = card
+            .executed
+            .iter()
+            .filter(|it| it.offset < ERASE_BYTES)
+            .map(|it| it.buffer.len())
+            .max();
+        assert_eq!(longest == Some(64 * 512), chunks == 90);
+        assert_eq!(card.reopened().pool.health(), Default::default());
+    }
+}
+
+#[test]
+fn a_flush_to_the_second_copy_is_neither_reported_as_damage_nor_dropped() {
+    let (mut card, user) = card(ROOMY);
+    let value = commit_to_end_of_run(&mut card, user);
+    let (flush, mut disk) = (card.executed.last().unwrap().clone(), card.disk.clone());
+    card.write(user, 1..2, 99);
+    card.wait(user);
+    assert_eq!(card.reopened().pool.lost_copies(), 0);
+
+    let data = containing(&disk, &block_of(value))[0];
+    disk.unreadable
+        .extend([data, flush.offset + flush.buffer.len() as u64 - 512]);
+    assert_eq!(
+        contents(&mut Host::open(disk.clone(), 1, checksum).unwrap())[0],
+        None
+    );
+    disk.unreadable.insert(data - BLOCK);
+    assert_eq!(
+        Host::open(disk, 1, checksum).err(),
+        Some(storage::Error::Damaged)
+    );
 }
 
 #[test]
