@@ -1,5 +1,6 @@
 //! A set-associative cache of tree nodes. Stored nodes never change, so nothing here is ever dirty.
 
+use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -14,6 +15,8 @@ const WAYS: usize = 2 * LEVELS + DEPTH;
 const MAX_SETS: usize = 32;
 /// A small pool has a set for this many chunks, which is enough for all its leaves.
 const CHUNKS_PER_SET: usize = 704;
+/// As many as the largest cache has slots.
+const SHORTCUTS: usize = WAYS * MAX_SETS;
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub enum State {
@@ -53,11 +56,30 @@ pub struct Slot {
     /// How often a checkpoint has had it read again, having found the disk working.
     pub rereads: u8,
     last_use: u64,
+    /// Where this leaf was last reached from. That stays true, since a pointer determines its whole subtree.
+    place: LeafPlace,
+}
+
+/// A leaf's place in a tree.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct LeafPlace {
+    pub root: Pointer,
+    /// Leaves count from the start of the dataset.
+    pub number: u32,
+}
+
+impl LeafPlace {
+    #[inline]
+    fn shortcut(&self) -> usize {
+        self.number.wrapping_add(self.root.checksum) as usize % SHORTCUTS
+    }
 }
 
 pub struct Cache {
     pub slots: Vec<Slot>,
     pub nodes: Vec<Node>,
+    /// By the hash of a [`LeafPlace`], the slot that may have its leaf.
+    shortcuts: Box<[u16; SHORTCUTS]>,
     clock: u64,
 }
 
@@ -72,12 +94,13 @@ impl Cache {
         Self {
             slots: vec![Slot::default(); slots],
             nodes: vec![Node::ZEROS; slots],
+            shortcuts: Box::new([0; _]),
             clock: 0,
         }
     }
 
     pub fn memory_bytes(&self) -> usize {
-        size_of_val(&*self.slots) + size_of_val(&*self.nodes)
+        size_of_val(&*self.slots) + size_of_val(&*self.nodes) + size_of_val(&*self.shortcuts)
     }
 
     fn set_of(&self, pointer: &Pointer) -> Range<usize> {
@@ -94,6 +117,25 @@ impl Cache {
         self.clock += 1;
         self.slots[at].last_use = self.clock;
         Some(at)
+    }
+
+    /// The slot of a [remembered](Self::remember_leaf) leaf, which saves the walk from its root.
+    #[inline(always)]
+    pub fn find_leaf(&mut self, place: &LeafPlace) -> Option<usize> {
+        let at = usize::from(self.shortcuts[place.shortcut()]);
+        let slot = &mut self.slots[at];
+        // A slot that was never remembered has the place of a hole.
+        if place.root.is_hole() || slot.place != *place || !matches!(slot.state, State::Ready) {
+            return None;
+        }
+        self.clock += 1;
+        slot.last_use = self.clock;
+        Some(at)
+    }
+
+    pub fn remember_leaf(&mut self, place: LeafPlace, at: usize) {
+        self.shortcuts[place.shortcut()] = at as u16;
+        self.slots[at].place = place;
     }
 
     /// Lets the nodes that could not be read be tried again.
@@ -121,6 +163,7 @@ impl Cache {
             state,
             rereads: 0,
             last_use: self.clock,
+            place: LeafPlace::default(),
         };
         at
     }

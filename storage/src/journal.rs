@@ -267,6 +267,7 @@ impl Journal {
     }
 
     /// True if no sync is running or due.
+    #[inline(always)]
     pub fn is_idle(&self, log: &Log) -> bool {
         self.phase == Phase::Idle && !self.is_due(log)
     }

@@ -5,7 +5,7 @@
 //! that cannot proceed returns [`Error::Busy`] without effect, and is repeated after [`Pool::poll`] or a completion.
 //!
 //! In reading order:
-//! - `layout`, `io`, `async_io`: the disk, and how it is reached.
+//! - `layout`, `io`, `async_io`: the disk, and how it is reached. `ring`: queues of a fixed size.
 //! - `record`, `log`, `log_map`, `journal`: recent operations, in RAM and on disk.
 //! - `node`, `cache`, `space`, `unused`, `store`, `probe`: the trees, and the space that they occupy.
 //! - `catalog`, `superblock`: the datasets, and the root of everything.
@@ -41,6 +41,7 @@ mod probe;
 mod record;
 pub mod relocation;
 pub mod requests;
+mod ring;
 mod space;
 mod store;
 mod superblock;

@@ -7,6 +7,7 @@ use core::ops::Range;
 
 use crate::catalog::Change;
 use crate::record::{Operation, Record};
+use crate::ring::Ring;
 
 /// Discards are searched linearly on every read, so there are few.
 pub const MAX_DISCARDS: usize = 512;
@@ -57,6 +58,7 @@ struct Link {
     older: u64,
 }
 
+#[derive(Clone, Default)]
 struct Pending {
     /// The operation's LSN.
     end: u64,
@@ -71,7 +73,7 @@ pub struct Log {
     seed: u64,
     discards: VecDeque<u64>,
     changes: VecDeque<(u64, Change)>,
-    pending: VecDeque<Pending>,
+    pending: Ring<Pending, MAX_PENDING>,
     /// An upper estimate of the leaves that lie wholly inside the discards.
     pub discarded_leaves: u64,
     pub start: Mark,
@@ -89,7 +91,7 @@ impl Log {
             seed,
             discards: VecDeque::with_capacity(MAX_DISCARDS),
             changes: VecDeque::with_capacity(MAX_CHANGES),
-            pending: VecDeque::with_capacity(MAX_PENDING),
+            pending: Ring::new(Pending::default()),
             start,
             visible: start,
             end: start,
@@ -126,8 +128,13 @@ impl Log {
     }
 
     #[inline]
-    pub fn changes(&self) -> impl ExactSizeIterator<Item = &Change> {
+    pub fn changes(&self) -> impl Iterator<Item = &Change> {
         self.changes.iter().map(|it| &it.1)
+    }
+
+    #[inline]
+    pub fn change_count(&self) -> usize {
+        self.changes.len()
     }
 
     pub fn discards_before(&self, lsn: u64) -> usize {
@@ -187,6 +194,7 @@ impl Log {
     }
 
     /// Ends an operation that waits only for earlier ones.
+    #[inline(never)]
     pub fn end_operation(&mut self) {
         self.end_write();
         self.written(self.end.lsn);
@@ -222,10 +230,11 @@ impl Log {
     }
 
     /// Notes that the operation that ends at `end` has written its data, and makes visible all that no longer waits.
+    #[inline(always)]
     pub fn written(&mut self, end: u64) {
         let mut oldest = self.pending.pop_front_if(|it| it.end == end);
         if oldest.is_none() {
-            let operation = self.pending.iter_mut().find(|it| it.end == end);
+            let operation = self.pending.rfind_mut(|it| it.end == end);
             operation.expect("a write is finished once").is_written = true;
         }
         while let Some(next) = oldest {
@@ -269,6 +278,7 @@ impl Log {
     }
 
     /// The LSN of the newest visible write of a block before `limit`, which is the visible end or a change's LSN.
+    #[inline(always)]
     pub fn last_write(&self, slot: u16, block: u32, limit: u64) -> Option<u64> {
         let mut lsn = self.buckets[self.bucket(slot, block)];
         while lsn >= self.start.lsn {
@@ -284,15 +294,12 @@ impl Log {
     /// Raises each element of `newest`, which stand for the blocks from `first` on, to the LSN of the last discard of
     /// that block before `limit`.
     pub fn overlay_discards(&self, slot: u16, first: u32, limit: u64, newest: &mut [Option<u64>]) {
-        for &lsn in self.discards.iter().take_while(|lsn| **lsn < limit) {
-            let record = self.record(lsn);
-            if record.slot == slot {
-                for block in
-                    record.block.max(first)..record.blocks().end.min(first + newest.len() as u32)
-                {
-                    let newest = &mut newest[(block - first) as usize];
-                    *newest = (*newest).max(Some(lsn));
-                }
+        for (lsn, record) in self.discards_of(slot, limit) {
+            for block in
+                record.block.max(first)..record.blocks().end.min(first + newest.len() as u32)
+            {
+                let newest = &mut newest[(block - first) as usize];
+                *newest = (*newest).max(Some(lsn));
             }
         }
     }

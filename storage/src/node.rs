@@ -177,6 +177,22 @@ impl Entry {
     }
 }
 
+/// Where a block's contents are.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Location {
+    Zeros,
+    Lost,
+    Disk(u32),
+}
+
+/// The mapping of one block.
+#[derive(Clone, Copy)]
+pub struct BlockMapping {
+    pub location: Location,
+    pub checksum: u32,
+    pub is_unverified: bool,
+}
+
 /// A node in memory. Boards forbid unaligned accesses, so its fields could otherwise only be read byte by byte. The
 /// compiler learns the alignment from a parameter's type, which is why the methods are not inlined.
 #[derive(Clone)]
@@ -189,6 +205,28 @@ impl Node {
     #[inline(never)]
     pub fn entry(&self, index: u32) -> Entry {
         Entry::get(&self.0, index)
+    }
+
+    /// The part of a leaf's [`Entry`] that concerns one block of the dataset.
+    #[inline(never)]
+    pub fn block(&self, block: u32) -> BlockMapping {
+        let (index, at) = (block / CHUNK_BLOCKS, block % CHUNK_BLOCKS);
+        let entry = Entry::get(&self.0, index);
+        // Indexing the entry's checksums would copy all of them.
+        let end = (index % ENTRIES + 1) as usize * ENTRY_BYTES / size_of::<u32>();
+        BlockMapping {
+            location: if entry.present & 1 << at != 0 {
+                Location::Disk(entry.chunk * CHUNK_BLOCKS + at)
+            } else if entry.lost & 1 << at != 0 {
+                Location::Lost
+            } else {
+                Location::Zeros
+            },
+            checksum: u32::from_le_bytes(
+                self.0.as_chunks().0[end - CHUNK_BLOCKS as usize + at as usize],
+            ),
+            is_unverified: entry.unverified & 1 << at != 0,
+        }
     }
 
     #[inline(never)]

@@ -1,6 +1,6 @@
 //! Reads, repairs and writes tree nodes, and bounds the requests for that.
 
-use crate::cache::{Cache, Slot, State, Step};
+use crate::cache::{Cache, LeafPlace, Slot, State, Step};
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, DEPTH, Purpose, Queue, Tag};
 use crate::layout::{BLOCK_BYTES, Copies, Layout};
@@ -31,6 +31,15 @@ impl Path {
         self.leaf
             .map_or(node::span(self.level, index).end, |_| index + 1)
     }
+}
+
+/// What a tree has in the place of a leaf.
+#[derive(Clone, Copy)]
+pub enum Leaf {
+    Hole,
+    Lost,
+    /// Its cache slot, which is valid while no other node is loaded.
+    Cached(usize),
 }
 
 pub struct Store {
@@ -268,19 +277,37 @@ impl Store {
         }
     }
 
-    /// The entry of chunk `index`. Every read needs one, so this keeps no [`Path`].
-    pub fn entry(&mut self, io: &mut dyn Queue, mut pointer: Pointer, index: u32) -> Result<Entry> {
-        let mut level = LEVELS - 1;
+    /// The leaf that maps chunk `index`. Every read needs one, so this keeps no [`Path`].
+    #[inline(always)]
+    pub fn leaf(&mut self, io: &mut dyn Queue, root: Pointer, index: u32) -> Result<Leaf> {
+        let place = LeafPlace {
+            root,
+            number: index / node::ENTRIES,
+        };
+        match self.cache.find_leaf(&place) {
+            Some(at) => Ok(Leaf::Cached(at)),
+            None => self.walk_to_leaf(io, place),
+        }
+    }
+
+    #[inline(never)]
+    fn walk_to_leaf(&mut self, io: &mut dyn Queue, place: LeafPlace) -> Result<Leaf> {
+        let (mut pointer, mut level) = (place.root, LEVELS - 1);
         while pointer.is_stored()
             && let Some(at) = self.load_cached(io, &pointer, level)?
         {
             if level == 0 {
-                return Ok(self.cache.nodes[at].entry(index));
+                self.cache.remember_leaf(place, at);
+                return Ok(Leaf::Cached(at));
             }
-            pointer = self.cache.nodes[at].pointer(level, index);
+            pointer = self.cache.nodes[at].pointer(level, place.number * node::ENTRIES);
             level -= 1;
         }
-        Ok(Entry::placeholder(&pointer))
+        Ok(if pointer.is_hole() {
+            Leaf::Hole
+        } else {
+            Leaf::Lost
+        })
     }
 
     /// Busy unless the checkpoint may submit two more writes.

@@ -36,7 +36,7 @@ impl Pool {
     #[must_use]
     pub fn usage(&self) -> Usage {
         let [capacity, used, reserved] = [
-            self.capacity_chunks(),
+            self.capacity_chunks,
             self.used_chunks.into(),
             self.reserved_chunks,
         ]
@@ -52,11 +52,6 @@ impl Pool {
         (layout.data.len() as u32 / CHUNKS_PER_SLACK)
             .max(MIN_SLACK_CHUNKS)
             .into()
-    }
-
-    #[inline]
-    fn capacity_chunks(&self) -> u64 {
-        Self::capacity_of(&self.store.layout)
     }
 
     /// The chunks that a pool with this layout can promise.
@@ -104,9 +99,7 @@ impl Pool {
         self.checkpoint
             .applying()
             .map_or(Ok(()), |Range { start, end }| {
-                let room = self
-                    .capacity_chunks()
-                    .saturating_sub(self.promised_chunks());
+                let room = self.capacity_chunks.saturating_sub(self.promised_chunks());
                 let taken = GROWTH_CHUNKS * (end.growth - start.growth);
                 ensure(
                     self.growth() <= self.checkpoint.allowance(room, taken),
@@ -118,7 +111,7 @@ impl Pool {
     /// True if `chunks` more can be promised.
     #[inline(always)]
     pub(super) fn can_promise(&self, chunks: u64) -> bool {
-        chunks == 0 || self.charged_chunks() + chunks <= self.capacity_chunks()
+        chunks == 0 || self.charged_chunks() + chunks <= self.capacity_chunks
     }
 
     /// Checks that `chunks` more can be promised.
@@ -130,13 +123,13 @@ impl Pool {
     }
 
     pub(super) fn fits_without_log(&self, chunks: u64) -> bool {
-        self.promised_chunks() + chunks <= self.capacity_chunks()
+        self.promised_chunks() + chunks <= self.capacity_chunks
     }
 
     /// Checks that all reservations can be kept. A rollback, or a discard of what a snapshot holds, raises them
     /// without freeing anything. Half the slack is allowed for, since partly used slabs are charged to nobody.
     pub(super) fn check_reservations(&mut self) -> Result<()> {
-        let limit = self.capacity_chunks() + Self::slack_chunks(&self.store.layout) / 2;
+        let limit = self.capacity_chunks + Self::slack_chunks(&self.store.layout) / 2;
         if self.charged_chunks() <= limit {
             return Ok(());
         }
@@ -194,7 +187,7 @@ impl Pool {
     fn journal_sectors(&self) -> u64 {
         let (log, encoded) = (&self.log, &self.journal.encoded);
         let unsynced = log.end.lsn - encoded.lsn;
-        let changes = unsynced.min(log.changes().len() as u64);
+        let changes = unsynced.min(log.change_count() as u64);
         encoded.sector - log.start.sector
             + unsynced / SECTOR_RECORDS
             + 2 * changes
@@ -219,7 +212,7 @@ impl Pool {
             || 2 * self.journal_sectors() >= geometry.journal_sectors.into()
             || 2 * log.discards() >= MAX_DISCARDS
             || 2 * log.discarded_leaves >= MAX_DISCARDED_LEAVES
-            || 2 * log.changes().len() >= MAX_CHANGES
+            || 2 * log.change_count() >= MAX_CHANGES
             || self.debt() > limit(self.credit())
     }
 
@@ -279,7 +272,7 @@ impl Pool {
                 && self.journal_sectors() + 2 * records as u64
                     <= self.store.layout.geometry.journal_sectors.into()
                 && (operation != Operation::Discard || log.discards() < self.discard_allowance())
-                && (operation != Operation::Change || log.changes().len() + records <= MAX_CHANGES),
+                && (operation != Operation::Change || log.change_count() + records <= MAX_CHANGES),
             Error::Busy,
         )?;
         // A direct write takes its chunk at once, so it needs as much as a staged one.

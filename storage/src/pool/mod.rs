@@ -83,6 +83,8 @@ pub struct Pool {
     is_throttled: bool,
     /// True while the disk discards free space. No chunk is allocated meanwhile.
     pub(crate) is_discarding: bool,
+    /// The chunks that can be promised.
+    capacity_chunks: u64,
     /// The chunks that the committed trees own.
     used_chunks: u32,
     reserved_chunks: u64,
@@ -109,6 +111,7 @@ impl Pool {
     }
 
     /// Like [`Self::poll`], but a checkpoint only continues if it `may_apply`.
+    #[inline(always)]
     pub(crate) fn poll_parts(&mut self, io: &mut dyn Queue, may_apply: bool) -> bool {
         let visible = self.log.visible.lsn;
         if self.checkpoint.is_idle()
@@ -119,6 +122,17 @@ impl Pool {
         {
             self.start_checkpoint();
         }
+        // Most polls are for a read or write alone.
+        if !self.is_applying() && self.journal.is_idle(&self.log) {
+            self.is_throttled = false;
+            return false;
+        }
+        self.take_steps(io, may_apply)
+    }
+
+    /// Continues the journal, and a running checkpoint if it `may_apply`. Returns true if there was work.
+    #[inline(never)]
+    pub(crate) fn take_steps(&mut self, io: &mut dyn Queue, may_apply: bool) -> bool {
         let steps = (0..POLL_STEPS)
             .take_while(|_| self.step(io, may_apply))
             .count();
@@ -282,7 +296,7 @@ impl Pool {
     #[must_use]
     pub fn has_backlog(&self) -> bool {
         let log = &self.log;
-        log.end.lsn - log.start.lsn >= BACKLOG_RECORDS || log.discards() + log.changes().len() > 0
+        log.end.lsn - log.start.lsn >= BACKLOG_RECORDS || log.discards() + log.change_count() > 0
     }
 
     /// True if erase blocks may have become free, and no checkpoint is allocating.

@@ -215,6 +215,7 @@ impl Pool {
             log_map: LogMap::new(),
             journal: Journal::new(id, checksum, device.has_write_cache(), start),
             inline: Inline::None,
+            capacity_chunks: Self::capacity_of(layout),
             checkpoint: Checkpoint::new(superblock, catalog.clone()),
             catalog,
             wanted_applied: 0,

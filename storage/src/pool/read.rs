@@ -7,9 +7,10 @@ use crate::catalog::DatasetId;
 use crate::error::{Error, Result, ensure};
 use crate::io::Queue;
 use crate::layout::{CHUNK_BLOCKS, PerBlock, offset_of};
-use crate::node::{Entry, Pointer};
+use crate::node::{BlockMapping, Location, Pointer};
 use crate::pins::Pin;
 use crate::record::Record;
+use crate::store::Leaf;
 
 /// The start of a range that is to be read.
 #[derive(Debug)]
@@ -69,11 +70,13 @@ pub enum StoredChecksum {
     Lost,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Location {
-    Zeros,
-    Lost,
-    Disk(u32),
+/// An [`Extent`] whose checksums are kept by the caller.
+#[derive(Clone, Copy)]
+pub(crate) struct Run {
+    pub first: Location,
+    pub count: u16,
+    /// A bit for each block without a checksum.
+    pub unverified: u16,
 }
 
 impl Pool {
@@ -121,6 +124,58 @@ impl Pool {
         slot: u16,
         blocks: Range<u32>,
     ) -> Result<Extent> {
+        let mut checksums = PerBlock::default();
+        let run = self.locate_several(io, slot, blocks, &mut checksums)?;
+        Ok(match run.first {
+            Location::Zeros => Extent::Zeros(run.count.into()),
+            Location::Lost => Extent::Lost(run.count.into()),
+            Location::Disk(address) => Extent::Data(Read {
+                address,
+                checksums,
+                count: run.count.into(),
+                unverified: run.unverified,
+                pin: self.pin(),
+            }),
+        })
+    }
+
+    /// As [`Self::begin_read`], without copying checksums around. They go to `checksums`, which has room for one for
+    /// each of `blocks`. The caller must [pin](Self::pin) data before the next poll.
+    #[inline(always)]
+    pub(crate) fn locate_run(
+        &mut self,
+        io: &mut dyn Queue,
+        id: DatasetId,
+        blocks: Range<u32>,
+        checksums: &mut [u32],
+    ) -> Result<Run> {
+        self.catalog.resolve(id)?;
+        match blocks.len() {
+            // Random reads get a version without loops.
+            1 => self.locate_up_to::<1>(io, id.slot, blocks, checksums),
+            _ => self.locate_several(io, id.slot, blocks, checksums),
+        }
+    }
+
+    #[inline(never)]
+    fn locate_several(
+        &mut self,
+        io: &mut dyn Queue,
+        slot: u16,
+        blocks: Range<u32>,
+        checksums: &mut [u32],
+    ) -> Result<Run> {
+        self.locate_up_to::<{ CHUNK_BLOCKS as usize }>(io, slot, blocks, checksums)
+    }
+
+    #[inline(always)]
+    fn locate_up_to<const BLOCKS: usize>(
+        &mut self,
+        io: &mut dyn Queue,
+        slot: u16,
+        blocks: Range<u32>,
+        checksums: &mut [u32],
+    ) -> Result<Run> {
         let dataset = &self.catalog[slot];
         ensure(
             !blocks.is_empty() && blocks.end <= dataset.properties.blocks,
@@ -129,56 +184,71 @@ impl Pool {
         ensure(dataset.created < self.log.visible.lsn, Error::Busy)?;
         let skipped = (blocks.start % CHUNK_BLOCKS) as usize;
         let wanted = blocks.len().min(CHUNK_BLOCKS as usize - skipped);
-        let logged = &mut PerBlock::default()[..wanted];
+        let logged = &mut [None; BLOCKS][..wanted.clamp(1, BLOCKS)];
         let root = self.search_log(slot, blocks.start, logged);
-        let entry = match logged.contains(&None) {
-            true => self.store.entry(io, root, blocks.start / CHUNK_BLOCKS)?,
-            false => Entry::default(),
+        let leaf = match logged.contains(&None) {
+            true => self.store.leaf(io, root, blocks.start / CHUNK_BLOCKS)?,
+            false => Leaf::Hole,
         };
-        let mut checksums = PerBlock::default();
-        let mut locate = |at: usize| {
-            let (record, block) = (logged[at].map(|lsn| self.log.record(lsn)), skipped + at);
-            checksums[at] = record.map_or(entry.checksums[block], |it| it.checksum);
-            match record {
-                Some(record) if record.has(Record::LOST) => Location::Lost,
-                Some(record) if record.is_write() => Location::Disk(record.address),
-                None if entry.lost & 1 << block != 0 => Location::Lost,
-                None if entry.present & 1 << block != 0 => {
-                    Location::Disk(entry.chunk * CHUNK_BLOCKS + block as u32)
-                }
-                _ => Location::Zeros,
+        let mut run = Run {
+            first: Location::Zeros,
+            count: 0,
+            unverified: 0,
+        };
+        for (at, &lsn) in (0..).zip(&*logged) {
+            let block = self.map_block(blocks.start + at, lsn, leaf);
+            let expected = match run.first {
+                Location::Disk(address) => Location::Disk(address + at),
+                other => other,
+            };
+            if at == 0 {
+                run.first = block.location;
+            } else if block.location != expected {
+                break;
             }
+            checksums[at as usize] = block.checksum;
+            run.unverified |= u16::from(block.is_unverified) << at;
+            run.count += 1;
+        }
+        Ok(run)
+    }
+
+    /// Maps a block by its newest record, or else by its leaf.
+    #[inline(always)]
+    fn map_block(&self, block: u32, lsn: Option<u64>, leaf: Leaf) -> BlockMapping {
+        let (location, checksum) = match (lsn.map(|it| self.log.record(it)), leaf) {
+            (None, Leaf::Cached(at)) => return self.store.cache.nodes[at].block(block),
+            (None, Leaf::Lost) => (Location::Lost, 0),
+            (Some(record), _) if record.has(Record::LOST) => (Location::Lost, 0),
+            (Some(record), _) if record.is_write() => {
+                (Location::Disk(record.address), record.checksum)
+            }
+            _ => (Location::Zeros, 0),
         };
-        let first = locate(0);
-        let continues = |at: &usize| match first {
-            Location::Disk(address) => locate(*at) == Location::Disk(address + *at as u32),
-            _ => locate(*at) == first,
-        };
-        let count = 1 + (1..wanted).take_while(continues).count();
-        let is_unverified =
-            |at: &usize| logged[*at].is_none() && entry.unverified & 1 << (skipped + at) != 0;
-        Ok(match first {
-            Location::Zeros => Extent::Zeros(count as u32),
-            Location::Lost => Extent::Lost(count as u32),
-            Location::Disk(address) => Extent::Data(Read {
-                address,
-                checksums,
-                count,
-                unverified: (0..count)
-                    .filter(is_unverified)
-                    .fold(0, |mask, at| mask | 1 << at),
-                pin: self.store.pins.pin(),
-            }),
-        })
+        BlockMapping {
+            location,
+            checksum,
+            is_unverified: false,
+        }
+    }
+
+    /// Keeps checkpoints from the data that has just been located, until [`Self::unpin`].
+    pub(crate) fn pin(&mut self) -> Pin {
+        self.store.pins.pin()
+    }
+
+    pub(crate) fn unpin(&mut self, pin: Pin) {
+        self.store.pins.unpin(pin);
     }
 
     /// Reports that the disk has completed a read, successfully or not.
     pub fn finish_read(&mut self, read: Read) {
-        self.store.pins.unpin(read.pin);
+        self.unpin(read.pin);
     }
 
     /// Finds the newest record of each block from `first` on, and returns the tree that has the other blocks. A dataset
     /// whose creation is still in the log has no tree yet: it continues its origin as that was then.
+    #[inline(always)]
     pub(super) fn search_log(
         &self,
         mut slot: u16,
@@ -190,7 +260,9 @@ impl Pool {
             for (block, newest) in (first..).zip(&mut *newest) {
                 *newest = newest.or_else(|| self.log.last_write(slot, block, limit));
             }
-            self.log.overlay_discards(slot, first, limit, newest);
+            if self.log.discards() > 0 {
+                self.log.overlay_discards(slot, first, limit, newest);
+            }
             let dataset = &self.catalog[slot];
             match dataset.origin {
                 Some(origin) => (slot, limit) = (origin, dataset.created),

@@ -294,7 +294,7 @@ impl Pool {
             Error::Damaged,
         )?;
         if let Some(change) = change {
-            ensure(log.changes().len() < MAX_CHANGES, Error::Damaged)?;
+            ensure(log.change_count() < MAX_CHANGES, Error::Damaged)?;
             self.catalog.check(record.slot, &change)?;
             self.push_change(record.slot, change);
             return Ok(());

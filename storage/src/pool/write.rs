@@ -10,8 +10,9 @@ use crate::error::{Error, Result, ensure};
 use crate::io::{DiskError, Queue};
 use crate::layout::{CHUNK_BLOCKS, PerBlock, offset_of};
 use crate::log::MAX_DISCARDED_LEAVES;
-use crate::node::{self, ENTRIES};
+use crate::node::{self, ENTRIES, Entry};
 use crate::record::{Lsn, Operation, Record};
+use crate::store::Leaf;
 
 /// Where the caller is to write data. All later operations wait until it is passed to [`Pool::finish_write`].
 #[derive(Debug)]
@@ -102,7 +103,7 @@ impl Pool {
 
     /// Reports that the disk has completed a write. If it failed, its blocks read as lost. The write takes effect when
     /// [`Self::visible`] reaches the returned LSN.
-    #[inline]
+    #[inline(always)]
     pub fn finish_write(
         &mut self,
         write: Write,
@@ -217,7 +218,7 @@ impl Pool {
 
     /// Returns [`Record::GROWS`] if a write to chunk `index` is charged as growth. Until half of the space is taken
     /// every write is, so that none has to wait for its tree.
-    #[inline]
+    #[inline(always)]
     fn admit_growth(&mut self, io: &mut dyn Queue, slot: u16, index: u32) -> Result<u8> {
         if self.can_promise(self.growth() + GROWTH_CHUNKS) && self.log.end.lsn >= self.exact_until {
             return Ok(Record::GROWS);
@@ -250,7 +251,10 @@ impl Pool {
         if is_reserved && volume.tree.parent.is_none() {
             return Ok(0);
         }
-        let entry = self.store.entry(io, volume.tree.root, index)?;
+        let entry = match self.store.leaf(io, volume.tree.root, index)? {
+            Leaf::Cached(at) => self.store.cache.nodes[at].entry(index),
+            Leaf::Hole | Leaf::Lost => Entry::default(),
+        };
         match entry.chunk {
             0 if is_reserved => self.check_reservations().map(|()| 0),
             1.. if entry.born > self.catalog.shared_until(slot, index) => Ok(0),

@@ -85,11 +85,38 @@ impl OwnBuffers {
     }
 }
 
-/// The bytes of `count` client pages.
-#[inline]
-pub fn page_bytes(first: usize, count: usize) -> Range<usize> {
-    let start = INLINE_BUFFER.end + first * BLOCK_BYTES;
-    start..start + count * BLOCK_BYTES
+/// Consecutive client pages. The narrow fields show the compiler that their offsets cannot overflow.
+#[derive(Clone, Copy, Default)]
+pub struct PageRun {
+    first: u16,
+    count: u16,
+}
+
+const _: () = assert!(CLIENT_PAGES <= u16::MAX as usize);
+
+impl PageRun {
+    #[inline(always)]
+    pub fn count(self) -> usize {
+        self.count.into()
+    }
+
+    /// What a request with these pages is charged.
+    #[inline(always)]
+    pub fn cost(self) -> usize {
+        self.count().max(1)
+    }
+
+    #[inline(always)]
+    pub fn bytes(self) -> Range<usize> {
+        self.part(0, self.count())
+    }
+
+    /// The bytes of `count` of its pages, from page `index` on.
+    #[inline(always)]
+    pub fn part(self, index: usize, count: usize) -> Range<usize> {
+        let start = INLINE_BUFFER.end + (usize::from(self.first) + index) * BLOCK_BYTES;
+        start..start + count * BLOCK_BYTES
+    }
 }
 
 /// Allocates runs of client pages by next fit, so that consecutive writes are adjacent and can share a command.
@@ -109,26 +136,32 @@ impl Pages {
     }
 
     #[inline(always)]
-    pub fn allocate(&mut self, count: usize) -> Option<Range<usize>> {
+    pub fn allocate(&mut self, count: usize) -> Option<PageRun> {
+        let first = match self.is_used.get_mut(self.next) {
+            _ if count == 0 => self.next,
+            Some(is_used @ false) if count == 1 => {
+                *is_used = true;
+                self.next
+            }
+            _ => self.take_run(count)?,
+        };
+        self.used += count;
+        self.next = first + count;
+        Some(PageRun {
+            first: first as u16,
+            count: count as u16,
+        })
+    }
+
+    #[inline(never)]
+    fn take_run(&mut self, count: usize) -> Option<usize> {
         let run = self
             .find(self.next, count)
             .or_else(|| self.find(0, count))?;
-        self.mark(run.clone(), true);
-        self.used += count;
-        self.next = run.end;
-        Some(run)
+        self.is_used[run.clone()].fill(true);
+        Some(run.start)
     }
 
-    #[inline(always)]
-    fn mark(&mut self, run: Range<usize>, is_used: bool) {
-        match &mut self.is_used[run] {
-            // This saves a call of `memset`.
-            [only] => *only = is_used,
-            pages => pages.fill(is_used),
-        }
-    }
-
-    #[inline(always)]
     fn find(&self, mut start: usize, count: usize) -> Option<Range<usize>> {
         while let Some(used) = self
             .is_used
@@ -142,9 +175,15 @@ impl Pages {
     }
 
     #[inline(always)]
-    pub fn free(&mut self, run: Range<usize>) {
-        self.used -= run.len();
-        self.mark(run, false);
+    pub fn free(&mut self, run: PageRun) {
+        let first = usize::from(run.first);
+        match run.count() {
+            // These save a call of `memset`.
+            0 => return,
+            1 => self.is_used[first] = false,
+            count => self.is_used[first..][..count].fill(false),
+        }
+        self.used -= run.count();
         if self.used == 0 {
             self.next = 0;
         }

@@ -1,12 +1,12 @@
 //! The clients: their shares of the buffers, and their completions.
 
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
-use alloc::vec;
-use alloc::vec::Vec;
 
 use super::buffers::CLIENT_PAGES;
 use super::request::{MAX_OUTSTANDING, Slot};
 use crate::error::Error;
+use crate::ring::boxed_array;
 
 /// The most clients of one queue.
 pub const MAX_CLIENTS: usize = 192;
@@ -68,9 +68,9 @@ pub struct State {
 }
 
 pub struct Clients {
-    pub states: Vec<State>,
-    /// For each completed request, the next of the same client.
-    links: Vec<Option<Slot>>,
+    pub states: Box<[State; MAX_CLIENTS]>,
+    /// For each completed request but its client's newest, the next of the same client.
+    links: Box<[Slot; MAX_OUTSTANDING]>,
     free_pages: usize,
     /// The clients that were refused while they held nothing.
     line: VecDeque<usize>,
@@ -82,8 +82,8 @@ pub struct Clients {
 impl Clients {
     pub fn new() -> Self {
         Self {
-            states: vec![State::default(); MAX_CLIENTS],
-            links: vec![None; MAX_OUTSTANDING],
+            states: boxed_array(State::default),
+            links: boxed_array(|| 0),
             free_pages: CLIENT_PAGES,
             line: VecDeque::with_capacity(MAX_CLIENTS),
             has_refused: false,
@@ -153,30 +153,32 @@ impl Clients {
         state.pages -= pages;
         state.outstanding -= 1;
         self.free_pages += pages;
-        self.wakeup |= core::mem::take(&mut self.has_refused);
+        if self.has_refused {
+            (self.has_refused, self.wakeup) = (false, true);
+        }
     }
 
     /// Returns false if the client has been closed.
     #[inline]
     pub fn push_completion(&mut self, client: usize, slot: Slot) -> bool {
         let state = &mut self.states[client];
-        if state.is_open {
-            self.links[slot] = None;
-            match state.oldest {
-                Some(_) => self.links[state.newest] = Some(slot),
-                None => state.oldest = Some(slot),
-            }
-            state.newest = slot;
-            self.wakeup = true;
+        if !state.is_open {
+            return false;
         }
-        state.is_open
+        match state.oldest {
+            Some(_) => self.links[state.newest] = slot,
+            None => state.oldest = Some(slot),
+        }
+        state.newest = slot;
+        self.wakeup = true;
+        true
     }
 
     #[inline]
     pub fn pop_completion(&mut self, client: usize) -> Option<Slot> {
         let state = &mut self.states[client];
         let slot = state.oldest?;
-        state.oldest = self.links[slot];
+        state.oldest = (slot != state.newest).then(|| self.links[slot]);
         Some(slot)
     }
 

@@ -1,7 +1,6 @@
 //! The transfers that wait for the disk or are in flight. Adjacent ones share one command.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -9,7 +8,9 @@ use super::buffers::{Buffers, COPY_BUFFERS, INLINE_BUFFER, OwnBuffers};
 use super::request::Slot;
 use crate::io::{MAX_REQUESTS, Purpose, Queue, Tag};
 use crate::layout::BLOCK_BYTES;
-use crate::pool::{Pool, Read, Write};
+use crate::pins::Pin;
+use crate::pool::{Pool, Write};
+use crate::ring::{Ring, boxed_array};
 
 /// The pool's own transfers come first, and the clients share the others.
 pub const MAX_TRANSFERS: usize = MAX_REQUESTS + 192;
@@ -47,6 +48,17 @@ pub struct Command {
     pub buffer: Range<usize>,
 }
 
+/// Consecutive blocks of a request that are being read.
+#[derive(Clone, Copy)]
+pub struct ReadPart {
+    /// The index of the first in the request.
+    pub first: u8,
+    pub count: u16,
+    /// A bit for each that has no checksum.
+    pub unverified: u16,
+    pub pin: Pin,
+}
+
 pub enum Transfer {
     /// The pool's own, with the buffer if it is a read.
     Own {
@@ -61,8 +73,7 @@ pub enum Transfer {
     },
     Read {
         slot: Slot,
-        index: usize,
-        read: Read,
+        part: ReadPart,
     },
     Write {
         slot: Slot,
@@ -83,9 +94,9 @@ pub struct Entry {
 }
 
 pub struct Commands {
-    pub entries: Vec<Entry>,
+    pub entries: Box<[Entry; MAX_TRANSFERS]>,
     pub free: Vec<u16>,
-    pub queued: VecDeque<Command>,
+    pub queued: Ring<Command, { MAX_TRANSFERS.next_power_of_two() }>,
     /// The last transfer of the newest command, if another may join it.
     newest: Option<u16>,
 }
@@ -114,10 +125,17 @@ impl Commands {
         };
         self.entries[usize::from(tag)].transfer = Some(transfer);
         // Longer reads are split if they fail. That of one block is final, so it must not fail for a neighbour.
-        let is_alone = kind == CommandKind::Read && buffer.len() == BLOCK_BYTES;
-        self.newest.take_if(|_| is_alone);
-        self.join(tag, kind, offset, buffer);
-        self.newest.take_if(|_| is_alone);
+        if kind == CommandKind::Read && buffer.len() == BLOCK_BYTES {
+            self.newest = None;
+            self.queued.push_back(Command {
+                tag,
+                kind,
+                offset,
+                buffer,
+            });
+        } else {
+            self.join(tag, kind, offset, buffer);
+        }
     }
 
     /// Adds a transfer to the newest command if it continues that, or else queues a command for it. The buffers of
@@ -165,7 +183,7 @@ impl Commands {
         let entry = &mut self.entries[usize::from(tag)];
         let is_repeatable = match &entry.transfer {
             Some(Transfer::Write { .. }) => true,
-            Some(Transfer::Read { read, .. }) => read.checksums().len() == 1,
+            Some(Transfer::Read { part, .. }) => part.count == 1,
             _ => false,
         };
         let Some(command) = entry
@@ -223,9 +241,14 @@ pub struct Io {
 impl Io {
     pub fn new(buffers: Box<dyn Buffers>) -> Self {
         let commands = Commands {
-            entries: (0..MAX_TRANSFERS).map(|_| Entry::default()).collect(),
+            entries: boxed_array(Entry::default),
             free: (MAX_REQUESTS as u16..MAX_TRANSFERS as u16).collect(),
-            queued: VecDeque::with_capacity(MAX_TRANSFERS),
+            queued: Ring::new(Command {
+                tag: 0,
+                kind: CommandKind::Flush,
+                offset: 0,
+                buffer: 0..0,
+            }),
             newest: None,
         };
         Self { commands, buffers }
@@ -236,11 +259,11 @@ impl Io {
         let Some(offset) = pool.end_batch() else {
             return;
         };
-        let follows = |it: &&mut Command| {
+        let follows = |it: &Command| {
             (it.kind, it.offset) == (CommandKind::Write, offset + BLOCK_BYTES as u64)
                 && it.buffer.len() < INLINE_BUFFER.len()
         };
-        if let Some(command) = self.commands.queued.iter_mut().rfind(follows)
+        if let Some(command) = self.commands.queued.rfind_mut(follows)
             && let Some(sector) = pool.inline_sector()
         {
             let buffer =

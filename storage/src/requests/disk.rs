@@ -115,9 +115,9 @@ impl Requests {
                     self.scheduler.charge(Work::Background);
                     self.pool.is_discarding = false;
                 }
-                Some(Transfer::Read { slot, index, read }) => {
+                Some(Transfer::Read { slot, part }) => {
                     self.io.commands.free.push(at);
-                    self.complete_read(slot, index, read, result)
+                    self.complete_read(slot, part, result)
                 }
                 Some(Transfer::Write { slot, write }) => {
                     self.io.commands.free.push(at);

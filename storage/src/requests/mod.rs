@@ -24,7 +24,7 @@ mod scheduler;
 mod submit;
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+
 use alloc::vec;
 use alloc::vec::Vec;
 
@@ -43,6 +43,9 @@ use crate::catalog::DatasetId;
 use crate::error::{Error, Result};
 use crate::io::{Checksum, Queue};
 use crate::pool::Pool;
+use crate::ring::{Ring, boxed_array};
+
+type SlotQueue = Ring<Slot, { MAX_OUTSTANDING.next_power_of_two() }>;
 
 /// Copies its second argument to its first, which is as long, and returns the bytes' [`Checksum`].
 pub type CopyAndSum = fn(&mut [u8], &[u8]) -> u32;
@@ -67,16 +70,16 @@ pub struct Requests {
     scheduler: Scheduler,
     /// The requests of the background lane whose completions have not been taken.
     background_requests: usize,
-    requests: Vec<Request>,
+    requests: Box<[Request; MAX_OUTSTANDING]>,
     free: Vec<Slot>,
     /// Reads with blocks that have not been located, oldest first.
     reads: Vec<Slot>,
     /// The other requests that are not wholly in the log, oldest first.
     waiting: Vec<Slot>,
     /// Requests that wait to become visible, by LSN.
-    logged: VecDeque<Slot>,
+    logged: SlotQueue,
     /// Flushes that wait to become durable, by LSN.
-    syncing: VecDeque<Slot>,
+    syncing: SlotQueue,
     submitted: u64,
     changes: u64,
     needs_poll: bool,
@@ -111,12 +114,12 @@ impl Requests {
             expendable: Vec::new(),
             clients: Clients::new(),
             pages: Pages::new(),
-            requests: (0..MAX_OUTSTANDING).map(|_| Request::unused()).collect(),
+            requests: boxed_array(Request::unused),
             free: (0..MAX_OUTSTANDING).collect(),
             reads: Vec::with_capacity(MAX_OUTSTANDING),
             waiting: Vec::with_capacity(MAX_OUTSTANDING),
-            logged: VecDeque::with_capacity(MAX_OUTSTANDING),
-            syncing: VecDeque::with_capacity(MAX_OUTSTANDING),
+            logged: Ring::new(0),
+            syncing: Ring::new(0),
             submitted: 0,
             changes: 0,
             needs_poll: true,
@@ -182,18 +185,23 @@ impl Requests {
 
     /// Does a bounded amount of work. Call it after any other call, and again while it returns true. True also means
     /// that a client may have completions, or may succeed with what was [`Busy`].
+    #[inline]
     pub fn poll(&mut self) -> bool {
         let mut has_worked = false;
         if !self.pool.has_write_cache() {
             // A flush goes before the next batch of writes.
             self.finish_logged();
-            has_worked = self.pool.poll_parts(&mut self.io, false);
+            has_worked = self.pool.take_steps(&mut self.io, false);
         }
         self.start_requests();
-        self.finish_logged();
+        if !self.logged.is_empty() {
+            self.finish_logged();
+        }
         let may_apply = !self.pool.is_applying() || self.scheduler.is_checkpoint_turn();
         has_worked |= self.pool.poll_parts(&mut self.io, may_apply) | self.fail_commands_if_lost();
-        self.finish_flushes();
+        if !self.syncing.is_empty() {
+            self.finish_flushes();
+        }
         self.needs_poll = has_worked;
         self.clients.take_wakeup() | has_worked
     }
@@ -268,8 +276,8 @@ impl Requests {
     #[inline(always)]
     fn release(&mut self, slot: Slot) {
         let request = &self.requests[slot];
-        self.pages.free(request.pages.clone());
-        self.clients.refund(request.client, request.cost());
+        self.clients.refund(request.client, request.pages.cost());
+        self.pages.free(request.pages);
         if request.lane == BACKGROUND {
             self.background_requests -= 1;
         }

@@ -4,7 +4,7 @@
 //! for room in the log holds up all later data, which would otherwise take that room bit by bit.
 
 use super::Requests;
-use super::buffers::{INLINE_BUFFER, page_bytes};
+use super::buffers::INLINE_BUFFER;
 use super::clients::ClientSet;
 use super::commands::Transfer;
 use super::request::{Action, Slot};
@@ -171,7 +171,7 @@ impl Requests {
                 continue;
             }
             self.scheduler.begin_write(request.lane, write.blocks());
-            let buffer = page_bytes(request.pages.start + index, write.blocks() as usize);
+            let buffer = request.pages.part(index, write.blocks() as usize);
             self.io
                 .commands
                 .push(write.offset(), buffer, Transfer::Write { slot, write });
@@ -230,15 +230,11 @@ impl Requests {
             request.bad == 0 || self.clients.states[request.client].stops_on_failure,
             Error::Damaged,
         )?;
-        let pages = self
-            .io
-            .buffers
-            .bytes(page_bytes(request.pages.start, request.pages.len()));
+        let pages = self.io.buffers.bytes(request.pages.bytes());
         while request.unmerged != 0 {
             let index = request.unmerged.trailing_zeros() as usize;
             request.unmerged &= !(1 << index);
-            let (new, old) =
-                pages.split_at_mut((request.read_page(index) - request.pages.start) * BLOCK_BYTES);
+            let (new, old) = pages.split_at_mut(request.read_page(index) * BLOCK_BYTES);
             let (new, covered) = (
                 &mut new[index * BLOCK_BYTES..][..BLOCK_BYTES],
                 request.covered(index),
@@ -284,15 +280,18 @@ impl Requests {
         }
     }
 
+    #[inline(never)]
     pub(super) fn finish_flushes(&mut self) {
-        while let Some(&slot) = self.syncing.front() {
-            if self.requests[slot].lsn > self.pool.durable() {
-                let Some(error) = self.pool.health().failure else {
-                    return;
-                };
+        let (durable, failure) = (self.pool.durable(), self.pool.health().failure);
+        while let Some(slot) = self
+            .syncing
+            .pop_front_if(|it| self.requests[*it].lsn <= durable || failure.is_some())
+        {
+            if let Some(error) = failure
+                && self.requests[slot].lsn > durable
+            {
                 self.fail(slot, error);
             }
-            self.syncing.pop_front();
             self.finish(slot);
         }
     }

@@ -1,13 +1,12 @@
 //! Reads and verifies blocks: for a client, or as the old contents of a partial block.
 
 use super::Requests;
-use super::buffers::page_bytes;
-use super::commands::Transfer;
+use super::commands::{ReadPart, Transfer};
 use super::request::{Action, Slot, mask};
 use crate::error::{Error, Result, ensure};
 use crate::io::DiskError;
-use crate::layout::BLOCK_BYTES;
-use crate::pool::{Extent, Read};
+use crate::layout::{BLOCK_BYTES, offset_of};
+use crate::node::Location;
 
 impl Requests {
     pub(super) fn locate_reads(&mut self) {
@@ -15,7 +14,11 @@ impl Requests {
         for at in 0..self.reads.len() {
             let slot = self.reads[at];
             let is_turn = self.scheduler.may_read(self.requests[slot].lane);
-            match ensure(is_turn, Error::Busy).and_then(|()| self.start_reads(slot)) {
+            let started = match is_turn {
+                true => self.start_reads(slot),
+                false => Err(Error::Busy),
+            };
+            match started {
                 Ok(()) => {}
                 Err(Error::Busy) => {
                     self.reads[kept] = slot;
@@ -33,6 +36,7 @@ impl Requests {
     }
 
     /// Starts the reads of all of a request's unread blocks.
+    #[inline(always)]
     pub(super) fn start_reads(&mut self, slot: Slot) -> Result<()> {
         ensure(!self.is_disk_lost, Error::DiskFailed)?;
         let request = &mut self.requests[slot];
@@ -44,28 +48,34 @@ impl Requests {
                 false => 1,
             };
             let block = request.block_at(index);
-            let extent =
-                self.pool
-                    .begin_read(&mut self.io, request.span.dataset, block..block + wanted)?;
-            let count = match &extent {
-                Extent::Zeros(count) | Extent::Lost(count) => *count as usize,
-                Extent::Data(read) => read.checksums().len(),
-            };
+            let run = self.pool.locate_run(
+                &mut self.io,
+                request.span.dataset,
+                block..block + wanted,
+                &mut request.checksums[index..],
+            )?;
+            let count = usize::from(run.count);
             let (buffer, blocks) = (
-                page_bytes(request.read_page(index), count),
+                request.pages.part(request.read_page(index), count),
                 mask(index, count),
             );
             request.unread &= !blocks;
-            match extent {
-                Extent::Zeros(_) => request.holes |= blocks,
-                Extent::Lost(_) => request.bad |= blocks,
-                Extent::Data(read) => {
+            match run.first {
+                Location::Zeros => request.holes |= blocks,
+                Location::Lost => request.bad |= blocks,
+                Location::Disk(address) => {
+                    let part = ReadPart {
+                        first: index as u8,
+                        count: run.count,
+                        unverified: run.unverified,
+                        pin: self.pool.pin(),
+                    };
                     request.reads_in_flight += 1;
                     self.scheduler.begin_read(request.lane, count);
                     self.io.commands.push(
-                        read.offset(),
+                        offset_of(address),
                         buffer,
-                        Transfer::Read { slot, index, read },
+                        Transfer::Read { slot, part },
                     );
                     continue;
                 }
@@ -75,15 +85,16 @@ impl Requests {
         Ok(())
     }
 
-    /// Takes the disk's answer for the blocks of a request from `first` on.
+    /// Takes the disk's answer for a part of a request.
+    #[inline(always)]
     pub(super) fn complete_read(
         &mut self,
         slot: Slot,
-        first: usize,
-        read: Read,
+        part: ReadPart,
         result: core::result::Result<(), DiskError>,
     ) {
-        let (request, count) = (&mut self.requests[slot], read.checksums().len());
+        let request = &mut self.requests[slot];
+        let (first, count) = (usize::from(part.first), usize::from(part.count));
         request.reads_in_flight -= 1;
         self.scheduler.end_read(request.lane, count);
         if self.is_disk_lost {
@@ -98,16 +109,19 @@ impl Requests {
             let pages = self
                 .io
                 .buffers
-                .bytes(page_bytes(request.read_page(first), count));
+                .bytes(request.pages.part(request.read_page(first), count));
             for (at, page) in pages.chunks_exact_mut(BLOCK_BYTES).enumerate() {
-                if result.is_err() || !read.accepts(at, (self.checksum)(page)) {
+                let is_good = result.is_ok()
+                    && ((self.checksum)(page) == request.checksums[first + at]
+                        || part.unverified & 1 << at != 0);
+                if !is_good {
                     // It may hold another volume's data.
                     page.fill(0);
                     request.bad |= 1 << (first + at);
                 }
             }
         }
-        self.pool.finish_read(read);
+        self.pool.unpin(part.pin);
         self.finish_if_read(slot);
     }
 

@@ -3,7 +3,7 @@
 use alloc::boxed::Box;
 use core::ops::Range;
 
-use super::buffers::CLIENT_PAGES;
+use super::buffers::{CLIENT_PAGES, PageRun};
 use super::scheduler::Lane;
 use crate::catalog::DatasetId;
 use crate::error::{Error, Result};
@@ -122,7 +122,8 @@ pub struct Request {
     pub span: Span,
     pub position: u64,
     pub change: Option<Change>,
-    pub pages: Range<usize>,
+    pub pages: PageRun,
+    /// Of the data to be written, or those that a read in flight must match.
     pub checksums: [u32; MAX_BLOCKS],
     /// The first block that is not in the log.
     pub next: u32,
@@ -151,7 +152,7 @@ impl Request {
             span: Span::NONE,
             position: 0,
             change: None,
-            pages: 0..0,
+            pages: PageRun::default(),
             checksums: [0; _],
             next: 0,
             lsn: Lsn(0),
@@ -163,12 +164,6 @@ impl Request {
             holes: 0,
             result: Ok(()),
         }
-    }
-
-    /// What its client is charged, in pages.
-    #[inline]
-    pub fn cost(&self) -> usize {
-        self.pages.len().max(1)
     }
 
     /// Keeps the first error.
@@ -195,11 +190,11 @@ impl Request {
         }
     }
 
-    /// The page into which a block is read.
+    /// Which of its pages a block is read into.
     pub fn read_page(&self, index: usize) -> usize {
         match self.action {
-            Action::Read => self.pages.start + index,
-            _ => self.pages.end - EDGES + index.min(1),
+            Action::Read => index,
+            _ => self.pages.count() - EDGES + index.min(1),
         }
     }
 

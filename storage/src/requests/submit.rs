@@ -1,7 +1,6 @@
 //! The clients' calls. `id` is the client's own name for a request, and `position` its place in the client's stream.
 
 use super::Requests;
-use super::buffers::page_bytes;
 use super::clients::{Client, OnFailure};
 use super::request::{Action, Change, EDGES, MAX_TRANSFER_BYTES, Sectors, Slot, Span, mask};
 use super::scheduler::{BACKGROUND, Lane};
@@ -83,6 +82,7 @@ impl Requests {
     }
 
     /// Reads and verifies up to [`MAX_TRANSFER_BYTES`].
+    #[inline(always)]
     pub fn read(&mut self, client: Client, id: u64, at: Sectors) -> Submitted {
         let Some(span) = Span::of(at).filter(|_| at.bytes() <= MAX_TRANSFER_BYTES) else {
             return self.reject(client, id);
@@ -147,10 +147,7 @@ impl Requests {
             request.unmerged = request.edges();
             request.unread = request.unmerged;
         }
-        let pages = self
-            .io
-            .buffers
-            .bytes(page_bytes(request.pages.start, blocks));
+        let pages = self.io.buffers.bytes(request.pages.part(0, blocks));
         for (index, page) in pages.chunks_exact_mut(BLOCK_BYTES).enumerate() {
             request.checksums[index] = source(if is_partial {
                 &mut page[request.covered(index)]
@@ -172,10 +169,7 @@ impl Requests {
         request.position = position;
         request.unmerged = request.edges();
         request.unread = request.unmerged;
-        self.io
-            .buffers
-            .bytes(page_bytes(request.pages.start, pages))
-            .fill(0);
+        self.io.buffers.bytes(request.pages.bytes()).fill(0);
         Ok(())
     }
 
@@ -190,6 +184,7 @@ impl Requests {
     }
 
     /// Makes durable all that this client has submitted, and all that has completed for any other.
+    #[inline]
     pub fn flush(&mut self, client: Client, id: u64) -> Submitted {
         self.add(client, id, Action::Flush, Span::NONE, 0).map(drop)
     }
@@ -216,7 +211,7 @@ impl Requests {
         let mut data = &[][..];
         if request.action == Action::Read && matches!(request.result, Ok(()) | Err(Error::Damaged))
         {
-            let pages = page_bytes(request.pages.start, request.pages.len());
+            let pages = request.pages.bytes();
             data = self
                 .io
                 .buffers
@@ -253,6 +248,7 @@ impl Requests {
             self.clients.note_refusal(client);
             return Err(Busy);
         };
+        self.clients.charge(client, pages.cost());
         let slot = self.free.pop().expect("there is a slot for each page");
         let mut lane = client as Lane;
         if self.clients.states[client].is_background {
@@ -267,7 +263,6 @@ impl Requests {
         (request.next, request.span, request.pages) = (span.blocks.start, span, pages);
         (request.unread, request.unmerged, request.bad, request.holes) = (0, 0, 0, 0);
         (request.reads_singly, request.result) = (false, Ok(()));
-        self.clients.charge(client, request.cost());
         match action {
             Action::Read => self.reads.push(slot),
             _ => self.waiting.push(slot),
