@@ -131,6 +131,7 @@ impl Disk for AnyDisk {
         either!(self, it => it.completions(budget, done))
     }
 
+    #[inline]
     fn listen(&mut self) -> Result<bool, Fault> {
         either!(self, it => it.listen())
     }
@@ -143,6 +144,7 @@ impl Disk for AnyDisk {
         either!(self, it => it.suppress())
     }
 
+    #[inline]
     fn acknowledge_interrupt(&self) -> Interrupts {
         either!(self, it => it.acknowledge_interrupt())
     }

@@ -56,15 +56,17 @@ impl Command {
     /// A READ or WRITE for a disk of `capacity` sectors. Only disks that need the long form are sure to know it.
     #[inline]
     pub fn transfer(operation: Operation, first: u64, count: u16, capacity: u64) -> Self {
-        let [short, long] = match operation {
+        let [short, long]: [u64; 2] = match operation {
             Operation::Read => [0x28, 0x88],
             Operation::Write => [0x2a, 0x8a],
         };
-        let (first, count) = (u128::from(first), u128::from(count));
-        let (fields, length) = match capacity > u32::MAX.into() {
-            false => (short << 120 | first << 80 | count << 56, 10),
-            true => (long << 120 | first << 48 | count << 16, 16),
+        let count = u64::from(count);
+        // In halves, since shifts of 128 bits are slow.
+        let (high, low, length) = match capacity > u32::MAX.into() {
+            false => (short << 56 | first << 16 | count >> 8, count << 56, 10),
+            true => (long << 56 | first >> 16, first << 48 | count << 16, 16),
         };
+        let fields = u128::from(high) << 64 | u128::from(low);
         Self {
             bytes: u128::to_be_bytes(fields),
             length,

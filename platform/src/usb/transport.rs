@@ -6,6 +6,9 @@
 //!
 //! Source: USB Mass Storage Class Bulk-Only Transport 1.0.
 
+use core::future::poll_fn;
+use core::task::Poll;
+
 use super::Error;
 use super::scsi::{Command, Sense, Status, WRAPPER_BYTES};
 use super::xhci::{Device, Notify, PipeId, Pipes, Progress, Request};
@@ -93,20 +96,21 @@ impl<H: Host> Transport<H> {
         self.tag = self.tag.wrapping_add(1);
         let (operation, length) = data.shape();
         let overlaps = self.overlaps && matches!(data, Data::None | Data::Sectors { .. });
-        let is_status_early =
+        let mut is_status_asked =
             overlaps && operation == Operation::Write && length <= EARLY_STATUS_BYTES;
         self.started_at = self.device.with_pipes(|pipes| {
             let wrapper = command.wrap(self.tag, operation, length);
             match overlaps {
-                true => start_together(pipes, &wrapper, data, is_status_early),
+                true => start_together(pipes, &wrapper, data, is_status_asked),
                 false => pipes.start(PipeId::Out, |it, host| {
                     it.send(host, &wrapper, WRAPPER_BYTES, Notify::ByInterrupt)
                 }),
             }
             Ok(pipes.now)
         })?;
-        if !overlaps {
-            self.start_data_after_command(data).await?;
+        match overlaps {
+            true => next_poll().await,
+            false => self.start_data_after_command(data).await?,
         }
         let mut bytes = 0;
         if length > 0 {
@@ -115,11 +119,14 @@ impl<H: Host> Transport<H> {
             } else {
                 PipeId::Out
             };
-            match self
-                .device
-                .wait(self.deadline(), |pipes| stage_end(pipes, pipe))
-                .await?
-            {
+            let waiting = self.device.wait(self.deadline(), |pipes| {
+                if !pipes.has_followed_up(pipe) {
+                    return stage_end(pipes, pipe);
+                }
+                is_status_asked = true;
+                Ok(Some(StageEnd::Moved(length as usize)))
+            });
+            match waiting.await? {
                 StageEnd::Moved(moved) => bytes = moved,
                 StageEnd::Stalled => self.clear_stall(pipe).await?,
             }
@@ -130,7 +137,7 @@ impl<H: Host> Transport<H> {
             }
         }
         // The device may stall once before its status, or end its data with an empty packet.
-        for is_asked in [is_status_early, false] {
+        for is_asked in [is_status_asked, false] {
             if !is_asked {
                 self.device.with_pipes(|pipes| {
                     ask_for_status(pipes);
@@ -246,6 +253,13 @@ impl<H: Host> Transport<H> {
     }
 }
 
+/// Saves a look at transfers that have only just been started. Their events have the task polled again.
+#[inline(always)]
+fn next_poll() -> impl Future<Output = ()> {
+    let mut poll = Poll::Pending;
+    poll_fn(move |_| core::mem::replace(&mut poll, Poll::Ready(())))
+}
+
 /// Queues a command with its sectors, if it has any. Only the last stage raises an interrupt.
 #[inline(always)]
 fn start_together(
@@ -286,6 +300,7 @@ fn start_together(
         pipes.start(PipeId::In, |pipe, _| {
             pipe.transfer(segments, bytes, Notify::ByInterrupt)
         });
+        pipes.follow_up(PipeId::In, Status::BYTES as u8);
     }
 }
 

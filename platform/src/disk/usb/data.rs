@@ -109,8 +109,11 @@ impl<'a> Mapping<'a> {
         unsafe {
             match self.bounce {
                 Some(buffer) => host.invalidate(buffer, self.bytes.into()),
-                None => segments(self.data, self.skip, self.bytes.into())
-                    .for_each(|it| host.invalidate(it.address, it.bytes.into())),
+                None => {
+                    for it in segments(self.data, self.skip, self.bytes.into()) {
+                        host.invalidate(it.address, it.bytes.into());
+                    }
+                }
             }
         }
         host.settle();

@@ -3,7 +3,7 @@
 use alloc::sync::Arc;
 use core::future::poll_fn;
 
-use super::pipe::{Pipe, PipeId, Progress};
+use super::pipe::{FollowUp, Pipe, PipeId, Progress};
 use super::registers::Registers;
 use super::slot::{Route, Slot, SlotId};
 use super::state::State;
@@ -48,11 +48,22 @@ impl<H: Host> Pipes<'_, H> {
         self.publish(id);
     }
 
-    #[inline]
+    #[inline(always)]
     fn publish(&mut self, id: PipeId) {
         let (number, pipe) = (self.slot.id.number, self.slot.pipe(id));
-        pipe.publish(&self.registers.function.host);
+        pipe.publish(&self.registers.function.host, FollowUp::None);
         self.registers.ring_doorbell(number, pipe.context_index());
+    }
+
+    /// Asks for a [`FollowUp`] to the batch that has just been started.
+    #[inline(always)]
+    pub fn follow_up(&mut self, id: PipeId, bytes: u8) {
+        self.slot.pipe(id).follow_up = FollowUp::Wanted(bytes);
+    }
+
+    #[inline(always)]
+    pub fn has_followed_up(&self, id: PipeId) -> bool {
+        self.slot.pipes[id as usize].follow_up == FollowUp::Started
     }
 
     #[inline(always)]
@@ -296,6 +307,8 @@ impl<H: Host> Device<H> {
 
     /// Ends a pipe's DMA, if need be by shutting the controller down.
     async fn stop(&self, id: PipeId) {
+        // Its doorbell would restart the endpoint.
+        let _ = self.with_slot(|slot| slot.pipe(id).follow_up = FollowUp::None);
         let progress = match self.pipe_command(kind::STOP_ENDPOINT, id).await {
             Ok(()) => Progress::Stopped,
             Err(error @ Error::Transfer(code::WRONG_STATE)) => Progress::Halted(error),

@@ -54,10 +54,21 @@ pub enum Progress {
     Stopped,
 }
 
+/// A transfer into the buffer that starts as soon as the batch has moved all its bytes, without a turn of its task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FollowUp {
+    None,
+    /// With its length.
+    Wanted(u8),
+    /// It is the pipe's batch now.
+    Started,
+}
+
 pub struct Pipe {
     pub ring: Ring,
     pub endpoint: Endpoint,
     pub progress: Progress,
+    pub follow_up: FollowUp,
     batch: Range<usize>,
     /// The length of the batch's last transfer.
     bytes: u32,
@@ -74,6 +85,7 @@ impl Pipe {
                 burst: 0,
             },
             progress: Progress::Done(0),
+            follow_up: FollowUp::None,
             batch: 0..0,
             bytes: 0,
         }
@@ -175,9 +187,9 @@ impl Pipe {
     }
 
     #[inline(always)]
-    pub fn publish(&mut self, host: &impl Host) {
+    pub fn publish(&mut self, host: &impl Host, follow_up: FollowUp) {
         self.batch = self.ring.publish(host);
-        self.progress = Progress::Pending;
+        (self.progress, self.follow_up) = (Progress::Pending, follow_up);
     }
 
     #[cold]
@@ -185,9 +197,22 @@ impl Pipe {
         self.batch.contains(&index) && index + 1 < self.batch.end && !self.ring.is_chained_at(index)
     }
 
+    /// Returns true if the event says that the batch's last TRB has moved all its bytes.
     #[inline(always)]
-    pub fn handle(&mut self, event: Trb) {
+    pub fn handle(&mut self, event: Trb) -> bool {
         let index = self.ring.index_of(event);
+        let is_whole = (event.code(), event.residue()) == (code::SUCCESS, 0)
+            && index + 1 == self.batch.end
+            && matches!(self.progress, Progress::Pending);
+        match is_whole {
+            true => self.progress = Progress::Done(self.bytes),
+            false => self.handle_unusual(event, index),
+        }
+        is_whole
+    }
+
+    #[inline(never)]
+    fn handle_unusual(&mut self, event: Trb, index: usize) {
         match event.code() {
             code::STOPPED..=code::STOPPED_SHORT => {}
             // A short transfer is reported a second time, for its last TRB.

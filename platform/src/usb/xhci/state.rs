@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::commands::Commands;
 use super::memory::{Arena, PAGE_WORDS, SharedPage};
-use super::pipe::PipeId;
+use super::pipe::{FollowUp, PipeId};
 use super::registers::{Registers, Tables, port};
 use super::ring::{EVENT_TRBS, EventRing};
 use super::slot::{Route, SLOT_PAGES, Slot, SlotId};
@@ -165,10 +165,16 @@ impl State {
             if event.kind() != kind::TRANSFER_EVENT {
                 self.handle_other(registers, event);
             } else if let Some(Some(slot)) = self.place(event.slot())
+                && let has_failed = slot.has_failed
                 && let pipe = slot.pipe(PipeId::of_context(event.endpoint()))
                 && pipe.context_index() == event.endpoint()
+                && pipe.handle(event)
+                && let FollowUp::Wanted(bytes) = pipe.follow_up
+                && !has_failed
             {
-                pipe.handle(event);
+                pipe.receive(bytes.into());
+                pipe.publish(&registers.function.host, FollowUp::Started);
+                registers.ring_doorbell(event.slot(), event.endpoint());
             }
         }
     }
