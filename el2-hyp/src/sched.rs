@@ -420,6 +420,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
 
     /// Makes ready what waited on this core's timer until `now` or before, and keeps the caps. Says which other cores
     /// should look at the queue.
+    #[inline(always)]
     pub fn expire(&mut self, core: CoreId, now: u64) -> Kicks<CORES> {
         let mut kicks = Kicks::NONE;
         if self.earliest[usize::from(core.0)] <= now {
@@ -471,6 +472,7 @@ impl<const CORES: usize, const ENTITIES: usize, const GUESTS: usize>
     }
 
     /// When what runs on this core will be a lead ahead of the least served that waits.
+    #[inline]
     fn turn_ends(&self, core: CoreId) -> Option<u64> {
         let running = self.running[usize::from(core.0)]?;
         let least = self.least_waiting()?;

@@ -160,3 +160,12 @@ pub fn arm_el2(deadline: Option<u64>) {
         }
     }
 }
+
+/// Makes EL2's timer fire by `deadline`, and keeps an earlier one.
+pub fn arm_el2_by(deadline: u64) {
+    // SAFETY: reading EL2's timer has no effect.
+    let (control, armed) = unsafe { (mrs!("cnthp_ctl_el2"), mrs!("cnthp_cval_el2")) };
+    if control & ENABLE == 0 || deadline < armed {
+        arm_el2(Some(deadline));
+    }
+}

@@ -133,6 +133,9 @@ impl Guest {
     /// A read in an occupied slot.
     pub(super) fn slot_read(&self, slot: usize, offset: u64, width: Width) -> u64 {
         match &self.devices[slot] {
+            Device::Block(signals, _) if transport::is_interrupt_status(offset, width) => {
+                signals.causes().into()
+            }
             Device::Block(signals, block) => block.lock().read(offset, width, signals),
             Device::Network(nic) => nic.control.lock().read(offset, width, &nic.signals),
             Device::Console(signals, console) => console.lock().read(offset, width, signals),
@@ -338,6 +341,7 @@ impl Guest {
     /// If the guest is frozen or stopping, leaves a device's work to the next vCPU that runs, and returns true.
     ///
     /// The caller holds the device's lock, on which [`set_quiesced`](Self::set_quiesced) relies.
+    #[inline]
     pub(super) fn defer_if_frozen<H: Host>(&self, host: &H, slot: usize) -> bool {
         if !self.is_frozen() && !self.is_stopping() {
             return false;
@@ -479,9 +483,12 @@ impl Guest {
     /// Moves a slot's interrupt line, if it changed.
     #[inline]
     pub(super) fn update_line<H: Host>(&self, host: &H, slot: usize, signals: &Signals) {
-        if !signals.has_line_change() {
-            return;
+        if signals.has_line_change() {
+            self.move_line(host, slot, signals);
         }
+    }
+
+    fn move_line<H: Host>(&self, host: &H, slot: usize, signals: &Signals) {
         let intid = Intid::shared(machine::VIRTIO_SPI + slot as u32);
         let mut vgic = self.vgic.lock();
         let mut to_notify = VcpuMask::EMPTY;

@@ -6,7 +6,7 @@
 use core::sync::atomic::Ordering;
 
 use crate::device::virtio::Served;
-use crate::device::virtio::block::disk::Tag;
+use crate::device::virtio::block::disk::{NoDisk, Tag};
 use crate::device::virtio::block::{Block, Counters, FullDisk};
 use crate::device::virtio::signals::Signals;
 use crate::guest::Guest;
@@ -59,11 +59,16 @@ impl Guest {
             return;
         };
         let mut block = block.lock();
-        let mut disk = host.disk(self.id, slot);
-        for (tag, ok) in done {
-            block.complete(&self.memory, signals, (tag, ok), &mut disk);
+        if block.is_write_through() {
+            let mut disk = host.disk(self.id, slot);
+            for done in done {
+                block.complete(&self.memory, signals, done, &mut disk);
+            }
+        } else {
+            for done in done {
+                block.complete(&self.memory, signals, done, &mut NoDisk);
+            }
         }
-        drop(disk);
         if block.has_next_part() {
             self.defer(host, slot);
         }

@@ -37,10 +37,11 @@ impl GuestMemory {
     }
 }
 
-impl Window<'_, 16> {
+impl<const ALIGNMENT: u64> Window<'_, ALIGNMENT> {
     /// Loads two little-endian words at `offset`, a multiple of 8, each by one access (Relaxed).
     #[inline(always)]
     pub fn load_u64_pair(&self, offset: u64) -> Result<[u64; 2], OutOfRange> {
+        const { assert!(ALIGNMENT.is_multiple_of(8)) };
         let at = self.pointer(offset, 8, 16)?.cast::<u64>();
         // SAFETY: `pointer` yields 16 bytes of this guest, aligned to 8, which no reference covers.
         let words = unsafe { [AtomicU64::from_ptr(at), AtomicU64::from_ptr(at.add(1))] };

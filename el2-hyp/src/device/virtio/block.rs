@@ -216,6 +216,12 @@ impl<'a> Block<'a> {
         matches!(&self.backend, Backend::Local(local) if local.has_next_part())
     }
 
+    /// Whether [`complete`](Self::complete) may submit a flush. Otherwise it can be given [`NoDisk`].
+    #[inline]
+    pub(crate) fn is_write_through(&self) -> bool {
+        matches!(&self.backend, Backend::Local(local) if local.is_write_through())
+    }
+
     /// Lets a new local disk have one request less than [`IN_FLIGHT`] in flight.
     pub fn give_up_slot(&mut self) {
         if let Backend::Local(local) = &mut self.backend {
@@ -279,7 +285,26 @@ impl<'a> Block<'a> {
     }
 
     /// Emulates a write to an MMIO register.
+    #[inline]
     pub fn write(&mut self, offset: u64, width: Width, value: u64, signals: &Signals) -> Written {
+        match transport::notified(offset, width, value) {
+            Some(0) => Written::Notified,
+            _ if transport::is_interrupt_ack(offset, width) => {
+                signals.acknowledge(value as u32);
+                Written::Nothing
+            }
+            _ => self.write_register(offset, width, value, signals),
+        }
+    }
+
+    #[inline(never)]
+    fn write_register(
+        &mut self,
+        offset: u64,
+        width: Width,
+        value: u64,
+        signals: &Signals,
+    ) -> Written {
         if !transport::is_status(offset, width) {
             match self.transport.write(offset, width, value, signals) {
                 transport::Written::Notify(_) => return Written::Notified,
@@ -421,6 +446,7 @@ impl<'a> Block<'a> {
     }
 
     /// Completes request `tag`, with an I/O error unless `ok`. Call [`finish`](Self::finish) after a batch.
+    #[inline(always)]
     pub fn complete(
         &mut self,
         memory: &GuestMemory,
@@ -481,6 +507,7 @@ impl<'a> Block<'a> {
     }
 
     /// Raises the interrupt for completed requests, unless the driver has suppressed it.
+    #[inline]
     pub fn finish(&mut self, memory: &GuestMemory, signals: &Signals) {
         match self.queue.should_interrupt(memory) {
             Ok(true) => signals.used(),

@@ -295,7 +295,7 @@ impl Queue {
     ///
     /// # Errors
     /// When the ring lies outside RAM. The queue is stopped.
-    #[inline]
+    #[inline(always)]
     pub fn should_interrupt(&mut self, memory: &GuestMemory) -> Result<bool, QueueError> {
         if !self.running || self.considered == self.next_used {
             return Ok(false);
@@ -355,6 +355,7 @@ impl Queue {
     ///
     /// # Errors
     /// When the ring lies outside RAM. The queue is stopped.
+    #[inline]
     pub fn disable_notifications(&mut self, memory: &GuestMemory) -> Result<(), QueueError> {
         self.awaited = None;
         // With event indices there is nothing to do: the index that was asked for lies behind.

@@ -92,6 +92,18 @@ pub fn notified(offset: u64, width: Width, value: u64) -> Option<u16> {
         .flatten()
 }
 
+/// Whether a read is one of [`Signals::causes`], which needs no lock.
+#[inline(always)]
+pub(crate) fn is_interrupt_status(offset: u64, width: Width) -> bool {
+    offset == offset::INTERRUPT_STATUS && width == Width::Word
+}
+
+/// Whether a write is one for [`Signals::acknowledge`].
+#[inline(always)]
+pub(crate) fn is_interrupt_ack(offset: u64, width: Width) -> bool {
+    offset == offset::INTERRUPT_ACK && width == Width::Word
+}
+
 /// Where the device's status is read.
 pub const STATUS: u64 = offset::STATUS;
 

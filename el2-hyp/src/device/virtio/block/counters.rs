@@ -39,7 +39,7 @@ impl Counters {
         self.overlay_full += other.overlay_full;
     }
 
-    #[inline]
+    #[inline(always)]
     pub(super) fn count(&mut self, command: &Command, status: Status) {
         match (status, command) {
             (Status::Failed, _) => self.failed += 1,

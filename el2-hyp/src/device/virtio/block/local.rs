@@ -144,6 +144,10 @@ impl Local {
         is_stalled
     }
 
+    pub fn is_write_through(&self) -> bool {
+        !self.driver_flushes
+    }
+
     pub fn has_next_part(&self) -> bool {
         self.between_parts != 0
     }
@@ -416,6 +420,7 @@ impl Local {
     }
 
     /// Handles the disk's completion of request `tag`.
+    #[inline(always)]
     pub fn complete(
         &mut self,
         queue: &mut Queue,

@@ -189,11 +189,10 @@ fn read(chain: &Chain, memory: &GuestMemory, skip: u32) -> Option<u128> {
     if let Some(first) = chain.readable().first()
         && skip == 0
         && first.length >= 16
-        && first.ipa.is_aligned(8)
+        && let Some(header) = memory.window::<8>(first.ipa, 16)
     {
         // Fast path: real drivers put the header into one aligned buffer.
-        let low = memory.load_u64(first.ipa).ok()?;
-        let high = memory.load_u64(Ipa(first.ipa.0 + 8)).ok()?;
+        let [low, high] = header.load_u64_pair(0).ok()?;
         return Some(u128::from(low) | u128::from(high) << 64);
     }
     let mut bytes = [0; 16];
