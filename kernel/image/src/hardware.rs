@@ -111,12 +111,12 @@ impl PhysicalCore {
         } else if Some(intid) == self.console_interrupt() {
             self.state.request_console();
         } else if let Some(devices) = interrupts::devices() {
-            if devices.nics.as_flattened().contains(&Some(intid))
+            if devices.nics.as_flattened().contains(&intid)
                 && let Some(network) = net::network()
             {
                 network.interrupt();
             }
-            if (devices.disk == Some(intid) && !disk::MEDIA.interrupt_card()
+            if (devices.disk == intid && !disk::MEDIA.interrupt_card()
                 || usb::has_interrupt(intid))
                 && let Some(disk) = disk::disk()
             {

@@ -1,5 +1,6 @@
 //! Chooses who serves a guest's block device.
 
+use el2_hyp::arch::timer;
 use el2_hyp::device::virtio::block::disk::{
     BoardDisk, DmaSegment, Flushed, Operation, Refused, Tag,
 };
@@ -34,13 +35,15 @@ macro_rules! forward {
 impl<D: DiskDriver, R: VolumeRouter> BoardDisk for DeviceDisk<D, R> {
     #[inline(always)]
     fn room(&mut self) -> usize {
-        if self.plug.as_ref().is_some_and(Plug::holds) {
+        if let Some(plug) = &self.plug
+            && plug.holds_with_timer(|due| timer::arm_el2_by(due.0))
+        {
             return 0;
         }
         forward!(self.room())
     }
 
-    #[inline]
+    #[inline(always)]
     fn submit(
         &mut self,
         tag: Tag,

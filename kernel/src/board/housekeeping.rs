@@ -3,7 +3,7 @@
 //! An interrupt handler only marks its part as due. The work is done here, with no lock held, so a part may call any
 //! other.
 
-use el2_hyp::arch::regs;
+use el2_hyp::arch::{regs, timer};
 use el2_hyp::device::virtio::block::disk::Tag;
 use platform::disk::Failure;
 
@@ -13,7 +13,7 @@ use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{BoardDisk, BoardIo, Completion, IoResult, Requester};
 use crate::media::Media;
 use crate::net::Network;
-use crate::time::{self, Ticks};
+use crate::time::{self, AT_ONCE, Ticks};
 
 impl<P: Platform> Core<P> {
     /// The earliest deadline of any part.
@@ -36,11 +36,11 @@ impl<P: Platform> Core<P> {
             .min(board.console.next_due())
     }
 
-    /// Makes an earlier deadline take effect, even if this core is about to sleep.
+    /// Has the parts polled at once, even if this core is about to sleep.
     #[cold]
-    pub(super) fn update_housekeeping_timer(&self) {
+    pub(super) fn wake_housekeeper(&self) {
         match self.is_housekeeper() {
-            true => self.rearm(),
+            true => timer::arm_el2(Some(AT_ONCE.0)),
             false => cores::reschedule(HOUSEKEEPING_CORE),
         }
     }
@@ -128,7 +128,7 @@ impl<P: Platform> Core<P> {
         }
     }
 
-    #[inline(never)]
+    #[inline]
     fn resume_disks(&self) {
         for slot in self.board().guests.all() {
             slot.guest.resume_disks(self);

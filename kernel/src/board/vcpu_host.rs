@@ -62,7 +62,7 @@ impl<P: Platform> Host for Core<P> {
 
     fn rest(&self, meter: &Meter) {
         if self.board().pool.plugs.note_idle(self.core()) {
-            self.update_housekeeping_timer();
+            self.wake_housekeeper();
         }
         let idle = &self.state().idle;
         // Reading the counter starts with a barrier, which also puts a timer that was just set into effect.
@@ -124,9 +124,8 @@ impl<P: Platform> Host for Core<P> {
         self.board().net().batch(self)
     }
 
-    #[inline]
+    #[inline(always)]
     fn disk(&self, guest: usize, slot: usize) -> Self::Disk<'_> {
-        let other = GuestDisk::new(self, guest, slot);
         let (board, address) = (
             self.board(),
             DeviceAddress {
@@ -135,14 +134,16 @@ impl<P: Platform> Host for Core<P> {
             },
         );
         let has_pool = board.pool.is_present();
-        DeviceDisk {
-            backend: match board.disk.get() {
-                Some(disk) if has_pool && !other.is_replicated() => {
-                    Backend::Pool(LocalDevice::new(board.pool, disk, address))
-                }
-                _ => Backend::Other(other),
+        let plug = has_pool.then(|| board.pool.plugs.of(address, self.core()));
+        match board.replication.device(guest, slot) {
+            None if has_pool && let Some(disk) = board.disk.get() => DeviceDisk {
+                backend: Backend::Pool(LocalDevice::new(board.pool, disk, address)),
+                plug,
             },
-            plug: has_pool.then(|| board.pool.plugs.of(address, self.core())),
+            replicated => DeviceDisk {
+                backend: Backend::Other(GuestDisk::routed(self, guest, slot, replicated)),
+                plug,
+            },
         }
     }
 }

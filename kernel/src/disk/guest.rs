@@ -44,8 +44,20 @@ pub struct GuestDisk<R: VolumeRouter> {
 impl<R: VolumeRouter> GuestDisk<R> {
     /// Starts a batch for the block device in virtio slot `device` of the guest in slot `guest`.
     pub fn new(router: R, guest: usize, device: usize) -> Self {
+        let replicated = router.replicated(guest, device);
+        Self::routed(router, guest, device, replicated)
+    }
+
+    /// Like [`new`](Self::new), for a caller that has asked the router already.
+    #[inline(always)]
+    pub(crate) fn routed(
+        router: R,
+        guest: usize,
+        device: usize,
+        replicated: Option<R::Replicated>,
+    ) -> Self {
         Self {
-            replicated: router.replicated(guest, device),
+            replicated,
             router,
             guest,
             device,
@@ -80,6 +92,7 @@ impl<R: VolumeRouter> device::BoardDisk for GuestDisk<R> {
             .map_or(0, |disk| shared_slots(&*disk.driver.lock()))
     }
 
+    #[inline(never)]
     fn submit(
         &mut self,
         tag: device::Tag,

@@ -77,11 +77,6 @@ pub fn submit(
     unsafe { driver.submit(tag, operation, platform::disk::Sector(first.0), data) }
 }
 
-#[cold]
-fn forgive_discard(tag: Tag, failure: Failure) -> IoResult {
-    is_discard(tag).then_some(()).ok_or(failure)
-}
-
 /// Outside blocking I/O, every transfer and flush is queued by one of these, so that it can be timed.
 impl<D: DiskDriver> BoardDisk<D> {
     #[inline(always)]
@@ -224,7 +219,13 @@ pub struct DiskBatch<'a, D: DiskDriver> {
 impl<D: DiskDriver> DiskBatch<'_, D> {
     /// Returns true if one more request may be submitted.
     pub fn has_room(&self) -> bool {
-        shared_slots(&*self.driver) > 0
+        self.room() > 0
+    }
+
+    /// How many more requests may be submitted.
+    #[inline(always)]
+    pub(crate) fn room(&self) -> usize {
+        shared_slots(&*self.driver)
     }
 
     /// Queues a transfer at an absolute sector.
@@ -264,6 +265,7 @@ impl<D: DiskDriver> DiskBatch<'_, D> {
 }
 
 impl<D: DiskDriver> Drop for DiskBatch<'_, D> {
+    #[inline(always)]
     fn drop(&mut self) {
         self.disk.kick(&mut self.driver);
     }
@@ -329,6 +331,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 /// Completions.
 impl<D: DiskDriver> BoardDisk<D> {
     /// Acknowledges the disk's interrupt. The work is left to [`poll`](Self::poll).
+    #[inline(always)]
     pub fn interrupt(&self) {
         self.driver.lock().acknowledge_interrupt();
         self.is_woken.store(true, Ordering::Release);
@@ -362,7 +365,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         // The disk's interrupt is off until `listen`, which says whether more has completed meanwhile.
         driver.suppress();
         let polled = driver.completions(MOST_REQUESTS, |tag, result| {
-            let result = result.or_else(|failure| forgive_discard(tag, failure));
+            let result = result.or_else(|failure| self.note_failed_request(tag, failure));
             let pushed = completions.push(Completion { tag, result });
             assert!(pushed.is_ok(), "the driver keeps its budget");
         });
@@ -395,14 +398,7 @@ impl<D: DiskDriver> BoardDisk<D> {
             self.is_woken.store(true, Ordering::Release);
         }
         for run in completions.chunk_by(|one, other| same_requester(one.tag, other.tag)) {
-            let requester = Requester::of(run[0].tag);
-            if !matches!(requester, Requester::Board(_)) {
-                let failed = run.iter().filter(|done| done.result.is_err()).count();
-                self.counters
-                    .errors
-                    .fetch_add(failed as u64, Ordering::Relaxed);
-            }
-            deliver(requester, run);
+            deliver(Requester::of(run[0].tag), run);
         }
         if let Err(fault) = polled {
             self.lose(&fault);
@@ -410,6 +406,20 @@ impl<D: DiskDriver> BoardDisk<D> {
         polled.map(drop)
     }
 
+    /// Counts a failure as an error of a guest's or replica's, and returns the request's result. A discard is only a
+    /// hint, so its failure is none.
+    #[cold]
+    fn note_failed_request(&self, tag: Tag, failure: Failure) -> IoResult {
+        if is_discard(tag) {
+            return Ok(());
+        }
+        if !matches!(Requester::of(tag), Requester::Board(_)) {
+            self.counters.errors.fetch_add(1, Ordering::Relaxed);
+        }
+        Err(failure)
+    }
+
+    #[inline]
     pub(super) fn start_deferred_flushes(&self) {
         let mut deferred = self.deferred_flushes.lock();
         while let Some(tag) = deferred.front()

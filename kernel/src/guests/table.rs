@@ -60,6 +60,8 @@ pub struct Guests {
     pub(super) to_load: AtomicU16,
     has_event: AtomicBool,
     was_entered: AtomicBool,
+    /// No slot from this one on has ever had a guest.
+    used_slots: AtomicU16,
     run_queue: RunQueue,
     pub(super) lifecycles: [Mutex<Lifecycle>; MAX_BOARD_GUESTS],
     hardware: Once<GuestHardware>,
@@ -85,6 +87,7 @@ impl Guests {
             to_load: AtomicU16::new(0),
             has_event: AtomicBool::new(false),
             was_entered: AtomicBool::new(false),
+            used_slots: AtomicU16::new(0),
             run_queue: RunQueue::new(),
             lifecycles: [const { Mutex::new(Lifecycle::new(Stage::Free)) }; MAX_BOARD_GUESTS],
             hardware: Once::new(),
@@ -124,7 +127,8 @@ impl Guests {
 
     /// All guests, with the same restriction as in [`find`](Self::find).
     pub(crate) fn all(&self) -> impl Iterator<Item = &'static GuestSlot> {
-        self.entries.iter().filter_map(|entry| entry.slot.find())
+        let used = &self.entries[..self.used_slots.load(Ordering::Acquire).into()];
+        used.iter().filter_map(|entry| entry.slot.find())
     }
 
     /// The gate that all output of a guest has to pass.
@@ -242,6 +246,8 @@ impl Guests {
         let entry = &self.entries[slot.guest.id];
         entry.gate.close();
         entry.gate.stop_holding();
+        self.used_slots
+            .fetch_max(slot.guest.id as u16 + 1, Ordering::AcqRel);
         entry.slot.publish(slot);
     }
 

@@ -10,13 +10,16 @@ use crate::disk::{BoardDisk, Completion, DiskDriver, Requester};
 
 impl OpenPool {
     /// Submits as many commands as the disk takes. Returns true if one has ended at once.
-    #[inline(never)]
+    #[inline(always)]
     pub(super) fn submit_commands(&mut self, disk: &BoardDisk<impl DiskDriver>) -> bool {
-        if !self.queue.has_command() {
-            return false;
-        }
+        self.queue.has_command() && self.submit_batch(disk)
+    }
+
+    #[inline(never)]
+    fn submit_batch(&mut self, disk: &BoardDisk<impl DiskDriver>) -> bool {
         let (mut batch, mut has_ended) = (disk.batch(), false);
-        while batch.has_room()
+        let mut room = batch.room();
+        while room > 0
             && let Some(command) = self.queue.next_command()
         {
             let tag = Requester::Pool.tag(command.tag.into());
@@ -38,7 +41,9 @@ impl OpenPool {
                 // and blocks that nothing durable refers to, and no pool is opened until the driver is idle.
                 unsafe { batch.transfer(tag, operation, first, segment) }.map(|()| true)
             };
-            if is_in_flight != Ok(true) {
+            if is_in_flight == Ok(true) {
+                room -= 1;
+            } else {
                 self.queue
                     .complete(command.tag, is_in_flight.map(drop).map_err(|_| DiskError));
                 has_ended = true;
@@ -68,6 +73,7 @@ impl OpenPool {
 
 impl BoardPool {
     /// Takes the completions of [`Requester::Pool`]. Call [`poll`](Self::poll) afterwards.
+    #[inline(always)]
     pub fn complete(&self, completions: &[Completion]) {
         // The commands of a disk that hung have been failed already, and their tags may be in use again.
         if let Some(mut open) = self.open()

@@ -178,6 +178,7 @@ impl<D: DiskDriver> device::BoardDisk for LocalDevice<'_, D> {
         IN_FLIGHT
     }
 
+    #[inline(never)]
     fn submit(
         &mut self,
         tag: Tag,

@@ -1,7 +1,5 @@
 //! What the housekeeping core does for the pool. Guests are called with the pool unlocked.
 
-use core::sync::atomic::Ordering;
-
 use cluster_proto::ids::Micros;
 use cluster_proto::service::damage::Subject;
 use storage::requests::BLOCK_SECTORS;
@@ -38,8 +36,6 @@ impl BoardPool {
             open = lock.lock();
         }
         open.queue.set_time(time::microseconds(now));
-        open.queue
-            .allow_inline_syncs(!self.is_on_trial.load(Ordering::Relaxed));
         for _ in 0..POLL_ROUNDS {
             has_progressed |= open.queue.poll();
             open.submit_commands(disk);

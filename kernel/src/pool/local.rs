@@ -103,7 +103,7 @@ impl LocalVolume {
     }
 
     /// Takes a request with a free tag. A read or write has its memory in [`Self::buffers`].
-    #[inline]
+    #[inline(always)]
     pub fn start(
         &mut self,
         queue: &mut Requests,
@@ -119,7 +119,7 @@ impl LocalVolume {
             ..Request::default()
         };
         self.busy |= 1 << tag;
-        if !self.backlog.is_empty() || self.submit(queue, tag).is_err() {
+        if !self.backlog.is_empty() || self.submit(queue, tag, action).is_err() {
             self.defer(tag);
         }
     }
@@ -129,8 +129,9 @@ impl LocalVolume {
         assert!(pushed.is_ok(), "a tag is queued once");
     }
 
-    /// Submits the rest of a request.
-    fn submit(&mut self, queue: &mut Requests, tag: usize) -> Result<(), Busy> {
+    /// Submits the rest of a request. Its action is passed so that each caller gets only the code that it needs.
+    #[inline(always)]
+    fn submit(&mut self, queue: &mut Requests, tag: usize, action: Action) -> Result<(), Busy> {
         let request = &mut self.requests[tag];
         loop {
             let id = u64::from(request.submitted) << 32 | tag as u64;
@@ -139,7 +140,7 @@ impl LocalVolume {
                 first: request.first + u64::from(request.submitted),
                 count: request.sectors - request.submitted,
             };
-            let part = match request.action {
+            let part = match action {
                 Action::Discard => rest,
                 _ => Sectors {
                     count: rest
@@ -148,7 +149,7 @@ impl LocalVolume {
                     ..rest
                 },
             };
-            match request.action {
+            match action {
                 Action::Read => queue.read(self.client, id, part),
                 Action::Write => {
                     let mut cursor = self
@@ -179,6 +180,7 @@ impl LocalVolume {
         while let Some(part) = queue.take_completion(self.client) {
             let (tag, offset) = (part.id as u32 as usize, (part.id >> 32) as u32);
             match part.result {
+                Ok(()) if part.data.is_empty() => {}
                 Ok(()) => self
                     .buffers
                     .cursor(tag, offset as usize * SECTOR_BYTES as usize)
@@ -206,8 +208,17 @@ impl LocalVolume {
             }
             self.finish(tag, finished);
         }
+        if !self.backlog.is_empty() {
+            self.submit_backlog(queue);
+        }
+    }
+
+    #[inline(never)]
+    fn submit_backlog(&mut self, queue: &mut Requests) {
         while let Some(&tag) = self.backlog.front()
-            && self.submit(queue, tag.into()).is_ok()
+            && self
+                .submit(queue, tag.into(), self.requests[usize::from(tag)].action)
+                .is_ok()
         {
             self.backlog.pop_front();
         }

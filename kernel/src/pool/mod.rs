@@ -196,7 +196,12 @@ impl BoardPool {
     /// Notes whether a restart would bring back the previous image, which may not know inline syncs.
     #[inline]
     pub(crate) fn note_trial(&self, is_on_trial: bool) {
-        self.is_on_trial.store(is_on_trial, Ordering::Relaxed);
+        if self.is_on_trial.load(Ordering::Relaxed) != is_on_trial
+            && let Some(mut open) = self.open()
+        {
+            self.is_on_trial.store(is_on_trial, Ordering::Relaxed);
+            open.queue.allow_inline_syncs(!is_on_trial);
+        }
     }
 
     /// Asks the housekeeping core to [sync](Self::sync_before_shutdown) and then to restart the board.

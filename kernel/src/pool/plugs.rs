@@ -105,13 +105,19 @@ impl Plug<'_> {
     /// Returns true if the device has to stall instead of taking its next request.
     #[inline(always)]
     pub fn holds(&self) -> bool {
+        self.holds_with_timer(|_| cores::reschedule(HOUSEKEEPING_CORE))
+    }
+
+    /// Like [`holds`](Self::holds). On the housekeeping core, `arm_timer` is called instead of a reschedule.
+    #[inline(always)]
+    pub(crate) fn holds_with_timer(&self, arm_timer: impl FnOnce(Ticks)) -> bool {
         self.requests == 0
             && self.state.score.load(Ordering::Relaxed) >= PLUG_SCORE
-            && self.is_closed()
+            && self.is_closed(arm_timer)
     }
 
     #[inline(never)]
-    fn is_closed(&self) -> bool {
+    fn is_closed(&self, arm_timer: impl FnOnce(Ticks)) -> bool {
         let until = self.state.until.load(Ordering::Relaxed);
         if until != NOT_PLUGGED {
             return until == self.plugs.next_due();
@@ -119,7 +125,10 @@ impl Plug<'_> {
         let latest = time::after_us(PLUG_US);
         let earlier = self.plugs.due.fetch_min(latest, Ordering::SeqCst);
         if earlier == Ticks::NEVER {
-            cores::reschedule(HOUSEKEEPING_CORE);
+            match self.core.into() {
+                HOUSEKEEPING_CORE => arm_timer(latest),
+                _ => cores::reschedule(HOUSEKEEPING_CORE),
+            }
         }
         self.plugs.cores.fetch_or(1 << self.core, Ordering::Relaxed);
         self.state

@@ -131,7 +131,7 @@ impl Disk for AnyDisk {
         either!(self, it => it.completions(budget, done))
     }
 
-    #[inline]
+    #[inline(always)]
     fn listen(&mut self) -> Result<bool, Fault> {
         either!(self, it => it.listen())
     }

@@ -257,7 +257,8 @@ impl Pool {
     ) -> Pointer {
         let mut limit = self.log.visible.lsn;
         loop {
-            for (block, newest) in (first..).zip(&mut *newest) {
+            for (at, newest) in newest.iter_mut().enumerate() {
+                let block = first + at as u32;
                 *newest = newest.or_else(|| self.log.last_write(slot, block, limit));
             }
             if self.log.discards() > 0 {

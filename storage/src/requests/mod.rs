@@ -185,7 +185,7 @@ impl Requests {
 
     /// Does a bounded amount of work. Call it after any other call, and again while it returns true. True also means
     /// that a client may have completions, or may succeed with what was [`Busy`].
-    #[inline]
+    #[inline(always)]
     pub fn poll(&mut self) -> bool {
         let mut has_worked = false;
         if !self.pool.has_write_cache() {
