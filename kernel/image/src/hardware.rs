@@ -12,7 +12,7 @@ use kernel::info;
 use kernel::log_file::LogFile;
 use kernel::media::Media;
 use kernel::restart::Ending;
-use kernel::time::{self, AtomicTicks, Ticks};
+use kernel::time::{self, AT_ONCE, AtomicTicks, Ticks};
 use platform::disk::any::AnyDisk;
 use platform::gic::{GicError, KICK};
 use platform::nic::any::AnyNic;
@@ -111,16 +111,19 @@ impl PhysicalCore {
         } else if Some(intid) == self.console_interrupt() {
             self.state.request_console();
         } else if let Some(devices) = interrupts::devices() {
-            if devices.nics.as_flattened().contains(&intid)
-                && let Some(network) = net::network()
-            {
+            let is_nic = devices.nics.as_flattened().contains(&intid);
+            if is_nic && let Some(network) = net::network() {
                 network.interrupt();
             }
-            if (devices.disk == intid && !disk::MEDIA.interrupt_card()
-                || usb::has_interrupt(intid))
+            if (devices.disk == intid && !disk::MEDIA.interrupt_card() || usb::has_interrupt(intid))
                 && let Some(disk) = disk::disk()
             {
                 disk.interrupt();
+                let due = disk.next_due();
+                if !is_nic && due != AT_ONCE {
+                    // The completions are coalesced, and must not wait for a command that stalls.
+                    return timer::arm_el2_by(due.0);
+                }
             }
             self.state.request_reschedule();
         }

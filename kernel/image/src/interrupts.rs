@@ -34,7 +34,7 @@ static INTERRUPTS: Once<Interrupts> = Once::new();
 /// The interrupts of the board's cards and disk. One that is absent is `u32::MAX`, which no GIC reports.
 pub struct DeviceInterrupts {
     /// The network cards', each of which may have two.
-pub nics: [[u32; 2]; 2],
+    pub nics: [[u32; 2]; 2],
     /// The disk's.
     pub disk: u32,
 }
@@ -49,7 +49,10 @@ pub fn devices() -> Option<&'static DeviceInterrupts> {
 /// Lets core 0 take the interrupts of cards and disk.
 pub fn enable_devices(nics: [[Option<Interrupt>; 2]; 2], disk: Option<Interrupt>) {
     let id = |line: Option<Interrupt>| line.map_or(u32::MAX, |it| it.id.get());
-DEVICES.call_once(|| DeviceInterrupts { nics: nics.map(|card| card.map(id)), disk: id(disk) });
+    DEVICES.call_once(|| DeviceInterrupts {
+        nics: nics.map(|card| card.map(id)),
+        disk: id(disk),
+    });
     let gic = &INTERRUPTS.get().expect("initialised").gic;
     for interrupt in nics.into_iter().flatten().chain([disk]).flatten() {
         gic.enable_shared(0, interrupt);

@@ -134,7 +134,10 @@ impl<P: Platform> Host for Core<P> {
             },
         );
         let has_pool = board.pool.is_present();
-        let plug = has_pool.then(|| board.pool.plugs.of(address, self.core()));
+        let plug = match has_pool {
+            true => Some(board.pool.plugs.of(address, self.core())),
+            false => None,
+        };
         match board.replication.device(guest, slot) {
             None if has_pool && let Some(disk) = board.disk.get() => DeviceDisk {
                 backend: Backend::Pool(LocalDevice::new(board.pool, disk, address)),

@@ -69,8 +69,13 @@ impl LatencySampler {
     }
 
     #[inline(always)]
+    pub fn is_timing(&self) -> bool {
+        self.is_timing.load(Relaxed)
+    }
+
+    #[inline(always)]
     pub fn note_completions(&self, completions: &[Completion]) {
-        if self.is_timing.load(Relaxed) {
+        if self.is_timing() {
             self.update_timings(completions);
         }
     }

@@ -94,6 +94,10 @@ pub trait DiskDriver: Disk + 'static {
     fn take_usb_error(&mut self) -> Option<usb::Error> {
         None
     }
+    /// Handles an acknowledged interrupt, and returns true, if its completions can wait for the next one.
+    fn coalesce(&mut self) -> bool {
+        false
+    }
     /// Why a USB disk is not connected.
     fn connection_error(&self) -> Option<usb::Error> {
         None
@@ -121,6 +125,14 @@ impl DiskDriver for AnyDisk {
     #[inline]
     fn take_usb_error(&mut self) -> Option<usb::Error> {
         AnyDisk::take_usb_error(self)
+    }
+
+    #[inline]
+    fn coalesce(&mut self) -> bool {
+        match self {
+            Self::Usb(disk) => disk.coalesce(),
+            _ => false,
+        }
     }
 
     fn connection_error(&self) -> Option<usb::Error> {

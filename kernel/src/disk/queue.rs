@@ -330,11 +330,16 @@ impl<D: DiskDriver> BoardDisk<D> {
 
 /// Completions.
 impl<D: DiskDriver> BoardDisk<D> {
-    /// Acknowledges the disk's interrupt. The work is left to [`poll`](Self::poll).
+    /// Acknowledges the disk's interrupt. [`poll`](Self::poll) is then due at once, unless the driver
+    /// [coalesces](DiskDriver::coalesce) its completions.
     #[inline(always)]
     pub fn interrupt(&self) {
-        self.driver.lock().acknowledge_interrupt();
-        self.is_woken.store(true, Ordering::Release);
+        let mut driver = self.driver.lock();
+        driver.acknowledge_interrupt();
+        // A completion that waits would make the disk seem slow.
+        if self.latency.is_timing() || !driver.coalesce() {
+            self.is_woken.store(true, Ordering::Release);
+        }
     }
 
     /// When [`poll`](Self::poll) must be called next.

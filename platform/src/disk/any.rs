@@ -144,7 +144,7 @@ impl Disk for AnyDisk {
         either!(self, it => it.suppress())
     }
 
-    #[inline]
+    #[inline(always)]
     fn acknowledge_interrupt(&self) -> Interrupts {
         either!(self, it => it.acknowledge_interrupt())
     }

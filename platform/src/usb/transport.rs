@@ -112,7 +112,7 @@ impl<H: Host> Transport<H> {
             true => next_poll().await,
             false => self.start_data_after_command(data).await?,
         }
-        let mut bytes = 0;
+        let (mut bytes, mut status) = (0, None);
         if length > 0 {
             let pipe = if operation == Operation::Read {
                 PipeId::In
@@ -124,11 +124,15 @@ impl<H: Host> Transport<H> {
                     return stage_end(pipes, pipe);
                 }
                 is_status_asked = true;
+                status_end(pipes, self.tag, &mut status)?;
                 Ok(Some(StageEnd::Moved(length as usize)))
             });
             match waiting.await? {
                 StageEnd::Moved(moved) => bytes = moved,
                 StageEnd::Stalled => self.clear_stall(pipe).await?,
+            }
+            if let Some(status) = status {
+                return Ok(Reply { status, bytes });
             }
             if (bytes == Status::BYTES || matches!(data, Data::Answer(_)))
                 && let Some(status) = self.collect(data, bytes)?
@@ -144,15 +148,8 @@ impl<H: Host> Transport<H> {
                     Ok(())
                 })?;
             }
-            let mut status = None;
             let waiting = self.device.wait(self.deadline(), |pipes| {
-                let end = stage_end(pipes, PipeId::In)?;
-                if end == Some(StageEnd::Moved(Status::BYTES)) {
-                    let mut buffer = [0; Status::BYTES.next_multiple_of(8)];
-                    pipes.read_buffer(PipeId::In, &mut buffer);
-                    status = Status::parse(&buffer[..Status::BYTES], self.tag);
-                }
-                Ok(end)
+                status_end(pipes, self.tag, &mut status)
             });
             match waiting.await? {
                 StageEnd::Stalled => self.clear_stall(PipeId::In).await?,
@@ -313,6 +310,22 @@ fn ask_for_status(pipes: &mut Pipes<'_, impl Host>) {
 enum StageEnd {
     Moved(usize),
     Stalled,
+}
+
+/// How the status stage of command `tag` has ended, if it has. A valid status is put in `status`.
+#[inline(always)]
+fn status_end(
+    pipes: &Pipes<'_, impl Host>,
+    tag: u32,
+    status: &mut Option<Status>,
+) -> Result<Option<StageEnd>, Error> {
+    let end = stage_end(pipes, PipeId::In)?;
+    if end == Some(StageEnd::Moved(Status::BYTES)) {
+        let mut buffer = [0; Status::BYTES.next_multiple_of(8)];
+        pipes.read_buffer(PipeId::In, &mut buffer);
+        *status = Status::parse(&buffer[..Status::BYTES], tag);
+    }
+    Ok(end)
 }
 
 /// How the stage on `pipe` has ended, if it has. It never will if the command has not reached the device.

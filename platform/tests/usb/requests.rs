@@ -63,6 +63,55 @@ fn buffers_may_be_anywhere() {
     }
 }
 
+/// Queues reads of that size.
+fn start_reads(rig: &Rig, disk: &mut Disk, count: u64, bytes: usize) {
+    for index in 0..count {
+        let segment = rig.segment(index * bytes as u64, bytes);
+        rig.submit(
+            disk,
+            Tag(index),
+            Operation::Read,
+            0,
+            &[segment],
+            &vec![0; bytes],
+        );
+    }
+    disk.kick();
+}
+
+#[test]
+fn only_a_deep_queue_of_small_reads_is_coalesced() {
+    for (count, bytes, batch) in [(5, 4096, 1), (8, 4096, 6), (20, 4096, 14), (8, 32 << 10, 1)] {
+        let rig = Rig::new(DIRECT);
+        let mut disk = rig.disk();
+        start_reads(&rig, &mut disk, count, bytes);
+        let mut done = rig.wait(|| rig.serve(&mut disk)).unwrap();
+        assert_eq!(done.len(), batch);
+        while disk.room() < SLOTS {
+            done.extend(rig.wait(|| rig.serve(&mut disk)).unwrap());
+        }
+        assert!(done.into_iter().eq((0..count).map(|it| (Tag(it), Ok(())))));
+    }
+}
+
+#[test]
+fn a_flush_or_a_fault_ends_the_coalescing() {
+    let rig = Rig::new(DIRECT);
+    let mut disk = rig.disk();
+    start_reads(&rig, &mut disk, 16, 4096);
+    assert!(disk.coalesce());
+    disk.flush(Tag(16)).unwrap();
+    assert!(!disk.coalesce());
+
+    let rig = Rig::new(DIRECT);
+    let mut disk = rig.disk();
+    start_reads(&rig, &mut disk, 16, 4096);
+    rig.unplug();
+    let unplugged_at = rig.now();
+    assert!(rig.wait(|| rig.serve(&mut disk)).is_err());
+    assert!(rig.now() - unplugged_at < 50 * MS);
+}
+
 #[test]
 fn asm1053_gets_short_commands() {
     let rig = Rig::new(DIRECT);

@@ -244,6 +244,9 @@ impl Rig {
     pub fn serve(&self, disk: &mut Disk) -> Poll<Result<Vec<Completion>, Fault>> {
         if self.machine().is_interrupting() {
             disk.acknowledge_interrupt();
+            if disk.coalesce() {
+                return Poll::Pending;
+            }
             disk.suppress();
         } else if self.now() < disk.poll_deadline() {
             return Poll::Pending;

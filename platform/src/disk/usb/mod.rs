@@ -41,6 +41,14 @@ const POLL_US: u64 = 100;
 const AT_ONCE: u64 = 0;
 const NEVER: u64 = u64::MAX;
 
+/// Completions are coalesced only among reads of up to this size, so that none waits for a long command.
+const SMALL_READ_SECTORS: u64 = 32;
+/// They are collected when so many have gathered, or when only so many requests are left to keep the disk busy.
+const MAX_COALESCED: usize = 14;
+const MIN_BACKLOG: usize = 2;
+/// With fewer requests, their latency matters more than the cost of collecting each.
+const DEEP_QUEUE: usize = 6;
+
 /// A disk that has been found, with its worker.
 struct Connection<H: Host> {
     device: Device<H>,
@@ -88,6 +96,8 @@ pub struct UsbDisk<B: Board = Hooks> {
     /// The requests whose completions have not been collected, and whether one was submitted since the worker ran.
     in_flight: usize,
     has_new_requests: bool,
+    /// How many of the newest requests in a row were small reads.
+    small_reads: usize,
     poll_at: u64,
     error: Option<Error>,
 }
@@ -105,6 +115,7 @@ impl<B: Board> UsbDisk<B> {
             queue: Arc::new(SpinMutex::new(Queue::new())),
             in_flight: 0,
             has_new_requests: false,
+            small_reads: 0,
             poll_at: NEVER,
             error: None,
         }
@@ -125,6 +136,21 @@ impl<B: Board> UsbDisk<B> {
     #[inline]
     pub fn poll_deadline(&self) -> u64 {
         self.poll_at
+    }
+
+    /// Goes on with a deep queue of small reads after an acknowledged interrupt. Returns true if the completions can
+    /// wait for the next interrupt, or for the [deadline](Self::poll_deadline) that applied before this call.
+    #[inline]
+    pub fn coalesce(&mut self) -> bool {
+        if self.in_flight < DEEP_QUEUE || self.small_reads < self.in_flight {
+            return false;
+        }
+        self.work(true);
+        let queue = self.queue.lock();
+        queue.completions.len() < MAX_COALESCED.min(self.in_flight - MIN_BACKLOG)
+            && queue.error.is_none()
+            && self.worker_error().is_none()
+            && self.poll_at != AT_ONCE
     }
 
     #[inline(always)]
@@ -154,6 +180,12 @@ impl<B: Board> UsbDisk<B> {
         }
         self.queue.lock().push(request, data);
         self.in_flight += 1;
+        let is_small_read = request.action == Action::Read && request.sectors <= SMALL_READ_SECTORS;
+        self.small_reads = if is_small_read {
+            self.small_reads.saturating_add(1)
+        } else {
+            0
+        };
         self.has_new_requests = true;
         Ok(())
     }
@@ -246,7 +278,7 @@ impl<B: Board> Disk for UsbDisk<B> {
         SLOTS - self.in_flight
     }
 
-    #[inline(never)]
+    #[inline(always)]
     unsafe fn submit(
         &mut self,
         tag: Tag,
