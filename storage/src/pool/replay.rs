@@ -24,6 +24,9 @@ pub struct Repairs {
     restores: Vec<(u64, Vec<u8>)>,
     /// Sectors past the journal's end that could be taken for a part of its next sync.
     erasures: Vec<u64>,
+    /// An unreadable place of the next inline sync. It is erased before the journal is written: if a power cut took a
+    /// copy of that too, the two could be hiding a flush.
+    torn_inline: Option<u64>,
     /// The restores that a power cut does not explain, because both copies had been flushed.
     pub lost_copies: u64,
 }
@@ -46,6 +49,9 @@ impl Repairs {
     pub async fn carry_out(self, device: &mut dyn AsyncDevice) -> Result<u64> {
         // After a restart without a power cut, what has been read may be in the disk's cache only.
         device.flush().await?;
+        if let Some(offset) = self.torn_inline {
+            device.write(offset, &[0; SECTOR_BYTES]).await?;
+        }
         for (offset, bytes) in &self.restores {
             device.write(*offset, bytes).await?;
         }
@@ -166,6 +172,11 @@ impl Pool {
                     is_readable || !may_hide_flush || device.has_write_cache(),
                     is_salvage,
                 )?;
+                let is_free =
+                    staged < self.log.start.staged + u64::from(layout.geometry.log_blocks);
+                if !is_readable && is_free && !device.has_write_cache() {
+                    repairs.torn_inline = Some(self.staged_offset(staged));
+                }
                 if self.is_inline_sync(&inline, sequence, previous) {
                     (sectors[0], is_only_inline) = (&inline, true);
                 }

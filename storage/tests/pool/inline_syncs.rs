@@ -123,6 +123,28 @@ fn a_flush_to_the_second_copy_is_neither_reported_as_damage_nor_dropped() {
 }
 
 #[test]
+fn a_pool_opens_if_a_torn_inline_sync_is_followed_by_the_loss_of_a_journal_copy() {
+    let (mut card, user) = card(LARGE);
+    for value in 1..=66 {
+        let (mut disk, commands) = (card.disk.clone(), card.executed.len());
+        card.commit(user, 0, value);
+        if value < 60 {
+            continue;
+        }
+        let torn = card.executed[commands].offset;
+        disk.unreadable.insert(torn);
+        let recovered = Host::open(disk, 1, checksum).unwrap().io.disk;
+        for start in [0, ERASE_BYTES] {
+            let mut disk = recovered.clone();
+            disk.unreadable
+                .extend((start..start + ERASE_BYTES).step_by(512));
+            let mut host = Host::open(disk, 1, checksum).unwrap();
+            assert_eq!(contents(&mut host)[0], Some(value - 1));
+        }
+    }
+}
+
+#[test]
 fn a_writer_that_does_not_flush_soon_stops_paying_for_them() {
     let (mut card, user) = card(ROOMY);
     for value in 1..=100 {
