@@ -1,7 +1,7 @@
 //! What one core does for the whole board, beside its vCPUs: it polls the devices, the guests' timers and the agent.
 //!
-//! An interrupt handler only marks its part as due. The work is done here, with no lock held, so a part may call any
-//! other.
+//! An interrupt handler marks its part as due, and at most keeps its own device busy. The work is done here, with no
+//! lock held, so a part may call any other.
 
 use el2_hyp::arch::{regs, timer};
 use el2_hyp::device::virtio::block::disk::Tag;

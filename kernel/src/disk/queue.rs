@@ -337,7 +337,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         let mut driver = self.driver.lock();
         driver.acknowledge_interrupt();
         // A completion that waits would make the disk seem slow.
-        if self.latency.is_timing() || !driver.coalesce() {
+        if self.latency.is_timing() || self.is_woken.load(Ordering::Relaxed) || !driver.coalesce() {
             self.is_woken.store(true, Ordering::Release);
         }
     }

@@ -164,7 +164,7 @@ impl<'a, D: DiskDriver> LocalDevice<'a, D> {
     fn start_submitted(&self) {
         if let Some(mut open) = self.pool.open() {
             open.queue.start_requests();
-            // Otherwise the disk's interrupt brings the next poll.
+            // Otherwise the disk's completions bring the next poll.
             if open.submit_commands(self.disk) || open.queue.can_complete() {
                 self.pool.wake();
             }

@@ -145,7 +145,9 @@ impl<B: Board> UsbDisk<B> {
         if self.in_flight < DEEP_QUEUE || self.small_reads < self.in_flight {
             return false;
         }
+        let deadline = self.poll_at;
         self.work(true);
+        self.poll_at = self.poll_at.min(deadline);
         let queue = self.queue.lock();
         queue.completions.len() < MAX_COALESCED.min(self.in_flight - MIN_BACKLOG)
             && queue.error.is_none()
