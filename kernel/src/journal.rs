@@ -75,6 +75,8 @@ struct OpenJournal<D: 'static> {
     recovery: Recovery,
     /// The disk has the buffer, even if the journal no longer waits for it.
     is_in_flight: bool,
+    /// It has been reported as damaged.
+    is_damaged: bool,
     failures: u32,
     /// When the request in flight times out.
     deadline: Ticks,
@@ -167,6 +169,7 @@ impl<D: DiskDriver> DiskJournal<D> {
             interrupted: None,
             recovery: Recovery::None,
             is_in_flight: false,
+            is_damaged: false,
             failures: 0,
             deadline: Ticks::NEVER,
             durable: 0,
@@ -275,7 +278,9 @@ impl<D: DiskDriver> DiskJournal<D> {
             return false;
         };
         journal.recovery = Recovery::None;
-        journal.disk.damage().metadata_repaired(Subject::Journal);
+        if core::mem::take(&mut journal.is_damaged) {
+            journal.disk.damage().metadata_repaired(Subject::Journal);
+        }
         info!("cluster: this board writes its journal again");
         true
     }
@@ -365,7 +370,11 @@ impl<D: DiskDriver> OpenJournal<D> {
         // During a recovery the agent still takes the journal for lost.
         let is_reported = core::mem::replace(&mut self.recovery, Recovery::None) != Recovery::None;
         self.step = Step::Lost { is_reported };
-        self.disk.damage().metadata_damaged(Subject::Journal);
+        // A disk that is lost has an alert of its own, and may only have been unplugged.
+        if !self.disk.is_lost() {
+            self.is_damaged = true;
+            self.disk.damage().metadata_damaged(Subject::Journal);
+        }
     }
 
     /// Gives the journal up for good.

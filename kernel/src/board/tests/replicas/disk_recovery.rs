@@ -317,7 +317,7 @@ fn the_journals_come_back_and_the_alert_ends() {
         assert!(log.alert(0).unwrap().cleared_at.is_some());
         lab.wait_for_members(&[0, 1]);
         let findings = lab.cluster.boards[board].parts.damage.page(0).findings;
-        assert!(findings.iter().all(|it| it.outcome == Outcome::Repaired));
+        assert!(findings.is_empty(), "an unplugged disk is not damaged");
     }
     lab.cluster.execute(Operation::Want {
         guest: DB,
