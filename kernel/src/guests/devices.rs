@@ -143,6 +143,8 @@ fn block_device(
     );
     if volume.has_discards {
         block.offer_discards();
+        // Only a pool has discards, and its disk never sees a guest's buffers.
+        block.lift_segment_limit();
     }
     Ok(block)
 }

@@ -69,6 +69,8 @@ pub struct DiskState {
     /// The next request finds the queue full, as if another core emptied it just afterwards.
     pub is_full_once: bool,
     pub is_gone: bool,
+    /// The most segments of a request, if that is less than usual.
+    pub segment_limit: Option<usize>,
     /// The next flush is carried out, but reported as failed.
     pub denies_flush: bool,
     /// Reads of this sector fail.
@@ -355,7 +357,7 @@ impl Disk for FakeDisk {
     }
 
     fn most_segments(&self) -> usize {
-        MAX_SEGMENTS
+        self.state().segment_limit.unwrap_or(MAX_SEGMENTS)
     }
 
     fn room(&self) -> usize {

@@ -135,6 +135,14 @@ impl<'a> Block<'a> {
         }
     }
 
+    /// Lets a new local disk take requests with any number of buffers, because the board copies their data. A guest that
+    /// boots here is still told the original limit, so that it can migrate to a board that has it.
+    pub fn lift_segment_limit(&mut self) {
+        if let Backend::Local(local) = &mut self.backend {
+            local.limits.pieces = disk::MAX_DMA_SEGMENTS;
+        }
+    }
+
     /// Grows a local disk to `sectors`, and tells the driver by a configuration interrupt. It never shrinks.
     pub fn grow(&mut self, sectors: u64, signals: &Signals) {
         if let Backend::Local(local) = &mut self.backend

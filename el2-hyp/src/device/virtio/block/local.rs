@@ -53,7 +53,7 @@ struct Slot {
 /// The extent and its requests in flight.
 pub struct Local {
     extent: Extent,
-    limits: Limits,
+    pub limits: Limits,
     /// Whether a guest that boots on this board is offered discard and write-zeroes.
     pub offers_discards: bool,
     slots: Box<[Slot]>,

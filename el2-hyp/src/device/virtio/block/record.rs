@@ -141,9 +141,12 @@ impl Block<'_> {
     pub fn fits(&self, parts: &Parts) -> Result<(), OtherDisk> {
         let (own, its) = (&self.shape, &parts.shape);
         // What a driver has read of its device goes on to hold. Another board's disk may be able to do more.
-        let can_do = match parts.backing {
-            Backing::Overlay(_) => own.sectors() == its.sectors(),
-            Backing::Volume => own.sectors() >= its.sectors() && own.segments() >= its.segments(),
+        let can_do = match &self.backend {
+            Backend::Ephemeral(_) => own.sectors() == its.sectors(),
+            Backend::Local(local) => {
+                let most = Shape::local(own.sectors(), local.limits, false, *own.serial());
+                most.sectors() >= its.sectors() && most.segments() >= its.segments()
+            }
         };
         let same = can_do
             && self.backing() == parts.backing

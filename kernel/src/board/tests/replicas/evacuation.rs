@@ -189,3 +189,23 @@ fn two_boards_reform_if_their_voters_disk_stays_away() {
     assert_eq!(era(&lab.cluster), before);
     lab.cluster.run_until("a new era", |it| era(it) != before);
 }
+
+#[test]
+fn a_guest_migrates_to_a_pool_whose_disk_takes_fewer_segments() {
+    let mut lab = Lab::replicated(|board| {
+        let disk = pool();
+        disk.state().segment_limit = (board != 0).then_some(32);
+        disk
+    });
+    let segments = |board: usize| {
+        lab.cluster.boards[board]
+            .parts
+            .disk
+            .get()
+            .unwrap()
+            .limits()
+            .pieces
+    };
+    assert!(segments(0) > segments(1));
+    lab.evacuate_under_load(Fault::Gone, 1);
+}
