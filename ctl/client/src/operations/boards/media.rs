@@ -122,6 +122,37 @@ impl AttachedDisks {
             .any(|it| it.name == CARD && matches!(it.role, DiskUse::InUse | DiskUse::Leftover))
     }
 
+    /// All advice, from the harmless to the destructive.
+    pub(crate) fn advice(&self) -> Vec<String> {
+        let mut disks = Vec::from_iter(&self.disks);
+        disks.sort_by_key(|it| match it.role {
+            DiskUse::Own => 0,
+            DiskUse::Blank | DiskUse::Leftover if self.in_use().is_some() => 1,
+            DiskUse::Pool => 2,
+            _ => 3,
+        });
+        let commands = disks.into_iter().filter_map(|it| self.advise(it));
+        self.reconnect_note().into_iter().chain(commands).collect()
+    }
+
+    /// How a board that lacks its USB disk gets it back without a command.
+    fn reconnect_note(&self) -> Option<String> {
+        let board = &self.board;
+        let mut usb = self.disks.iter().filter(|it| it.name != CARD);
+        match usb.find(|it| it.role == DiskUse::Own) {
+            Some(disk) => Some(format!(
+                "if {} was unplugged while {board} was running, no command is needed: the board takes it back by \
+                 itself, provided that the adapter is the same",
+                disk.name
+            )),
+            None if self.has_card() && self.in_use().is_none() => Some(format!(
+                "the USB disk with the volumes of {board} is missing. Plug it in, check its cable and power, and \
+                 repeat this command"
+            )),
+            None => None,
+        }
+    }
+
     /// The command that fits a disk, and what it does.
     pub(crate) fn advise(&self, disk: &AttachedDisk) -> Option<String> {
         let fits = disk.name != CARD && self.needed_bytes.is_some_and(|it| it <= disk.bytes);
@@ -135,13 +166,15 @@ impl AttachedDisks {
             DiskUse::Pool if self.in_use().is_some_and(|it| it.name != CARD) => return None,
             DiskUse::Pool => (
                 " --adopt",
-                "uses the volumes on that disk instead of the present ones",
+                "uses the volumes on that disk instead of the present ones. They may be outdated, for example if \
+                 the disk was given up with --empty",
             ),
             _ if fits => ("", "erases that disk, and moves the board's volumes there"),
             _ if self.in_use().is_some() => return None,
             _ => (
                 " --empty",
-                "gives the board's own disk up if that is beyond repair, and starts without volumes",
+                "gives up all volumes on the board's previous USB disk, and starts without any. Use it only if that \
+                 disk is beyond repair",
             ),
         };
         Some(format!(
@@ -220,7 +253,7 @@ pub fn attached_disks(client: &mut Client, name: &str) -> Result<AttachedDisks> 
                     usb_error: usb_error.map(|it| it.to_string()),
                     notes: Vec::new(),
                 };
-                list.notes = list.disks.iter().filter_map(|it| list.advise(it)).collect();
+                list.notes = list.advice();
                 return Ok(list);
             }
             _ if client.pause(SCAN_INTERVAL) => return Err(Code::Cancelled.error("cancelled")),

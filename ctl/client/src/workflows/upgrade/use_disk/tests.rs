@@ -75,3 +75,32 @@ fn a_failed_card_is_replaced_before_a_disk_is_adopted() {
         assert!(empty(&list, false).unwrap_err().contains("--adopt"));
     }
 }
+
+#[test]
+fn harmless_advice_comes_first() {
+    for (usb, expected) in [
+        (
+            DiskUse::Own,
+            ["no command is needed", "usb1` restarts", "card --empty"],
+        ),
+        (
+            DiskUse::Pool,
+            ["Plug it in", "may be outdated", "card --empty"],
+        ),
+        (
+            DiskUse::Blank,
+            ["Plug it in", "card --empty", "usb1 --empty"],
+        ),
+    ] {
+        let advice = attached(DiskUse::Leftover, usb).advice();
+        assert_eq!(advice.len(), expected.len(), "{advice:?}");
+        for (note, part) in advice.iter().zip(expected) {
+            assert!(note.contains(part), "{note}");
+        }
+    }
+    assert!(
+        attached(DiskUse::Leftover, DiskUse::InUse)
+            .advice()
+            .is_empty()
+    );
+}
