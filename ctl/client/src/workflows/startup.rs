@@ -6,7 +6,8 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::types::{Digest, VolumeKind};
 
-use crate::cluster::wait::{wait_asking, wait_until};
+use crate::cluster::wait::wait_asking;
+use crate::operations::boards::alerts::lost_disks;
 use crate::operations::guests::lost_images::is_held;
 use crate::operations::lock;
 use crate::operations::protection::obstacles;
@@ -27,13 +28,18 @@ const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(10);
 pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<Waited> {
     let cluster = client.outline.cluster.to_string();
     let mut has_volumes = false;
-    let waited = wait_until(client, timeout, &mut |view| {
+    let waited = wait_asking(client, timeout, &mut |client, view| {
         let mut volumes = view.state.volumes.iter().flatten();
         has_volumes = volumes.any(|it| it.kind != VolumeKind::Ephemeral);
-        match have_joined(&cluster, view) && (has_volumes || !lost(view).is_empty()) {
-            true => Vec::new(),
-            false => pending_startup(&cluster, view),
+        if have_joined(&cluster, view) && (has_volumes || !lost(view).is_empty()) {
+            return Ok(Vec::new());
         }
+        let mut pending = pending_startup(&cluster, view);
+        if view.leader.is_none() {
+            // A board without its disk founds no cluster. This only explains the wait, so an error must not end it.
+            pending.extend(lost_disks(client, view, view.state.board_set()).unwrap_or_default());
+        }
+        Ok(pending)
     })?;
     if waited != Waited::Complete {
         return Ok(waited);

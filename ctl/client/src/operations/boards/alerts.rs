@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use cluster_proto::ids::{BoardId, Micros};
+use cluster_proto::ids::{BoardId, BoardSet, Micros};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::alerts::{self, AlertPage};
 use cluster_proto::wire::codec::whole;
@@ -53,12 +53,18 @@ impl Alert {
         Self {
             kind: alert.kind.to_string(),
             failure: alert.is_failure,
-            text: alert.text.to_string(),
+            // Some parts of the kernel do not know their board's name.
+            text: alert.text.as_str().replace("BOARD", &board),
             since: rfc3339(raised.unix_ms),
             board,
             raised,
             cleared: alert.cleared_at.map(timestamp),
         }
+    }
+
+    /// True if it says that its board cannot use its disk now.
+    pub(crate) fn is_disk_lost(&self) -> bool {
+        self.kind == "disk" && self.cleared.is_none()
     }
 
     /// The name of the reason, if this is the alert that says why its board restarted.
@@ -86,6 +92,24 @@ pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Ale
     Ok(all)
 }
 
+/// A sentence for each of these boards that cannot use its disk now.
+pub(crate) fn lost_disks(
+    client: &mut Client,
+    view: &ClusterView,
+    boards: BoardSet,
+) -> Result<Vec<String>> {
+    let mut lost = Vec::new();
+    for board in boards.iter().filter(|it| view.supports(*it, REPORTS_SINCE)) {
+        let all = ask(client, board, &view.board_name(board))?.unwrap_or_default();
+        lost.extend(
+            all.iter()
+                .filter(|it| it.is_disk_lost())
+                .map(Alert::to_string),
+        );
+    }
+    Ok(lost)
+}
+
 /// The alerts of one board, which has that name; `None` if it does not answer.
 pub(super) fn ask(client: &mut Client, board: BoardId, name: &str) -> Result<Option<Vec<Alert>>> {
     let mut all = Vec::new();
@@ -104,4 +128,32 @@ pub(super) fn ask(client: &mut Client, board: BoardId, name: &str) -> Result<Opt
         all.push(Alert::new(name.into(), client.unix_ms(), &alert, now));
     }
     Ok(Some(all))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn reported(kind: alerts::Kind, cleared_at: Option<Micros>) -> Alert {
+        let mut alert = alerts::Alert::new(
+            kind,
+            Micros(1),
+            format_args!("see `hearth board disks BOARD`"),
+        );
+        alert.cleared_at = cleared_at;
+        Alert::new("alpha".into(), 0, &alert, Micros(3))
+    }
+
+    #[test]
+    fn commands_name_the_board() {
+        let alert = reported(alerts::Kind::Disk, None);
+        assert_eq!(alert.text, "see `hearth board disks alpha`");
+    }
+
+    #[test]
+    fn a_disk_is_lost_only_while_its_alert_lasts() {
+        assert!(reported(alerts::Kind::Disk, None).is_disk_lost());
+        assert!(!reported(alerts::Kind::Disk, Some(Micros(2))).is_disk_lost());
+        assert!(!reported(alerts::Kind::DiskErrors, None).is_disk_lost());
+    }
 }

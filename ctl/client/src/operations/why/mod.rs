@@ -13,7 +13,7 @@ use crate::base::clock::rfc3339;
 use crate::base::ids::{DesiredState, FormatId, ManagerId, PhaseId, ReasonId, VerdictId};
 use crate::cluster::words;
 use crate::operations::boards::links::out_of_reach;
-use crate::operations::boards::{damage, load, storage};
+use crate::operations::boards::{alerts, damage, load, storage};
 use crate::operations::events::happened_at;
 use crate::operations::guest_agent::{ClaimedAddress, claimed_addresses};
 use crate::operations::guests::addresses::{GuestAddress, LearnedAddressTable};
@@ -194,8 +194,15 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     if let Some(set) = view.state.replicas(id).filter(|it| it.forced) {
         notes.push(replicas::only_copy_note(name, &view.board_name(set.first)));
     }
+    let holders = replicas::boards_of(&view.state, id);
+    let lost = alerts::lost_disks(client, &view, holders)?;
+    notes.splice(
+        ..0,
+        lost.iter()
+            .map(|it| format!("its volumes are affected on {it}")),
+    );
     let mut pools = BoardSet(0);
-    for board in replicas::boards_of(&view.state, id).iter() {
+    for board in holders.iter() {
         if let Some(storage) = storage::ask(client, &view, board)? {
             pools.set(board, storage.format == FormatId::Pool);
             notes.extend(storage.guest_notes(&view.board_name(board), name));

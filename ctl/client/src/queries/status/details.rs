@@ -124,6 +124,11 @@ impl StatusDetails {
         self.notes
             .extend(gaps.chain(templates::notes(&listings.disks)));
         for (board, disk) in &listings.disks {
+            // A board still lists the pool of a lost disk, but cannot remove anything from it.
+            let is_lost = |it: &Alert| it.board == disk.board && it.is_disk_lost();
+            if self.alerts.iter().any(is_lost) {
+                continue;
+            }
             let is_tight =
                 |it: &(_, BoardStorage)| it.0 == *board && (it.1.nearly_full || it.1.is_full());
             match self.storage.iter().any(is_tight) {
