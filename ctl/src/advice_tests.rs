@@ -43,6 +43,7 @@ fn filled(word: &str) -> &str {
     match word {
         "{command}" => "shutdown",
         "{name}{options}" => "1 --size 1M",
+        "SIZE" => "1M",
         "PROBE" => "tcp:22",
         _ if word.starts_with('{') || word.chars().all(|it| it.is_ascii_uppercase()) => "1",
         _ => word.split('{').next().unwrap(),

@@ -420,12 +420,12 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
         }
         return Some(match &names[..] {
             [name] => format!(
-                "it waits for its volume: {board} has no {name}. If the guest had one before, put its disk back. \
-                 Otherwise create an empty one, such as by `hearth volume create {name} --size 8G`"
+                "it waits for its volume: {board} has no {name}. If the guest had one before, put its disk back or \
+                 restore a backup. Otherwise create an empty one with `hearth volume create {name} --size SIZE`"
             ),
             _ => format!(
-                "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). Create it, such as by \
-                 `hearth volume create NAME --size 8G`",
+                "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). Restore a backup, or \
+                 create an empty one with `hearth volume create NAME --size SIZE`",
                 listed(&names, "and")
             ),
         });

@@ -149,8 +149,8 @@ fn a_volume_that_is_missing_is_named_with_what_makes_it() {
     let reason = Reason::NoVolume;
     scene.observe(WEB, Observation::Gone { reason });
     let text = why_waiting(&scene.0, WEB).expect("it waits");
-    let needs = "it waits for its volume: alpha has no data. If the guest had one before, put its disk back. Otherwise \
-                 create an empty one, such as by `hearth volume create data";
+    let needs = "it waits for its volume: alpha has no data. If the guest had one before, put its disk back or \
+                 restore a backup. Otherwise create an empty one with `hearth volume create data --size SIZE`";
     assert!(text.starts_with(needs), "{text}");
 }
 

@@ -115,9 +115,9 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
         ),
     };
     format!(
-        "it waits for its {which} is not on {} yet. `hearth volume list` shows whether it is being created. If not, \
-         `hearth apply` creates it from its image for a guest that has never run, and `hearth volume create {name} \
-         --size 8G` creates an empty one",
+        "it waits for its {which} is not on {} yet. `hearth volume list` shows whether it is being created. If it \
+         was lost, put its disk back or restore a backup. Otherwise `hearth apply` creates it as configured (from an \
+         image only if the guest has never run), and `hearth volume create {name} --size SIZE` creates an empty one",
         names(view, lacking)
     )
 }

@@ -102,7 +102,7 @@ pub fn check_volumes(view: &ClusterView, found: &[Change], absent: &[Absent]) ->
     let (guest, volume) = (&absent.guest, &absent.name);
     let why = match absent.silent.is_empty() {
         true => format!(
-            "no board has: `hearth volume create {volume} --size 8G --board BOARD`, say, \
+            "no board has: `hearth volume create {volume} --size SIZE --board BOARD`, say, \
              makes it on its board, or on both"
         ),
         false => format!(
