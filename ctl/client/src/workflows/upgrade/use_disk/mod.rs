@@ -169,7 +169,7 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
         predict_downtime(&view, slice::from_mut(&mut board));
     }
     if source == PoolSource::Copy {
-        let used = Size(report_of(client, &view, id)?.used_bytes);
+        let used = Size(used_bytes(client, &view, id)?);
         steps.push(format!(
             "{name} copies its volumes and snapshots (about {used}) to {title}, while its guests run"
         ));
@@ -339,20 +339,36 @@ fn abandoned(
         );
     }
     if let Some(disk) = present {
-        let volumes = disk.volumes.iter().map(|it| ("volume", &it.name, it.bytes));
-        let all = volumes.chain(
-            disk.templates
-                .iter()
-                .map(|it| ("template", &it.name, it.bytes)),
-        );
-        losses.extend(all.map(|(kind, subject, bytes)| {
-            format!(
-                "{name} loses its present copy of {kind} {subject} ({})",
+        let volumes = disk
+            .volumes
+            .iter()
+            .map(|it| ("volume", &it.name, it.bytes, it.snapshots.len()));
+        let templates = disk
+            .templates
+            .iter()
+            .map(|it| ("template", &it.name, it.bytes, 0));
+        for (kind, subject, bytes, snapshots) in volumes.chain(templates) {
+            let snapshots = match snapshots {
+                0 => String::new(),
+                1 => " and its snapshot".into(),
+                count => format!(" and its {count} snapshots"),
+            };
+            losses.push(format!(
+                "{name} loses its present copy of {kind} {subject} ({}){snapshots}",
                 Size(bytes)
-            )
-        }));
+            ));
+        }
     }
     Ok(losses)
+}
+
+/// What a board's pool holds, including the writes that are still in its log.
+fn used_bytes(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<u64> {
+    let report = report_of(client, view, board)?;
+    let pool = read_pool(client, view, board, &report)?;
+    Ok(pool
+        .and_then(|it| it.used_bytes)
+        .unwrap_or(report.used_bytes))
 }
 
 /// The losses of guests whose volumes are current only on `board`. The cluster state knows them without the disk.

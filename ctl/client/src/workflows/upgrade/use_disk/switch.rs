@@ -1,6 +1,7 @@
 //! Has a board prepare its next disk, drains it, and follows it through its restart.
 
 use std::slice;
+use std::time::Duration;
 
 use cluster_proto::service::media::{PoolSource, Reply, Request};
 use hearth_pack::{Size, secret};
@@ -10,10 +11,13 @@ use super::super::downtime::Downtime;
 use super::super::grow::RESTART_TIMEOUT;
 use super::super::rollout::{End, Rollout, has_rejoined, unchanged};
 use super::{DiskUsed, Survey};
-use crate::cluster::wait::{POLL_INTERVAL, wait_for};
+use crate::cluster::wait::{POLL_INTERVAL, wait_for, wait_until};
 use crate::operations::boards::diagnostics::facts;
 use crate::operations::boards::media::{AttachedDisk, ask, attached_disks, try_ask};
 use crate::{Client, Code, Result, WithCode as _};
+
+/// Enough for an election. A cluster that takes longer needs further boards, which is no failure of this change.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Survey {
     pub(super) fn run(self, client: &mut Client, accepted: &[Downtime]) -> Result<DiskUsed> {
@@ -47,6 +51,11 @@ impl Survey {
             End::Done => String::new(),
         };
         let (name, title) = (&self.board.name, report.disk.title());
+        if self.is_stranded {
+            wait_until(client, Some(LEADER_TIMEOUT), &mut |view| {
+                Vec::from_iter(view.leader.is_none().then(|| "waiting for a leader".into()))
+            })?;
+        }
         client.cancel_token().reset();
         let list = attached_disks(client, name)?;
         let is_wanted =
@@ -59,7 +68,12 @@ impl Survey {
         };
         let view = client.view()?;
         let size = Size(report_of(client, &view, self.board.id())?.bytes);
-        let done = format!("{name} uses {title} now, with {size} for volumes{rest}");
+        let discard = match (report.disk.discard, disk.discard) {
+            (false, true) => " and discard turned on",
+            (true, false) => " and discard turned off",
+            _ => "",
+        };
+        let done = format!("{name} uses {title} now, with {size} for volumes{discard}{rest}");
         Ok(DiskUsed {
             done,
             complete: true,
