@@ -145,7 +145,7 @@ fn migrated_text(view: &ClusterView, event: &Event) -> Option<String> {
 fn reason(event: &Event) -> &'static str {
     match event.what {
         EventKind::Founded if event.reason == Reason::Rebooted => {
-            "a majority of its voters had restarted without their state"
+            "a majority of its voters had lost their state in a restart or a disk failure"
         }
         EventKind::Moving | EventKind::Handed => words::migration_reason(event.reason),
         EventKind::Stayed => words::abort_reason(event.reason),

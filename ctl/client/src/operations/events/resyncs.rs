@@ -23,6 +23,16 @@ pub(super) fn text_at_start(view: &ClusterView, event: &Event) -> Option<String>
     let start = view.state.events.iter().filter(is_relevant).last()?;
     let elapsed_ms =
         happened_at(view, event.index)?.saturating_sub(happened_at(view, start.index)?);
+    let handover =
+        view.state.events.iter().find(|it| {
+            (it.what, it.guest, it.epoch) == (EventKind::Handed, event.guest, event.epoch)
+        });
+    let verb = match handover {
+        // The copy that an evacuated guest leaves behind is lost.
+        Some(it) if it.reason == Reason::DiskFailed => return None,
+        Some(_) => "migrated",
+        None => "started",
+    };
     let is_routine = event.reason == Reason::None
         && start.what != EventKind::InStep
         && elapsed_ms <= START_WINDOW_MS
@@ -30,7 +40,7 @@ pub(super) fn text_at_start(view: &ClusterView, event: &Event) -> Option<String>
         && was_in(view, board, event);
     is_routine.then(|| {
         format!(
-            "{} has started, and resyncs the copy of its volumes on {}",
+            "{} has {verb}, and resyncs the copy of its volumes on {}",
             event.name,
             view.board_name(board)
         )
@@ -72,6 +82,18 @@ mod tests {
             at: at + elapsed_ms,
         });
         records(&scene.0).pop().unwrap().text
+    }
+
+    #[test]
+    fn a_migration_is_not_reported_as_a_start() {
+        let text = dropped_after(2_000, |scene| {
+            for board in [BETA, ALPHA] {
+                scene.migrate(board);
+                scene.hand_over(true, Reason::None);
+                scene.observe(WEB, Observation::Running {});
+            }
+        });
+        assert!(text.starts_with("web has migrated, and resyncs"), "{text}");
     }
 
     #[test]
