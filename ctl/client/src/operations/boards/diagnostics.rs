@@ -54,6 +54,9 @@ pub(super) fn ask<T>(
 
 /// The error for a board that does not answer.
 pub(crate) fn unreachable(client: &Client, board: BoardId) -> Error {
+    if let Err(standalone) = client.config().source.require_cluster() {
+        return Code::Unreachable.error(standalone.message);
+    }
     Code::Unreachable.error(format!(
         "{} does not answer. Check its power and cable, then its screen or the file hearth.log on its SD card",
         client.board_name(board)
