@@ -29,7 +29,7 @@ pub(super) fn text_at_start(view: &ClusterView, event: &Event) -> Option<String>
         });
     let verb = match handover {
         // The copy that an evacuated guest leaves behind is lost.
-        Some(it) if it.reason == Reason::DiskFailed => return None,
+        Some(it) if it.cause() == Reason::DiskFailed => return None,
         Some(_) => "migrated",
         None => "started",
     };
