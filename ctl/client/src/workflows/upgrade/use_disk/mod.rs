@@ -183,7 +183,10 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
         }));
     }
     if adopts {
-        steps.push(format!("{name} adopts {}, which may be outdated: it lacks all writes since that disk was last in use", disk.contents));
+        steps.push(format!(
+            "{name} adopts {}, which may be outdated: it lacks all writes since that disk was last in use",
+            disk.contents
+        ));
     }
     if source != PoolSource::Existing && (disk.name != CARD || disk.role == DiskUse::Own) {
         destroys.push(format!(
