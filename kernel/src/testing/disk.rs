@@ -172,6 +172,7 @@ impl FakeDisk {
             durable,
             discarded,
             cannot_discard,
+            segment_limit,
             sectors,
             ..
         } = self.0.take();
@@ -179,6 +180,7 @@ impl FakeDisk {
             durable,
             discarded,
             cannot_discard,
+            segment_limit,
             sectors,
             ..DiskState::default()
         };
