@@ -135,7 +135,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Lets a new local disk take requests with any number of buffers, because the board copies their data. A guest that
+    /// Lets a new local disk take requests with any number of buffers, since the board copies their data. A guest that
     /// boots here is still told the original limit, so that it can migrate to a board that has it.
     pub fn lift_segment_limit(&mut self) {
         if let Backend::Local(local) = &mut self.backend {
@@ -481,7 +481,7 @@ impl<'a> Block<'a> {
         }
     }
 
-    /// Takes request `tag` back instead of completing it, unless the driver no longer waits for it. This changes neither
+    /// Takes request `tag` back instead of completing it, unless the driver no longer waits for it. It changes neither
     /// the guest's memory nor the set of requests in a record, so it is allowed during a [pause](Self::pause).
     pub(crate) fn requeue(&mut self, tag: Tag) -> bool {
         match &mut self.backend {
