@@ -52,8 +52,8 @@ const DEEP_QUEUE: usize = 6;
 /// A disk that has been found, with its worker.
 struct Connection<H: Host> {
     device: Device<H>,
-    /// The worker, or why it has ended.
-    worker: Result<Task<Error>, Error>,
+    /// The worker, or why it has ended. The lock is never taken: it only makes the disk `Sync`.
+    worker: Result<SpinMutex<Task<Error>>, Error>,
     is_idle: bool,
     is_listening: bool,
     _lease: Arc<()>,
@@ -199,7 +199,7 @@ impl<B: Board> UsbDisk<B> {
         };
         let mut has_results = false;
         let now = it.device.controller.drive(|| {
-            if let Ok(Poll::Ready(error)) = it.worker.as_mut().map(poll_task) {
+            if let Ok(Poll::Ready(error)) = it.worker.as_mut().map(|it| poll_task(it.get_mut())) {
                 it.worker = Err(error);
             }
             let queue = self.queue.lock();
@@ -235,7 +235,7 @@ impl<B: Board> UsbDisk<B> {
         let worker = Worker::new(claim.transport, &claim.info, self.queue.clone());
         self.connection = Some(Connection {
             device,
-            worker: Ok(Box::pin(worker.run(claim.bounce))),
+            worker: Ok(SpinMutex::new(Box::pin(worker.run(claim.bounce)))),
             is_idle: true,
             is_listening: false,
             _lease: claim.lease,

@@ -58,7 +58,7 @@ pub enum Progress {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FollowUp {
     None,
-    /// With its length.
+    /// A transfer of this many bytes is to follow.
     Wanted(u8),
     /// It is the pipe's batch now.
     Started,
