@@ -374,7 +374,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Requests the migration of a guest that runs here, because this board's disk has failed.
     #[cold]
     pub fn evacuate<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, epoch: Epoch, host: &mut H) {
-        self.submit_operation(Operation::Evacuate { guest, epoch }, host);
+        self.submit_operation(
+            Operation::Evacuate {
+                guest,
+                epoch,
+                to: None,
+            },
+            host,
+        );
         self.poll_journal(host);
         self.finish_input(host);
     }

@@ -10,13 +10,15 @@ use crate::ids::{BoardId, GuestId, Index, Micros, Span, Tenure};
 use crate::node::Footprints;
 use crate::service::datasets::DiskFormat;
 use crate::state::readiness::keeps_volumes;
-use crate::state::types::{DiskSummary, Operation, Phase};
+use crate::state::types::{DiskSummary, Operation, Phase, ReplicaObstacle};
 use crate::wire::auth::Authenticator;
 
 /// Between two looks. An order that is given at each one is answered, or given up, long before orders pile up.
 const POLL_PERIOD: Span = Span::millis(2_000);
 /// How long a board leaves a vacant copy to each board with more free space. That one may notice it a period later.
 const VOLUNTEER_TURN: Span = Span(2 * POLL_PERIOD.0);
+/// How long a failed disk keeps its copies, so that one that is plugged in again only has to catch up.
+const DISK_RETURN_GRACE: Span = Span::millis(60_000);
 /// How long a board waits for a footprint. After that it volunteers without one, since a copy is better than none.
 const FOOTPRINT_TIMEOUT: Span = Span::millis(120_000);
 /// What a pool must have left beside a footprint, in MiB.
@@ -177,11 +179,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         *vacant = vacancy.map(|it| {
             let known = vacant.filter(|known| known.board == it.board);
             let since = known.map_or(now, |known| known.since);
+            let grace = match (state.obstacle(guest, it.board), state.replicas(guest)) {
+                (Some(ReplicaObstacle::DiskFailed), Some(set)) => {
+                    Span::millis(u64::from(set.rules.replace_after_s) * 1000).min(DISK_RETURN_GRACE)
+                }
+                _ => Span(0),
+            };
             let earlier = known.and_then(|known| known.footprint);
             let heard = heard.map(|mib| (earlier.map_or(now, |it| it.0), mib));
             Vacant {
                 board: it.board,
-                due: since.after(it.after),
+                due: since.after(it.after.max(grace)),
                 since,
                 footprint: heard.or(earlier),
             }

@@ -160,29 +160,30 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// An order to move a guest anywhere names a steady board on the guests' network, if only some are: the cluster
     /// state does not know which.
-    fn with_destination(&self, operation: Operation) -> Operation {
-        let Operation::Migrate {
+    fn with_destination(&self, mut operation: Operation) -> Operation {
+        let (Operation::Migrate {
             guest,
-            to: None,
-            downtime,
-        } = operation
+            to: to @ None,
+            ..
+        }
+        | Operation::Evacuate {
+            guest,
+            to: to @ None,
+            ..
+        }) = &mut operation
         else {
             return operation;
         };
         let away = self.cut_off();
         let is_moving = self
             .cluster_state
-            .guest(guest)
+            .guest(*guest)
             .is_none_or(|it| it.moving.is_some());
-        if (away | self.unsteady_boards()).is_empty() || is_moving {
-            return operation;
+        if !(away | self.unsteady_boards()).is_empty() && !is_moving {
+            let wants = &self.cpu_demand;
+            *to = self.live_destination(*guest, PlacementHints { away, wants });
         }
-        let wants = &self.cpu_demand;
-        Operation::Migrate {
-            guest,
-            to: self.live_destination(guest, PlacementHints { away, wants }),
-            downtime,
-        }
+        operation
     }
 
     /// Sends waiting orders on their way, again after a while; gives up after a long one. Of one that was handed on

@@ -139,7 +139,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::Relocate { guest, boards } => self.relocate(*guest, *boards),
             Operation::Protect { guest, wanted } => self.protect(*guest, *wanted),
             Operation::SetRules { guest, rules } => self.set_rules(*guest, *rules),
-            Operation::Evacuate { guest, epoch } => self.evacuate(*guest, *epoch),
+            Operation::Evacuate { guest, epoch, to } => self.evacuate(*guest, *epoch, *to),
             Operation::Decline { guest, board, why } => self.decline(*guest, *board, *why),
             Operation::Volunteer {
                 guest,

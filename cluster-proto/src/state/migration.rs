@@ -216,7 +216,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// Migrates a guest away from a failed disk.
-    pub(super) fn evacuate(&mut self, id: GuestId, epoch: Epoch) -> Result<u16, Denied> {
+    pub(super) fn evacuate(
+        &mut self,
+        id: GuestId,
+        epoch: Epoch,
+        preferred: Option<BoardId>,
+    ) -> Result<u16, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
         if self.epoch(id) != epoch || !guest.is_settled() || self.awaits_board(id) {
             return Err(Denied::Outdated);
@@ -226,7 +231,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         // A long pause is better than a reboot.
         let downtime = (guest.stay == Reason::NotConverged).then_some(DOWNTIME_MS_MAX);
-        let to = choose_live(self, id).ok_or(Denied::NoBoard)?;
+        let fits = |to: &BoardId| {
+            *to != guest.owner
+                && self.board(*to).is_some()
+                && matches!(verdict_live(self, id, *to), Verdict::Fits { .. })
+        };
+        let to = preferred
+            .filter(fits)
+            .or_else(|| choose_live(self, id))
+            .ok_or(Denied::NoBoard)?;
         self.record_migration(id, to, Reason::DiskFailed, downtime);
         Ok(id.0)
     }

@@ -426,6 +426,8 @@ tagged! {
             guest: GuestId,
             /// The epoch in which that board owns it.
             epoch: Epoch,
+            /// The leader's choice, which is ignored if the guest does not fit there.
+            to: Option<BoardId>,
         },
     }
 }

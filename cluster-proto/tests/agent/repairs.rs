@@ -97,6 +97,12 @@ fn the_copy_of_a_board_that_stays_out_is_made_elsewhere_and_may_come_back() {
     });
     cluster.boot(other);
     cluster.boards[third].replica_obstacle = Some(ReplicaObstacle::DiskFailed);
+    cluster.run(AFTER);
+    assert_eq!(
+        set(&cluster, owner).boards,
+        boards([owner, third]),
+        "the disk may return"
+    );
     cluster.run_until("the former copy", Span(2 * SOON.0), |cluster| {
         set(cluster, owner).boards == boards([owner, other])
     });

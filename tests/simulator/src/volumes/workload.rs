@@ -112,6 +112,7 @@ impl World {
         self.submit(Operation::Evacuate {
             guest: GUEST,
             epoch,
+            to: None,
         });
         (self.newest().guest(GUEST)).is_some_and(|it| it.moving.is_some())
     }
