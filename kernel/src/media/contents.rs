@@ -52,7 +52,7 @@ const _: () = assert!(LABEL_AREA_BYTES as usize <= BUFFER_BYTES);
 pub struct Contents {
     pub label: Option<PoolLabel>,
     pub mark: Option<DiskMark>,
-    /// See [`has_volumes`].
+    /// It has a copy of a label, a redirect or a volume table.
     pub has_volumes: bool,
     /// Its partitions or its file system; `None` if it starts with zeros.
     pub summary: Option<String>,

@@ -229,6 +229,7 @@ impl<S: Store> ReplicaGroup<S> {
     /// Whether the disk's failure ends the guest's pending requests, and keeps new ones out.
     #[inline]
     pub(super) fn is_out_of_service(&self) -> bool {
+        // The flag is cheap to test on a request's path. The method knows whether a resync has cured it.
         self.has_disk_failed && self.has_disk_failed()
     }
 
@@ -238,9 +239,16 @@ impl<S: Store> ReplicaGroup<S> {
         self.began_failed
     }
 
-    /// Gives up a broken disk. The next poll fails the guest's requests.
+    /// Drops all requests because the disk is broken. The guest's devices have failed theirs already.
     #[cold]
     pub fn lose_disk(&mut self) {
+        self.requests.clear();
+        self.abandon_disk();
+    }
+
+    /// Gives up a broken disk. The next poll fails the guest's requests.
+    #[cold]
+    pub(super) fn abandon_disk(&mut self) {
         self.store.lose_disk();
         (self.has_disk_failed, self.has_lost_requests) = (true, true);
         match &mut self.role {

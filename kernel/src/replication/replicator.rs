@@ -280,7 +280,7 @@ impl<D: DiskDriver> Replicator<D> {
     pub fn lose_disk(&self) {
         self.checksums.lose_disk();
         for index in self.existing() {
-            self.with(index, |replica| replica.group.lose_disk());
+            self.with(index, |replica| replica.group.abandon_disk());
             self.wake(1 << index);
         }
     }

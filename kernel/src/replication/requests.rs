@@ -320,6 +320,13 @@ impl Requests {
         each_bit(self.reads).for_each(|slot| self.slots[slot].forget_owner_request());
     }
 
+    /// Drops all requests without completing them. None may be in flight.
+    pub fn clear(&mut self) {
+        self.slots.iter_mut().for_each(|it| it.open_parts = 0);
+        self.waiting.clear();
+        (self.used, self.count, self.reads) = (0, 0, 0);
+    }
+
     /// Fails what [`fail_pending`](Self::fail_pending) has left to a disk that is lost.
     pub fn fail_in_flight(&mut self, host: &mut impl GroupHost) {
         for slot in each_bit(self.used) {
