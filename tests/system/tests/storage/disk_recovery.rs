@@ -87,9 +87,10 @@ fn a_pulled_sd_card_is_taken_back_and_no_flushed_write_is_lost() {
     cluster.good(&["lab", "restart", "alpha"]);
     writer.settles();
 
-    // Now it is the owner's card, so the guest restarts on alpha.
+    // Now it is the owner's card, so the guest migrates to alpha.
     assert_eq!(cluster.owner(GUEST), "beta");
-    let second = writer.outlives(pull);
+    writer.bears(pull);
+    assert_eq!(cluster.owner(GUEST), "alpha");
     writer.bears(insert);
 
     assert_eq!(
@@ -104,6 +105,6 @@ fn a_pulled_sd_card_is_taken_back_and_no_flushed_write_is_lost() {
     fs::remove_file(&card).expect("it was made");
     saw!(
         NAME,
-        "{first} flushed files outlived the follower's card, and {second} the owner's"
+        "{first} flushed files outlived the follower's card, and the guest ran on without the owner's"
     );
 }
