@@ -24,7 +24,7 @@ const MARK_MAGIC: [u8; 8] = *b"HEARTHDK";
 /// No earlier release takes a table of this version for extents or for a label, nor looks for a third label behind it.
 const REDIRECT_TABLE_VERSION: u32 = 3;
 const MARK_OFFSETS: [u64; 2] = [256 << 10, 768 << 10];
-const TEXT_BYTES: usize = 128;
+const DISK_NAME_BYTES: usize = 128;
 const IS_NEW: u8 = 1;
 const DISCARDS: u8 = 2;
 
@@ -60,7 +60,7 @@ fn encode(
     checksum: Checksum,
 ) -> Vec<u8> {
     let mut sector = vec![0; SECTOR_BYTES];
-    let text = &text.as_bytes()[..text.len().min(TEXT_BYTES)];
+    let text = &text.as_bytes()[..text.len().min(DISK_NAME_BYTES)];
     Writer::body(&mut sector)
         .bytes(&magic)
         .u64(offset)
@@ -84,7 +84,7 @@ fn read(
     if from.array() != magic || from.u64() != offset {
         return None;
     }
-    let (id, flags, text) = (from.u64(), from.u8(), from.array::<TEXT_BYTES>());
+    let (id, flags, text) = (from.u64(), from.u8(), from.array::<DISK_NAME_BYTES>());
     let printable = text.into_iter().filter(|it| (b' '..=b'~').contains(it));
     Some((id, flags, printable.map(char::from).collect()))
 }

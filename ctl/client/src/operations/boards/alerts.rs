@@ -81,15 +81,7 @@ impl fmt::Display for Alert {
 
 /// The alerts of all boards and witnesses that answer, also those that have ended. Older releases report none.
 pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Alert>> {
-    let boards = view.state.boards().map(|(board, _)| board);
-    let boards: Vec<BoardId> = boards
-        .filter(|it| view.supports(*it, REPORTS_SINCE))
-        .collect();
-    let mut all = Vec::new();
-    for board in boards {
-        all.extend(ask(client, board, &view.board_name(board))?.unwrap_or_default());
-    }
-    Ok(all)
+    ask_each(client, view, view.state.boards().map(|it| it.0).collect())
 }
 
 /// A sentence for each of these boards that cannot use its disk now.
@@ -98,16 +90,17 @@ pub(crate) fn lost_disks(
     view: &ClusterView,
     boards: BoardSet,
 ) -> Result<Vec<String>> {
-    let mut lost = Vec::new();
+    let alerts = ask_each(client, view, boards)?;
+    let lost = alerts.iter().filter(|it| it.is_disk_lost());
+    Ok(lost.map(Alert::to_string).collect())
+}
+
+fn ask_each(client: &mut Client, view: &ClusterView, boards: BoardSet) -> Result<Vec<Alert>> {
+    let mut all = Vec::new();
     for board in boards.iter().filter(|it| view.supports(*it, REPORTS_SINCE)) {
-        let all = ask(client, board, &view.board_name(board))?.unwrap_or_default();
-        lost.extend(
-            all.iter()
-                .filter(|it| it.is_disk_lost())
-                .map(Alert::to_string),
-        );
+        all.extend(ask(client, board, &view.board_name(board))?.unwrap_or_default());
     }
-    Ok(lost)
+    Ok(all)
 }
 
 /// The alerts of one board, which has that name; `None` if it does not answer.
