@@ -31,6 +31,8 @@ fn preload(folder: &Path) {
             "-Cpanic=abort",
             "-Cstrip=symbols",
         ])
+        // Cargo names a linker only if one is configured, as for a cross build.
+        .args(env::var("RUSTC_LINKER").map(|it| format!("-Clinker={it}")))
         .arg("-o")
         .arg(&output)
         .status()
