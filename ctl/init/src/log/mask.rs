@@ -1,0 +1,93 @@
+//! Replaces the values of secrets in a stream of bytes.
+
+use std::sync::Arc;
+
+/// Shorter values, such as `1` or `yes`, would match all over the log.
+const MIN_SECRET_BYTES: usize = 4;
+const MASK: &[u8] = b"***";
+
+/// Masks one stream. Its output does not depend on how the input is divided.
+#[derive(Clone)]
+pub struct Masker {
+    secrets: Arc<[Vec<u8>]>,
+    /// Whether any secret begins with that byte.
+    is_initial: [bool; 256],
+    /// Input that may turn out to be the start of a secret.
+    pending: Vec<u8>,
+    /// How many bytes of that belong to a secret whose mask has been written.
+    covered: usize,
+}
+
+impl Masker {
+    pub fn new(values: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Self {
+        let values = values.into_iter().map(|it| it.as_ref().to_vec());
+        let secrets: Arc<[_]> = values.filter(|it| it.len() >= MIN_SECRET_BYTES).collect();
+        let mut is_initial = [false; 256];
+        for secret in secrets.iter() {
+            is_initial[usize::from(secret[0])] = true;
+        }
+        Self {
+            secrets,
+            is_initial,
+            pending: Vec::new(),
+            covered: 0,
+        }
+    }
+
+    /// Takes more input, and returns the output that is certain by now.
+    pub fn push(&mut self, bytes: &[u8]) -> Vec<u8> {
+        self.pending.extend_from_slice(bytes);
+        self.drain(false)
+    }
+
+    /// Returns the rest. A secret that the end of the stream has cut short is masked too.
+    pub fn finish(mut self) -> Vec<u8> {
+        self.drain(true)
+    }
+
+    /// Masks a whole text.
+    pub fn mask_text(&self, bytes: &[u8]) -> String {
+        let whole = Self {
+            pending: bytes.to_vec(),
+            covered: 0,
+            ..self.clone()
+        };
+        String::from_utf8_lossy(&whole.finish()).into_owned()
+    }
+
+    fn drain(&mut self, has_ended: bool) -> Vec<u8> {
+        let mut output = Vec::with_capacity(self.pending.len());
+        let mut rest = self.pending.as_slice();
+        while let [byte, following @ ..] = rest {
+            let length = self.longest_candidate(rest);
+            if length > rest.len() && !has_ended {
+                break;
+            }
+            if length.min(rest.len()) >= MIN_SECRET_BYTES {
+                if self.covered == 0 {
+                    output.extend_from_slice(MASK);
+                }
+                self.covered = self.covered.max(length);
+            }
+            match self.covered {
+                0 => output.push(*byte),
+                _ => self.covered -= 1,
+            }
+            rest = following;
+        }
+        self.pending = rest.to_vec();
+        output
+    }
+
+    /// The length of the longest secret that agrees with `bytes` as far as both go, or 0.
+    fn longest_candidate(&self, bytes: &[u8]) -> usize {
+        if !self.is_initial[usize::from(bytes[0])] {
+            return 0;
+        }
+        let candidates = self
+            .secrets
+            .iter()
+            .filter(|it| it.iter().zip(bytes).all(|(a, b)| a == b));
+        candidates.map(Vec::len).max().unwrap_or(0)
+    }
+}

@@ -1,0 +1,13 @@
+//! The first process of a container guest.
+
+use std::process::{self, ExitCode};
+
+fn main() -> ExitCode {
+    // It formats a disk and powers the machine off, so it must not run by accident.
+    if process::id() == 1 {
+        hearth_init::run();
+    } else {
+        eprintln!("hearth-init runs only as the first process of a container guest");
+    }
+    ExitCode::FAILURE
+}

@@ -1,0 +1,181 @@
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::path::{Path, PathBuf};
+
+use proptest::prelude::*;
+use rustix::fs::{CWD, FileType, Mode, XattrFlags};
+use tempfile::TempDir;
+
+use super::data::{Contents, HEAD_BYTES};
+use super::root::Root;
+use super::tree::{self, resolve};
+use super::volumes::Volumes;
+
+/// A data volume, with the folders `view` and `upper` in place of mounts.
+struct Disk(TempDir);
+
+impl Disk {
+    /// It lies in memory, because seeding flushes the whole file system.
+    fn new() -> Self {
+        let disk = Self(tempfile::tempdir_in("/dev/shm").unwrap());
+        fs::create_dir(disk.path("view")).unwrap();
+        disk
+    }
+
+    fn path(&self, path: &str) -> PathBuf {
+        self.0.path().join(path)
+    }
+
+    fn write(&self, path: &str, text: &str) {
+        fs::create_dir_all(self.path(path).parent().unwrap()).unwrap();
+        fs::write(self.path(path), text).unwrap();
+    }
+
+    /// Boots with these volumes. Returns each mount point with the contents of its `file`.
+    fn boot(&self, wanted: &[&str]) -> std::io::Result<Vec<String>> {
+        let wanted: Vec<_> = wanted.iter().map(ToString::to_string).collect();
+        let volumes = Volumes {
+            data: self.0.path(),
+            wanted: &wanted,
+        };
+        volumes.create_missing(&self.path("view"), &self.path("upper"))?;
+        let contents = |folder: &Path| fs::read_to_string(folder.join("file")).unwrap_or_default();
+        let mounts = volumes.to_mount(&self.path("view"))?;
+        Ok(mounts
+            .iter()
+            .map(|it| format!("{}={}", it.target.display(), contents(&it.folder)))
+            .collect())
+    }
+}
+
+#[test]
+fn only_zeros_count_as_blank() {
+    let mut head = [0; HEAD_BYTES];
+    assert_eq!(Contents::of(&head), Contents::Blank);
+    head[510] = 0x55;
+    assert_eq!(Contents::of(&head), Contents::Unknown);
+    head[1029] = 1;
+    for (state, has_errors) in [(1, false), (3, true)] {
+        head[1080..1083].copy_from_slice(&[0x53, 0xef, state]);
+        assert_eq!(
+            Contents::of(&head),
+            Contents::Ext4 {
+                blocks: 256,
+                has_errors
+            }
+        );
+    }
+}
+
+#[test]
+fn volume_is_seeded_once_and_outlives_its_removal() {
+    let disk = Disk::new();
+    disk.write("view/a/file", "first");
+    disk.write("staging/file", "left by a crash");
+    assert_eq!(disk.boot(&["/a", "/0"]).unwrap(), ["0=", "a=first"]);
+    disk.write("view/a/file", "second");
+    assert_eq!(disk.boot(&["/0"]).unwrap(), ["0="]);
+    assert_eq!(disk.boot(&["/a"]).unwrap(), ["a=first"]);
+}
+
+#[test]
+fn data_stays_in_place_when_a_volume_moves_inward_or_outward() {
+    let disk = Disk::new();
+    disk.write("view/a/b/c/file", "image");
+    disk.write("volumes/%2Fa%2Fb/c/file", "data");
+    assert_eq!(disk.boot(&["/a/b/c"]).unwrap(), ["a/b/c=data"]);
+    assert_eq!(disk.boot(&["/a"]).unwrap(), ["a=", "a/b=", "a/b/c=data"]);
+}
+
+#[test]
+fn written_files_win_over_a_former_outer_volume() {
+    let disk = Disk::new();
+    disk.write("volumes/%2Fa/b/file", "old");
+    disk.write("upper/a/b/file", "new");
+    disk.write("view/a/b/file", "new");
+    assert_eq!(disk.boot(&["/a/b"]).unwrap(), ["a/b=new"]);
+    assert!(disk.path("volumes/%2Fa/b/file").exists());
+}
+
+#[test]
+fn two_names_of_one_folder_are_one_volume() {
+    let disk = Disk::new();
+    symlink("/../real", disk.path("view/link")).unwrap();
+    disk.write("volumes/%2Flink/file", "data");
+    for wanted in [&["/real"][..], &["/real/", "/link"]] {
+        assert_eq!(disk.boot(wanted).unwrap(), ["real=data"]);
+    }
+}
+
+#[test]
+fn root_files_and_link_loops_cannot_be_volumes() {
+    let disk = Disk::new();
+    disk.write("view/file", "");
+    symlink("loop", disk.path("view/loop")).unwrap();
+    for path in ["/a/..", "/file", "/loop"] {
+        assert!(disk.boot(&[path]).unwrap_err().to_string().contains(path));
+    }
+    assert_eq!(fs::read_dir(disk.path("volumes")).unwrap().count(), 0);
+}
+
+#[test]
+fn copy_keeps_kinds_attributes_and_hard_links() {
+    let [from, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (from, to) = (from.path(), to.path());
+    let file = from.join("folder/file");
+    fs::create_dir(from.join("folder")).unwrap();
+    fs::write(&file, "text").unwrap();
+    fs::set_permissions(&file, fs::Permissions::from_mode(0o4750)).unwrap();
+    fs::hard_link(&file, from.join("hard")).unwrap();
+    symlink("/nowhere", from.join("soft")).unwrap();
+    rustix::fs::mknodat(CWD, from.join("fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
+    // Not every file system has them.
+    let xattr = rustix::fs::setxattr(&file, "user.note", b"abc", XattrFlags::empty());
+
+    tree::copy(from, to).unwrap();
+    for name in ["", "folder", "folder/file", "hard", "soft", "fifo"] {
+        let [a, b] = [from, to]
+            .map(|it| fs::symlink_metadata(it.join(name)).unwrap())
+            .map(|it| (it.mode(), it.nlink(), it.modified().unwrap()));
+        assert_eq!(a, b, "{name}");
+    }
+    assert_eq!(fs::read(to.join("hard")).unwrap(), b"text");
+    assert_eq!(
+        rustix::fs::getxattr(to.join("hard"), "user.note", &mut [0_u8; 9]),
+        xattr.map(|()| 3)
+    );
+}
+
+#[test]
+fn changes_list_the_largest_files_outside_ignored_paths() {
+    let disk = Disk::new();
+    disk.write("upper/tmp/file", "ignored");
+    for size in 1..=30 {
+        disk.write(&format!("upper/tmp2/{size}"), &"x".repeat(size));
+    }
+    let root = Root {
+        upper: disk.path("upper"),
+        ignored: vec!["tmp".into()],
+    };
+    let changes = root.changes().unwrap();
+    assert_eq!(
+        (changes.files, changes.bytes, changes.largest.len()),
+        (30, 465, 20)
+    );
+    assert_eq!(changes.largest[0], ("/tmp2/30".into(), 30));
+}
+
+const ANY_PATH: &str = r"/?((a|b|c|\.|\.\.)/){1,5}";
+
+proptest! {
+    #[test]
+    fn resolved_paths_stay_inside_the_root(a in ANY_PATH, b in ANY_PATH, path in ANY_PATH) {
+        let disk = Disk::new();
+        symlink(a, disk.path("a")).unwrap();
+        symlink(b, disk.path("b")).unwrap();
+        if let Ok(resolved) = resolve(disk.0.path(), path) {
+            prop_assert!(resolved.is_relative() && resolved.iter().all(|it| it != ".."));
+            prop_assert!(!resolved.starts_with("a") && !resolved.starts_with("b"));
+        }
+    }
+}

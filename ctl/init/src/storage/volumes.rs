@@ -1,0 +1,148 @@
+//! The container's volumes. Each is a folder on the data volume, named by its percent-encoded path, and never deleted.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
+
+use super::tree::{self, if_present, resolve};
+use crate::support::Context as _;
+
+const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'%');
+
+pub struct Volume {
+    /// The path as the image or the operator has written it.
+    pub path: String,
+    /// Where that leads, relative to the container's root.
+    pub target: PathBuf,
+    /// Where its files are.
+    pub folder: PathBuf,
+}
+
+/// The volumes that a container has, and has ever had.
+pub struct Volumes<'a> {
+    /// The data volume's root.
+    pub data: &'a Path,
+    /// The paths that are volumes now.
+    pub wanted: &'a [String],
+}
+
+impl Volumes<'_> {
+    pub fn all_exist(&self) -> bool {
+        self.wanted.iter().all(|it| self.folder_of(it).is_dir())
+    }
+
+    /// Creates the missing volumes with what the container last saw at their paths. `view` shows the layer `upper` over
+    /// the image. Returns the folders of that layer that have been copied.
+    pub fn create_missing(&self, view: &Path, upper: &Path) -> io::Result<Vec<PathBuf>> {
+        fs::create_dir_all(self.data.join("volumes"))?;
+        let mut copied = Vec::new();
+        for volume in self.locate(view, self.wanted)? {
+            let stored = self.stored(view)?;
+            // It may exist under another name, which a symbolic link leads from.
+            if stored.iter().any(|it| it.target == volume.target) {
+                continue;
+            }
+            let written = upper.join(&volume.target);
+            // A former volume's files are older than any that the container has written there since.
+            let is_current =
+                |outer: &Volume| self.wanted.contains(&outer.path) || !written.exists();
+            let within_outer = stored
+                .iter()
+                .rev()
+                .filter(|it| is_current(it))
+                .find_map(|it| it.subfolder(&volume.target));
+            match within_outer {
+                Some(folder) => fs::rename(folder, &volume.folder),
+                None => {
+                    copied.push(written);
+                    self.seed(&view.join(&volume.target), &volume.folder)
+                }
+            }
+            .context(format_args!("create the volume {}", volume.path))?;
+        }
+        Ok(copied)
+    }
+
+    /// What to mount in `root`, outer volumes first. A former volume inside a wanted one is a part of that.
+    pub fn to_mount(&self, root: &Path) -> io::Result<Vec<Volume>> {
+        let wanted = self.locate(root, self.wanted)?;
+        let mut volumes = self.stored(root)?;
+        volumes.retain(|volume| {
+            wanted
+                .iter()
+                .any(|it| volume.target.starts_with(&it.target))
+        });
+        volumes.dedup_by(|a, b| a.target == b.target);
+        Ok(volumes)
+    }
+
+    /// After a crash the `folder` is either complete or absent.
+    fn seed(&self, source: &Path, folder: &Path) -> io::Result<()> {
+        let staging = self.data.join("staging");
+        tree::remove(&staging)?;
+        fs::create_dir(&staging)?;
+        if source.try_exists()? {
+            // Half a copy must not keep the data volume full.
+            tree::copy(source, &staging).or_else(|error| tree::remove(&staging).and(Err(error)))?;
+            rustix::fs::syncfs(File::open(&staging)?)?;
+        }
+        fs::rename(staging, folder)
+    }
+
+    fn stored(&self, root: &Path) -> io::Result<Vec<Volume>> {
+        let mut paths = Vec::new();
+        for entry in if_present(fs::read_dir(self.data.join("volumes")))?
+            .into_iter()
+            .flatten()
+        {
+            paths.push(
+                percent_decode(entry?.file_name().as_encoded_bytes())
+                    .decode_utf8_lossy()
+                    .into_owned(),
+            );
+        }
+        self.locate(root, &paths)
+    }
+
+    /// The volumes with these `paths`: outer ones first, and wanted ones before others with the same target.
+    fn locate(&self, root: &Path, paths: &[String]) -> io::Result<Vec<Volume>> {
+        let mut volumes = Vec::new();
+        for path in paths {
+            let target = resolve(root, path)?;
+            if target.as_os_str().is_empty() {
+                return Err(io::Error::other(format!(
+                    "{path} is the container's root, and cannot be a volume"
+                )));
+            }
+            volumes.push(Volume {
+                path: path.clone(),
+                target,
+                folder: self.folder_of(path),
+            });
+        }
+        volumes.sort_by_cached_key(|it| {
+            (
+                it.target.clone(),
+                !self.wanted.contains(&it.path),
+                it.path.clone(),
+            )
+        });
+        Ok(volumes)
+    }
+
+    fn folder_of(&self, path: &str) -> PathBuf {
+        self.data
+            .join(format!("volumes/{}", utf8_percent_encode(path, ESCAPED)))
+    }
+}
+
+impl Volume {
+    /// The folder that this volume has at the container's path `target`, unless a symbolic link leads there.
+    fn subfolder(&self, target: &Path) -> Option<PathBuf> {
+        let inner = target.strip_prefix(&self.target).ok()?;
+        let folder = self.folder.join(inner);
+        (resolve(&self.folder, inner).ok()? == inner && folder.is_dir()).then_some(folder)
+    }
+}
