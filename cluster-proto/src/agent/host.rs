@@ -22,7 +22,7 @@ use crate::service::damage::{DamageLog, DamagePage};
 use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
 use crate::service::diagnostics;
 use crate::service::fetch::Store;
-use crate::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
+use crate::service::guest_agent::{GuestAgentReply, GuestAgentRequest, MessagePart};
 use crate::service::guest_health::GuestHealthList;
 use crate::service::health::BoardHealth;
 use crate::service::jobs::{JobError, JobRequest, JobStatus};
@@ -446,6 +446,12 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// Starts a tool's request to a guest's `qemu-guest-agent`, or reports how far it is.
     fn ask_guest_agent(&mut self, _guest: GuestId, _request: GuestAgentRequest) -> GuestAgentReply {
         GuestAgentReply::absent()
+    }
+    /// Takes a page of a tool's message to a container's init, if the guest runs here in that epoch.
+    fn tell_init(&mut self, _guest: GuestId, _epoch: Epoch, _part: MessagePart, _page: &[u8]) {}
+    /// The epoch in which a container guest last ended here, and the end of its console.
+    fn last_output(&self, _guest: GuestId) -> Option<(Epoch, &[u8])> {
+        None
     }
 }
 

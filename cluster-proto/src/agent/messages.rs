@@ -117,18 +117,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 };
                 self.send_message(from, &answer, host);
             }
-            Ok(ServiceMessage::AskGuestAgent { guest, request }) => {
-                if let Party::Operator(_) = from {
-                    let reply = host.ask_guest_agent(guest, request);
-                    let answer = ServiceMessage::GuestAgent {
-                        request,
-                        status: reply.status,
-                        serial: reply.serial,
-                        page: &reply.page,
-                    };
-                    self.send_message(from, &answer, host);
-                }
-            }
+            Ok(
+                request @ (ServiceMessage::AskGuestAgent { .. }
+                | ServiceMessage::TellInit { .. }
+                | ServiceMessage::AskLastOutput { .. }),
+            ) => self.on_guest_agent_request(from, &request, host),
             Ok(ServiceMessage::AskSilent {}) => {
                 let mut buffer = [0; silent::MAX_BYTES];
                 let guests = encode_optional(Some(&host.silent()), &mut buffer);
@@ -266,6 +259,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::Awake { .. }
                 | ServiceMessage::Silent { .. }
                 | ServiceMessage::GuestAgent { .. }
+                | ServiceMessage::LastOutput { .. }
                 | ServiceMessage::Courses { .. }
                 | ServiceMessage::Counts { .. }
                 | ServiceMessage::Image { .. }

@@ -19,6 +19,7 @@ mod diagnostics;
 mod disk;
 mod effects;
 mod encryption;
+mod guest_agent;
 mod host;
 pub mod images;
 mod load;

@@ -25,6 +25,7 @@ use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
 pub use crate::state::nic_rules::NicRules;
+use crate::state::types::CONTAINER_SERIAL;
 pub use crate::state::types::{MachineOptions, NicAddress, Protection, ReplicaRules};
 pub use crate::values::devices::{
     DiskSize, Ipv4Cidr, MAX_DISKS, MAX_GUEST_DISKS, MAX_GUEST_VOLUMES, MAX_NIC_MACS, MAX_NIC_RULES,
@@ -200,6 +201,14 @@ impl Guest {
     /// The board whose disk has its volumes: the one that the operator named, else the first.
     pub fn first_board(&self) -> BoardNumber {
         self.board.unwrap_or(BoardNumber(0))
+    }
+
+    /// True if it runs a container image.
+    pub fn is_container(&self) -> bool {
+        self.disks.iter().any(|it| {
+            matches!(it.backing, Backing::Ephemeral { .. })
+                && it.serial.as_str() == CONTAINER_SERIAL
+        })
     }
 }
 

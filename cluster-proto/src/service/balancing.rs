@@ -36,6 +36,8 @@ tagged! {
         4 => NotHttp {},
         /// The guest cannot answer, because its gateway does not. Only for a guest's own check; known since version 8.
         5 => NoRoute {},
+        /// A container's HEALTHCHECK fails. Only for a guest's own check; known since version 8.
+        6 => Unhealthy {},
     }
 }
 

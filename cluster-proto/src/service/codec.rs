@@ -354,6 +354,35 @@ impl<'a> ServiceMessage<'a> {
                 serial.put(to)?;
                 to.put(page)
             }
+            Self::TellInit {
+                guest,
+                epoch,
+                part,
+                page,
+            } => {
+                102u8.put(to)?;
+                guest.put(to)?;
+                epoch.put(to)?;
+                part.put(to)?;
+                to.put(page)
+            }
+            Self::AskLastOutput { guest, offset } => {
+                103u8.put(to)?;
+                guest.put(to)?;
+                offset.put(to)
+            }
+            Self::LastOutput {
+                guest,
+                offset,
+                epoch,
+                bytes,
+            } => {
+                104u8.put(to)?;
+                guest.put(to)?;
+                offset.put(to)?;
+                epoch.put(to)?;
+                to.put(bytes)
+            }
             Self::AskDisk {} => 80u8.put(to),
             Self::Disk { report } => {
                 81u8.put(to)?;
@@ -673,6 +702,22 @@ impl<'a> ServiceMessage<'a> {
                 status: Wire::get(from)?,
                 serial: Wire::get(from)?,
                 page: limited(from, guest_agent::PAGE_BYTES)?,
+            },
+            102 => Self::TellInit {
+                guest: Wire::get(from)?,
+                epoch: Wire::get(from)?,
+                part: Wire::get(from)?,
+                page: limited(from, guest_agent::PAGE_BYTES)?,
+            },
+            103 => Self::AskLastOutput {
+                guest: Wire::get(from)?,
+                offset: Wire::get(from)?,
+            },
+            104 => Self::LastOutput {
+                guest: Wire::get(from)?,
+                offset: Wire::get(from)?,
+                epoch: Wire::get(from)?,
+                bytes: limited(from, CONSOLE_BYTES)?,
             },
             80 => Self::AskDisk {},
             81 => Self::Disk {

@@ -17,6 +17,9 @@ choice! {
         Freeze = 1,
         /// Ends or abandons the freeze with the same token.
         Thaw = 2,
+        /// The answer of a container's init to the message with the same token. The board sends all pages from the
+        /// offset on. Known since version 8.
+        Stream = 3,
     }
 }
 
@@ -26,10 +29,23 @@ record! {
     GuestAgentRequest {
         /// What is asked for.
         command: GuestAgentCommand,
-        /// A random number that the tool has chosen. It names a freeze.
+        /// A random number that the tool has chosen. It names a freeze, or a message to an init.
         token: u64,
         /// The first byte that is wanted of the agent's answer.
         offset: u16,
+    }
+}
+
+record! {
+    /// Says where a page belongs in a message to a container's init.
+    #[derive(Copy)]
+    MessagePart {
+        /// A random number that the tool has chosen for the message.
+        token: u64,
+        /// The length of the whole message, in bytes.
+        length: u16,
+        /// Which page this is. All but the last have [`PAGE_BYTES`].
+        index: u8,
     }
 }
 
@@ -40,15 +56,15 @@ choice! {
         Absent = 0,
         /// The agent has not answered in time.
         Silent = 1,
-        /// Another tool's freeze has not ended yet.
+        /// Another tool's freeze has not ended yet, or it is another message's turn.
         Busy = 2,
         /// The agent has been asked. For a thaw this also means that the freeze lasted until the request.
         Pending = 3,
         /// The agent has answered, frozen or thawed.
         Done = 4,
-        /// The agent has answered the freeze with an error.
+        /// The agent has answered the freeze or the message with an error.
         Refused = 5,
-        /// The freeze has ended before its time, or is unknown to the board.
+        /// The freeze has ended before its time, or is unknown to the board. A message has to be sent again.
         Lost = 6,
     }
 }

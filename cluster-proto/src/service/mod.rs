@@ -75,6 +75,8 @@ pub const IMAGE_MAX: u32 = 1 << 30;
 pub type StartError = heapless::String<240>;
 /// Bytes of a console in one service message.
 pub const CONSOLE_BYTES: usize = 1_024;
+/// How much of its console a board keeps when a container guest has ended.
+pub const LAST_OUTPUT_BYTES: usize = 4 * CONSOLE_BYTES;
 
 const _: () = assert!(1 + 32 + 4 + PIECE <= MAX_BODY && 1 + 2 + 8 + CONSOLE_BYTES <= MAX_BODY);
 const _: () = assert!(
@@ -655,6 +657,35 @@ pub enum ServiceMessage<'a> {
         token: u64,
         /// As in the request.
         padding: &'a [u8],
+    },
+    /// From a tool: a page of a message to a container's init. [`AskGuestAgent`](Self::AskGuestAgent) gets the answer.
+    TellInit {
+        /// The guest.
+        guest: GuestId,
+        /// Its ownership epoch, so that the message reaches no other guest in that slot.
+        epoch: Epoch,
+        /// Where the page belongs.
+        part: guest_agent::MessagePart,
+        /// Base64 text.
+        page: &'a [u8],
+    },
+    /// From a tool: what did a container guest print before it last ended on this board?
+    AskLastOutput {
+        /// The guest.
+        guest: GuestId,
+        /// The first byte that is wanted.
+        offset: u16,
+    },
+    /// Answers [`AskLastOutput`](Self::AskLastOutput).
+    LastOutput {
+        /// As in the request.
+        guest: GuestId,
+        /// As in the request.
+        offset: u16,
+        /// The ownership epoch in which it ended; `None` if the board has kept nothing.
+        epoch: Option<Epoch>,
+        /// Fewer than [`CONSOLE_BYTES`] at the end.
+        bytes: &'a [u8],
     },
 }
 

@@ -159,6 +159,23 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         ServiceMessage::AskGuestHealth {},
         ServiceMessage::GuestHealth { guests: &[0, 0] },
         ServiceMessage::AskGuestAgent { guest, request },
+        ServiceMessage::TellInit {
+            guest,
+            epoch: Epoch(3),
+            part: guest_agent::MessagePart {
+                token: 7,
+                length: 1_028,
+                index: 1
+            },
+            page: b"AA=="
+        },
+        ServiceMessage::AskLastOutput { guest, offset: 9 },
+        ServiceMessage::LastOutput {
+            guest,
+            offset: 9,
+            epoch: Some(Epoch(3)),
+            bytes: b"bye"
+        },
         ServiceMessage::GuestAgent {
             request,
             status: guest_agent::GuestAgentStatus::Done,
@@ -495,6 +512,8 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | ServiceMessage::Diagnose { .. }
                 | ServiceMessage::Diagnosis { .. }
                 | ServiceMessage::Media { .. }
+                | ServiceMessage::TellInit { .. }
+                | ServiceMessage::LastOutput { .. }
                 | ServiceMessage::AskEcho { .. }
                 | ServiceMessage::Echo { .. }
         );

@@ -9,6 +9,8 @@ pub const VARIABLES_SERIAL: &str = "hearth-efivars";
 pub const VARIABLES_MIB: u32 = 1;
 /// The serial number that marks cloud-init's seed, a read-only ephemeral disk.
 pub const SEED_SERIAL: &str = "hearth-cidata";
+/// The serial number that marks a container's settings, a read-only ephemeral disk.
+pub const CONTAINER_SERIAL: &str = "hearth-container";
 /// The board memory that a guest's two flash banks take, in MiB.
 pub const FLASH_MEMORY_MIB: u32 = 6;
 

@@ -26,6 +26,7 @@ pub mod events;
 mod failover_delay;
 pub mod fault;
 mod fence;
+mod grant;
 mod groups;
 pub(crate) mod images;
 mod machine_options;
@@ -134,6 +135,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub rejoin_grace_ms: u32,
     /// When damage was found in a repository of backups, in seconds since 1970; zero if none is known.
     pub backup_damage_at: u32,
+    /// The guest whose datagrams to the boards' ports for tools pass the switch.
+    pub granted_guest: Option<GuestId>,
     /// The services, by slot.
     pub services: [Option<Service>; SERVICES],
     /// Which board has each service address.
@@ -248,6 +251,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 checks: [CheckStatus::NONE; G],
                 rejoin_grace_ms: REJOIN_GRACE_MS,
                 backup_damage_at: 0,
+                granted_guest: None,
                 services: [const { None }; SERVICES],
                 announcements: Vec::new(),
                 unreachable: BoardSet(0),
@@ -287,6 +291,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.checks.fill(CheckStatus::NONE);
         self.rejoin_grace_ms = REJOIN_GRACE_MS;
         self.backup_damage_at = 0;
+        self.granted_guest = None;
         self.services.fill(None);
         self.announcements.clear();
         self.unreachable = BoardSet(0);
@@ -411,6 +416,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             checks,
             rejoin_grace_ms,
             backup_damage_at,
+            granted_guest,
             services,
             announcements,
             unreachable,
@@ -437,6 +443,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.checks.copy_from_slice(checks);
         self.rejoin_grace_ms = *rejoin_grace_ms;
         self.backup_damage_at = *backup_damage_at;
+        self.granted_guest = *granted_guest;
         self.services.clone_from_slice(services);
         self.groups.clone_from_slice(groups);
         self.volumes.clone_from_slice(volumes.as_slice());

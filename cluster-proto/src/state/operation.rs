@@ -429,6 +429,11 @@ tagged! {
             /// The leader's choice, which is ignored if the guest does not fit there.
             to: Option<BoardId>,
         },
+        /// Names the one guest that may send to the boards' ports for tools. It still needs the key.
+        57 => GrantAccess {
+            /// The guest, or `None` to end the grant.
+            guest: Option<GuestId>,
+        },
     }
 }
 
@@ -505,6 +510,7 @@ impl Operation {
             | Self::RecordBackupDamage { .. }
             | Self::RecordMove { .. }
             | Self::Evacuate { .. }
+            | Self::GrantAccess { .. }
             | Self::DescribeHome { .. } => VERSION_8,
             _ => VERSION,
         }

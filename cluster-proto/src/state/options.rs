@@ -4,8 +4,8 @@ use super::ClusterState;
 use super::addresses::NicAddresses;
 use super::backups::BackupRecord;
 use super::events::EventKind;
-use super::machine_options::{MachineOptions, PowerOffAction, VARIABLES_SERIAL};
-use super::records::{Denied, GuestSpec, NO_IMAGE, Volume};
+use super::machine_options::{CONTAINER_SERIAL, MachineOptions, PowerOffAction, VARIABLES_SERIAL};
+use super::records::{Denied, Digest, GuestSpec, NO_IMAGE, Volume, VolumeKind};
 use super::shutdown::Shutdown;
 use super::start_order::DependencyList;
 use super::volume_options::VolumeOptionList;
@@ -125,11 +125,29 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     #[inline(never)]
     pub fn is_variables_volume(&self, volume: &Volume) -> bool {
+        self.machine_options(volume.guest).has_firmware()
+            && self.has_serial(volume, VARIABLES_SERIAL)
+    }
+
+    /// The image with a container guest's settings; `None` for any other guest.
+    #[must_use]
+    pub fn container_settings(&self, id: GuestId) -> Option<&Digest> {
+        self.volumes_of(id)
+            .find(|it| it.kind == VolumeKind::Ephemeral && self.has_serial(it, CONTAINER_SERIAL))
+            .map(|it| &it.image)
+    }
+
+    /// True if a guest runs a container image (docs/internals/containers.md).
+    #[must_use]
+    pub fn is_container(&self, id: GuestId) -> bool {
+        self.container_settings(id).is_some()
+    }
+
+    fn has_serial(&self, volume: &Volume, serial: &str) -> bool {
         let disk = self
             .disk_index(volume)
             .and_then(|at| self.device_spec(volume.guest)?.disks.get(at));
-        let serial = disk.map_or(volume.name.as_str(), |it| &it.serial);
-        self.machine_options(volume.guest).has_firmware() && serial == VARIABLES_SERIAL
+        disk.map_or(volume.name.as_str(), |it| &it.serial) == serial
     }
 
     /// Puts a guest in a soft anti-affinity set, or with zero in none.

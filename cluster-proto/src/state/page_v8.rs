@@ -6,7 +6,7 @@ use super::ClusterState;
 use super::checks::CheckStatus;
 use super::page_v7::{self, get_valid, put_unless};
 use super::policy::GuestPolicy;
-use crate::ids::GuestSet;
+use crate::ids::{GuestId, GuestSet};
 use crate::limits::{REJOIN_GRACE_MAX_MS, REJOIN_GRACE_MS, SITE_PLACEMENTS};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
@@ -21,8 +21,9 @@ const FIRST_CHECK: usize = FIRST_POLICY + GuestSet::SLOTS;
 const FIRST_MOVES: usize = FIRST_CHECK + GuestSet::SLOTS;
 /// Move counts in one item.
 pub(super) const MOVES_RUN: usize = 16;
+const GRANT: usize = FIRST_MOVES + SITE_PLACEMENTS.div_ceil(MOVES_RUN);
 /// Behind the last item.
-pub(super) const END: usize = FIRST_MOVES + SITE_PLACEMENTS.div_ceil(MOVES_RUN);
+pub(super) const END: usize = GRANT + 1;
 
 const _: () = assert!(page_v7::FIRST_OPTIONS + GuestSet::SLOTS <= FIRST_ITEM as usize);
 
@@ -38,7 +39,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             FIRST_CHECK..FIRST_MOVES => {
                 put_unless(self.checks.get(item - FIRST_CHECK), &CheckStatus::NONE, to)
             }
-            FIRST_MOVES..END => {
+            FIRST_MOVES..GRANT => {
                 let run = self
                     .placements
                     .moves
@@ -49,6 +50,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     .flatten()
                     .try_for_each(|count| count.put(to))
             }
+            GRANT => self.granted_guest.map_or(Ok(()), |it| it.put(to)),
             _ => Ok(()),
         }
     }
@@ -71,7 +73,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let slot = self.checks.get_mut(item - FIRST_CHECK);
                 *slot.ok_or(Malformed::Range)? = Wire::get(from)?;
             }
-            FIRST_MOVES..END => {
+            FIRST_MOVES..GRANT => {
                 let run = self
                     .placements
                     .moves
@@ -81,6 +83,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     *count = Wire::get(from)?;
                 }
             }
+            GRANT => self.granted_guest = Some(get_valid(from, |it: &GuestId| it.at() < G)?),
             _ => return Err(Malformed::Range),
         }
         Ok(())

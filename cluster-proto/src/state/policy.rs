@@ -30,6 +30,8 @@ tagged! {
         },
         /// Its guest agent must answer.
         3 => Agent {},
+        /// The init of a container guest must report its container as healthy.
+        4 => Container {},
     }
 }
 
@@ -82,7 +84,7 @@ impl GuestCheck {
         let has_target = match &self.probe {
             CheckProbe::Tcp { port } => *port != 0,
             CheckProbe::Http { port, path } => *port != 0 && is_valid_check_path(path),
-            CheckProbe::Agent {} => true,
+            CheckProbe::Agent {} | CheckProbe::Container {} => true,
         };
         has_target
             && self.startup_s <= CHECK_STARTUP_MAX_S

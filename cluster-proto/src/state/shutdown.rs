@@ -65,6 +65,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .filter(|it| it.mode == ShutdownMode::Force)
     }
 
+    /// True if a guest can be expected to obey its power button, and so gets it before its plug is pulled.
+    #[must_use]
+    pub fn shuts_down_cleanly(&self, id: GuestId) -> bool {
+        // Boards of version 7 know no containers, and have to reach the same state while they may apply the log.
+        self.machine_options(id).has_firmware() || (self.is_version_8() && self.is_container(id))
+    }
+
     fn has_live_copy(&self, id: GuestId) -> bool {
         self.guest(id)
             .is_some_and(|it| matches!(it.phase, Phase::Starting | Phase::Running))
@@ -108,7 +115,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Like [`retire`](Self::retire), but a guest with firmware first gets [`SHUTDOWN_GRACE_S`] to shut down.
+    /// Like [`retire`](Self::retire), but a guest that can shut down first gets [`SHUTDOWN_GRACE_S`] for that.
     #[inline(never)]
     pub(super) fn retire_cleanly(&mut self, id: GuestId, epoch: Epoch, reason: Reason) {
         self.retire_within(id, epoch, reason, SHUTDOWN_GRACE_S);
@@ -122,7 +129,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         reason: Reason,
         timeout_s: u16,
     ) {
-        if !self.machine_options(id).has_firmware() {
+        if !self.shuts_down_cleanly(id) {
             self.retire(id, epoch, reason);
         } else if self.epoch(id) == epoch
             && self.has_live_copy(id)

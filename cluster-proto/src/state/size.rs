@@ -86,5 +86,5 @@ pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
         + table_bytes(DISCARDED_VOLUMES, DISCARDED_RUN, size_of::<u64>())
         + table_bytes(SITE_PLACEMENTS, PLACEMENT_RUN, PLACEMENT_BYTES)
         + table_bytes(SITE_PLACEMENTS, MOVES_RUN, size_of::<u32>())
-        + 3 * item_bytes::<u32>()
+        + 4 * item_bytes::<u32>()
 }

@@ -13,8 +13,8 @@ pub use super::events::{Event, EventKind};
 pub use super::groups::{Group, GroupObstacle, GroupSpec, Template};
 pub use super::images::{Image, fetched_marker};
 pub use super::machine_options::{
-    BootMethod, FLASH_MEMORY_MIB, MachineOptions, PowerOffAction, SEED_SERIAL, VARIABLES_MIB,
-    VARIABLES_SERIAL, VirtioBus,
+    BootMethod, CONTAINER_SERIAL, FLASH_MEMORY_MIB, MachineOptions, PowerOffAction, SEED_SERIAL,
+    VARIABLES_MIB, VARIABLES_SERIAL, VirtioBus,
 };
 pub use super::membership::Membership;
 pub use super::operation::Operation;

@@ -138,6 +138,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.guest_check(id).is_some() {
             self.checks[id.at()].revise();
         }
+        self.revoke_access(by);
         self.leave_services(by);
         self.leave_start_order(by);
         let extensions = core::mem::replace(&mut self.outfits[by.at()], GuestExtensions::NONE);
@@ -180,6 +181,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.options[id.at()] = GuestOptions::NONE;
             self.policies[id.at()] = GuestPolicy::NONE;
             self.checks[id.at()] = CheckStatus::NONE;
+            self.revoke_access(id);
             self.leave_services(id);
             self.leave_group(id);
             self.leave_start_order(id);

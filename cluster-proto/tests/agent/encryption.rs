@@ -79,7 +79,7 @@ fn commands_and_the_log_are_encrypted_without_being_asked_for() {
             .iter()
             .all(|it| is_sealed(&it.bytes) == has_secrets(it.bytes[KIND]))
     );
-    assert_eq!(readers_of_a_command(&mut cluster), []);
+    assert!(readers_of_a_command(&mut cluster).is_empty());
 }
 
 #[test]

@@ -98,7 +98,7 @@ fn create_group(cluster: &mut Cluster, size: u8) {
         },
     );
     cluster.run_until("members", Span::millis(3_000), |cluster| {
-        cluster.state().ready_members(GROUP).len() == size.into()
+        cluster.state().ready_members(GROUP).len() == usize::from(size)
     });
 }
 

@@ -217,3 +217,28 @@ fn a_guest_whose_kernel_answers_gets_the_full_time_to_shut_down() {
     }
     assert_eq!(cluster.0.shutdown(app).unwrap().timeout_s, SHUTDOWN_GRACE_S);
 }
+
+#[test]
+fn a_roll_keeps_the_old_member_until_the_new_container_is_healthy() {
+    let mut cluster = Cluster::with_group(group(1, 8), 64);
+    let check = Some(GuestCheck::new(CheckProbe::Container {}));
+    let policy = GuestPolicy {
+        check,
+        ..GuestPolicy::NONE
+    };
+    cluster.done(Operation::SetPolicy {
+        guest: cluster.web().template,
+        policy,
+    });
+    cluster.check(cluster.named("web-1"), PASSED);
+    cluster.done(Operation::RollGroup {
+        group: WEB,
+        all: true,
+    });
+    for (report, members) in [(FAILED, 2), (PASSED, 1)] {
+        cluster.settle();
+        cluster.check(cluster.named("web-2"), report);
+        cluster.settle();
+        assert_eq!(cluster.web().members.len(), members);
+    }
+}

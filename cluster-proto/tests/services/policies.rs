@@ -1,4 +1,4 @@
-//! Failover delays, checks and the rejoin grace.
+//! Failover delays, checks, the rejoin grace and the grant.
 
 use cluster_proto::limits::{FAILOVER_DELAY_MAX_MS, PAYLOAD, REJOIN_GRACE_MAX_MS};
 use cluster_proto::service::balancing::CheckFailure;
@@ -15,6 +15,10 @@ const POLICY: GuestPolicy = GuestPolicy {
 
 fn set(guest: GuestId, policy: GuestPolicy) -> Operation {
     Operation::SetPolicy { guest, policy }
+}
+
+fn grant(guest: GuestId) -> Operation {
+    Operation::GrantAccess { guest: Some(guest) }
 }
 
 #[test]
@@ -101,6 +105,7 @@ fn only_pages_of_version_8_have_the_settings() {
     );
     cluster.done(set(guest, POLICY));
     cluster.done(Operation::SetRejoinGrace { grace_ms: 0 });
+    cluster.done(grant(guest));
     let [older, newer] = [7, 8].map(|version| {
         let (mut state, mut at) = (cluster.0.clone(), Cursor::START);
         state.clear();
@@ -127,10 +132,11 @@ fn the_operations_keep_their_encoding() {
     Operation::SetRejoinGrace { grace_ms: 9 }
         .put(&mut to)
         .unwrap();
+    grant(GuestId(2)).put(&mut to).unwrap();
     assert_eq!(
         to.bytes(),
         [
-            51, 2, 0, 16, 39, 0, 0, 1, 1, 22, 0, 120, 0, 10, 0, 3, 52, 9, 0, 0, 0
+            51, 2, 0, 16, 39, 0, 0, 1, 1, 22, 0, 120, 0, 10, 0, 3, 52, 9, 0, 0, 0, 57, 1, 2, 0
         ]
     );
 }
@@ -175,4 +181,39 @@ fn the_results_of_checks_keep_their_encoding() {
         &[0, 1, 2],
     ];
     assert_eq!(to.bytes(), expected.concat());
+}
+
+#[test]
+fn the_grant_follows_its_guest_and_never_passes_to_another_in_its_slot() {
+    let mut cluster = Cluster::without_guests();
+    let guest = cluster.running("server", 64, BOARDS[0]);
+    cluster.refuses(grant(GuestId(999)), Denied::Unknown);
+    cluster.done(grant(guest));
+    let by = cluster.stopped("next", 128);
+    let replace = Operation::Replace {
+        guest,
+        by,
+        now: false,
+    };
+    cluster.done(replace.clone());
+    cluster.refuses(grant(by), Denied::Invalid);
+    cluster.stop(guest);
+    let mut spec = cluster.0.guest(guest).unwrap().spec.clone();
+    spec.name = "renamed".try_into().unwrap();
+    cluster.done(Operation::revise(guest, spec, false));
+    assert_eq!(
+        (cluster.0.guest(by), cluster.0.granted_guest),
+        (None, Some(guest))
+    );
+    cluster.done(Operation::DeleteGuest { guest });
+    assert_eq!(
+        (cluster.stopped("other", 64), cluster.0.granted_guest),
+        (guest, None)
+    );
+
+    // A guest also vacates its slot when it replaces another.
+    assert_eq!(cluster.stopped("next", 128), by);
+    cluster.done(grant(by));
+    cluster.done(replace);
+    assert_eq!((cluster.0.guest(by), cluster.0.granted_guest), (None, None));
 }

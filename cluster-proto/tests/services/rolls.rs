@@ -26,7 +26,7 @@ fn a_roll_adds_before_it_removes_and_ends_spread_over_the_boards() {
     for size in 1..=3 {
         let mut cluster = Cluster::with_group(group(size, 9), 64);
         roll_to(&mut cluster, 128);
-        assert_eq!(cluster.settle(), size.into());
+        assert_eq!(cluster.settle(), usize::from(size));
         assert_eq!(memory_of_ready(&cluster), vec![128; size.into()]);
         assert!(BOARDS.iter().all(|it| cluster.0.owned_by(*it).count() <= 1));
         assert_eq!(

@@ -9,10 +9,16 @@
 //! A ping is a synchronisation without a command. Any byte from the agent answers it, so it holds up no request.
 //!
 //! A check of the guest's clock (`clock`) runs only while nothing else does, and gives way to any request.
+//!
+//! The init of a container guest knows two more commands: `health` asks for its verdict, and `stream` relays messages.
 
 mod clock;
 #[cfg(test)]
 mod clock_tests;
+mod health;
+#[cfg(test)]
+mod init_tests;
+mod stream;
 #[cfg(not(target_os = "none"))]
 pub mod testing;
 #[cfg(test)]
@@ -24,9 +30,14 @@ use core::fmt::Write as _;
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 use clock::ClockCheck;
 pub use clock::{CLOCK_ATTEMPTS, CLOCK_TOLERANCE_MS, ClockOutcome, RealTime};
+use health::Health;
+pub(crate) use stream::BUFFER_BYTES as MAX_ANSWER_BYTES;
+use stream::Relay;
+pub use stream::{MAX_MESSAGE_BYTES, MESSAGE_PAGE_BYTES};
 
 /// How much is kept of the list of interfaces: about twenty of them.
 pub const MAX_INTERFACES_BYTES: usize = 8 << 10;
+const _: () = assert!(MAX_INTERFACES_BYTES <= MAX_ANSWER_BYTES);
 /// How much is kept of any other answer.
 pub const MAX_LINE_BYTES: usize = 256;
 /// The longest command.
@@ -57,6 +68,8 @@ pub enum Request {
     Freeze(u64),
     /// Ends or abandons a freeze.
     Thaw(u64),
+    /// The answer to the message that [`Session::put_page`] has got with this token.
+    Stream(u64),
 }
 
 /// How far a request is.
@@ -66,15 +79,15 @@ pub enum Status {
     Absent,
     /// The agent has not answered in time.
     Silent,
-    /// Another tool's freeze has not ended yet, or the agent is setting the clock.
+    /// Another tool's freeze has not ended yet, the agent is setting the clock, or it is another message's turn.
     Busy,
     /// The agent has been asked. For a thaw this also means that the freeze lasted until the request.
     Pending,
     /// The agent has answered, frozen or thawed.
     Done,
-    /// The agent has answered the freeze with an error.
+    /// The agent has answered the freeze or the message with an error.
     Refused,
-    /// The freeze has ended before its time, or is unknown here.
+    /// The freeze has ended before its time, or is unknown here. A message has to be sent again.
     Lost,
 }
 
@@ -106,6 +119,8 @@ enum Command {
     Thaw,
     ReadClock,
     SetClock,
+    Health,
+    Stream,
 }
 
 /// What the session waits for.
@@ -122,11 +137,12 @@ enum Phase {
 }
 
 impl Phase {
+    fn is_about(self, command: Command) -> bool {
+        self == Self::Syncing(command) || self == Self::Executing(command)
+    }
+
     fn is_about_clock(self) -> bool {
-        let (Self::Syncing(command) | Self::Executing(command)) = self else {
-            return false;
-        };
-        matches!(command, Command::ReadClock | Command::SetClock)
+        self.is_about(Command::ReadClock) || self.is_about(Command::SetClock)
     }
 }
 
@@ -184,6 +200,8 @@ pub struct Session {
     listing: Option<Listing>,
     pings: Pings,
     clock: Option<ClockCheck>,
+    health: Health,
+    relay: Relay,
     /// Allocated by the first request, so never on a guest's exit path.
     interfaces: Vec<u8>,
 }
@@ -196,6 +214,7 @@ impl Session {
             Request::Interfaces => self.list_interfaces(),
             Request::Freeze(token) => self.hold_freeze(token),
             Request::Thaw(token) => self.release_freeze(token).into(),
+            Request::Stream(token) => self.relay_message(token),
         }
     }
 
@@ -217,12 +236,17 @@ impl Session {
             Phase::Syncing(Command::Interfaces) | Phase::Executing(Command::Interfaces) => {
                 self.finish_listing(Status::Silent);
             }
+            Phase::Syncing(Command::Health) | Phase::Executing(Command::Health) => {
+                self.finish_health(Status::Silent)
+            }
             Phase::Syncing(Command::Thaw) | Phase::Executing(Command::Thaw)
                 if !self.has_waited(THAW_RETRY_MS) => {}
             Phase::Syncing(_) | Phase::Executing(_) | Phase::BackingOff => self.become_idle(),
         }
+        self.expire_messages();
         self.thaw_if_due();
-        self.phase != Phase::Idle || self.owes_thaw()
+        self.query_health_if_wanted();
+        self.phase != Phase::Idle || self.owes_thaw() || self.relay.is_in_use()
     }
 
     /// Pings the agent if that is due, and returns its [`liveness`](Self::liveness).
@@ -263,6 +287,7 @@ impl Session {
     pub fn set_connected(&mut self, is_connected: bool) {
         self.is_connected = is_connected;
         self.pings = Pings::default();
+        self.health = Health::default();
         self.listing = None;
         self.end_freeze(Status::Lost);
         self.become_idle();
@@ -271,7 +296,10 @@ impl Session {
 
     /// The bytes that wait to be sent to the agent.
     pub fn output(&self) -> &[u8] {
-        &self.output[self.output_sent..]
+        match self.phase {
+            Phase::Executing(Command::Stream) => self.relay.unsent(self.output_sent),
+            _ => &self.output[self.output_sent..],
+        }
     }
 
     /// Reports that the first `length` bytes of the [`output`](Self::output) have been sent.
@@ -285,9 +313,12 @@ impl Session {
             self.pings.unanswered_since_ms = None;
             self.pings.has_answered = true;
         }
+        if self.phase == Phase::Executing(Command::Stream) {
+            return self.receive_answer(bytes);
+        }
         for &byte in bytes {
             match self.phase {
-                Phase::Idle | Phase::BackingOff => return,
+                Phase::Idle | Phase::BackingOff | Phase::Executing(Command::Stream) => return,
                 Phase::Executing(Command::Interfaces) => {
                     self.interfaces.push(byte);
                     if byte == b'\n' || self.interfaces.len() == MAX_INTERFACES_BYTES {
@@ -342,7 +373,10 @@ impl Session {
         if let Some(status) = self.obstacle() {
             return status.into();
         }
-        if self.phase == Phase::Idle || self.phase.is_about_clock() {
+        if self.phase == Phase::Idle
+            || self.phase.is_about_clock()
+            || self.phase.is_about(Command::Stream)
+        {
             self.interfaces.clear();
             if self
                 .interfaces
@@ -473,13 +507,16 @@ impl Session {
     fn execute(&mut self, command: Command) {
         let mut text = heapless::String::<MAX_COMMAND_BYTES>::new();
         let name = match command {
-            Command::Interfaces => "network-get-interfaces",
-            Command::Freeze => "fsfreeze-freeze",
-            Command::Thaw => "fsfreeze-thaw",
-            Command::ReadClock => "get-time",
-            Command::SetClock => "set-time",
+            Command::Interfaces => "guest-network-get-interfaces",
+            Command::Freeze => "guest-fsfreeze-freeze",
+            Command::Thaw => "guest-fsfreeze-thaw",
+            Command::ReadClock => "guest-get-time",
+            Command::SetClock => "guest-set-time",
+            Command::Health => "hearth-health",
+            // The relay has the whole line.
+            Command::Stream => return self.enter(Phase::Executing(command), &[]),
         };
-        write!(text, r#"{{"execute":"guest-{name}""#).expect("every command fits");
+        write!(text, r#"{{"execute":"{name}""#).expect("every command fits");
         match (command, &mut self.clock) {
             (Command::Freeze, _) => self.thaw_attempts = THAW_ATTEMPTS,
             (Command::SetClock, Some(check)) => {
@@ -524,6 +561,9 @@ impl Session {
                 }
                 self.become_idle();
             }
+            (Phase::Executing(Command::Health), _) => {
+                self.finish_health(health::verdict(&self.line))
+            }
             (Phase::Executing(Command::SetClock), _) => self.become_idle(),
             (Phase::Executing(Command::Freeze), Some(freeze)) => {
                 freeze.answer.clone_from(&self.line);
@@ -552,11 +592,21 @@ impl Session {
     }
 }
 
-/// The N of `{"return": N}`, which is all the JSON that the board understands.
-fn returned_number(line: &[u8]) -> Option<u64> {
+/// The VALUE of `{"return": VALUE}`, which is all the JSON that the board understands.
+fn returned_value(line: &[u8]) -> Option<&[u8]> {
     let mut rest = line.trim_ascii_end().strip_suffix(b"}")?;
     for token in ["{", "\"return\"", ":"] {
         rest = rest.trim_ascii_start().strip_prefix(token.as_bytes())?;
     }
-    str::from_utf8(rest.trim_ascii()).ok()?.parse().ok()
+    Some(rest.trim_ascii())
+}
+
+fn returned_number(line: &[u8]) -> Option<u64> {
+    str::from_utf8(returned_value(line)?).ok()?.parse().ok()
+}
+
+fn returned_string(line: &[u8]) -> Option<&[u8]> {
+    returned_value(line)?
+        .strip_prefix(b"\"")?
+        .strip_suffix(b"\"")
 }

@@ -8,6 +8,18 @@ use super::{DELIMITER, Session};
 
 const ERROR: &[u8] = b"{\"error\": {\"class\": \"GenericError\", \"desc\": \"no\"}}\n";
 
+/// A command that only the init of a container guest knows.
+#[derive(Clone, Copy, Debug)]
+pub enum InitCommand<'a> {
+    /// `hearth-health`.
+    Health,
+    /// `hearth-stream`, with its message.
+    Stream(&'a str),
+}
+
+/// Returns the string that answers a command, or `None` for an error.
+pub type Init<'a> = dyn FnMut(InitCommand<'_>) -> Option<String> + 'a;
+
 /// The agent, and the state of its guest's file systems.
 #[derive(Clone, Default)]
 pub struct FakeAgent {
@@ -34,6 +46,10 @@ impl FakeAgent {
     /// # Panics
     /// If the command is unknown.
     pub fn execute(&mut self) -> Option<Vec<u8>> {
+        self.execute_with(&mut |_| None)
+    }
+
+    fn execute_with(&mut self, init: &mut Init<'_>) -> Option<Vec<u8>> {
         let end = self
             .input
             .iter()
@@ -47,12 +63,22 @@ impl FakeAgent {
             let answer = format!("{{\"return\": {}}}\n", id.trim_end_matches("}}\n"));
             return Some([&[DELIMITER], answer.as_bytes()].concat());
         }
+        let command = match line.strip_prefix(r#"{"execute":"hearth-stream","arguments":{"data":""#)
+        {
+            Some(rest) => rest.strip_suffix("\"}}\n").map(InitCommand::Stream),
+            None => (line == "{\"execute\":\"hearth-health\"}\n").then_some(InitCommand::Health),
+        };
+        if let Some(command) = command {
+            let answer = init(command).map(|it| format!("{{\"return\":\"{it}\"}}\n"));
+            return Some(answer.map_or(ERROR.into(), String::into_bytes));
+        }
         let freezes = match line.trim_end() {
             r#"{"execute":"guest-network-get-interfaces"}"# => {
                 return Some(format!("{}\n", self.interfaces).into());
             }
             r#"{"execute":"guest-fsfreeze-freeze"}"# => true,
             r#"{"execute":"guest-fsfreeze-thaw"}"# => false,
+            r#"{"execute":"guest-get-time"}"# => return Some(ERROR.into()),
             _ => panic!("unknown command {line:?}"),
         };
         if self.failures > 0 {
@@ -65,8 +91,13 @@ impl FakeAgent {
 
     /// Answers until the session has nothing more to say.
     pub fn serve(&mut self, session: &mut Session) {
+        self.serve_as_init(session, &mut |_| None);
+    }
+
+    /// The same in a container guest, where `init` answers the further commands.
+    pub fn serve_as_init(&mut self, session: &mut Session, init: &mut Init<'_>) {
         self.accept(session, usize::MAX);
-        while let Some(answer) = self.execute() {
+        while let Some(answer) = self.execute_with(init) {
             session.receive(&answer);
             self.accept(session, usize::MAX);
         }

@@ -25,7 +25,7 @@
 //! **What is refused**, each with a counter ([`Loss`]). From a guest: a source that is neither its own address nor one
 //! that its card may have, what could be the cluster's frame ([`Rules`]), IP whose headers cannot be followed (behind
 //! them such a frame could hide), bridge control, and more floods than [`storm`] allows. From the wire: a source that
-//! lives here, or that is a group.
+//! lives here, or that is a group. One guest may be allowed to talk to the boards as a tool does (`grant`).
 //!
 //! **When there is no room.** A guest's frame for a full uplink stays where it is ([`Forwarded::Wait`]), so that the
 //! guest waits and not its frame is lost. It is asked first, before any other port has got a copy, so that trying again
@@ -39,6 +39,7 @@
 pub mod behind;
 pub mod counters;
 mod dhcp;
+mod grant;
 mod learn;
 pub mod nic_rules;
 pub mod port;
@@ -143,6 +144,8 @@ pub struct Switch {
     wide: AtomicU64,
     /// And the ones that get untagged frames, with the board.
     open: AtomicU64,
+    /// The ports of the guest that may talk to the boards.
+    granted: AtomicU64,
     /// Held by whoever changes any of these, and what is behind a port. It has the addresses that are others'.
     changing: Mutex<Reserved>,
     /// All [`MAX_PORTS`] of them.
@@ -164,6 +167,7 @@ impl Switch {
             unattached: AtomicU64::new(0),
             wide: AtomicU64::new(0),
             open: AtomicU64::new(PortId::BOARD.bit()),
+            granted: AtomicU64::new(0),
             changing: Mutex::new(Reserved::default()),
             ports: (0..MAX_PORTS).map(|_| Port::new()).collect(),
             balancer: Balancer::new(),
@@ -195,6 +199,7 @@ impl Switch {
         let taken = self.attached.load(Ordering::Relaxed) | self.unattached.load(Ordering::Relaxed);
         let free = PortId::nic((taken >> PortId::FIRST_GUEST).trailing_ones() as usize);
         let port = free.ok_or(AttachError::Full)?;
+        self.granted.fetch_and(!port.bit(), Ordering::Relaxed);
         let state = &self.ports[port.index()];
         state.counters.reset();
         state
@@ -345,8 +350,8 @@ impl Switch {
         }
         if from == PortId::UPLINK {
             self.check_uplink(frame.source().into(), self.second(now))?;
-        } else {
-            self.rules.check(frame).map_err(NotForwarded::Lost)?;
+        } else if let Err(loss) = self.rules.check(frame) {
+            return self.route_if_granted(from, frame, loss, now, ports);
         }
         self.carry(&Untagged, from, frame, now, ports)
     }

@@ -94,6 +94,11 @@ pub trait Ports {
     /// Hands a frame to the board.
     fn board(&self, frame: &Frame) -> Delivery;
 
+    /// Hands the board a frame for the cluster's ports from a [granted](super::Switch::grant) NIC, on the guest's core.
+    fn board_from_guest(&self, frame: &Frame) -> Delivery {
+        self.board(frame)
+    }
+
     /// Hands a frame of the board itself back to it.
     fn board_own(&self, frame: &OwnFrame) -> Delivery;
 }

@@ -241,6 +241,33 @@ fn what_is_refused() {
 }
 
 #[test]
+fn a_grant_opens_only_the_ports_for_tools_and_ends_with_its_nic() {
+    let mut s = Scene::new();
+    s.switch.rules.cluster_udp = Some(5000..=5003);
+    let [a, b, _] = s.nics[..] else { panic!() };
+    s.switch.grant(&[a]);
+    for ports in [[1, 5000], [1, 5001]] {
+        let goes = |to| s.goes(a, &udp(to, guest(0), ports));
+        assert_eq!(goes(BOARD), [PortId::BOARD]);
+        assert_eq!(goes(outside(1)), [UPLINK]);
+        assert_eq!(goes(Mac::BROADCAST), [UPLINK, PortId::BOARD]);
+        assert_eq!(goes(guest(1)), []);
+        s.loses(b, &udp(BOARD, guest(1), ports), Loss::Reserved);
+    }
+    for ports in [[1, 5002], [5000, 1], [5000, 5000]] {
+        s.loses(a, &udp(BOARD, guest(0), ports), Loss::Reserved);
+    }
+    let plain = udp(BOARD, guest(0), [1, 5000]);
+    let tagged = [&plain[..12], &[0x81, 0, 0, 0], &plain[12..]].concat();
+    s.loses(a, &tagged, Loss::Reserved);
+    s.loses(a, &plain[..38], Loss::Hidden);
+    s.switch.detach(a);
+    s.switch.release(a);
+    assert_eq!(s.switch.attach(guest(0)), Ok(a));
+    s.loses(a, &plain, Loss::Reserved);
+}
+
+#[test]
 fn nothing_that_is_sent_moves_a_guest() {
     let s = Scene::new();
     let [a, b, _] = s.nics[..] else { panic!() };

@@ -20,7 +20,7 @@ use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport, PoolReport};
 use cluster_proto::service::diagnostics;
 use cluster_proto::service::fetch::Store;
-use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
+use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest, MessagePart};
 use cluster_proto::service::guest_health::GuestHealthList;
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
@@ -367,6 +367,16 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         slot.map_or_else(GuestAgentReply::absent, |slot| {
             self.host.guests().ask_guest_agent(self.host, slot, request)
         })
+    }
+
+    fn tell_init(&mut self, guest: GuestId, epoch: Epoch, part: MessagePart, page: &[u8]) {
+        if let Some(slot) = self.state.slot_of(guest, epoch) {
+            self.host.guests().tell_init(self.host, slot, part, page);
+        }
+    }
+
+    fn last_output(&self, guest: GuestId) -> Option<(Epoch, &[u8])> {
+        self.state.last_outputs.find(guest)
     }
 
     fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {

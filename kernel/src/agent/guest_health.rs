@@ -1,6 +1,7 @@
 //! Collects the samples from which [`guests::health`](crate::guests::health) tells whether a guest is dead.
 
 use cluster_proto::service::guest_health::{GuestHealth, GuestHealthList};
+use el2_hyp::guest_agent::Session;
 
 use super::host::MemberHost;
 use super::turn::Turn;
@@ -57,7 +58,9 @@ impl<H: MemberHost> Turn<'_, H> {
             cpu_cap: self.state.copies[guest.id].map_or(0, |it| it.share.cap),
             has_firmware: guest.profile().has_firmware,
             code: guest.sample_code(),
-            agent: host.guests().ping_guest_agent(host, guest.id),
+            agent: host
+                .guests()
+                .probe_guest_agent(host, guest.id, Session::ping),
         }
     }
 

@@ -226,6 +226,14 @@ impl Member {
     }
 
     #[cfg(any(test, feature = "testing"))]
+    pub(crate) fn copy_in(
+        &self,
+        slot: usize,
+    ) -> Option<(cluster_proto::ids::GuestId, cluster_proto::ids::Epoch)> {
+        self.locked.lock().state.copies[slot].map(|it| (it.guest, it.epoch))
+    }
+
+    #[cfg(any(test, feature = "testing"))]
     pub(crate) fn inspect<R>(&self, read: impl FnOnce(&BoardAgent) -> R) -> R {
         read(&self.locked.lock().agent)
     }
@@ -299,6 +307,8 @@ impl Locked {
         }
         reconcile_streams(agent, turn.state, host);
         turn.apply_cpu_shares(agent.node().cluster_state());
+        turn.apply_grant(agent.node().cluster_state());
+        turn.state.last_outputs.prune(agent.node().cluster_state());
         reconcile_volumes(agent, turn);
         self.checks.poll(agent, turn);
         if turn.state.self_test.deadline().is_some() {

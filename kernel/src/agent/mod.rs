@@ -18,7 +18,8 @@
 //!   streams.
 //! - `addresses`, `services`: keeping the switch and its balancer in line with the cluster state.
 //! - `checks`: probing the guests that have a `check`. `diagnostics`: the self-test, and facts for a bug report.
-//! - `load`, `guest_health`, `status`: reports for tools and for the console. `halt`: the end of a cluster's shutdown.
+//! - `load`, `guest_health`, `last_output`, `status`: reports for tools and for the console.
+//! - `halt`: the end of a cluster's shutdown.
 //!
 //! **Locks.** The agent's lock comes before all others. Only the housekeeping core takes it, so it never waits.
 
@@ -35,6 +36,7 @@ mod halt;
 mod host;
 mod image_pacer;
 mod join;
+mod last_output;
 mod load;
 mod member;
 mod saves;

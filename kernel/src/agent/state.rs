@@ -15,6 +15,7 @@ use el2_hyp::machine::Version;
 use el2_hyp::record::intake::GuestState;
 
 use super::copy::GuestCopy;
+use super::last_output::LastOutputs;
 use super::source;
 use crate::image_archive::ArchiveSummary;
 use crate::images::{GuestSource, ImageStore};
@@ -48,6 +49,7 @@ pub struct AgentState {
     pub keys: [Option<FrameKey>; 2],
     /// The check that a tool has asked for.
     pub(super) self_test: SelfTest,
+    pub(super) last_outputs: LastOutputs,
     /// The key that streams switch to when all boards have it.
     next_stream_key: Option<FrameKey>,
     start_errors: Vec<(GuestId, StartError)>,
@@ -74,6 +76,7 @@ impl AgentState {
             secret: None,
             keys: [None; 2],
             self_test: SelfTest::IDLE,
+            last_outputs: LastOutputs::NONE,
             next_stream_key: None,
             start_errors: Vec::new(),
         }

@@ -176,6 +176,9 @@ impl<H: MemberHost> Turn<'_, H> {
             else {
                 continue;
             };
+            if matches!(event, GuestEvent::Ended(stop) if stop != Stop::Ended) {
+                self.state.last_outputs.keep(self.host, slot, guest, epoch);
+            }
             match event {
                 GuestEvent::Started => {
                     self.state.note_start(guest, None);
@@ -233,6 +236,16 @@ impl<H: MemberHost> Turn<'_, H> {
                 queue.set_cap(slot, Cap::new(copy.share.cap));
             }
         }
+    }
+
+    /// Tells the switch which of its ports belong to the granted guest.
+    pub fn apply_grant(&self, cluster: &BoardClusterState) {
+        // A copy of an earlier epoch may be of a deleted guest that had the same number.
+        let slot = cluster.granted_guest.and_then(|guest| {
+            let slot = self.state.slot_of(guest, cluster.epoch(guest))?;
+            self.host.guests().find(slot)
+        });
+        self.host.net().grant(slot.map_or(&[], |it| it.ports()));
     }
 
     /// The slot and the record of a guest that this board owns in that epoch.

@@ -65,6 +65,9 @@ impl Guests {
         guest.reset(entry.pc, entry.device_tree.0);
         lifecycle.stage = Stage::Running;
         lifecycle.silence = SilenceDetector::start(host.console_position(guest.id));
+        lifecycle
+            .lost_time
+            .note_boot(slot.source().guest.is_container());
         info!(
             "guest {} {starts}: {} vCPUs, {} MiB",
             guest.name,

@@ -2,10 +2,11 @@
 //! setting its clock.
 
 use cluster_proto::service::guest_agent::{
-    GuestAgentCommand, GuestAgentReply, GuestAgentRequest, GuestAgentStatus,
+    GuestAgentCommand, GuestAgentReply, GuestAgentRequest, GuestAgentStatus, MessagePart,
+    PAGE_BYTES,
 };
 use el2_hyp::guest::Guest;
-use el2_hyp::guest_agent::{ClockOutcome, Request, Status};
+use el2_hyp::guest_agent::{ClockOutcome, MESSAGE_PAGE_BYTES, Request, Session, Status};
 use el2_hyp::host::Host;
 
 use super::host::GuestHost;
@@ -39,6 +40,11 @@ impl LostTime {
         self.is_suspected = true;
     }
 
+    /// A board may learn the time only after its guests have booted, and a container has no NTP client.
+    pub fn note_boot(&mut self, is_container: bool) {
+        self.is_suspected |= is_container;
+    }
+
     pub fn note_suspension(&mut self) {
         self.suspended_at = time::now();
     }
@@ -61,6 +67,7 @@ impl Guests {
             GuestAgentCommand::Interfaces => Request::Interfaces,
             GuestAgentCommand::Freeze => Request::Freeze(asked.token),
             GuestAgentCommand::Thaw => Request::Thaw(asked.token),
+            GuestAgentCommand::Stream => Request::Stream(asked.token),
         };
         let mut relayed = GuestAgentReply::absent();
         let lifecycle = self.lifecycles[id].lock();
@@ -76,13 +83,33 @@ impl Guests {
                 );
             });
             self.request_poll(id);
+        } else if asked.command == GuestAgentCommand::Stream && lifecycle.is_running() {
+            relayed.status = GuestAgentStatus::Busy;
         }
         relayed
     }
 
-    /// Pings a guest's agent if that is due, and tells whether it answers. A paused or sleeping guest is `Busy`.
+    /// Takes a page of a tool's message to a container's init.
     #[cold]
-    pub fn ping_guest_agent(&self, host: &impl Host, id: usize) -> GuestAgentStatus {
+    pub(crate) fn tell_init(&self, host: &impl Host, id: usize, part: MessagePart, page: &[u8]) {
+        const { assert!(PAGE_BYTES == MESSAGE_PAGE_BYTES) };
+        let lifecycle = self.lifecycles[id].lock();
+        if let Some(slot) = self.find(id).filter(|_| lifecycle.is_active()) {
+            slot.guest.with_agent(host, &mut |session, now_ms| {
+                session.put_page(part.token, part.length, part.index, page, now_ms)
+            });
+            self.request_poll(id);
+        }
+    }
+
+    /// Runs [`Session::ping`] or [`Session::health`] for a guest's check. A paused or sleeping guest is `Busy`.
+    #[cold]
+    pub fn probe_guest_agent(
+        &self,
+        host: &impl Host,
+        id: usize,
+        probe: fn(&mut Session, u64) -> Status,
+    ) -> GuestAgentStatus {
         let lifecycle = self.lifecycles[id].lock();
         let Some(slot) = self
             .find(id)
@@ -92,7 +119,7 @@ impl Guests {
         };
         let mut status = Status::Absent;
         slot.guest
-            .with_agent(host, &mut |session, now_ms| status = session.ping(now_ms));
+            .with_agent(host, &mut |session, now_ms| status = probe(session, now_ms));
         wire_status(status)
     }
 }

@@ -4,9 +4,11 @@
 //! EL2 runs with interrupts masked, so the work is split into short steps. A guest starts with its caches off, so
 //! every write is cleaned to the point of coherency.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
+use cluster_proto::manifest;
 use cluster_proto::package::{EntryName, Fault};
 use el2_hyp::addr::{BLOCK_2M, Ipa};
 use el2_hyp::arch::maintenance;
@@ -70,6 +72,15 @@ impl From<OutOfRange> for LoadError {
     }
 }
 
+/// A container guest is also told its name, because clones and a group's members share its settings disk.
+fn command_line(guest: &manifest::Guest) -> String {
+    let configured = guest.command_line.as_str();
+    match guest.is_container() {
+        true => ["hostname=", guest.name.as_str(), " ", configured].concat(),
+        false => configured.into(),
+    }
+}
+
 #[derive(Clone, Copy)]
 enum Phase {
     /// Clears the blocks that the previous boot has touched.
@@ -113,7 +124,7 @@ impl Loader {
                 Version::V2 => fdt::GuestGic::V2,
                 Version::V3 => fdt::GuestGic::V3,
             },
-            command_line: source.guest.command_line.as_str(),
+            command_line: &command_line(&source.guest),
             initrd: layout.as_ref().and_then(|it| it.initrd),
             virtio: &Vec::from_iter(devices.iter().map(|device| device.slot)),
             timer_errata: &Vec::from_iter(timer_errata.iter().copied().flatten()),

@@ -46,12 +46,12 @@ impl<'a, H: NetHost> Batch<'a, H> {
 
     /// A guest's frame may be scattered, and may still need its checksum or its segmentation.
     #[inline(never)]
-    fn deliver_segments(&self, frame: &Frame) -> Delivery {
+    fn deliver_segments(&self, frame: &Frame, deliver: fn(&Self, &[u8]) -> Delivery) -> Delivery {
         let mut buffer = [0; MAX_WIRE];
         let mut segments = frame.finish();
         let mut delivery = Delivery::Done;
         while let Some(length) = segments.write_next(&mut buffer) {
-            if self.deliver_to_board(&buffer[..length]) != Delivery::Done {
+            if deliver(self, &buffer[..length]) != Delivery::Done {
                 delivery = Delivery::Lost(Loss::NoBuffers);
             }
         }
@@ -60,11 +60,11 @@ impl<'a, H: NetHost> Batch<'a, H> {
 
     /// Sorts a frame that is addressed to the board.
     #[inline(never)]
-    fn deliver_to_board(&self, frame: &[u8]) -> Delivery {
+    pub(super) fn deliver_to_board(&self, frame: &[u8]) -> Delivery {
         let network = self.network;
         let is_member = network.is_member();
         let inbox = match datagram::port_of(frame) {
-            // No wake-up is needed: these come from the wire, and the core that polls it runs the agent next.
+            // No wake-up is needed: only the housekeeping core delivers these, and it runs the agent next.
             Some(datagram::PORT) if is_member => network.queues.cluster(Path::Network),
             Some(datagram::BULK_PORT) if is_member => {
                 network.receive_bulk(self.host, Path::Network, frame);
@@ -237,7 +237,7 @@ impl<H: NetHost> Ports for Batch<'_, H> {
     #[inline(never)]
     fn board(&self, frame: &Frame) -> Delivery {
         let Some(bytes) = frame.whole() else {
-            return self.deliver_segments(frame);
+            return self.deliver_segments(frame, Self::deliver_to_board);
         };
         if let Some(local) = &self.network.local
             && let Some((from, payload)) = bulk_headers::read(bytes, local)
@@ -247,6 +247,10 @@ impl<H: NetHost> Ports for Batch<'_, H> {
             return Delivery::Done;
         }
         self.deliver_to_board(bytes)
+    }
+
+    fn board_from_guest(&self, frame: &Frame) -> Delivery {
+        self.deliver_segments(frame, |batch, bytes| batch.network.queue_from_guest(bytes))
     }
 
     fn board_own(&self, frame: &OwnFrame) -> Delivery {

@@ -11,6 +11,8 @@ use super::datagram::FRAME_BYTES;
 pub const CAPACITY: usize = 32;
 /// The credit that all imports share, and the acks of exports.
 const VOLUME_INBOX: usize = MAX_RING + CAPACITY;
+/// The window of one stream from the granted guest, and its requests.
+const GUEST_INBOX: usize = MAX_RING + CAPACITY;
 /// The most cores that replicate in place of the housekeeping core: all others of a Raspberry Pi 4.
 pub const MAX_REPLICATION_WORKERS: usize = 3;
 /// The window of one replication stream, and the replies of others.
@@ -24,6 +26,8 @@ pub struct FrameQueues {
     pub(super) station_outbox: Mutex<FrameQueue>,
     network_inbox: Mutex<FrameQueue>,
     link_inbox: Mutex<FrameQueue>,
+    /// The granted guest's frames for its own board, on their way to the housekeeping core.
+    pub(super) guest_inbox: StreamInbox<GUEST_INBOX>,
     pub(crate) image_inbox: StreamInbox<STREAM_INBOX>,
     pub(crate) volume_inbox: StreamInbox<VOLUME_INBOX>,
     pub(crate) replication_inboxes: [StreamInbox<REPLICATION_INBOX>; MAX_REPLICATION_WORKERS],
@@ -43,6 +47,7 @@ impl FrameQueues {
             station_outbox: Mutex::new(FrameQueue::new()),
             network_inbox: Mutex::new(FrameQueue::new()),
             link_inbox: Mutex::new(FrameQueue::new()),
+            guest_inbox: StreamInbox::new(),
             image_inbox: StreamInbox::new(),
             volume_inbox: StreamInbox::new(),
             replication_inboxes: [const { StreamInbox::new() }; _],

@@ -182,7 +182,7 @@ pub struct Network<N: NicDriver> {
     keyring: &'static Keyring,
     station: Mutex<Station>,
     station_due: AtomicTicks,
-    /// Set when a frame is put into the station's inbox.
+    /// Set when a frame is put into the station's inbox, or into that for the granted guest.
     woken: WorkSet,
     /// The last NTP reply, until the agent takes it.
     ntp_sample: Mutex<Option<TimeSample>>,
@@ -352,6 +352,11 @@ impl<N: NicDriver> Network<N> {
     /// Sets the addresses that no local guest may take, and the VLANs that are closed to non-members.
     pub fn reserve_addresses(&self, reserved: Reserved) {
         self.switch.reserve_addresses(reserved);
+    }
+
+    /// Lets these ports, and no others, talk to the boards as a tool does.
+    pub(crate) fn grant(&self, ports: &[PortId]) {
+        self.switch.grant(ports);
     }
 
     /// Makes the switch answer DHCP requests on `port`.

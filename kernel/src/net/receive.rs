@@ -7,9 +7,10 @@ use cluster_proto::node::Path;
 use cluster_proto::service::is_image_request;
 use el2_hyp::frame::Frame;
 use el2_hyp::host::Network as _;
-use el2_hyp::switch::{OwnFrame, PortId};
+use el2_hyp::switch::{Delivery, Loss, OwnFrame, PortId};
 use platform::nic::Receive as _;
 
+use super::frame_queue::CAPACITY;
 use super::neighbours::{self, UNKNOWN_MAC};
 use super::nic::{Carrier, Nic, NicDriver};
 use super::{FrameQueues, NetHost, Network, datagram};
@@ -21,8 +22,11 @@ use crate::{alert, info, warn};
 pub(super) const RECEIVE_BUDGET: usize = 64;
 /// The pause after a poll that used up its budget, so that a flood cannot starve the vCPUs on this core.
 pub(super) const FLOOD_PAUSE_US: u64 = 100;
-/// The only bit of [`Network::woken`].
+/// The most frames taken from the granted guest in one poll. They leave room for heartbeats in the agent's inbox.
+const GUEST_BUDGET: usize = CAPACITY / 2;
+/// The bits of [`Network::woken`].
 const STATION: u64 = 1;
+const GRANTED_GUEST: u64 = 2;
 
 impl<N: NicDriver> Network<N> {
     fn nics(&self) -> impl Iterator<Item = (Path, &Nic<N>)> {
@@ -74,9 +78,34 @@ impl<N: NicDriver> Network<N> {
             }
         }
         let is_due = self.station_due.load(Ordering::Relaxed) <= now();
-        if self.woken.take_all() != 0 || is_due {
+        let woken = self.woken.take_all();
+        if woken & STATION != 0 || is_due {
             self.poll_station(host);
         }
+        if woken & GRANTED_GUEST != 0 {
+            self.poll_granted_guest(host);
+        }
+    }
+
+    /// Leaves a frame of the granted guest to the housekeeping core, which handles it like one from the wire.
+    pub(super) fn queue_from_guest(&self, frame: &[u8]) -> Delivery {
+        let inbox = &self.queues.guest_inbox;
+        if inbox.is_full() {
+            return Delivery::Lost(Loss::NoBuffers);
+        }
+        inbox.push(frame);
+        self.wake(GRANTED_GUEST);
+        Delivery::Done
+    }
+
+    #[cold]
+    fn poll_granted_guest(&'static self, host: &impl NetHost<Nic = N>) {
+        let batch = self.batch(host);
+        let deliver = &mut |frame: &[u8]| _ = batch.deliver_to_board(frame);
+        if self.queues.guest_inbox.drain(GUEST_BUDGET, deliver) {
+            self.wake(GRANTED_GUEST);
+        }
+        batch.finish();
     }
 
     #[cold]
@@ -175,7 +204,11 @@ impl<N: NicDriver> Network<N> {
     }
 
     pub(super) fn wake_station(&self) {
-        if self.woken.add(STATION) == 0 {
+        self.wake(STATION);
+    }
+
+    fn wake(&self, work: u64) {
+        if self.woken.add(work) == 0 {
             cores::reschedule(HOUSEKEEPING_CORE);
         }
     }

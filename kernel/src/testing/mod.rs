@@ -17,6 +17,7 @@ pub mod machine;
 pub mod package;
 mod pool;
 pub mod program;
+pub mod tool_program;
 mod usb;
 
 pub use devices::{FakeNic, FakeUart};

@@ -12,6 +12,7 @@ use super::cpu::{
 };
 use super::disk_program::{self, DISK_USER};
 use super::flash_program::{self, FIRMWARE};
+use super::tool_program::{self, TOOL_KERNEL};
 use crate::self_test::{GUEST_BATCH, GUEST_RESULTS};
 
 /// A kernel that counts once in each [`PERIOD_US`]. It checks its RAM, sends the number to [`CLIENT_MAC`], prints the
@@ -119,6 +120,9 @@ fn execute(frame: &mut Frame) -> Result<(), Exit> {
     }
     if kernel == DISK_USER {
         return disk_program::execute(frame, entry);
+    }
+    if kernel == TOOL_KERNEL {
+        return tool_program::execute(frame, entry);
     }
     if kernel == SELF_TEST {
         let ticks = [125, 250].map(|ns| (GUEST_BATCH * ns * model::HERTZ / 1_000_000_000) as u32);

@@ -9,7 +9,7 @@ use el2_hyp::device::virtio::queue::Layout;
 use el2_hyp::device::virtio::signals::Signals;
 use el2_hyp::device::virtio::testing::Ram;
 use el2_hyp::guest_agent::testing::FakeAgent;
-use el2_hyp::guest_agent::{MAX_INTERFACES_BYTES, Request};
+use el2_hyp::guest_agent::{MAX_INTERFACES_BYTES, MAX_MESSAGE_BYTES, MESSAGE_PAGE_BYTES, Request};
 use el2_hyp::record::{Decoder, Encoder};
 use el2_hyp::vgic::Width;
 use hearth_fuzz::virtio;
@@ -61,7 +61,7 @@ impl Scene {
 
     fn step(&mut self, u: &mut Unstructured<'_>, ram: &Ram) -> Result<()> {
         let session = &mut self.port.session;
-        match u.int_in_range(0..=17)? {
+        match u.int_in_range(0..=19)? {
             0 => self.set_up(u)?,
             1 => {
                 let (offset, width) = (virtio::register(u)?, *u.choose(&WIDTHS)?);
@@ -118,6 +118,23 @@ impl Scene {
                     0,
                 ];
                 let _ = ram.write(Ipa(virtio::address(u)?), &control);
+            }
+            18 => _ = session.health(self.now_ms),
+            19 => {
+                let (token, length) = (u.int_in_range(0..=2)?, u.int_in_range(0..=17_000u16)?);
+                let message = vec![u.arbitrary::<u8>()?; length.into()];
+                for (index, page) in
+                    (u.int_in_range(0..=1u8)?..).zip(message.chunks(MESSAGE_PAGE_BYTES))
+                {
+                    session.put_page(token, length, index, page, self.now_ms);
+                }
+                assert!(
+                    session
+                        .request(Request::Stream(token), self.now_ms)
+                        .text
+                        .len()
+                        <= MAX_MESSAGE_BYTES
+                );
             }
             _ => {
                 let layout = u.choose(&self.layouts)?;

@@ -5,6 +5,7 @@ use std::cell::RefCell;
 
 use cluster_proto::service::datasets::{DatasetPage, DiskReport, PoolReport};
 use cluster_proto::service::diagnostics;
+use cluster_proto::service::guest_agent::{GuestAgentRequest, MessagePart};
 use cluster_proto::service::jobs::JobRequest;
 use cluster_proto::service::load::{BoardLoad, Counts, LoadHistories};
 use cluster_proto::service::media;
@@ -49,6 +50,8 @@ fuzz_target!(|data: &[u8]| {
     same::<LoadHistories>(body);
     same::<Counts>(body);
     same::<JobRequest>(body);
+    same::<GuestAgentRequest>(body);
+    same::<MessagePart>(body);
     same::<DatasetPage>(body);
     same::<DiskReport>(body);
     same::<PoolReport>(body);

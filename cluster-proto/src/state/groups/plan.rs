@@ -9,6 +9,8 @@ use super::Group;
 use crate::ids::{GroupId, GuestId, GuestSet, ServiceId};
 use crate::placement::{crowding, fits_instead_of, fits_somewhere, has_disk_volumes};
 use crate::state::ClusterState;
+use crate::state::checks::CheckVerdict;
+use crate::state::policy::CheckProbe;
 use crate::state::records::{Phase, Wanted};
 use crate::state::services::HealthCheck;
 
@@ -38,7 +40,7 @@ pub(super) enum Step {
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// The members that run, are not retiring, and are healthy in all their services.
+    /// The members that run, are not retiring, and are healthy as containers and in all their services.
     #[must_use]
     pub fn ready_members(&self, id: GroupId) -> GuestSet {
         self.group(id)
@@ -111,8 +113,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             & group.members.filter(|it| !self.awaits_board(it))
     }
 
+    /// True until a member's container is healthy. Its guest runs even if the image is broken.
+    fn awaits_container(&self, member: GuestId) -> bool {
+        self.guest_check(member)
+            .is_some_and(|it| matches!(it.probe, CheckProbe::Container {}))
+            && self.checks[member.at()].verdict != CheckVerdict::Passing {}
+    }
+
     fn ready(&self, group: &Group) -> GuestSet {
-        let live = group.active().filter(|member| self.can_serve(member));
+        let live = group
+            .active()
+            .filter(|it| self.can_serve(it) && !self.awaits_container(it));
         self.services().fold(live, |ready, (id, it)| {
             ready - (self.judged_by(id) - it.healthy)
         })

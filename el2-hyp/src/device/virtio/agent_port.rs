@@ -6,7 +6,7 @@ use super::message_queues::MessageQueues;
 use super::signals::Signals;
 use super::transport::Written;
 use super::{DeviceId, Served};
-use crate::guest_agent::{MAX_INTERFACES_BYTES, Session};
+use crate::guest_agent::{MAX_ANSWER_BYTES, Session};
 use crate::memory::GuestMemory;
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 use crate::vgic::Width;
@@ -115,7 +115,7 @@ impl AgentPort {
         step.receive(UNUSED_TRANSMIT, &mut |_| {});
         step.receive(TRANSMIT, &mut |message| {
             // An agent writes each answer separately, and the session keeps no more than this of one.
-            for _ in 0..MAX_INTERFACES_BYTES / COPY_BYTES {
+            for _ in 0..MAX_ANSWER_BYTES.div_ceil(COPY_BYTES) {
                 match message.read(&mut [0; COPY_BYTES]) {
                     [] => break,
                     bytes => session.receive(bytes),

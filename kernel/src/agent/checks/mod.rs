@@ -15,6 +15,7 @@ use cluster_proto::state::types::{CheckProbe, CheckReport};
 use el2_hyp::balancer::{self, Check, ProbeOutcome, ProbeRequest};
 use el2_hyp::frame::Mac;
 use el2_hyp::frame::wake::MAX_ADDRESSES;
+use el2_hyp::guest_agent::{Session, Status};
 use heapless::Vec;
 
 use super::host::MemberHost;
@@ -149,9 +150,10 @@ impl CheckedGuest {
         let result = match &context.check.probe {
             // A frame would wake it.
             _ if slot.guest.is_asleep() => None,
-            CheckProbe::Agent {} => {
-                ping(turn.host, slot).filter(|_| self.monitor.take_probe(context.check))
-            }
+            CheckProbe::Agent {} => ask_agent(turn.host, slot, Session::ping)
+                .filter(|_| self.monitor.take_probe(context.check)),
+            CheckProbe::Container {} => ask_agent(turn.host, slot, Session::health)
+                .filter(|_| self.monitor.take_probe(context.check)),
             CheckProbe::Tcp { port } => self.probe(state, turn, slot, context, Check::Tcp(*port)),
             CheckProbe::Http { port, path } => self.probe(
                 state,
@@ -259,10 +261,15 @@ fn candidates(
     all
 }
 
-/// Whether the guest's agent answers, unless that is not known yet.
-fn ping(host: &impl MemberHost, slot: &GuestSlot) -> Option<Result<(), CheckFailure>> {
-    match host.guests().ping_guest_agent(host, slot.guest.id) {
+/// What `probe` finds out from the guest's agent, unless that is not known yet.
+fn ask_agent(
+    host: &impl MemberHost,
+    slot: &GuestSlot,
+    probe: fn(&mut Session, u64) -> Status,
+) -> Option<Result<(), CheckFailure>> {
+    match host.guests().probe_guest_agent(host, slot.guest.id, probe) {
         GuestAgentStatus::Done => Some(Ok(())),
+        GuestAgentStatus::Refused => Some(Err(CheckFailure::Unhealthy {})),
         GuestAgentStatus::Silent => Some(Err(CheckFailure::Timeout {})),
         GuestAgentStatus::Absent => Some(Err(CheckFailure::Refused {})),
         _ => None,

@@ -15,7 +15,7 @@ use super::hardware::TestBoard;
 use crate::limits::BoardClusterState;
 use crate::net::datagram::{self, FrameBuffer, LocalAddress, PORT};
 use crate::testing::disk_program::{Answer, Drive, Io, Ticket};
-use crate::testing::{FakeDisk, package, program};
+use crate::testing::{FakeDisk, package, program, tool_program};
 use crate::time::{self, AT_ONCE, Ticks, now_micros};
 
 /// The shortest step of the clock, which is also the network's latency.
@@ -277,7 +277,11 @@ impl Cluster {
         let number = program::number_in(hop.frame);
         let is_multicast = hop.frame[0] & 1 != 0;
         let is_addressed = match hop.to {
-            Some(board) => is_multicast || hop.frame.starts_with(&package::board_mac(board as u8)),
+            Some(board) => {
+                is_multicast
+                    || hop.frame.starts_with(&tool_program::ADDRESS.mac)
+                    || hop.frame.starts_with(&package::board_mac(board as u8))
+            }
             None => number.is_some() || hop.frame.starts_with(&TOOL.mac),
         };
         if !is_addressed || (self.drops)(hop) {

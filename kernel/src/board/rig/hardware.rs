@@ -4,6 +4,7 @@ use core::sync::atomic::Ordering;
 use std::cell::Cell;
 
 use cluster_proto::bulk::Chunk;
+use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::service::health::BoardHealth;
 use el2_hyp::arch::timer::VirtualTimer;
 use el2_hyp::guest::Guest;
@@ -14,6 +15,7 @@ use crate::agent::{BoardInfo, is_for_member};
 use crate::board::work::Work;
 use crate::board::{Board, Core, CoreState, NoProbe, Platform};
 use crate::disk::BoardDisk;
+use crate::guests::GuestSlot;
 use crate::media::{BootDisk, BootSetup, Media};
 use crate::net::{Addresses, Network};
 use crate::testing::machine::Machine;
@@ -235,6 +237,30 @@ impl TestBoard {
             .filter(|slot| slot.guest.name == name)
             .map(|slot| slot.guest.id);
         self.is_on() && copies.any(|id| guests.is_running(id) && !guests.is_frozen(id))
+    }
+
+    /// The container guests whose vCPUs may run here now.
+    pub fn running_containers(&self) -> Vec<((GuestId, Epoch), &'static GuestSlot)> {
+        let guests = self.parts.guests;
+        let containers = guests.all().filter(|it| it.source().guest.is_container());
+        containers
+            .filter(|it| self.is_on() && guests.is_active(it.guest.id) && !it.guest.is_stopping())
+            .filter_map(|it| Some((self.parts.member.copy_in(it.guest.id)?, it)))
+            .collect()
+    }
+
+    /// The image behind a guest's disk.
+    pub fn disk_image(&self, slot: usize, serial: &str) -> Vec<u8> {
+        let source = self.parts.guests.find(slot).unwrap().source();
+        let disk = source
+            .guest
+            .disks
+            .iter()
+            .position(|it| it.serial.as_str() == serial);
+        let image = source.disks[disk.unwrap()].as_ref().unwrap().bytes();
+        let mut bytes = vec![0; image.len()];
+        assert!(image.read(0, &mut bytes));
+        bytes
     }
 
     pub fn free_frames(&self) -> usize {

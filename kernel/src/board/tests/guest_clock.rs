@@ -1,10 +1,10 @@
 //! Boards set the clock of a guest that has lost time, without any tool. The test plays the agent.
 
 use cluster_proto::ids::{BoardId, Span};
-use cluster_proto::manifest::{Guest, MachineOptions};
+use cluster_proto::manifest::{Backing, Disk, DiskSize, Guest, MachineOptions, Serial};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::time::{FIRST_MS, Source, TimeOfDay};
-use cluster_proto::state::types::{Operation, Protection};
+use cluster_proto::state::types::{CONTAINER_SERIAL, Operation, Protection};
 use cluster_proto::wire::codec::Writer;
 use el2_hyp::guest_agent::CLOCK_TOLERANCE_MS;
 use el2_hyp::guest_agent::testing::ClockedAgent;
@@ -14,7 +14,7 @@ use super::guest_agent::with_session;
 use super::protection::ready_standby;
 use super::saves::{restore, save};
 use super::streams::WEB;
-use crate::testing::package::guest;
+use crate::testing::package::{SILENT_KERNEL, guest};
 
 const DAY_MS: u64 = 86_400_000;
 /// The time that the boards are told. The guest's clock is a day behind it.
@@ -27,14 +27,15 @@ struct Scene {
 
 impl Scene {
     fn without_time() -> Self {
+        Self::booting(guest("web"), Cluster::with_first_board_running)
+    }
+
+    fn booting(guest: Guest, start: fn(Guest) -> Cluster) -> Self {
         let machine = MachineOptions {
             has_agent_port: true,
             ..MachineOptions::KERNEL
         };
-        let cluster = Cluster::with_first_board_running(Guest {
-            machine,
-            ..guest("web")
-        });
+        let cluster = start(Guest { machine, ..guest });
         with_session(&cluster, 0, |session| session.set_connected(true));
         let agent = ClockedAgent {
             unix_ms: FIRST_MS,
@@ -80,6 +81,10 @@ impl Scene {
         self.cluster.run_until("the guest runs there", |it| {
             it.senders().last() == Some(&board)
         });
+        self.serve(board);
+    }
+
+    fn serve(&mut self, board: usize) {
         for _ in 0..20 {
             with_session(&self.cluster, board, |session| self.agent.serve(session));
             self.cluster.run_ms(100);
@@ -162,4 +167,30 @@ fn a_migration_sets_only_a_clock_that_is_behind() {
     scene.agent.unix_ms = FIRST_MS;
     scene.migrate(2);
     scene.expect_setting_on(2);
+}
+
+#[test]
+fn a_container_that_booted_before_its_board_knew_the_time_has_its_clock_set() {
+    let mut container = Guest {
+        kernel: SILENT_KERNEL,
+        allowed: 1,
+        ..guest("web")
+    };
+    let backing = Backing::Ephemeral {
+        image: SILENT_KERNEL,
+        size: DiskSize::from_sectors(1).unwrap(),
+        overlay: None,
+    };
+    container.disks.extend([Disk {
+        backing,
+        read_only: true,
+        serial: Serial::new(CONTAINER_SERIAL).unwrap(),
+    }]);
+    let mut scene = Scene::booting(container, |guest| Cluster::start(3, &[guest]));
+    // Any command opens the session that the tool needs to tell the time.
+    scene.cluster.execute(Operation::Balance { on: false });
+    scene.tell_time();
+    scene.cluster.run_ms(1_000);
+    scene.serve(0);
+    assert!(scene.agent.unix_ms >= TODAY_MS);
 }
