@@ -14,9 +14,12 @@ use cluster_proto::wire::auth::ClusterKey;
 use kernel::board::rig::cluster::{Cluster, TOOL};
 use kernel::limits::BoardClusterState;
 use kernel::net::datagram::{self, BULK_PORT, FrameBuffer};
-use kernel::testing::FakeDisk;
 use kernel::testing::package::board_mac;
+use kernel::testing::{FakeDisk, tool_program};
 use kernel::time::now_micros;
+use test_kit::FakeInit;
+
+use crate::containers::Containers;
 
 const FIRST_EPHEMERAL_PORT: u16 = 49_152;
 /// The Ethernet, IPv4 and UDP headers of the boards' datagrams.
@@ -31,6 +34,11 @@ pub struct Boards {
     sent: BTreeMap<u8, usize>,
     /// While this is set, the data that the tool streams is lost.
     pub drops_streams: bool,
+    /// While this is set, the tool sends and receives by way of the guest that runs [`crate::TOOL_KERNEL`].
+    pub is_tool_in_guest: bool,
+    /// How container guests behave.
+    pub init: FakeInit,
+    pub(crate) containers: Containers,
 }
 
 impl Boards {
@@ -54,6 +62,9 @@ impl Boards {
             sockets: BTreeMap::new(),
             sent: BTreeMap::new(),
             drops_streams: false,
+            is_tool_in_guest: false,
+            init: FakeInit::default(),
+            containers: Containers::new(),
         }
     }
 
@@ -82,6 +93,8 @@ impl Boards {
 
     fn step(&mut self) {
         self.cluster.step();
+        self.poll_containers();
+        self.cluster.to_tool.extend(tool_program::take_received());
         self.cluster.received.clear();
         while let Some(board) = self.cluster.boards.iter().position(|it| it.has_reset()) {
             self.turn_on(board);
@@ -127,6 +140,14 @@ impl Boards {
     /// Cuts a board off from the others. The tool still reaches it.
     pub fn isolate(&mut self, board: usize) {
         self.cluster.isolate(board);
+    }
+
+    /// Loses this share of the frames to and from the tool, at random.
+    pub fn lose_tool_frames(&mut self, percent: u32) {
+        self.cluster.drops = Box::new(move |hop| {
+            hop.from.and(hop.to).is_none()
+                && u32::from_le_bytes(kernel::random::draw()) % 100 < percent
+        });
     }
 
     /// A board's free page frames, and the datasets in its pool.
@@ -207,13 +228,21 @@ impl Boards {
         } else {
             port
         };
-        let frame = datagram::write(destination, written_from, TOOL, &mut buffer, |payload| {
+        let local = if self.is_tool_in_guest {
+            tool_program::ADDRESS
+        } else {
+            TOOL
+        };
+        let frame = datagram::write(destination, written_from, local, &mut buffer, |payload| {
             payload[..bytes.len()].copy_from_slice(bytes);
             bytes.len()
         });
         let mut frame = frame.to_vec();
         frame[34..36].copy_from_slice(&port.to_be_bytes());
-        self.cluster.from_tool.push(frame);
+        match self.is_tool_in_guest {
+            true => tool_program::send(frame),
+            false => self.cluster.from_tool.push(frame),
+        }
     }
 
     /// Runs the boards until a datagram arrives at that port, and returns it with its sender; `None` after `timeout`.

@@ -5,6 +5,7 @@
 //!
 //! - [`Boards`] runs them in virtual time, and gives a tool its sockets.
 //! - `disks` reads and changes their pools, and has guests write.
+//! - `containers` plays the init of their container guests.
 //! - [`SharedBoards`] lends them to a blocking client on the same thread.
 //! - [`UdpBoards`] runs them in real time, for the `hearth` program.
 //!
@@ -13,6 +14,7 @@
 #![forbid(unsafe_code)]
 
 mod boards;
+mod containers;
 mod disks;
 mod shared;
 mod udp;
@@ -20,6 +22,7 @@ mod udp;
 pub use boards::Boards;
 pub use kernel::testing::FakeDisk;
 pub use kernel::testing::disk_program::{Drive, Io};
+pub use kernel::testing::tool_program::TOOL_KERNEL;
 pub use shared::{BoardsHandle, SharedBoards};
 pub use udp::UdpBoards;
 

@@ -12,6 +12,7 @@ use cluster_proto::service::load::Totals;
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Digest, Reason, ReplicaObstacle};
 
+use crate::containers::Containers;
 use crate::disk::Disk;
 use crate::export::Export;
 use crate::import::Import;
@@ -91,6 +92,7 @@ pub struct FakeBoard {
     pub disk: Option<Disk>,
     /// Takes the place of that disk. Survives a reboot.
     pub jobs: Option<Box<dyn DiskJobs>>,
+    pub(crate) containers: Containers,
     pub(crate) import: Option<Import>,
     pub(crate) export: Option<Export>,
     /// The damage that it has found on its disk. Survives a reboot.
@@ -102,6 +104,7 @@ impl FakeBoard {
     pub fn end_guest(&mut self, guest: GuestId, reason: Reason) {
         let epoch = self.guests.remove(&guest).expect("the guest is here").epoch;
         self.migrations.remove(&guest);
+        self.containers.running.remove(&guest);
         if let Some(disk) = &mut self.disk {
             disk.close(Some(guest));
         }

@@ -317,6 +317,7 @@ impl Cluster {
                 .images
                 .retain(|_, it| !it.is_complete || it.bytes.len() != lost);
         }
+        host.poll_containers(now);
         while let Some(event) = host.board.events.pop_front() {
             agent.local(now, event, &mut host);
         }

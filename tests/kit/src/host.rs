@@ -14,7 +14,9 @@ use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
 use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
 use cluster_proto::service::fetch::Store;
-use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
+use cluster_proto::service::guest_agent::{
+    GuestAgentCommand, GuestAgentReply, GuestAgentRequest, MessagePart,
+};
 use cluster_proto::service::guest_health::{GuestHealth, GuestHealthList};
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, ResumePoint};
@@ -177,6 +179,7 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
             .switches
             .names
             .insert(guest, spec.name.to_string());
+        self.start_container(guest, &spec.name, state);
         self.board.started.push((guest, epoch));
         self.board.events.push_back(Local::Started { guest, epoch });
         Ok(())
@@ -577,11 +580,30 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     }
 
     fn ask_guest_agent(&mut self, guest: GuestId, request: GuestAgentRequest) -> GuestAgentReply {
+        if request.command == GuestAgentCommand::Stream {
+            return self.init_answer(guest, request);
+        }
         let is_here = self.has(guest);
         match &mut self.script.guest_agent {
             Some(answer) if is_here => answer(request),
             _ => GuestAgentReply::absent(),
         }
+    }
+
+    fn tell_init(&mut self, guest: GuestId, epoch: Epoch, part: MessagePart, page: &[u8]) {
+        if self
+            .board
+            .guests
+            .get(&guest)
+            .is_some_and(|it| it.epoch == epoch)
+        {
+            self.put_page(guest, part, page);
+        }
+    }
+
+    fn last_output(&self, guest: GuestId) -> Option<(Epoch, &[u8])> {
+        let (epoch, output) = self.board.containers.last_outputs.get(&guest)?;
+        Some((*epoch, output.as_bytes()))
     }
 
     fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {

@@ -1,6 +1,6 @@
 //! A cluster for host tests: the real [`Agent`] of every board, with fake guests, disks and network.
 //!
-//! The kit knows `cluster-proto` and nothing else of Hearth, so the tests of any crate can use it. It is not generic:
+//! The kit knows only Hearth's protocols, so the tests of any crate can use it. It is not generic:
 //! the agent is compiled here once, with the capacities of a real board.
 //!
 //! In reading order:
@@ -8,6 +8,7 @@
 //! - [`Network`] delays and drops datagrams in memory. It can be used without the rest.
 //! - [`BoardSpec`] is what a board boots from.
 //! - [`FakeBoard`] holds one board's guests, images and [`Disk`], and [`Script`] says how all boards behave.
+//! - [`FakeInit`] plays the init of container guests.
 //! - [`Cluster`] runs the agents on a virtual clock, and checks that no guest ever has two copies with a permit.
 //! - [`SharedCluster`] gives a blocking client sockets and a clock, still in memory and in virtual time.
 //! - [`UdpCluster`] puts the cluster on loopback sockets in real time, for tests that run the `hearth` program.
@@ -17,11 +18,13 @@
 
 mod board;
 mod cluster;
+mod containers;
 mod disk;
 mod export;
 mod host;
 mod images;
 mod import;
+mod init;
 mod jobs;
 mod network;
 mod operator;
@@ -42,6 +45,7 @@ pub use board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 pub use cluster::Cluster;
 pub use disk::{Disk, Pool, Snapshot, Volume};
 pub use images::truncated_qcow2;
+pub use init::{CommandResult, FakeCommand, FakeContainer, FakeInit};
 pub use jobs::DiskJobs;
 pub use network::{Datagram, Network, board_endpoint};
 pub use restic::{REPOSITORY_PASSWORD, create_repository};

@@ -14,6 +14,8 @@ use cluster_proto::service::guest_health::Symptom;
 use cluster_proto::service::log::LogRing;
 use cluster_proto::wire::frame::{HEADER, is_service_message};
 
+use crate::FakeInit;
+
 /// What every guest has printed on its console.
 pub const CONSOLE_OUTPUT: &[u8] = b"Welcome\nlogin: ";
 /// The first kind of service message that release d9584c5 does not know.
@@ -38,6 +40,8 @@ pub struct Script {
     pub switches: Switches,
     /// How boards reply for guests' agents; `None` if no guest has one.
     pub guest_agent: Option<Box<dyn FnMut(GuestAgentRequest) -> GuestAgentReply + Send>>,
+    /// How container guests behave.
+    pub init: FakeInit,
     /// True while boards answer every start and save with `Busy`.
     pub is_busy: bool,
     /// The message with which every start fails.
