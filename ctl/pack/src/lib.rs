@@ -33,6 +33,7 @@ pub use config::backup;
 pub use config::full_state::{FullClusterState, configuration_digest, is_standalone};
 pub use config::group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use config::guest::cloud;
+pub use config::guest::container;
 pub use config::guest::disks::names::{derived_serial, variables_name};
 pub use config::guest::disks::new_volume::{NewVolume, VolumeOrigin};
 pub use config::guest::machine::{DEFAULT_FIRMWARE_MEMORY_MIB, MachineKeys};
@@ -46,21 +47,27 @@ pub use config::lock::{Lock, path_of as lock_path};
 pub use config::notify;
 pub use config::pins::{FirmwareStore, Pin};
 pub use config::plan::is_standalone_board;
-pub use config::plan::{Outline, essential_outline, load_guest, load_guest_with_policy, outline};
+pub use config::plan::{
+    Outline, essential_outline, load_guest, load_guest_with_policy, load_known_guest, outline,
+};
 pub use config::planned::{GuestFiles, Plan};
 pub use config::service::has_port;
 pub use config::syntax::parse;
 pub use config::uuid::Uuid;
 pub use formats::boot;
+pub use formats::container_runtime;
 pub use formats::content;
 pub use formats::disk_image::DiskImage;
 pub use formats::image_store::{Download, ImageError, ImageSource, ImageStore, scratch_folder};
+pub use formats::oci;
 pub use formats::speaks_protocol;
 pub use formats::uefi;
 pub use hearth_common::size::Size;
 pub use package::balancing::{Balancing, check_text};
 pub use package::devices::{Devices, written};
-pub use package::operations::{Arguments, key_path, load, load_held, load_source, manifest, pack};
+pub use package::operations::{
+    Arguments, key_path, load, load_held, load_known, load_source, manifest, pack,
+};
 pub use package::packed::Packed;
 pub use progress::Observer;
 #[cfg(feature = "cli")]

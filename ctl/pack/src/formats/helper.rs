@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
 use std::os::fd::AsRawFd as _;
 use std::path::PathBuf;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -26,11 +26,19 @@ pub struct Outcome {
 
 impl Helper {
     pub fn spawn(command: &mut Command) -> io::Result<Self> {
+        Self::start(command.stdin(Stdio::null()))
+    }
+
+    /// Also returns a pipe to the program's standard input.
+    pub fn spawn_with_input(command: &mut Command) -> io::Result<(Self, ChildStdin)> {
+        let mut helper = Self::start(command.stdin(Stdio::piped()))?;
+        let input = helper.child.stdin.take();
+        Ok((helper, input.ok_or(io::ErrorKind::BrokenPipe)?))
+    }
+
+    fn start(command: &mut Command) -> io::Result<Self> {
         let errors = tempfile::tempfile()?;
-        let child = command
-            .stdin(Stdio::null())
-            .stderr(errors.try_clone()?)
-            .spawn()?;
+        let child = command.stderr(errors.try_clone()?).spawn()?;
         Ok(Self { child, errors })
     }
 

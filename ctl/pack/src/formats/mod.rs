@@ -1,11 +1,16 @@
 //! The files that guests start from. `content` recognises their formats, `image_store` fetches and unpacks disk images,
 //! `boot` inspects them, and `uefi` finds firmware. Nothing here knows of `cluster.toml`.
+//! `oci` makes a disk of a container image.
 
 pub mod boot;
+pub mod container_runtime;
 pub mod content;
+mod debian;
 pub(crate) mod disk_image;
 pub(crate) mod helper;
 pub(crate) mod image_store;
+pub mod oci;
+mod tar_reader;
 pub mod uefi;
 
 /// Where a board's image names the newest protocol version that it knows. Those before version 8 do not.

@@ -72,11 +72,16 @@ pub struct Decoder<'a> {
 
 impl<'a> Decoder<'a> {
     pub fn new(file: &'a File, compression: Compression) -> io::Result<Self> {
+        Self::at(file, compression, 0)
+    }
+
+    /// Reads the compressed data that begin at `offset`.
+    pub fn at(file: &'a File, compression: Compression, offset: u64) -> io::Result<Self> {
         let mut decoder = Self {
             file,
             compression,
             member: None,
-            offset: 0,
+            offset,
         };
         decoder.member = decoder.open_member()?;
         Ok(decoder)

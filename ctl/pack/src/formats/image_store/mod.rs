@@ -11,18 +11,18 @@ mod archive;
 mod checksum;
 mod convert;
 mod curl;
-mod decoder;
+pub(super) mod decoder;
 mod detect;
 mod download;
 #[cfg(test)]
 mod download_tests;
 mod partial;
-mod scratch;
+pub(super) mod scratch;
 mod source;
-mod task;
+pub(super) mod task;
 #[cfg(test)]
 mod tests;
-mod unpack;
+pub(super) mod unpack;
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -49,8 +49,9 @@ const MAX_IMAGE_BYTES: u64 = 2 << 40;
 #[derive(Debug, Default)]
 pub struct ImageStore {
     /// Overrides both the scratch folder and the download cache.
-    folder: Option<PathBuf>,
+    pub(super) folder: Option<PathBuf>,
     done: Mutex<Done>,
+    pub(super) containers: Mutex<super::oci::Cache>,
 }
 
 #[derive(Debug, Default)]
@@ -61,7 +62,7 @@ struct Done {
 
 /// Identifies a file's contents without reading them.
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct FileVersion {
+pub(super) struct FileVersion {
     device: u64,
     inode: u64,
     length: u64,
@@ -69,7 +70,7 @@ struct FileVersion {
 }
 
 impl FileVersion {
-    fn of(file: &File) -> io::Result<Self> {
+    pub(super) fn of(file: &File) -> io::Result<Self> {
         let metadata = file.metadata()?;
         Ok(Self {
             device: metadata.dev(),
@@ -118,7 +119,7 @@ impl ImageStore {
     pub fn in_folder(folder: &Path) -> Self {
         Self {
             folder: Some(folder.into()),
-            done: Mutex::default(),
+            ..Self::default()
         }
     }
 

@@ -73,6 +73,10 @@ impl Scratch {
         Self { file, folder, help }
     }
 
+    pub fn folder(&self) -> &Path {
+        &self.folder
+    }
+
     /// Fails unless the file can grow by `bytes`.
     pub fn check_space(&self, bytes: u64) -> Result<(), ImageError> {
         let system = rustix::fs::fstatvfs(&self.file).map_err(io::Error::from)?;
