@@ -45,17 +45,19 @@
 //! | layer | modules |
 //! |---|---|
 //! | `base` | [`clock`], [`transport`], [`ids`], [`Error`], [`Advice`], [`Environment`] |
-//! | `cluster`: talking to boards | [`connection`], [`submit`], [`wait`], [`words`] |
+//! | `cluster`: talking to boards | [`connection`], [`key_guard`], [`submit`], [`wait`], [`words`] |
 //! | `plan`: how every change is checked and run | [`Plan`], [`Planned`], [`Loss`] |
 //! | `operations` on boards | [`boards`], [`power`], [`events`], [`lock`] |
 //! | … on guests | [`guests`], [`migrate`], [`scheduling`], [`protection`], [`policy`], [`guest_agent`] |
+//! | … on container guests | [`containers`] |
 //! | … on data | [`volumes`], [`replicas`], [`snapshots`], [`templates`] |
 //! | … on load balancing | [`services`], [`groups`] |
 //! | … on any of these | [`why`] |
 //! | `queries` | [`status`], [`metrics`], [`inventory`] |
-//! | `workflows` for a guest | [`create`], [`edit`], [`clone`], [`save`], [`restore`] |
+//! | `workflows` for a guest | [`create`], [`edit`], [`update`], [`clone`], [`save`], [`restore`] |
 //! | … for the cluster | [`startup`], [`apply`], [`upgrade`], [`backup`], [`kept_config`], [`settings`], [`managed`] |
 //! | … for its boards | [`membership`], [`renumber`] |
+//! | … for its own server | [`server_guest`], [`in_cluster`] |
 
 // The integration tests share `fake`, so it calls this crate by its name.
 #[cfg(test)]
@@ -82,11 +84,13 @@ pub use base::progress::{Meter, Progress, ProgressSink};
 pub use base::transport;
 pub use cluster::connection;
 pub use cluster::connection::{Client, ClusterView};
+pub use cluster::key_guard;
 pub use cluster::submit;
 pub use cluster::wait;
 pub use cluster::wait::{Wait, Waited};
 pub use cluster::words;
 pub use operations::boards;
+pub use operations::containers;
 pub use operations::events;
 pub use operations::groups;
 pub use operations::guest_agent;
@@ -115,12 +119,15 @@ pub use workflows::bug_report;
 pub use workflows::clone;
 pub use workflows::create;
 pub use workflows::edit;
+pub use workflows::in_cluster;
 pub use workflows::kept_config;
 pub use workflows::managed;
 pub use workflows::membership;
 pub use workflows::renumber;
 pub use workflows::saved_guests::restore;
 pub use workflows::saved_guests::save;
+pub use workflows::server_guest;
 pub use workflows::settings;
 pub use workflows::startup;
+pub use workflows::update;
 pub use workflows::upgrade;

@@ -1,6 +1,7 @@
-//! Any bytes as a guest agent's answer to the tool. What comes out is bounded and printable.
+//! Any bytes as a guest agent's answer, or as a container's last output. What comes out is bounded and printable.
 #![no_main]
 
+use hearth_client::containers::ContainerEnd;
 use hearth_client::guest_agent::answers::{
     MAX_ADDRESSES, MAX_MESSAGE, MAX_NAME, parse_addresses, parse_frozen_count,
 };
@@ -22,6 +23,8 @@ fn assert_printable(text: &str, limit: usize) {
 }
 
 fuzz_target!(|data: &[u8]| {
+    let end = ContainerEnd::from_console(data).to_string();
+    assert!(!end.contains(|it: char| it.is_control() && it != '\n'));
     for [before, after] in FRAMES {
         let answer = [before.as_bytes(), data, after.as_bytes()].concat();
         let claims = parse_addresses(&answer, &[[2; 6]]);

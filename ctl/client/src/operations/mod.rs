@@ -2,6 +2,7 @@
 
 pub mod backup_schedule;
 pub mod boards;
+pub mod containers;
 pub(crate) mod disk_images;
 pub mod events;
 pub(crate) mod firmware;

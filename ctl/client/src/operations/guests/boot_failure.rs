@@ -99,7 +99,7 @@ fn dead_end(tail: &[u8]) -> Option<DeadEnd> {
 }
 
 /// Drops a terminal's control sequences. One that positions the cursor starts a new line.
-fn without_escapes(text: &str) -> String {
+pub(crate) fn without_escapes(text: &str) -> String {
     let mut parts = text.split("\x1b[");
     let mut plain = parts.next().unwrap_or_default().to_string();
     for part in parts {

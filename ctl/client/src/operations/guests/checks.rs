@@ -8,9 +8,15 @@ use cluster_proto::state::types::{
 };
 
 use crate::ClusterView;
+use crate::operations::containers::health::restart_loop;
+
+/// What is wrong with a guest that fails its check, or whose container keeps exiting.
+pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<String> {
+    restart_loop(view, id).or_else(|| check_trouble(view, id))
+}
 
 /// What is wrong with a guest that fails its check, or has yet to pass it after a restart.
-pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<String> {
+fn check_trouble(view: &ClusterView, id: GuestId) -> Option<String> {
     let (probe, status) = (
         &view.state.guest_check(id)?.probe,
         view.state.check_status(id)?,
@@ -42,7 +48,7 @@ pub(crate) fn notes(view: &ClusterView, id: GuestId) -> Vec<String> {
             "its check ({target}) has no result yet; its start-up allowance is {} s",
             check.startup_s
         )),
-        _ => trouble(view, id),
+        _ => check_trouble(view, id),
     });
     notes.extend(match status.restarts {
         0 => None,
@@ -79,12 +85,15 @@ fn target(probe: &CheckProbe) -> String {
         CheckProbe::Tcp { port } => format!("TCP port {port}"),
         CheckProbe::Http { port, path } => format!("GET {path} on port {port}"),
         CheckProbe::Agent {} => "guest agent".into(),
+        CheckProbe::Container {} => "container health".into(),
     }
 }
 
 fn failure_text(probe: &CheckProbe, failure: CheckFailure) -> String {
     match (probe, failure) {
         (CheckProbe::Agent {}, CheckFailure::Refused {}) => "no agent is running".into(),
+        (CheckProbe::Container {}, CheckFailure::Refused {}) => "its init is not running".into(),
+        (_, CheckFailure::Unhealthy {}) => "the image's HEALTHCHECK fails".into(),
         (_, CheckFailure::Refused {}) => "the connection was refused".into(),
         (_, CheckFailure::Timeout {}) => "no answer".into(),
         (_, CheckFailure::NoAddress {}) => "its first NIC has no known IPv4 address".into(),
@@ -98,6 +107,10 @@ fn failure_text(probe: &CheckProbe, failure: CheckFailure) -> String {
 fn outlook(view: &ClusterView, id: GuestId, status: CheckStatus) -> String {
     let name = view.guest_name(id);
     match view.state.restart_obstacle(id) {
+        Some(RestartObstacle::NeverPassed) if view.state.is_container(id) => format!(
+            "The check has never passed, so it restarts nothing. Look at `hearth guest logs {name}`, or correct the \
+             check with `hearth guest set {name} --check PROBE`"
+        ),
         Some(RestartObstacle::NeverPassed) => format!(
             "The check has never passed, so it restarts nothing. Correct it with `hearth guest set {name} --check \
              PROBE`, or look at the guest with `hearth guest console {name}`"

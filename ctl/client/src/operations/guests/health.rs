@@ -42,7 +42,12 @@ impl SymptomId {
     }
 
     /// The fact, and what to do about it.
-    pub(crate) fn explain(self, guest: &str, advice: &mut Vec<Advice>) -> String {
+    pub(crate) fn explain(
+        self,
+        guest: &str,
+        is_container: bool,
+        advice: &mut Vec<Advice>,
+    ) -> String {
         let (console, restart) = (
             format!("`hearth guest console {guest}`"),
             ActionId::Restart.offer(guest, advice),
@@ -52,6 +57,9 @@ impl SymptomId {
             Self::FirmwareCrash => format!(
                 "{console} shows where. If that recurs after {restart}, it needs another `firmware` or disk image"
             ),
+            _ if is_container => {
+                format!("If `hearth guest logs {guest}` gets no answer, {restart} boots it again")
+            }
             _ => {
                 format!("Press Enter in {console}. If it does not react, {restart} boots it again")
             }

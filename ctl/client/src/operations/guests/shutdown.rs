@@ -110,7 +110,7 @@ impl Request for ShutdownRequest {
         } else {
             PowerAction::Stop
         };
-        let guest = find_for(&view, name, action)?;
+        let guest = find_for(client, &view, name, action)?;
         if self.reboot && !view.is_owned(guest) {
             return Err(Code::Conflict.error(format!(
                 "{name} does not run: `hearth guest start {name}` starts it"
@@ -246,6 +246,9 @@ impl Watch<'_> {
         self.read_events(view);
         if let Some(progress) = progress(view, *id) {
             let hint = (elapsed > USUAL_SHUTDOWN).then(|| {
+                if view.state.is_container(*id) {
+                    return format!("the container is slow to stop: see `hearth guest logs {name}`");
+                }
                 format!(
                     "{name} has not reacted, or is slow: `hearth guest console {name}` shows which. It needs a program \
                      that handles the button, such as systemd-logind or acpid"

@@ -67,6 +67,11 @@ pub fn notes(view: &ClusterView, id: GuestId, seconds: u32) -> [String; 2] {
         if view.state.machine_options(id).has_firmware() {
             "UEFI firmware normally prints within seconds. It needs at least 128 MiB of `memory`, and a `firmware` \
              file must be a build for QEMU's arm64 `virt`, such as Debian's QEMU_EFI.fd".into()
+        } else if view.state.is_container(id) {
+            format!(
+                "a container's kernel needs at least 128 MiB: `hearth guest set {guest} --memory 256M --restart` \
+                 gives it more, and `hearth guest update {guest}` gives it this tool's kernel"
+            )
         } else {
             format!(
                 "`console=ttyAMA0 earlycon=pl011,0x9000000` on its `command_line` makes Linux print its earliest \

@@ -14,6 +14,7 @@ use crate::base::ids::{DesiredState, FormatId, ManagerId, PhaseId, ReasonId, Ver
 use crate::cluster::words;
 use crate::operations::boards::links::out_of_reach;
 use crate::operations::boards::{alerts, damage, load, storage};
+use crate::operations::containers::ContainerStatus;
 use crate::operations::events::happened_at;
 use crate::operations::guest_agent::{ClaimedAddress, claimed_addresses};
 use crate::operations::guests::addresses::{GuestAddress, LearnedAddressTable};
@@ -107,6 +108,9 @@ pub struct GuestExplanation {
     /// Its failover delay and check.
     #[serde(default)]
     pub policy: Policy,
+    /// Its container, if it is a container guest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub container: Option<ContainerStatus>,
 }
 
 impl GuestExplanation {
@@ -173,10 +177,19 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     for (board, why) in unstarted::ask(client, &view, id)? {
         notes.push(format!("{board} could not start it: {why}"));
     }
+    let is_container = view.state.is_container(id);
+    if is_container {
+        let container = ContainerStatus::ask(client, &view, id)?;
+        notes.splice(..0, container.notes());
+        explanation.container = Some(container);
+    }
     let loads = load::ask_all(client, &view)?;
     let symptoms = health::ask(client, &view)?;
     if let Some((_, symptom)) = symptoms.iter().find(|it| it.0 == id) {
-        notes.insert(0, symptom.explain(name, &mut explanation.advice));
+        notes.insert(
+            0,
+            symptom.explain(name, is_container, &mut explanation.advice),
+        );
     }
     let unresponsive = health::unresponsive(&symptoms);
     notes.extend(advice::why_not_moved(&view, &loads, unresponsive, id));
@@ -349,6 +362,7 @@ fn explain_with_spare(
         replicas: ReplicaSetStatus::of(view, id),
         protection: ProtectionStatus::of(view, id),
         policy: view.state.guest_policy(id).into(),
+        container: None,
     };
     let mut notes = notes(&explanation, view, id, why.owner, &mut offered);
     notes.splice(..0, stopping::progress(view, id));

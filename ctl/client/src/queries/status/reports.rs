@@ -66,7 +66,7 @@ impl ClusterStatus {
             let text = format!(
                 "guest {}: {}",
                 row.name,
-                symptom.explain(&row.name, &mut self.advice)
+                symptom.explain(&row.name, row.container, &mut self.advice)
             );
             if symptom.is_certain() {
                 row.trouble_id.get_or_insert(TroubleId::GuestDead);

@@ -1,0 +1,348 @@
+//! Updates one guest, or returns it to the state before its last update.
+//!
+//! The snapshot precedes the new image, and the rollback precedes the old one. So wherever the tool is killed, the old
+//! image never meets data that the new one has converted.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::state::types::{Operation, Wanted};
+use storage::dataset_info::MAX_SNAPSHOTS;
+
+use super::snapshots::{self, EarlierSnapshots, FAILED};
+use super::{ImageChange, Prepared, UpdateRequest, Updated, describe, losses};
+use crate::cluster::key_guard::Use;
+use crate::cluster::submit::submit;
+use crate::cluster::wait::wait_until;
+use crate::operations::containers::{cleanup, wait_healthy};
+use crate::operations::guests::checks;
+use crate::operations::guests::lifecycle::{RUN_TIMEOUT, is_stopped, wait_running};
+use crate::operations::guests::stopping::{longest_grace, stop_operation};
+use crate::operations::snapshots::copies::GuestVolumes;
+use crate::operations::snapshots::{RollbackRequest, TakeSnapshotRequest, plan_rollback};
+use crate::plan::executor::{Effects, refusal, refuse_if_cancelled};
+use crate::workflows::edit::image::{check_swap, swap_image};
+use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Plan as _, Planned, Result};
+
+pub(crate) struct GuestUpdate {
+    request: UpdateRequest,
+    guest: GuestId,
+    pub(super) images: ImageChange,
+    /// The snapshot that is taken, or returned to.
+    snapshot: String,
+    earlier: EarlierSnapshots,
+    should_run: bool,
+}
+
+impl GuestUpdate {
+    pub(super) fn check(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        request: &UpdateRequest,
+    ) -> Result<(Effects, Prepared)> {
+        let name = &request.guest;
+        client.permit(view, guest, Use::Stop)?;
+        if let Some(group) = view.state.group_of(guest).map(|it| view.group_name(it)) {
+            let why = format!(
+                "{name} is a member of a group: `hearth guest update {group}` updates all members"
+            );
+            return Err(refusal(Code::Conflict, why));
+        }
+        let earlier = EarlierSnapshots::list(client, name)?;
+        let digest = match request.back {
+            true => Some(earlier.previous_digest().ok_or_else(|| {
+                let why = format!("{name} has no snapshot of an update, but `hearth backup restore {name}` may help");
+                refusal(Code::NotFound, why)
+            })?),
+            false => request.digest.clone(),
+        };
+        let images = ImageChange::resolve(client, view, guest, request, digest)?;
+        let kept = if request.back {
+            &images.new
+        } else {
+            &images.old
+        };
+        let update = Self {
+            request: request.clone(),
+            guest,
+            snapshot: snapshots::name_for(&kept.digest)?,
+            images,
+            earlier,
+            should_run: view
+                .state
+                .guest(guest)
+                .is_some_and(|it| it.wanted == Wanted::Running),
+        };
+        if !request.back && update.images.old == update.images.new {
+            return Ok(update
+                .images
+                .up_to_date(name, &update.unfinished_work(view)));
+        }
+        view.refuse_if_waiting(guest)?;
+        check_swap(client, name, &update.images.new)?;
+        let effects =
+            Effects::steps(update.steps(view)).losing_in(view, update.losses(client, view)?);
+        Ok((effects, Prepared::Guest(Box::new(update))))
+    }
+
+    /// What an interrupted update may have left to do.
+    fn unfinished_work(&self, view: &ClusterView) -> String {
+        let name = &self.request.guest;
+        let state = match checks::trouble(view, self.guest) {
+            _ if !self.should_run => {
+                format!(". It is stopped: `hearth guest start {name}` starts it")
+            }
+            Some(trouble) => format!(", but {trouble}"),
+            None => return String::new(),
+        };
+        match self.earlier.previous_digest() {
+            Some(_) => format!("{state}\n{}", self.way_back()),
+            None => state,
+        }
+    }
+
+    fn way_back(&self) -> String {
+        let (name, old) = (&self.request.guest, &self.images.old.reference);
+        let command = match *old == self.images.new.reference {
+            true => format!("`hearth guest update {name} --back`"),
+            false => format!("`hearth guest update {name} --back --container {old}`"),
+        };
+        format!("{command} returns to the image and the data from before the update")
+    }
+
+    fn steps(&self, view: &ClusterView) -> Vec<String> {
+        let (name, mut steps) = (&self.request.guest, self.images.steps());
+        steps.push(match self.request.back {
+            true => format!("roll {name} back to snapshot {}", self.snapshot),
+            false => format!(
+                "keep the present data of {name} as snapshot {}",
+                self.snapshot
+            ),
+        });
+        if view.state.successor(self.guest).is_some() {
+            steps.push("apply its pending changes too, which going back does not undo".into());
+        }
+        steps.push(match (self.should_run, self.request.back) {
+            (false, _) => "leave it stopped, so the image is not tried".into(),
+            (true, true) => "start it again".into(),
+            (true, false) => format!(
+                "go back to the old image and that snapshot if the new container exits, or is not healthy within {} s",
+                self.request.timeout().as_secs()
+            ),
+        });
+        steps
+    }
+
+    fn losses(&self, client: &mut Client, view: &ClusterView) -> Result<Vec<Loss>> {
+        let name = &self.request.guest;
+        let restart = format!("{name} is shut down once the image is stored, and started again");
+        let mut all = Vec::from_iter(
+            self.should_run
+                .then(|| Loss::new(LossKind::Memory, name, restart)),
+        );
+        if self.request.back {
+            let rollback = plan_rollback(client, &self.rollback(None))?
+                .destroys
+                .into_iter();
+            let data = rollback.filter(|it| it.kind == LossKind::Rollback);
+            all.extend(data.map(|it| Loss {
+                last_start: None,
+                ..it
+            }));
+        } else {
+            self.check_snapshot_space(client)?;
+            all.extend(losses::of_new_image(
+                client,
+                view,
+                self.guest,
+                &self.images,
+            )?);
+            all.extend(self.earlier.losses(client, name));
+        }
+        Ok(all)
+    }
+
+    /// Going back takes a second snapshot, and must not fail for lack of one.
+    fn check_snapshot_space(&self, client: &mut Client) -> Result<()> {
+        let name = &self.request.guest;
+        let volumes = GuestVolumes::query(client, name)?;
+        let counts = volumes.on(volumes.current(None)?.primary).map(|volume| {
+            volume
+                .snapshots
+                .iter()
+                .filter(|it| it.name != self.snapshot && it.name != FAILED)
+                .count()
+        });
+        if counts.max().unwrap_or(0) + 2 > MAX_SNAPSHOTS {
+            let why = format!(
+                "an update needs two of a guest's {MAX_SNAPSHOTS} snapshots: delete some of those in `hearth guest \
+                 snapshot {name} --list`"
+            );
+            return Err(refusal(Code::NoSpace, why));
+        }
+        Ok(())
+    }
+
+    /// Deletes an earlier update's snapshot of that name, if there is one.
+    fn free_name(&self, client: &mut Client, snapshot: &str) -> Result<()> {
+        match self.earlier.names().any(|it| it == snapshot) {
+            true => snapshots::delete(client, &self.request.guest, snapshot),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn run(&self, client: &mut Client) -> Result<Updated> {
+        let before = client.view()?;
+        let result = match self.request.back {
+            true => self.run_back(client),
+            false => self.run_forward(client),
+        };
+        client.uncancellable(|client| cleanup::remove_unused(client, &before.state));
+        let (name, image) = (&self.request.guest, describe(&self.images.new));
+        let (snapshot, remark) = result?;
+        let done = match self.should_run {
+            true => format!("{name} runs {image}, and is healthy\n{remark}"),
+            false => format!(
+                "{name} has {image}. It is stopped: `hearth guest start {name}` starts it\n{remark}"
+            ),
+        };
+        Ok(self.images.answer(name, done, Some(snapshot)))
+    }
+
+    /// Returns the snapshot with the earlier data, and a sentence about it.
+    fn run_forward(&self, client: &mut Client) -> Result<(String, String)> {
+        let name = &self.request.guest;
+        self.shut_down(client)
+            .and_then(|()| self.take_snapshot(client))
+            .inspect_err(|_| self.resume(client))?;
+        client.step(format!("giving {name} its new image"));
+        swap_image(client, name, &self.images.new).map_err(|why| self.abort(client, why, false))?;
+        self.start_and_wait(client)
+            .map_err(|why| self.abort(client, why, true))?;
+        for earlier in self.earlier.names().filter(|it| *it != self.snapshot) {
+            snapshots::discard(client, name, earlier);
+        }
+        Ok((self.snapshot.clone(), self.way_back()))
+    }
+
+    /// Returns the snapshot with the later data, and a sentence about it.
+    fn run_back(&self, client: &mut Client) -> Result<(String, String)> {
+        let name = &self.request.guest;
+        self.shut_down(client)
+            .inspect_err(|_| self.resume(client))?;
+        let restored = client.uncancellable(|client| {
+            let kept = plan_rollback(client, &self.rollback(None))?
+                .execute(client)?
+                .kept;
+            swap_image(client, name, &self.images.new).map(|()| kept)
+        });
+        let kept = restored.map_err(|it| {
+            it.map_message(|why| format!("{why}. {name} is stopped: repeat the command"))
+        })?;
+        self.start_and_wait(client)
+            .map_err(|it| it.map_message(|why| format!("{name} has gone back, but: {why}")))?;
+        let remark = format!("what it has written since the update is kept as snapshot {kept}");
+        Ok((kept, remark))
+    }
+
+    fn take_snapshot(&self, client: &mut Client) -> Result<()> {
+        let guest = self.request.guest.clone();
+        self.free_name(client, &self.snapshot)?;
+        client.step(format!("taking a snapshot of {guest}"));
+        let request = TakeSnapshotRequest {
+            guest,
+            snapshot: self.snapshot.clone(),
+            no_freeze: true,
+        };
+        Planned::lossless(request).execute(client).map(drop)
+    }
+
+    /// Goes back after a failure, and adds the outcome to its error. The data has changed only if the guest `has_run`.
+    fn abort(&self, client: &mut Client, error: Error, has_run: bool) -> Error {
+        let name = &self.request.guest;
+        client.step(format!("going back to the old image of {name}"));
+        let restored = client.uncancellable(|client| {
+            let failed = client.view()?;
+            if has_run {
+                self.stop(client, self.want(Wanted::Stopped))?;
+                self.free_name(client, FAILED)?;
+                plan_rollback(client, &self.rollback(Some(FAILED)))?.execute(client)?;
+            }
+            swap_image(client, name, &self.images.old)?;
+            snapshots::discard(client, name, &self.snapshot);
+            self.resume(client);
+            cleanup::remove_unused(client, &failed.state);
+            Ok::<_, Error>(())
+        });
+        let outcome = match restored {
+            Ok(()) if has_run => format!(
+                "{name} is back on its old image and data. Snapshot {FAILED} keeps what the new container wrote"
+            ),
+            Ok(()) => format!("{name} keeps its old image and data"),
+            Err(why) => format!("{name} could not go back: {why}. {}", self.way_back()),
+        };
+        error.map_message(|why| format!("the update has failed, and {outcome}\n{why}"))
+    }
+
+    fn rollback(&self, keep_as: Option<&str>) -> RollbackRequest {
+        RollbackRequest {
+            guest: self.request.guest.clone(),
+            snapshot: self.snapshot.clone(),
+            keep_as: keep_as.map(String::from),
+            stopped: true,
+        }
+    }
+
+    fn want(&self, wanted: Wanted) -> Operation {
+        Operation::Want {
+            guest: self.guest,
+            wanted,
+        }
+    }
+
+    /// A shutdown cannot be taken back once the container has its signal, so cancelling takes effect after it.
+    fn shut_down(&self, client: &mut Client) -> Result<()> {
+        let view = client.view()?;
+        if !is_stopped(&view, self.guest) {
+            client.uncancellable(|client| self.stop(client, stop_operation(&view, self.guest)))?;
+        }
+        refuse_if_cancelled(client)
+    }
+
+    fn stop(&self, client: &mut Client, operation: Operation) -> Result<()> {
+        let name = &self.request.guest;
+        // The guest's number may have passed to another one.
+        if client.view()?.guest_named(name)? != self.guest {
+            return Err(Code::StalePlan.error(format!("{name} was replaced meanwhile")));
+        }
+        submit(client, operation)?;
+        let timeout = RUN_TIMEOUT + longest_grace(&client.view()?);
+        let waited = wait_until(client, Some(timeout), &mut |view| {
+            Vec::from_iter((!is_stopped(view, self.guest)).then(|| format!("{name} is stopping")))
+        })?;
+        waited.code().map_or(Ok(()), |code| {
+            Err(code.error(format!("{name} does not stop: see `hearth why {name}`")))
+        })
+    }
+
+    fn start_and_wait(&self, client: &mut Client) -> Result<()> {
+        if !self.should_run {
+            return Ok(());
+        }
+        client.uncancellable(|client| submit(client, self.want(Wanted::Running)))?;
+        wait_healthy(client, &self.request.guest, self.request.timeout())
+    }
+
+    /// Starts the guest again after a failure, if it ran before.
+    fn resume(&self, client: &mut Client) {
+        let start = |client: &mut Client| {
+            submit(client, self.want(Wanted::Running))?;
+            wait_running(client, self.guest, Some(RUN_TIMEOUT))
+        };
+        if self.should_run && !client.uncancellable(start).unwrap_or(false) {
+            let name = &self.request.guest;
+            client.note(format!(
+                "{name} does not run again yet: see `hearth why {name}`"
+            ));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! What a container loses with its image.
+
+use std::path::Path;
+
+use cluster_proto::ids::GuestId;
+use hearth_common::plural::counted;
+use hearth_init_protocol::stream::Changes;
+use hearth_pack::Size;
+
+use super::ImageChange;
+use crate::operations::containers::definition::settings_of;
+use crate::operations::containers::{ask_changes, ask_state, plain_line, templates};
+use crate::workflows::edit::image::ImageVersion;
+use crate::{Client, ClusterView, Code, Loss, LossKind, Result, WithCode as _};
+
+/// The most files that a plan names.
+const MAX_NAMED_FILES: usize = 10;
+
+/// The files outside the volumes, and the VOLUMEs that the new image lacks. The container keeps writing until it is
+/// shut down, so the first of these is a loss even while there are none.
+pub(super) fn of_new_image(
+    client: &mut Client,
+    view: &ClusterView,
+    guest: GuestId,
+    images: &ImageChange,
+) -> Result<Vec<Loss>> {
+    if images.old.digest == images.new.digest {
+        return Ok(Vec::new());
+    }
+    let name = view.guest_name(guest);
+    let files = match ask_changes(client, view, guest) {
+        Some(changes) => describe_files(&changes),
+        None => "its container does not answer, so they cannot be listed".into(),
+    };
+    let mut texts = vec![format!(
+        "the files that {name} has written outside its volumes are discarded: {files}"
+    )];
+
+    let mut kept = volumes_of(client, &images.new)?;
+    let newest = view.state.successor(guest).unwrap_or(guest);
+    kept.extend(
+        settings_of(client, view, newest)?
+            .into_iter()
+            .flat_map(|it| it.volumes),
+    );
+    let present = ask_state(client, view, guest).map(|it| it.volumes);
+    match present.or_else(|| volumes_of(client, &images.old).ok()) {
+        Some(present) => texts.extend(present.iter().filter(|it| !has_path(&kept, it)).map(|path| {
+            format!(
+                "the new image has no VOLUME {}, so the container no longer sees those files, unless that path is \
+                 added with `hearth guest set {name} --volume PATH`",
+                plain_line(path)
+            )
+        })),
+        None => texts.push(format!(
+            "the old image's VOLUMEs cannot be listed. The new container sees only these: {}",
+            if kept.is_empty() { "none".into() } else { plain_line(&kept.join(", ")) }
+        )),
+    }
+    Ok(Vec::from_iter(
+        texts
+            .into_iter()
+            .map(|it| Loss::new(LossKind::Rollback, &name, it)),
+    ))
+}
+
+/// Images spell a path with or without its first and last slash.
+fn has_path(paths: &[String], path: &str) -> bool {
+    let root = Path::new("/");
+    paths.iter().any(|it| root.join(it) == root.join(path))
+}
+
+fn volumes_of(client: &Client, image: &ImageVersion) -> Result<Vec<String>> {
+    let reference = templates::locate(client, &image.reference)?;
+    let digest = image.digest.parse().code(Code::InvalidRequest)?;
+    Ok(client.container_config(&reference, &digest)?.volumes)
+}
+
+fn describe_files(changes: &Changes) -> String {
+    if changes.files == 0 {
+        return "there are none so far".into();
+    }
+    let largest = changes.largest.iter().take(MAX_NAMED_FILES);
+    let named = Vec::from_iter(
+        largest.map(|(path, bytes)| format!("{} ({})", plain_line(path), Size(*bytes))),
+    );
+    format!(
+        "{} with {}, {} {}",
+        counted(changes.files, "file"),
+        Size(changes.bytes),
+        if changes.files > named.len() as u64 {
+            "such as"
+        } else {
+            "namely"
+        },
+        named.join(", ")
+    )
+}

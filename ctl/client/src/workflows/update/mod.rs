@@ -1,0 +1,216 @@
+//! Gives a container guest or a group another image, and goes back if that does not become healthy.
+//!
+//! `guest` and `group` do that. `snapshots` keeps the way back, and `losses` describes what a new image discards.
+
+mod group;
+mod guest;
+mod losses;
+mod snapshots;
+
+use std::time::Duration;
+
+use cluster_proto::ids::GuestId;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::operations::containers::{DEFAULT_HEALTH_TIMEOUT_S, templates};
+use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::workflows::edit::image::{ImageVersion, has_own_runtime, newest_runtime};
+use crate::{Client, ClusterView, Code, Planned, Result};
+use group::GroupUpdate;
+use guest::GuestUpdate;
+
+/// The longest `timeout_s`.
+const MAX_TIMEOUT_S: u64 = 24 * 3600;
+
+/// Asks to update a container guest or a group of them. They also get this tool's kernel and init.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct UpdateRequest {
+    /// The name of the guest or group.
+    pub guest: String,
+    /// Another image: a reference, or an archive on this machine. By default the present one is resolved again.
+    pub container: Option<String>,
+    /// How long each new container gets to become healthy: 300 seconds by default, and at most a day.
+    pub timeout_s: Option<u64>,
+    /// Return to the image and the data from before the last update. `container` then only names that image.
+    #[serde(default)]
+    pub back: bool,
+    /// The new image's digest. A plan sets it, so that a tag that moves meanwhile changes nothing.
+    pub digest: Option<String>,
+}
+
+/// The result of an update.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Updated {
+    /// What was done and what is left, in words.
+    pub done: String,
+    /// The name of the guest or group.
+    pub guest: String,
+    /// False if it was up to date already.
+    pub changed: bool,
+    /// The digest of the image that it has now.
+    pub digest: String,
+    /// The snapshot that keeps its earlier data.
+    pub snapshot: Option<String>,
+}
+
+/// Plans an update, without fetching any layer. The plan has no steps if there is nothing newer. Its execution fails if
+/// it has had to go back, and the error then ends with the new container's last lines.
+///
+/// # Errors
+/// There is no such container guest or group, the image cannot be resolved, or no snapshot can be taken.
+pub fn plan_update(client: &mut Client, request: &UpdateRequest) -> Result<Planned<UpdateRequest>> {
+    executor::plan(client, request.clone())
+}
+
+impl_plan!(Planned<UpdateRequest> => Updated);
+
+/// An update that has passed its checks.
+pub(crate) enum Prepared {
+    Guest(Box<GuestUpdate>),
+    Group(Box<GroupUpdate>),
+    UpToDate(Updated),
+}
+
+impl Request for UpdateRequest {
+    type Found = Prepared;
+    type Output = Updated;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
+        if !(1..=MAX_TIMEOUT_S).contains(&self.timeout().as_secs()) {
+            return Err(
+                Code::InvalidRequest.error("the timeout must be between one second and a day")
+            );
+        }
+        let view = client.view()?;
+        match view.guest_named(&self.guest) {
+            Ok(guest) => GuestUpdate::check(client, &view, guest, self),
+            Err(_) if view.group_named(&self.guest).is_ok() => {
+                GroupUpdate::check(client, &view, self)
+            }
+            Err(unknown) => Err(unknown),
+        }
+    }
+
+    fn pin(&mut self, _: &Client, prepared: &Prepared) {
+        self.digest = Some(match prepared {
+            Prepared::Guest(update) => update.images.new.digest.clone(),
+            Prepared::Group(update) => update.images.new.digest.clone(),
+            Prepared::UpToDate(answer) => answer.digest.clone(),
+        });
+    }
+
+    fn run(&self, client: &mut Client, prepared: Prepared, approved: &Effects) -> Result<Updated> {
+        let images = match &prepared {
+            Prepared::Guest(update) => &update.images,
+            Prepared::Group(update) => &update.images,
+            Prepared::UpToDate(answer) => return Ok(answer.clone()),
+        };
+        if !self.back && images.new.digest != images.old.digest {
+            templates::ensure(client, &images.new.reference, &images.new.digest)?;
+        }
+        // A pull can take long enough for the guest to be changed or replaced.
+        match executor::recheck(client, self, approved)? {
+            Prepared::Guest(update) => update.run(client),
+            Prepared::Group(update) => update.run(client),
+            Prepared::UpToDate(answer) => Ok(answer),
+        }
+    }
+}
+
+impl UpdateRequest {
+    /// Asks for the image that the present reference now stands for.
+    pub fn new(guest: impl Into<String>) -> Self {
+        Self {
+            guest: guest.into(),
+            ..Self::default()
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout_s.unwrap_or(DEFAULT_HEALTH_TIMEOUT_S))
+    }
+}
+
+/// What a guest runs, and what it is to run.
+struct ImageChange {
+    old: ImageVersion,
+    new: ImageVersion,
+}
+
+impl ImageChange {
+    /// Resolves the new image, unless its `digest` is known.
+    fn resolve(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        request: &UpdateRequest,
+        digest: Option<String>,
+    ) -> Result<Self> {
+        if !view.state.is_container(guest) {
+            let why = format!(
+                "{} is not a container, so it is updated from inside",
+                request.guest
+            );
+            return Err(refusal(Code::Conflict, why));
+        }
+        let old = ImageVersion::of(client, view, guest)?;
+        let reference = match (&request.container, view.state.successor(guest)) {
+            (Some(typed), _) => templates::reference_text(client, typed)?,
+            (None, Some(pending)) => ImageVersion::of(client, view, pending)?.reference,
+            (None, None) => old.reference.clone(),
+        };
+        let digest = digest.map_or_else(|| templates::resolve(client, &reference), Ok)?;
+        let keeps_runtime = request.back
+            || has_own_runtime(client, &request.guest)?
+            || old.runtime == Some(newest_runtime(client)?);
+        let runtime = old.runtime.clone().filter(|_| keeps_runtime);
+        Ok(Self {
+            old,
+            new: ImageVersion {
+                reference,
+                digest,
+                runtime,
+            },
+        })
+    }
+
+    fn steps(&self) -> Vec<String> {
+        let Self { old, new } = self;
+        let mut steps = Vec::new();
+        if describe(old) != describe(new) {
+            steps.push(format!("old image: {}", describe(old)));
+            steps.push(format!("new image: {}", describe(new)));
+        }
+        if old.runtime != new.runtime {
+            steps.push("use this tool's kernel and init".into());
+        }
+        steps
+    }
+
+    fn answer(&self, name: &str, done: String, snapshot: Option<String>) -> Updated {
+        Updated {
+            done,
+            guest: name.into(),
+            changed: true,
+            digest: self.new.digest.clone(),
+            snapshot,
+        }
+    }
+
+    fn up_to_date(&self, name: &str, remark: &str) -> (Effects, Prepared) {
+        let done = format!("{name} is already up to date{remark}");
+        let answer = Updated {
+            changed: false,
+            ..self.answer(name, done, None)
+        };
+        (Effects::default(), Prepared::UpToDate(answer))
+    }
+}
+
+fn describe(image: &ImageVersion) -> String {
+    format!("{} ({})", image.reference, image.digest)
+}

@@ -1,0 +1,237 @@
+//! Updates of containers, on real pools.
+
+use std::fs;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use cluster_proto::state::types::Wanted;
+use hearth_client::update::{UpdateRequest, Updated, plan_update};
+use hearth_client::{Client, Code, Plan as _, Result, containers, groups, snapshots};
+use hearth_init_protocol::stream::{Changes, Health};
+use serde_json::json;
+use test_boards::Io;
+use test_images::Image;
+
+use super::backups::boards::RealBoards;
+use super::container_streams::{APP, MACHINE, MINUTE, start, start_with};
+use super::rig::*;
+
+/// Moves the tag to a new image with that verdict, and returns its digest.
+fn publish(rig: &Rig<RealBoards>, version: &str, health: Health) -> String {
+    let image = Image::tiny(version);
+    image.write_archive(&rig.path("app.tar"));
+    rig.boards(|it| it.init.health.insert(image.digest(), health));
+    image.digest()
+}
+
+fn update(client: &mut Client) -> Result<Updated> {
+    stored(plan_update(
+        client,
+        request!("guest": "app", "timeout_s": 20),
+    ))
+    .execute(client)
+}
+
+fn go_back(client: &mut Client) -> Updated {
+    stored(stored(plan_update(client, request!("guest": "app", "back": true))).execute(client))
+}
+
+fn write(rig: &Rig<RealBoards>, word: &str) {
+    rig.boards(|it| it.write("app", 0, word.as_bytes()));
+}
+
+#[track_caller]
+fn assert_runs(rig: &Rig<RealBoards>, client: &mut Client, version: &str, data: &str) {
+    containers::wait_started(client, "app", MINUTE).unwrap();
+    let digest = Image::tiny(version).digest();
+    assert!(
+        fs::read_to_string(rig.path("cluster.lock"))
+            .unwrap()
+            .contains(&digest)
+    );
+    assert_eq!(
+        containers::status(client, "app").unwrap().digest,
+        Some(digest)
+    );
+    assert!(
+        rig.boards(|it| it.io("app", Io::Read(0, 512)))
+            .starts_with(data.as_bytes())
+    );
+}
+
+fn snapshot_names(client: &mut Client) -> Vec<String> {
+    let list = snapshots::list(client, "app").unwrap();
+    list.snapshots.into_iter().map(|it| it.name).collect()
+}
+
+#[test]
+fn updates_keep_one_way_back_which_needs_no_registry() {
+    let (rig, client) = &mut start();
+    assert!(!update(client).unwrap().changed);
+    assert_fails(
+        plan_update(client, request!("guest": "app", "back": true)),
+        Code::NotFound,
+    );
+    write(rig, "one");
+    let new = publish(rig, "v2", Health::Healthy);
+    let largest = vec![("/root/\x1b[2Jnotes".into(), 2 << 20)];
+    rig.boards(|it| {
+        it.init.changes = Changes {
+            files: 2,
+            bytes: 3 << 20,
+            largest,
+        }
+    });
+    let plan = stored(plan_update(client, &UpdateRequest::new("app")));
+    let shown = format!("{:?}", plan.preview());
+    for part in [
+        &new,
+        &Image::tiny("v1").digest(),
+        "pre-update-",
+        "within 300 s",
+        "3 MiB, such as /root/notes (2 MiB)",
+    ] {
+        assert!(shown.contains(part), "{shown}");
+    }
+    plan.execute(client).unwrap();
+    assert_runs(rig, client, "v2", "one");
+
+    write(rig, "two");
+    publish(rig, "v3", Health::Healthy);
+    let snapshot = update(client).unwrap().snapshot.unwrap();
+    assert_eq!(snapshot_names(client), [snapshot]);
+    assert!(
+        !rig.volumes()
+            .concat()
+            .contains(&Image::tiny("v1").digest()[7..19])
+    );
+
+    write(rig, "three");
+    fs::remove_file(rig.path("app.tar")).unwrap();
+    assert_eq!(go_back(client).snapshot.unwrap(), "before-rollback-1");
+    assert_runs(rig, client, "v2", "two");
+    assert_eq!(apply(&mut rig.connect(), true).unwrap().changes, []);
+}
+
+#[test]
+fn an_exit_a_timeout_and_cancelling_go_back_with_the_data() {
+    let (rig, client) = &mut start();
+    write(rig, "good");
+    rig.boards(|it| it.init.log = b"bad schema\n".into());
+    let digest = publish(rig, "v2", Health::Unhealthy);
+    for code in [Code::Timeout, Code::Cancelled, Code::Failed] {
+        let (boards, digest) = (rig.handle(), digest.clone());
+        rig.at("HEALTHCHECK fails", move |cancel| {
+            boards.with(|it| it.write("app", 0, b"ruin"));
+            match code {
+                Code::Cancelled => cancel.cancel(),
+                Code::Failed => _ = boards.with(|it| it.init.exits.insert(digest, 1)),
+                _ => {}
+            }
+        });
+        let error = update(client).unwrap_err();
+        client.cancel_token().reset();
+        assert!(
+            error.code == code && error.message.contains("is back on its old image"),
+            "{error}"
+        );
+        assert_eq!(
+            error.message.ends_with("| bad schema"),
+            code != Code::Cancelled,
+            "{error}"
+        );
+        assert_runs(rig, client, "v1", "good");
+        assert_eq!(snapshot_names(client), ["failed-update"]);
+    }
+}
+
+#[test]
+fn the_advice_after_a_killed_update_leads_back() {
+    let (rig, client) = &mut start();
+    write(rig, "good");
+    let digest = publish(rig, "v2", Health::Healthy);
+    rig.boards(|it| it.init.exits.insert(digest, 1));
+    for step in [
+        "taking a snapshot",
+        "its new image",
+        "going back",
+        "rolling app back",
+    ] {
+        rig.at(step, |_| resume_unwind(Box::new("killed")));
+        assert!(
+            catch_unwind(AssertUnwindSafe(|| update(client))).is_err(),
+            "{step}"
+        );
+        *client = rig.client();
+        let advice = update(client).unwrap().done;
+        assert!(
+            advice.contains("`hearth guest update app --back`"),
+            "{step}: {advice}"
+        );
+        if go_back(client).done.contains("`hearth guest start app`") {
+            rig.want(APP, Wanted::Running);
+        }
+        assert_runs(rig, client, "v1", "good");
+    }
+}
+
+#[test]
+fn a_stopped_guest_stays_stopped_and_a_restart_loop_is_cured() {
+    let old = Image::tiny("v1").config(json!({"Cmd": ["app"], "Volumes": {"/data": {}}}));
+    let (rig, client) = &mut start_with(&format!("[[guest]]\n{MACHINE}"), &old);
+    rig.want(APP, Wanted::Stopped);
+    Image::tiny("v2").write_archive(&rig.path("next.tar"));
+    let plan = stored(plan_update(
+        client,
+        request!("guest": "app", "container": rig.path("next.tar")),
+    ));
+    assert!(plan.preview().destroys.concat().contains("no VOLUME /data"));
+    rig.want(APP, Wanted::Running);
+    assert_fails(plan.clone().execute(client), Code::StalePlan);
+    rig.want(APP, Wanted::Stopped);
+    assert!(
+        plan.execute(client)
+            .unwrap()
+            .done
+            .contains("--back --container ./app.tar")
+    );
+    rig.settle();
+    assert!(!rig.runs(APP));
+
+    rig.want(APP, Wanted::Running);
+    rig.boards(|it| it.init.exits.insert(Image::tiny("v2").digest(), 1));
+    rig.settle();
+    Image::tiny("v3").write_archive(&rig.path("next.tar"));
+    update(client).unwrap();
+    assert!(containers::status(client, "app").unwrap().uptime_s >= Some(10));
+    assert_runs(rig, client, "v3", "");
+}
+
+#[test]
+fn a_group_is_rolled_and_keeps_its_member_if_the_image_is_broken() {
+    let (rig, client) = &mut start_with(
+        &format!("[[group]]\nsize = 1\n{MACHINE}"),
+        &Image::tiny("v1"),
+    );
+    let member = |client: &mut Client| {
+        rig.connect();
+        let name = groups::list(client, None).unwrap().groups[0].members[0]
+            .guest
+            .clone();
+        (
+            containers::status(client, &name).unwrap().digest.unwrap(),
+            name,
+        )
+    };
+    let good = publish(rig, "v2", Health::Healthy);
+    update(client).unwrap();
+    let (digest, name) = member(client);
+    assert!(digest == good && !update(client).unwrap().changed);
+    let refusal = plan_update(client, &UpdateRequest::new(name)).unwrap_err();
+    assert!(refusal.message.contains("`hearth guest update app`"));
+
+    let broken = publish(rig, "v3", Health::Starting);
+    rig.boards(|it| it.init.exits.insert(broken, 5));
+    let error = update(client).unwrap_err();
+    assert!(error.message.contains("exited with code 5"), "{error}");
+    assert_eq!(member(client).0, good);
+}
