@@ -3,13 +3,17 @@
 use std::fmt::Write as _;
 use std::io::{IsTerminal as _, stdin};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::ArgGroup;
 use cluster_proto::manifest::DEFAULT_PRIORITY;
+use hearth_client::containers::{DEFAULT_HEALTH_TIMEOUT_S, wait_healthy};
 use hearth_client::create::{
-    CreateGuestRequest, ImageGuestRequest, ImageGuestWithPolicy, plan_from_image_with_policy,
+    ContainerGuestRequest, CreateGuestRequest, CreatedFromImage, ImageGuestRequest,
+    ImageGuestWithPolicy, plan_from_container, plan_from_image_with_policy,
 };
-use hearth_client::{Client, Planned, Result};
+use hearth_client::why::{self, Explanation};
+use hearth_client::{Client, Plan, Planned, Result, Wait};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
 use hearth_common::units::Unit;
@@ -17,6 +21,7 @@ use hearth_pack as pack;
 
 use super::applied;
 use super::confirm::{Prompt, confirmed, show};
+use super::container::options::ContainerOptions;
 use super::execute::run_plan;
 use super::policy::PolicyOptions;
 use super::{Output, Target, WaitOptions, cancel_on_interrupt};
@@ -29,6 +34,13 @@ With --image or --iso the guest is called NAME, and boots that disk by UEFI:
 It gets 1G of memory, a NIC, and a new thin volume NAME-root with two copies where the cluster can. The command prints \
 what it chose, and offers to add the guest to cluster.toml. Ctrl-C removes what it has created.
 
+With --container it runs a container image, from a registry or an archive:
+
+  hearth guest create db --container postgres:17 --memory 512M --size 8G --env POSTGRES_DB=shop --env-file db.env
+
+It gets 256M of memory, a NIC, and a thin volume NAME-data of 4G. The command waits up to 5 minutes until the \
+container is healthy, and shows its last lines if it exits.
+
 Otherwise FILE has a [[guest]] table as in cluster.toml (`hearth pack --help`); or the options describe the \
 guest. Its images are uploaded to one board. A second board fetches a copy, and others do when they have to start \
 the guest. With --wait the command returns when the guest runs.
@@ -40,10 +52,11 @@ no virtio console, and only writable disks.";
 /// Create a guest in a running cluster.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
-#[command(group = ArgGroup::new("described").args(["name", "image", "iso"]).multiple(true))]
+#[command(group = ArgGroup::new("described").args(["name", "image", "iso", "container"]).multiple(true))]
 #[command(mut_group("PolicyOptions", |it| it.requires("described")))]
+#[command(mut_group("ContainerOptions", |it| it.requires("container").conflicts_with_all(["name", "image", "iso"])))]
 pub struct Arguments {
-    /// With --image or --iso, the guest's name; otherwise a file with its table.
+    /// With --image, --iso or --container, the guest's name; otherwise a file with its table.
     #[arg(value_name = "NAME|FILE", required_unless_present = "name", conflicts_with_all = ["name", "kernel"])]
     file: Option<PathBuf>,
     /// The name of a guest with --kernel.
@@ -88,16 +101,23 @@ pub struct Arguments {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
-    uefi: ImageOptions,
+    source: ImageOptions,
+    #[command(flatten)]
+    container: ContainerOptions,
     #[command(flatten)]
     policy: PolicyOptions,
 }
 
-/// The options of a guest that starts by UEFI.
+/// The options of a guest that is made from a disk image or a container image.
 #[derive(clap::Args)]
 #[group(requires = "source", conflicts_with_all = ["name", "kernel", "initrd", "command_line", "disks"])]
-#[command(next_help_heading = "Disk images", group = ArgGroup::new("source").args(["image", "iso"]).multiple(true))]
+#[command(next_help_heading = "Images")]
+#[command(group = ArgGroup::new("source").args(["image", "iso", "container"]).multiple(true))]
 struct ImageOptions {
+    /// The container image to run: a reference such as nginx:1.27, an OCI archive, or a file of `docker save`.
+    #[arg(long, value_name = "IMAGE")]
+    #[arg(conflicts_with_all = ["image", "iso", "checksum", "raw", "ssh_keys", "packages", "user_data", "firmware"])]
+    container: Option<String>,
     /// The disk to boot: a file, an http(s) URL, or a template of `hearth image`.
     #[arg(long, value_name = "FILE|URL|TEMPLATE")]
     image: Option<String>,
@@ -110,13 +130,13 @@ struct ImageOptions {
     /// Take the file byte for byte, even if it seems to be compressed or truncated.
     #[arg(long)]
     raw: bool,
-    /// The size of its disk, such as 16G; by default the image's, or 16G with --iso alone.
+    /// The size of its disk, such as 16G; by default the image's, 16G with --iso alone, or 4G with --container.
     #[arg(long, value_parser = mib)]
     size: Option<u32>,
     /// A public key that may log in; may be given several times.
     #[arg(long = "ssh-key", value_name = "FILE|KEY")]
     ssh_keys: Vec<String>,
-    /// The user that cloud-init creates; by default hearth.
+    /// The user that cloud-init creates; by default hearth. With --container, it replaces the image's USER.
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// A package that cloud-init installs; may be given several times.
@@ -159,32 +179,47 @@ impl ImageOptions {
 
 impl Arguments {
     fn image_request(&self) -> Result<ImageGuestRequest> {
-        let uefi = &self.uefi;
+        let source = &self.source;
         let name = self.file.as_ref().map(|it| it.display().to_string());
         Ok(ImageGuestRequest {
             name: name.unwrap_or_default(),
-            image: uefi.image.clone(),
+            image: source.image.clone(),
             template: None,
-            iso: uefi.iso.clone(),
-            sha256: uefi.checksum.clone(),
-            raw: uefi.raw,
+            iso: source.iso.clone(),
+            sha256: source.checksum.clone(),
+            raw: source.raw,
             memory_mib: self.memory,
-            size_mib: uefi.size,
+            size_mib: source.size,
             vcpus: Some(self.vcpus),
             priority: Some(self.priority).filter(|it| *it != DEFAULT_PRIORITY.0),
             protect: self.protect.clone(),
             address: self.address.clone(),
-            board: uefi.board.clone(),
-            copies: uefi.copies,
-            firmware: uefi.firmware.clone(),
-            user: uefi.user.clone(),
-            ssh_keys: uefi.ssh_keys.clone(),
-            packages: uefi.packages.clone(),
-            user_data: uefi.user_data.clone(),
-            save: uefi.wants_saving()?,
+            board: source.board.clone(),
+            copies: source.copies,
+            firmware: source.firmware.clone(),
+            user: source.user.clone(),
+            ssh_keys: source.ssh_keys.clone(),
+            packages: source.packages.clone(),
+            user_data: source.user_data.clone(),
+            save: source.wants_saving()?,
             stopped: self.stopped,
             wait: self.wait.given(),
         })
+    }
+
+    fn container_request(&self, image: &str) -> Result<ContainerGuestRequest> {
+        let common = self.image_request()?;
+        let mut request = ContainerGuestRequest::new(&common.name, image);
+        (request.memory_mib, request.vcpus) = (common.memory_mib, common.vcpus);
+        (request.size_mib, request.copies) = (common.size_mib, common.copies);
+        (request.board, request.address) = (common.board, common.address);
+        (request.priority, request.protect) = (common.priority, common.protect);
+        (request.save, request.stopped) = (common.save, common.stopped);
+        (request.user, request.policy) = (common.user, self.policy.given());
+        // The wait for its health includes its start.
+        request.wait = Some(Wait::No);
+        self.container.add_to(&mut request);
+        Ok(request)
     }
 
     /// The guest's table.
@@ -230,17 +265,55 @@ fn run_from_image(client: &mut Client, request: &ImageGuestWithPolicy) -> Result
     // Planning may download and unpack the image.
     cancel_on_interrupt()?;
     let plan = plan_from_image_with_policy(client, request)?;
-    show(&plan.steps);
-    let answer = match request.guest.save {
-        true => applied::saving(client, |client| run_plan(client, plan))?,
-        false => run_plan(client, plan)?,
-    };
+    let answer = show_and_run(client, plan, request.guest.save)?;
     Ok(Output::of(&answer).failed_if(answer.created.complete == Some(false)))
+}
+
+fn run_from_container(
+    client: &mut Client,
+    request: &ContainerGuestRequest,
+    wait: Wait,
+) -> Result<Output> {
+    cancel_on_interrupt()?;
+    let plan = plan_from_container(client, request)?;
+    let mut answer = show_and_run(client, plan, request.save)?;
+    let (name, created) = (&request.name, &mut answer.created);
+    if wait.waits() && !request.stopped {
+        let health = wait_healthy(client, name, wait.timeout().unwrap_or(Duration::MAX));
+        (created.complete, created.explanation) = (Some(health.is_ok()), None);
+        if let Err(why) = health {
+            created.done += &format!(
+                ", but is not healthy: {why}\nThe cluster keeps trying. `hearth guest set` with --restart changes its \
+                 settings, and `hearth guest stop {name}` stops it"
+            );
+        } else if let Ok(Explanation::Guest(explanation)) = why::query(client, name) {
+            created.explanation = Some(*explanation);
+        }
+    }
+    Ok(Output::of(&answer).failed_if(answer.created.complete == Some(false)))
+}
+
+fn show_and_run(
+    client: &mut Client,
+    plan: impl Plan<Output = CreatedFromImage>,
+    save: bool,
+) -> Result<CreatedFromImage> {
+    show(&plan.preview().steps);
+    match save {
+        true => applied::saving(client, |client| run_plan(client, plan)),
+        false => run_plan(client, plan),
+    }
 }
 
 pub fn run(arguments: &Arguments) -> Result<Output> {
     arguments.target.change(|client| {
-        if arguments.uefi.image.is_some() || arguments.uefi.iso.is_some() {
+        if let Some(image) = &arguments.source.container {
+            let wait = arguments
+                .wait
+                .resolve(Wait::Seconds(DEFAULT_HEALTH_TIMEOUT_S));
+            return run_from_container(client, &arguments.container_request(image)?, wait);
+        }
+        if arguments.source.image.is_some() || arguments.source.iso.is_some() {
             let (guest, policy) = (arguments.image_request()?, arguments.policy.given());
             return run_from_image(client, &ImageGuestWithPolicy { guest, policy });
         }

@@ -9,6 +9,7 @@ use hearth_client::{Client, Code, Plan as _, Result};
 use hearth_common::report::EXIT_CODES;
 use hearth_pack::protect;
 
+use super::container::options::ContainerEdits;
 use super::create::mib;
 use super::execute::confirm_and_run;
 use super::policy::PolicyOptions;
@@ -23,7 +24,10 @@ If cluster.toml has the guest, it gets the same change, and keeps its comments."
 
 const SET_ABOUT: &str = "\
 What you leave out stays as it is. For a group, or one of its members, only the failover delay and the check can be \
-set, and cluster.toml is not changed.";
+set, and cluster.toml is not changed.
+
+A container gets its new settings at its next start. An empty --user, --entrypoint or COMMAND ('') stands for the \
+image's own. `hearth guest update` changes its image.";
 
 /// The long help of a command that changes a guest.
 pub fn long_help() -> String {
@@ -33,7 +37,7 @@ pub fn long_help() -> String {
 /// The options of a change that may need a restart.
 #[derive(Args)]
 struct Common {
-    /// Restart the guest now if the change needs that. One with firmware gets time to shut down.
+    /// Restart the guest now if the change needs that. A container or one with firmware gets time to shut down.
     #[arg(long)]
     restart: bool,
     /// Do not ask before that restart.
@@ -43,7 +47,7 @@ struct Common {
     target: Target,
 }
 
-/// Change a guest's memory, vCPUs, address, placement, failover delay or check.
+/// Change a guest's memory, vCPUs, address, placement, failover delay, check or container.
 #[derive(Args)]
 #[command(after_long_help = format!("{SET_ABOUT}\n\n{}", long_help()))]
 pub struct Set {
@@ -57,6 +61,8 @@ pub struct Set {
     placement: PlacementOptions,
     #[command(flatten)]
     policy: PolicyOptions,
+    #[command(flatten)]
+    container: ContainerEdits,
 }
 
 #[derive(Args)]
@@ -250,9 +256,13 @@ impl Set {
         settings.stay = placement.stay;
         settings.protect = placement.protect.clone();
         settings.on_poweroff = placement.on_poweroff.clone();
+        settings.container = self.container.change();
+        let env_file = self.container.shared.env_file.clone();
         let (kernel, initrd) = (machine.kernel.clone(), machine.initrd.clone());
-        let is_only_policy =
-            settings == Settings::default() && kernel.is_none() && initrd.is_none();
+        let is_only_policy = settings == Settings::default()
+            && kernel.is_none()
+            && initrd.is_none()
+            && env_file.is_none();
         let policy = self.policy.given();
         if is_only_policy && policy == Default::default() {
             let why = "name what changes, such as --memory 2G: `hearth guest set --help` lists the options";
@@ -265,10 +275,13 @@ impl Set {
                 return Ok(Output::done(&plan.execute(client)?));
             }
             settings.policy = policy;
+            self.container
+                .merge_volumes(client, &self.guest, &mut settings.container)?;
             let edit = Edit::Set {
                 settings,
                 kernel,
                 initrd,
+                env_file,
             };
             carry_out(
                 client,

@@ -9,7 +9,7 @@ use hearth_common::report::EXIT_CODES;
 
 use super::execute::confirm_and_run;
 use super::{Output, Target, WaitOptions, console, execute};
-use super::{clone, create, edit, restore, save, snapshot, ssh};
+use super::{clone, container, create, edit, restore, save, snapshot, ssh};
 
 /// The limit of `--wait` without `--timeout`.
 const DEFAULT_TIMEOUT: Wait = Wait::Seconds(60);
@@ -18,7 +18,9 @@ const SHUTDOWN_WAIT_S: u64 = 120;
 
 const POWER_BUTTON: &str = "\
 The guest needs a program that handles the button, such as systemd-logind or acpid. The cluster repeats the press for \
-15 minutes, or until --force-after, even if this command has ended. `hearth guest start` withdraws the request.";
+15 minutes, or until --force-after, even if this command has ended. `hearth guest start` withdraws the request.
+
+A container gets its STOPSIGNAL.";
 
 /// Create, change, start, stop, snapshot and log in to guests.
 #[derive(Args)]
@@ -62,6 +64,9 @@ enum Command {
     Release(OneGuest),
     Console(console::Arguments),
     Ssh(ssh::Arguments),
+    Logs(container::logs::Arguments),
+    Exec(container::exec::Arguments),
+    Update(container::update::Arguments),
     Create(Box<create::Arguments>),
     Set(Box<edit::Set>),
     #[command(subcommand)]
@@ -152,6 +157,9 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
             target.change(|client| Ok(Output::done(&managed::release(client, guest)?)))
         }
         Command::Ssh(arguments) => ssh::run(arguments),
+        Command::Logs(arguments) => container::logs::run(arguments, json),
+        Command::Exec(arguments) => container::exec::run(arguments, json),
+        Command::Update(arguments) => container::update::run(arguments),
         Command::Console(arguments) => console::run(arguments, json),
         Command::Create(arguments) => create::run(arguments),
         Command::Set(arguments) => arguments.run(),

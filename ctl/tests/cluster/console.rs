@@ -49,7 +49,7 @@ impl Terminal {
     }
 }
 
-fn until(so: impl Fn() -> bool) {
+pub fn until(so: impl Fn() -> bool) {
     let begun = Instant::now();
     while !so() {
         assert!(begun.elapsed() < TIMEOUT, "it does not come to that");

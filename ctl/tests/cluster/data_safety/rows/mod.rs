@@ -19,16 +19,17 @@ use super::Step::{self, *};
 /// The commands that have no row, in lists by reason.
 pub const NO_ROW: [&str; 6] = [
     // They change nothing.
-    "board log, completions, events, guest list, manual, metrics, service list, show, status, symbolize, top, \
-     guest show, image list, inventory, notify, volume list, why",
+    "board log, completions, events, guest list, manual, metrics, service list, server link, server status, \
+     show, status, symbolize, top, \
+     guest logs, guest show, image list, inventory, notify, volume list, why",
     // They write only to a temporary dataset, and the client's tests compare the volumes afterwards.
     "board test, report",
     // They pass keys or votes on, and store nothing of a guest.
-    "guest console, guest ssh, witness",
+    "guest console, guest exec, guest ssh, witness",
     // The server runs the same plans as the commands, and has tests of its own.
     "serve, token, web",
-    // They have tests of their own: `advice`, and the client library's of backups and `config pull`.
-    "backup, guest.backup, config",
+    // They have tests of their own: `advice`, and the client library's of backups, updates and `config pull`.
+    "backup, guest.backup, guest update, config",
     // They need QEMU or the real replication engine, so the system tests have them.
     "down, drill, lab, up, volume check",
 ];

@@ -1,0 +1,63 @@
+//! `hearth guest update`.
+
+use hearth_client::edit::is_in_file;
+use hearth_client::update::{UpdateRequest, Updated, plan_update};
+use hearth_client::{Client, Result};
+use hearth_common::report::{Answer, EXIT_CODES};
+
+use crate::always_waits::AlwaysWaits;
+use crate::commands::execute::confirm_and_run;
+use crate::commands::waiting::seconds;
+use crate::commands::{Output, Target, applied};
+
+/// Give a container guest or a group a newer image, and go back if that fails.
+///
+/// The image is pulled while the guest runs. Then the guest is shut down, snapshotted, and started with the new image
+/// and this tool's kernel and init. If it exits or does not become healthy, or on Ctrl-C, it returns to its old image
+/// and data. Files outside its volumes are discarded, and the plan lists them. A stopped guest stays stopped.
+///
+/// A group's members are replaced one at a time.
+#[derive(clap::Args)]
+#[command(after_long_help = EXIT_CODES)]
+pub struct Arguments {
+    /// The guest or group.
+    guest: String,
+    /// Another image, such as postgres:17.2, or an archive; by default the present tag is resolved again.
+    #[arg(long, value_name = "IMAGE")]
+    container: Option<String>,
+    /// How long the new container gets to become healthy (90, or 20m); by default 5 minutes.
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
+    timeout: Option<u64>,
+    /// Return to the image and the data from before the last update. If that changed the tag, name the old one with
+    /// --container.
+    #[arg(long)]
+    back: bool,
+    /// Do not ask. The plan is printed all the same.
+    #[arg(long, short)]
+    yes: bool,
+    #[command(flatten)]
+    wait: AlwaysWaits,
+    #[command(flatten)]
+    target: Target,
+}
+
+pub fn run(arguments: &Arguments) -> Result<Output> {
+    let mut request = UpdateRequest::new(&arguments.guest);
+    request.container = arguments.container.clone();
+    (request.timeout_s, request.back) = (arguments.timeout, arguments.back);
+    let question = if request.back {
+        "Go back?"
+    } else {
+        "Update it?"
+    };
+    let output = |it: &Updated| Answer::new(it.done.clone(), it).into();
+    arguments.target.change(|client| {
+        let plan = plan_update(client, &request)?;
+        let run =
+            |client: &mut Client| confirm_and_run(client, plan, question, arguments.yes, output);
+        match is_in_file(client, &request.guest)? {
+            true => applied::saving(client, run),
+            false => run(client),
+        }
+    })
+}
