@@ -43,6 +43,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   initrd = "initramfs.gz"    # optional
   command_line = "console=ttyAMA0 quiet"   # optional, up to 1024 bytes
   firmware = "QEMU_EFI.fd"   # instead of these three: boots its disk by UEFI; default Debian's EDK2, and memory 1G
+  container = "postgres:17"  # or runs this container image; as a table: image, env, env_file, volumes, size and more
   acpi = false               # firmware gives it a device tree instead of ACPI; default true
   uuid = "5f0c1c9e-8f4b-4a53-9d52-0b1f6e0a7c11"   # with firmware; default derived, and kept from then on
   variables = "nas-efivars"  # with firmware: the volume of its UEFI variables; default after its first volume

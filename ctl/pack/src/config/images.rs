@@ -15,6 +15,7 @@ use hearth_common::report::Failure;
 use hearth_common::source::resolve;
 use sha2::{Digest as _, Sha256};
 
+use crate::config::guest::container::KnownContainer;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::{Checked, Reported};
 use crate::formats::content::{Content, Unusable, Use};
@@ -112,6 +113,14 @@ impl FoundImage {
         }
     }
 
+    /// The bytes of an image that has no file.
+    pub(crate) fn made_bytes(&self) -> Option<&[u8]> {
+        match &self.format {
+            Format::Made(bytes) => Some(bytes),
+            _ => None,
+        }
+    }
+
     /// True if only the cluster has its bytes. See [`load_held`](crate::load_held).
     pub fn is_held(&self) -> bool {
         matches!(self.format, Format::Held)
@@ -156,9 +165,11 @@ pub struct Images {
     firmware: HashMap<PathBuf, ImageNumber>,
     /// Looked for only once, since a failing download is slow.
     default_firmware: Option<Result<PathBuf, String>>,
-    store: ImageStore,
+    pub(crate) store: ImageStore,
     /// The images that a running cluster has.
     pub(crate) held: Vec<Image>,
+    /// The container guest that a command is about to create or change.
+    pub(crate) known_container: Option<KnownContainer>,
     notes: Vec<String>,
     /// The images of volumes that are not there. That matters only if the volume does not exist either.
     pub(crate) missing: BTreeSet<String>,
@@ -168,7 +179,7 @@ pub struct Images {
     pub(crate) is_cluster_of_one: bool,
     /// Whether `spectre_mitigations` is turned off. It is here for the same reason.
     pub(crate) is_unmitigated: bool,
-    progress: Progress,
+    pub(crate) progress: Progress,
 }
 
 impl Images {

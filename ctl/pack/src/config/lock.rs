@@ -16,6 +16,7 @@ use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use serde::Deserialize;
 
+use crate::config::guest::container::ContainerPin;
 use crate::config::pins::{Pin, PinnedSeeds};
 use crate::secret;
 
@@ -26,6 +27,8 @@ const ABOUT: &str = "\
 /// The table with the digests of guests' cloud-init seeds. It is kept in [`Lock::later`], where earlier releases
 /// preserve it too, since a new field would break that struct's users.
 const SEEDS: &str = "seeds";
+/// The table with the pins of container guests, which is kept there too.
+const CONTAINERS: &str = "containers";
 /// The table with the names that renamed guests have left, and what stands for each in the addresses of its next guest.
 const VACATED: &str = "vacated";
 
@@ -104,6 +107,8 @@ impl Lock {
         if self.boards.len() > MAX_BOARDS {
             return Err(format!("it names more than {MAX_BOARDS} boards"));
         }
+        self.try_containers()
+            .map_err(|error| error.message().to_string())?;
         let mut addresses = self.addresses.values().flatten();
         match addresses.find(|it| it.parse::<Mac>().is_err()) {
             Some(wrong) => Err(format!("\"{wrong}\" is no Ethernet address")),
@@ -175,7 +180,11 @@ impl Lock {
         if let Some(ms) = self.patience {
             let _ = writeln!(text, "patience = {ms}");
         }
-        for (key, value) in self.later.iter().filter(|it| it.0 != SEEDS) {
+        for (key, value) in self
+            .later
+            .iter()
+            .filter(|it| it.0 != SEEDS && it.0 != CONTAINERS)
+        {
             let _ = writeln!(text, "{key} = {value}");
         }
         if !self.names.is_empty() {
@@ -194,6 +203,12 @@ impl Lock {
             let _ = writeln!(text, "\n[{SEEDS}]");
             for (guest, digests) in seeds {
                 let _ = writeln!(text, "{guest:?} = {digests:?}");
+            }
+        }
+        for (guest, pins) in self.containers() {
+            for pin in pins {
+                let keys = toml::to_string(&pin).unwrap_or_default();
+                let _ = write!(text, "\n[[{CONTAINERS}.{guest:?}]]\n{keys}");
             }
         }
         for (guest, pin) in &self.machines {
@@ -224,6 +239,28 @@ impl Lock {
     /// Records that no guest has a cloud-init seed.
     pub fn clear_cloud_seeds(&mut self) {
         self.later.insert(SEEDS.into(), toml::Table::new().into());
+    }
+
+    /// The pins of container guests, by name. A guest with pending changes has two, of which the newer comes first.
+    pub fn containers(&self) -> BTreeMap<String, Vec<ContainerPin>> {
+        self.try_containers().unwrap_or_default()
+    }
+
+    fn try_containers(&self) -> Result<BTreeMap<String, Vec<ContainerPin>>, toml::de::Error> {
+        self.later
+            .get(CONTAINERS)
+            .map_or(Ok(BTreeMap::new()), |it| it.clone().try_into())
+    }
+
+    /// Replaces the pins of all container guests.
+    pub fn set_containers(&mut self, pins: &BTreeMap<String, Vec<ContainerPin>>) {
+        self.later.remove(CONTAINERS);
+        if !pins.is_empty() {
+            self.later.insert(
+                CONTAINERS.into(),
+                toml::Value::try_from(pins).expect("pins have only texts and numbers"),
+            );
+        }
     }
 
     fn cloud_seeds(&self) -> Option<BTreeMap<String, Vec<String>>> {
@@ -318,6 +355,12 @@ impl Lock {
             self.names.remove(name);
             self.addresses.remove(name);
         }
+        let mut containers = self.containers();
+        containers.remove(new);
+        if let Some(pins) = containers.remove(old) {
+            containers.insert(new.into(), pins);
+        }
+        self.set_containers(&containers);
         self.machines.remove(new);
         if let Some(pin) = self.machines.remove(old) {
             self.machines.insert(new.into(), pin);

@@ -11,10 +11,12 @@ use std::path::{Path, PathBuf};
 use cluster_proto::manifest::{Backing, Digest, Guest, ImageNumber};
 use cluster_proto::state::types::{SEED_SERIAL, VARIABLES_SERIAL};
 use hearth_common::report::Failure;
+use hearth_init_protocol::settings::Settings;
 use serde::{Deserialize, Serialize};
 
 use crate::config::images::{FoundImage, digest};
 use crate::config::uuid::Uuid;
+use crate::secret;
 
 /// The defaults that a guest with firmware was given.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -74,8 +76,17 @@ pub(crate) fn seed_image(guest: &Guest) -> Option<ImageNumber> {
     seed.filter(|_| guest.machine.has_firmware())
 }
 
-/// The folder `cluster.firmware`, with firmware and seeds that are named by their digests. Only their owner can read
-/// them, since a seed may hold secrets.
+/// 128 random bits, as text.
+pub(crate) fn random_salt() -> Result<String, String> {
+    Ok(format!(
+        "{:016x}{:016x}",
+        secret::random_number()?,
+        secret::random_number()?
+    ))
+}
+
+/// The folder `cluster.firmware`, with firmware, seeds and what containers boot, each named by its digest. Only their
+/// owner can read them, since a seed or a container's settings may hold secrets.
 #[derive(Clone, Debug)]
 pub struct FirmwareStore(PathBuf);
 
@@ -92,7 +103,26 @@ impl FirmwareStore {
 
     /// Whether that file exists and is intact.
     pub fn has(&self, sha256: &str) -> bool {
-        fs::read(self.path(sha256)).is_ok_and(|it| digest(&it).to_string() == sha256)
+        FoundImage::plain(&self.path(sha256)).is_ok_and(|it| it.image.digest.to_string() == sha256)
+    }
+
+    /// The settings disk with this SHA-256, if it is there and intact.
+    pub fn container_settings(&self, sha256: &str) -> Option<Settings> {
+        let bytes = fs::read(self.path(sha256))
+            .ok()
+            .filter(|it| digest(it).to_string() == sha256)?;
+        Settings::from_disk(&bytes)
+    }
+
+    /// The secret from which the salts of new container guests are derived. It is drawn when it is first needed.
+    pub(crate) fn salt(&self) -> Result<String, String> {
+        let path = self.0.join("salt");
+        fs::read_to_string(&path).or_else(|_| {
+            let salt = random_salt()?;
+            self.write(&path, salt.as_bytes())
+                .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+            Ok(salt)
+        })
     }
 
     /// Adds an image, unless it is there.
@@ -110,13 +140,28 @@ impl FirmwareStore {
         content
             .read_at(&mut bytes, 0)
             .map_err(|error| Failure::file("read", from, error))?;
-        let write = || -> std::io::Result<()> {
-            fs::create_dir_all(&self.0)?;
-            fs::write(self.0.join(".gitignore"), "# Seeds may hold secrets.\n*\n")?;
-            let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
-            file.write_all(&bytes)?;
-            file.persist(&to)?.sync_all()
-        };
-        write().map_err(|error| Failure::file("write", &to, error))
+        self.write(&to, &bytes)
+            .map_err(|error| Failure::file("write", &to, error))
+    }
+
+    /// Creates the folder, and keeps it out of version control.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn create(&self) -> std::io::Result<()> {
+        fs::create_dir_all(&self.0)?;
+        fs::write(
+            self.0.join(".gitignore"),
+            "# These files may hold secrets.\n*\n",
+        )
+    }
+
+    fn write(&self, to: &Path, bytes: &[u8]) -> std::io::Result<()> {
+        self.create()?;
+        let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
+        file.write_all(bytes)?;
+        file.as_file().sync_all()?;
+        file.persist(to)?;
+        Ok(())
     }
 }

@@ -22,6 +22,7 @@ use crate::config::boards::{
 use crate::config::capacity::check_memory;
 use crate::config::cluster_table::{CLUSTER_OF_ONE, read_cluster};
 use crate::config::group::{ReadGroup, read_groups};
+use crate::config::guest::container::KnownContainer;
 use crate::config::guest::nic_address::DhcpOptions;
 use crate::config::guest::{Shared, read_guest};
 use crate::config::images::Images;
@@ -234,6 +235,20 @@ pub fn load_guest_with_policy(
     outline: &Outline,
     observer: &Arc<dyn Observer>,
 ) -> Result<(GuestFiles, GuestPolicy), Vec<Problem>> {
+    load_known_guest(source, folder, outline, None, observer)
+}
+
+/// Like [`load_guest_with_policy`], for a container guest whose digest and secrets may be `known` already.
+///
+/// # Errors
+/// All mistakes that were found.
+pub fn load_known_guest(
+    source: &Source,
+    folder: &Path,
+    outline: &Outline,
+    known: Option<&KnownContainer>,
+    observer: &Arc<dyn Observer>,
+) -> Result<(GuestFiles, GuestPolicy), Vec<Problem>> {
     let document = parse(source)?;
     let mut problems = Vec::new();
     let mut keys = Keys::new(&document, 0..0, "the file", &mut problems);
@@ -256,7 +271,8 @@ pub fn load_guest_with_policy(
     let hosts: Vec<_> = hosts
         .map(|(number, board)| ReadBoard::new(number, Ok(board.clone())))
         .collect();
-    let images = Images::new(Progress::new(observer));
+    let mut images = Images::new(Progress::new(observer));
+    images.known_container = known.cloned();
     let cluster = (Ok(&outline.cluster), &outline.lock);
     let mut shared = Shared::new(folder, cluster, &hosts, Macs::default(), images);
     shared.dhcp = outline.dhcp.clone();

@@ -8,9 +8,11 @@ use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary
 use cluster_proto::package::{ExtendedSettings, Settings, settings_digest};
 use cluster_proto::state::types::{ServiceSpec, VolumeOptionList};
 use hearth_common::report::Failure;
+use hearth_init_protocol::settings::Settings as ContainerSettings;
 
 use crate::config::group::PlannedGroup;
 use crate::config::guest::PlannedGuest;
+use crate::config::guest::container::settings_image;
 use crate::config::guest::disks::new_volume::{NewVolume, volume_options};
 use crate::config::images::{FoundImage, Images};
 use crate::config::pins::{FirmwareStore, seed_image};
@@ -52,6 +54,17 @@ impl Plan {
         })
     }
 
+    /// The settings of all guests and groups that have a `container`.
+    pub fn containers(&self) -> Vec<ContainerSettings> {
+        self.machines()
+            .filter_map(|it| self.container(&it.guest))
+            .collect()
+    }
+
+    pub(crate) fn container(&self, guest: &Guest) -> Option<ContainerSettings> {
+        container_of(guest, self.images.iter())
+    }
+
     /// The guests' volumes.
     pub fn new_volumes(&self) -> Vec<NewVolume> {
         let guests = self.guests.iter();
@@ -89,6 +102,13 @@ impl Plan {
     }
 }
 
+fn container_of<'a>(
+    guest: &Guest,
+    mut images: impl Iterator<Item = &'a FoundImage>,
+) -> Option<ContainerSettings> {
+    ContainerSettings::from_disk(images.nth(settings_image(guest)?.0.into())?.made_bytes()?)
+}
+
 /// A guest of its own, and the files of its images.
 #[derive(Debug)]
 pub struct GuestFiles {
@@ -112,7 +132,12 @@ impl GuestFiles {
         Some(&found.image)
     }
 
-    /// Copies its firmware and seed, if it has any, to the store beside `configuration`.
+    /// Its settings, if it has a `container`.
+    pub fn container(&self) -> Option<ContainerSettings> {
+        container_of(&self.guest, self.images.iter())
+    }
+
+    /// Copies its firmware and seed, or a container's kernel, initrd and settings, to the store beside `configuration`.
     ///
     /// # Errors
     /// They cannot be written.
@@ -122,7 +147,12 @@ impl GuestFiles {
             .chain([self.guest.kernel])
             .filter(|_| self.guest.machine.has_firmware());
         let images = numbers.filter_map(|it| self.images.get(usize::from(it.0)));
+        let images = match self.container() {
+            Some(_) => self.all(),
+            None => images.collect(),
+        };
         images
+            .into_iter()
             .filter(|it| !it.is_held())
             .try_for_each(|it| FirmwareStore::beside(configuration).keep(it))
     }

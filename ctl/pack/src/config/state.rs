@@ -18,6 +18,7 @@ use hearth_common::report::Failure;
 use hearth_common::source::Problem;
 
 use crate::config::full_state::FullClusterState;
+use crate::config::guest::container::ContainerPin;
 use crate::config::guest::disks::new_volume::volume_options;
 use crate::config::images::digest;
 use crate::config::lock::Lock;
@@ -88,7 +89,7 @@ impl Plan {
     pub fn keep(&mut self, lock: &mut Lock, configuration: &Path) -> Result<(), Failure> {
         let before = lock.clone();
         self.count(lock)?;
-        if !lock.machines.is_empty() {
+        if !lock.machines.is_empty() || !lock.containers().is_empty() {
             self.keep_boot_images(configuration)?;
         }
         if *lock != before {
@@ -97,15 +98,14 @@ impl Plan {
         Ok(())
     }
 
-    /// Copies the guests' firmware and seeds to the store beside `configuration`.
+    /// Copies the guests' pinned images to the store beside `configuration`.
     ///
     /// # Errors
     /// It cannot be written.
     pub fn keep_boot_images(&self, configuration: &Path) -> Result<(), Failure> {
-        let guests = self
-            .machines()
-            .enumerate()
-            .filter(|it| it.1.guest.machine.has_firmware());
+        let guests = self.machines().enumerate().filter(|it| {
+            it.1.guest.machine.has_firmware() || self.container(&it.1.guest).is_some()
+        });
         guests
             .filter_map(|it| self.files(it.0))
             .try_for_each(|it| it.keep_boot_images(configuration))
@@ -158,9 +158,22 @@ impl Plan {
         );
         let package = self.first_cluster_state().map_err(Failure::Trouble)?;
         lock.package = Some(format!("{:016x}", package.package_digest()));
+        self.pin_containers(lock, &package);
         self.settings.edition = lock.edition;
         self.settings.former_pace = lock.pace();
         Ok(())
+    }
+
+    /// Records what the container guests keep. `state` is the one with which the cluster begins.
+    fn pin_containers(&self, lock: &mut Lock, state: &FullClusterState) {
+        let pins = (0..)
+            .map(GuestId)
+            .zip(self.machines())
+            .filter_map(|(id, planned)| {
+                let pin = ContainerPin::of(state, id, &self.container(&planned.guest)?)?;
+                Some((planned.guest.name.to_string(), vec![pin]))
+            });
+        lock.set_containers(&pins.collect());
     }
 
     /// Records what the guests with firmware keep.

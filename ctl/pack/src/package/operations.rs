@@ -7,6 +7,7 @@ use cluster_proto::manifest::Image;
 use hearth_common::report::Failure;
 use hearth_common::source::{Source, resolve};
 
+use crate::config::guest::container::KnownContainer;
 use crate::config::images::Images;
 use crate::config::lock::Lock;
 use crate::config::plan;
@@ -125,11 +126,26 @@ pub fn load_held(
     held: &[Image],
     observer: &Arc<dyn Observer>,
 ) -> Result<Plan, Failure> {
+    load_known(source, lock, held, None, observer)
+}
+
+/// As [`load_held`], but what is `known` of a container guest counts instead of its pins.
+///
+/// # Errors
+/// All mistakes in the configuration.
+pub fn load_known(
+    source: &Source,
+    lock: &Lock,
+    held: &[Image],
+    known: Option<&KnownContainer>,
+    observer: &Arc<dyn Observer>,
+) -> Result<Plan, Failure> {
     let mistakes = |problems| Failure::Mistakes(source.clone(), problems);
     let outline = plan::outline(source).map_err(mistakes)?;
     let first = outline.used().next().map(|board| board.name.to_string());
     let mut images = Images::new(Progress::new(observer));
     images.held = held.to_vec();
+    images.known_container = known.cloned();
     let plan = plan::plan_with_images(source, first.as_deref(), lock, images);
     let plan = plan.map_err(mistakes)?;
     plan.images.notes().iter().for_each(|it| observer.note(it));

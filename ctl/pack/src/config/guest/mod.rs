@@ -2,6 +2,7 @@
 
 pub(crate) mod boards;
 pub mod cloud;
+pub mod container;
 pub(crate) mod disks;
 pub(crate) mod machine;
 pub(crate) mod nic;
@@ -30,6 +31,7 @@ use crate::config::address_map::AddressMap;
 use crate::config::boards::ReadBoard;
 use crate::config::guest::boards::{read_allowed, read_board, replica_boards};
 use crate::config::guest::cloud::read_seed;
+use crate::config::guest::container::Container;
 use crate::config::guest::disks::firmware::{self, Extras};
 use crate::config::guest::disks::list::{disk_tables, read_disks};
 use crate::config::guest::disks::new_volume::NewVolume;
@@ -245,10 +247,18 @@ pub fn read_machine(
     });
     let starts = read_wanted(&mut keys);
     let vcpus = read_vcpus(&mut keys);
+    let container = Container::find(&mut keys, own_name.as_ref().ok(), former.as_ref(), shared);
     let has_firmware = starts_by_firmware(&mut keys);
-    let memory = read_guest_memory(&mut keys, has_firmware);
+    let default_mib = match container {
+        Some(_) => Some(container::DEFAULT_MEMORY_MIB),
+        None => has_firmware.then_some(DEFAULT_FIRMWARE_MEMORY_MIB),
+    };
+    let memory = read_guest_memory(&mut keys, default_mib);
     let priority = keys.number("priority", 0..=255, "priority = 100");
-    let command_line = read_command_line(&mut keys);
+    let command_line = match &container {
+        Some(container) => container.read_command_line(&mut keys),
+        None => read_command_line(&mut keys, ""),
+    };
     let seed = Seed::of(
         shared.lock,
         shared.cluster,
@@ -269,6 +279,15 @@ pub fn read_machine(
         let start = read_firmware(&mut keys, shared, memory.as_ref().ok(), pinned.as_deref());
         let uuid = shared.claim_uuid(&mut keys, pin.map(|it| it.uuid).or(seed.uuid()));
         (start, MachineOptions::uefi(uuid.map_or([0; 16], |it| it.0)))
+    } else if let Some(container) = &container {
+        let start = container.read_kernel(&mut keys, shared, memory.as_ref().ok());
+        (
+            start,
+            MachineOptions {
+                has_agent_port: true,
+                ..MachineOptions::KERNEL
+            },
+        )
     } else {
         let start = read_kernel(&mut keys, shared, memory.as_ref().ok());
         (start, MachineOptions::KERNEL)
@@ -282,10 +301,15 @@ pub fn read_machine(
     let entropy = keys.is_true("entropy", true);
     let stay = keys.is_true("stay", false);
     let protection = protect::read(&mut keys);
-    let (disk_tables, nic_tables) = (disk_tables(&mut keys, role), nic_tables(&mut keys, role));
+    let default_nic = DeTable::new();
+    let (disk_tables, mut nic_tables) = (disk_tables(&mut keys, role), nic_tables(&mut keys, role));
+    if container.is_some() && !keys.has("nic") {
+        nic_tables.push(Located::new(&default_nic, keys.span.clone()));
+    }
     let context = CheckContext {
         role,
         has_nic: !nic_tables.is_empty(),
+        is_container: container.is_some(),
         has_agent_port: machine.has_agent_port,
         is_standalone: shared.is_standalone,
     };
@@ -338,12 +362,11 @@ pub fn read_machine(
             pinned_variables: pin.and_then(|it| it.variables.as_deref()),
             span,
         };
-        let mut disks = read_disks(
-            &disk_tables,
-            &owner,
-            (&mut shared.images, volumes),
-            problems,
-        );
+        let taken = (&mut shared.images, &mut *volumes);
+        let mut disks = match &container {
+            Some(container) => container.read_disks(&owner, taken, problems),
+            None => read_disks(&disk_tables, &owner, taken, problems),
+        };
         if has_firmware && let Ok(disks) = &mut disks {
             problems
                 .extend(firmware::append(disks, extras, &owner, &mut shared.images, volumes).err());
@@ -410,15 +433,15 @@ pub fn read_machine(
     }
 }
 
-/// A guest's `memory`, which has a default only with firmware.
+/// A guest's `memory`, which is required unless it has a default.
 fn read_guest_memory(
     keys: &mut Keys<'_, '_, '_>,
-    has_firmware: bool,
+    default_mib: Option<u32>,
 ) -> Checked<Located<MemoryMib>> {
     let span = keys.span.clone();
-    let default = MemoryMib::new(DEFAULT_FIRMWARE_MEMORY_MIB)
-        .ok()
-        .filter(|_| has_firmware && !keys.has("memory"));
+    let default = default_mib
+        .and_then(|it| MemoryMib::new(it).ok())
+        .filter(|_| !keys.has("memory"));
     let memory = read_memory(keys, "memory", EXAMPLE_MEMORY)
         .or(default.map(|value| Located { value, span }));
     let memory = keys.required("memory", EXAMPLE_MEMORY, memory)?;

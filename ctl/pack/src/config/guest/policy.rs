@@ -7,24 +7,25 @@ use cluster_proto::state::types::{CheckProbe, GuestCheck, GuestPolicy};
 use hearth_common::units::Unit;
 
 use crate::config::guest::role::Role;
-use crate::config::syntax::keys::Keys;
+use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::parse;
 
 const HTTP_PORT: u16 = 80;
 
-/// Parses `tcp:PORT`, `http:[PORT][/PATH]` or `agent`.
+/// Parses `tcp:PORT`, `http:[PORT][/PATH]`, `agent` or `container`.
 ///
 /// # Errors
 /// It is none of these.
 pub fn probe(text: &str) -> Result<CheckProbe, String> {
     let malformed = || {
         format!(
-            "{text:?} is not a check: write it like \"tcp:22\", \"http:8080/health\" or \"agent\""
+            "{text:?} is not a check: write it like \"tcp:22\", \"http:8080/health\", \"agent\" or \"container\""
         )
     };
     let number = |it: &str| it.parse().ok().filter(|it| *it != 0).ok_or_else(malformed);
     match text.split_once(':') {
         None if text == "agent" => Ok(CheckProbe::Agent {}),
+        None if text == "container" => Ok(CheckProbe::Container {}),
         None if text == "http" => probe("http:"),
         None if text == "none" => {
             Err("\"none\" is not a check: leave `check` out to have none".into())
@@ -56,6 +57,7 @@ pub fn probe_text(probe: &CheckProbe) -> String {
         CheckProbe::Tcp { port } => format!("tcp:{port}"),
         CheckProbe::Http { port, path } => format!("http:{port}{path}"),
         CheckProbe::Agent {} => "agent".into(),
+        CheckProbe::Container {} => "container".into(),
     }
 }
 
@@ -63,6 +65,7 @@ pub fn probe_text(probe: &CheckProbe) -> String {
 pub(crate) struct CheckContext {
     pub role: Role,
     pub has_nic: bool,
+    pub is_container: bool,
     pub has_agent_port: bool,
     /// Whether there is a single board, which runs its guests without a cluster.
     pub is_standalone: bool,
@@ -83,9 +86,18 @@ pub(crate) fn read(keys: &mut Keys<'_, '_, '_>, context: &CheckContext) -> Guest
 }
 
 fn read_check(keys: &mut Keys<'_, '_, '_>, context: &CheckContext) -> Option<GuestCheck> {
-    let probe = keys.parsed("check", "check = \"tcp:22\"", probe);
+    let is_off = context.is_container && keys.is_word("check", "none");
+    let is_implied = context.is_container && !context.is_standalone && !keys.has("check");
+    let probe = if is_off {
+        None
+    } else if is_implied {
+        Some(Located::new(CheckProbe::Container {}, keys.span.clone()))
+    } else {
+        keys.parsed("check", "check = \"tcp:22\"", probe)
+    };
+    let has_check = is_implied || keys.has("check") && !is_off;
     for key in ["check_startup", "check_interval", "check_failures"] {
-        if keys.has(key) && !keys.has("check") {
+        if keys.has(key) && !has_check {
             keys.refuse(key, "add a line like check = \"tcp:22\", or remove it");
         }
     }
@@ -123,6 +135,10 @@ fn obstacle(probe: &CheckProbe, context: &CheckContext) -> Option<(&'static str,
         _ if context.is_standalone => Some((
             "a standalone board runs no `check`",
             crate::config::cluster_table::CLUSTER_OF_ONE.into(),
+        )),
+        CheckProbe::Container {} if !context.is_container => Some((
+            "this check is only for container guests",
+            "choose another check, like check = \"tcp:22\"".into(),
         )),
         CheckProbe::Agent {} if !context.has_agent_port => Some((
             "this check needs a port for the guest agent",

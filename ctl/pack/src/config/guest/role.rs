@@ -34,6 +34,13 @@ impl Role {
         }
     }
 
+    pub fn container_heading(self) -> &'static str {
+        match self {
+            Self::Guest => "[guest.container]",
+            Self::Template { .. } => "[group.container]",
+        }
+    }
+
     pub fn disk_heading(self) -> &'static str {
         match self {
             Self::Guest => "[[guest.disk]]",

@@ -28,11 +28,22 @@ pub struct Start {
 /// The kernel and initrd of a guest, which must fit its memory.
 pub fn read_kernel(
     keys: &mut Keys<'_, '_, '_>,
-    Shared { images, folder, .. }: &mut Shared<'_>,
+    shared: &mut Shared<'_>,
     memory: Option<&Located<MemoryMib>>,
 ) -> Checked<Start> {
-    let kernel_text = keys.required_text("kernel", EXAMPLE_KERNEL);
-    let initrd_text = keys.optional_text("initrd", EXAMPLE_INITRD);
+    let kernel = keys.required_text("kernel", EXAMPLE_KERNEL);
+    let initrd = keys.optional_text("initrd", EXAMPLE_INITRD);
+    load_kernel(keys, shared, memory, kernel, initrd)
+}
+
+/// Like [`read_kernel`], for these paths.
+pub fn load_kernel(
+    keys: &mut Keys<'_, '_, '_>,
+    Shared { images, folder, .. }: &mut Shared<'_>,
+    memory: Option<&Located<MemoryMib>>,
+    kernel_text: Checked<Located<&str>>,
+    initrd_text: Checked<Option<Located<&str>>>,
+) -> Checked<Start> {
     let mut add = |text: &Located<&str>, used| images.add(keys, folder, (text, used));
     let kernel = kernel_text.clone().and_then(|text| add(&text, Use::Kernel));
     let initrd = initrd_text
@@ -129,11 +140,9 @@ fn note_kernel(keys: &mut Keys<'_, '_, '_>, path: &Located<&str>, error: &ImageE
     keys.problem(path.span.clone(), message, help)
 }
 
-pub fn read_command_line(keys: &mut Keys<'_, '_, '_>) -> Checked<CommandLine> {
-    let Some(text) = keys.optional_text("command_line", "command_line = \"console=ttyAMA0\"")?
-    else {
-        return Ok(CommandLine::default());
-    };
+pub fn read_command_line(keys: &mut Keys<'_, '_, '_>, default: &str) -> Checked<CommandLine> {
+    let text = keys.optional_text("command_line", "command_line = \"console=ttyAMA0\"")?;
+    let text = text.unwrap_or(Located::new(default, keys.span.clone()));
     let line = CommandLine::new(text.value);
     line.map_err(|rule| keys.problem(text.span, "this cannot be a command line", rule.to_string()))
 }

@@ -459,6 +459,30 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
         self.typed(value, DeValue::as_table, (key, "a table", example))
     }
 
+    /// The table of `key`. A text in its place stands for a table that has it under `main_key`.
+    pub fn table_or_shorthand(
+        &mut self,
+        key: &'static str,
+        main_key: &'static str,
+        example: &str,
+    ) -> Option<Located<DeTable<'i>>> {
+        let value = self.get(key)?;
+        let table = match value.get_ref().is_str() {
+            true => {
+                DeTable::from_iter([(Spanned::new(value.span(), main_key.into()), value.clone())])
+            }
+            false => self
+                .typed(
+                    value,
+                    DeValue::as_table,
+                    (key, "a text or a table", example),
+                )?
+                .value
+                .clone(),
+        };
+        Some(Located::new(table, value.span()))
+    }
+
     /// The tables of `key`; none if it is not there.
     pub fn tables(&mut self, key: &'static str, example: &str) -> Vec<Located<&'a DeTable<'i>>> {
         let value = self.get(key);

@@ -147,7 +147,7 @@ fn read_user_data(path: &Path) -> Result<Vec<u8>, String> {
     }
 }
 
-fn read_file(path: &Path, max_bytes: u64) -> Result<Vec<u8>, String> {
+pub(super) fn read_file(path: &Path, max_bytes: u64) -> Result<Vec<u8>, String> {
     let (shown, mut bytes) = (path.display(), Vec::new());
     match File::open(path).and_then(|it| it.take(max_bytes + 1).read_to_end(&mut bytes)) {
         Err(error) => Err(format!("cannot read {shown} ({error}): check the path")),

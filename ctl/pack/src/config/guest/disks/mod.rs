@@ -34,7 +34,7 @@ pub const EXAMPLE_COPIES: &str = "copies = 2";
 const EXAMPLE_SIZE: &str = "size = \"8G\"";
 const EXAMPLE_OVERLAY: &str = "overlay = \"256M\"";
 /// The largest `size`, MiB: below 2 TiB.
-const MAX_SIZE_MIB: u32 = (1 << 21) - 1;
+pub const MAX_SIZE_MIB: u32 = (1 << 21) - 1;
 
 /// A disk that can be packed, and the file that its image came from.
 #[derive(Debug)]

@@ -88,7 +88,7 @@ fn volume_name(stem: &str, suffix: &str) -> Option<Name> {
 }
 
 /// `whole` in at most `max_bytes`. A part of its digest stands for what is cut off.
-fn shortened(whole: &str, max_bytes: usize) -> Option<String> {
+pub fn shortened(whole: &str, max_bytes: usize) -> Option<String> {
     if whole.len() <= max_bytes {
         return Some(whole.into());
     }

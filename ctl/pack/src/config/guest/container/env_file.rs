@@ -1,0 +1,107 @@
+//! Environment files, as `docker run --env-file` reads them. Any part of one may be a secret, so no error quotes it.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use hearth_init_protocol::settings::MAX_SETTINGS_BYTES;
+
+use crate::config::guest::cloud::read_file;
+
+/// Reads the variables in a file.
+///
+/// # Errors
+/// It cannot be read or is too large, or [`parse_env_file`] refuses it.
+pub fn read_env_file(path: &Path) -> Result<BTreeMap<String, String>, String> {
+    let bytes = read_file(path, MAX_SETTINGS_BYTES as u64)?;
+    parse_env_file(&bytes).map_err(|why| format!("in {}, {why}", path.display()))
+}
+
+/// Parses lines of `NAME=value`. A value is the rest of its line, with any quotes and spaces, and the last one counts.
+///
+/// # Errors
+/// A line is malformed. So is a name alone, for which Docker would take the value from its own environment.
+pub fn parse_env_file(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
+    let text = decode(bytes)
+        .filter(|it| !it.contains('\0'))
+        .ok_or("the text is not valid UTF-8: save it as UTF-8")?;
+    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let mut variables = BTreeMap::new();
+    for (number, line) in (1..).zip(text.split(['\n', '\r']).map(str::trim_start)) {
+        match line.split_once('=') {
+            _ if line.is_empty() || line.starts_with('#') => {}
+            Some((name, value)) if is_variable_name(name) => {
+                variables.insert(name.into(), value.into());
+            }
+            Some(_) => {
+                return Err(format!(
+                    "line {number} has an invalid name: write NAME=value, without `export` or a space before the ="
+                ));
+            }
+            None => {
+                return Err(format!(
+                    "line {number} has no value: write NAME=value on a single line"
+                ));
+            }
+        }
+    }
+    Ok(variables)
+}
+
+pub(super) fn is_variable_name(name: &str) -> bool {
+    !name.is_empty()
+        && !name.contains(|it: char| it == '=' || it.is_whitespace() || it.is_control())
+}
+
+/// Windows PowerShell writes UTF-16.
+fn decode(bytes: &[u8]) -> Option<String> {
+    let unit = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8(bytes.to_vec()).ok(),
+    };
+    let (pairs, []) = bytes.as_chunks() else {
+        return None;
+    };
+    String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit))).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "# a comment\n\n  A=first\nB=\"x = y\" # kept \nEMPTY=\nA=grün";
+
+    #[test]
+    fn every_encoding_and_line_ending_gives_the_same_variables() {
+        let expected = [("A", "grün"), ("B", "\"x = y\" # kept "), ("EMPTY", "")];
+        let expected = BTreeMap::from(expected.map(|it| (it.0.to_string(), it.1.to_string())));
+        let windows = format!("\u{feff}{}\r\n", FILE.replace('\n', "\r\n"));
+        for bytes in [
+            Vec::from(FILE),
+            FILE.replace('\n', "\r").into(),
+            windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            windows.into(),
+        ] {
+            assert_eq!(parse_env_file(&bytes).unwrap(), expected);
+        }
+    }
+
+    #[test]
+    fn errors_quote_nothing_from_the_file() {
+        for (line, reason) in [
+            (&b"hunter2"[..], "line 2 has no value"),
+            (b"export A=hunter2", "line 2 has an invalid name"),
+            (b"hunter2 = x", "line 2 has an invalid name"),
+            (b"=hunter2", "line 2 has an invalid name"),
+            (b"A=hunter2\xfc", "UTF-8"),
+            (b"A=hunter2\0", "UTF-8"),
+        ] {
+            let error = parse_env_file(&[b"B=1\r\n", line].concat()).unwrap_err();
+            assert!(
+                error.contains(reason) && !error.contains("hunter2"),
+                "{error}"
+            );
+        }
+    }
+}
