@@ -8,6 +8,7 @@ use cluster_proto::manifest::{Digest, Image};
 use cluster_proto::state::types::{self, GuestPolicy};
 use hearth_common::source::Source;
 use hearth_pack as pack;
+use hearth_pack::container::KnownContainer;
 use hearth_pack::{FullClusterState, GuestFiles, Lock};
 use toml_edit::{ArrayOfTables, DocumentMut, Table};
 
@@ -40,11 +41,13 @@ pub fn check_configuration(client: &Client, source: &Source) -> Result<(pack::Pl
 }
 
 /// The same with this lock. A file that is named after the digest of an image in `state` stands for that image.
-pub fn check_held(
+/// What is `known` of a container guest counts instead of its pins.
+pub fn check_known(
     client: &Client,
     source: &Source,
     lock: &Lock,
     state: &FullClusterState,
+    known: Option<&KnownContainer>,
 ) -> Result<pack::Plan> {
     let image = |it: &types::Image| Image {
         digest: Digest(it.digest),
@@ -54,7 +57,7 @@ pub fn check_held(
     };
     let held = Vec::from_iter(state.images.iter().map(image));
     let observer: Arc<dyn pack::Observer> = Collector::new(client);
-    Ok(pack::load_held(source, lock, &held, &observer)?)
+    Ok(pack::load_known(source, lock, &held, known, &observer)?)
 }
 
 /// A configuration as a document that can be edited.
@@ -89,12 +92,14 @@ pub fn without_lines(error: Error) -> Error {
 pub fn load_guest(
     client: &Client,
     source: Source,
+    known: Option<&KnownContainer>,
 ) -> Result<(GuestFiles, GuestPolicy, Vec<String>)> {
     let collector = Collector::new(client);
     let observer: Arc<dyn pack::Observer> = collector.clone();
     let folder = source.path.parent().unwrap_or(Path::new(""));
-    let (files, policy) = pack::load_guest_with_policy(&source, folder, &client.outline, &observer)
-        .map_err(|problems| Error::configuration(source, problems))?;
+    let (files, policy) =
+        pack::load_known_guest(&source, folder, &client.outline, known, &observer)
+            .map_err(|problems| Error::configuration(source, problems))?;
     Ok((
         files,
         policy,
@@ -104,6 +109,21 @@ pub fn load_guest(
             .map(|it| it.clone())
             .unwrap_or_default(),
     ))
+}
+
+/// The kernel, initrd and command line that this tool gives a new container guest.
+pub fn newest_runtime(client: &Client) -> Result<pack::container::RuntimePin> {
+    let runtime = pack::container_runtime::find(&*Collector::new(client))?;
+    let sha256 = |path: &Path| {
+        pack::FoundImage::plain(path)
+            .map(|it| it.image.digest.to_string())
+            .map_err(|why| why.into_failure(path))
+    };
+    Ok(pack::container::RuntimePin {
+        kernel: sha256(&runtime.kernel)?,
+        initrd: sha256(&runtime.initrd)?,
+        command_line: pack::container_runtime::COMMAND_LINE.into(),
+    })
 }
 
 struct Collector {

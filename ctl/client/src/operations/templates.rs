@@ -199,7 +199,7 @@ pub(crate) fn check_for_group(
         pools
             .require_any()
             .and_then(|()| {
-                template_copy::check(
+                template_copy::check_before_pull(
                     &pools.disks,
                     &pools.boards(|_| true),
                     &volume_name(template.as_str())?,
@@ -221,7 +221,7 @@ fn of_groups(state: &FullClusterState) -> Vec<Label> {
         .collect()
 }
 
-/// The boards that lack a template of the groups in `goal` and can get it from another, by template.
+/// The boards that lack a template of the groups in `goal` and can get it, by template.
 pub(crate) fn lacking_for_groups(
     client: &mut Client,
     goal: &FullClusterState,
@@ -233,7 +233,9 @@ pub(crate) fn lacking_for_groups(
     let pools = Pools::query(client)?;
     for name in names {
         let mut boards = pools.boards(|it| it.template(&name).is_none());
-        boards.retain(|it| template_copy::check(&pools.disks, &[*it], &name, None).is_ok());
+        boards.retain(|it| {
+            template_copy::check_before_pull(&pools.disks, &[*it], &name, None).is_ok()
+        });
         if !boards.is_empty() {
             lacking.insert(name.to_string(), boards.into_iter().collect());
         }

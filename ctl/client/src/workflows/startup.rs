@@ -30,7 +30,8 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
     let mut has_volumes = false;
     let waited = wait_asking(client, timeout, &mut |client, view| {
         let mut volumes = view.state.volumes.iter().flatten();
-        has_volumes = volumes.any(|it| it.kind != VolumeKind::Ephemeral);
+        has_volumes =
+            volumes.any(|it| it.kind != VolumeKind::Ephemeral || view.state.is_container(it.guest));
         if have_joined(&cluster, view) && (has_volumes || !lost(view).is_empty()) {
             return Ok(Vec::new());
         }

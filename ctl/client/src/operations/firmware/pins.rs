@@ -9,6 +9,7 @@ use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Lock, Pin, Uuid};
 use super::download::{download, download_to};
 use super::{FIRMWARE_NAME, digests, seed_of};
 use crate::cluster::standalone::{find_guest, is_standalone};
+use crate::operations::containers;
 use crate::operations::guests::lost_images::is_held;
 use crate::operations::lock;
 use crate::operations::partial_file::{Access, PartialFile};
@@ -16,6 +17,7 @@ use crate::{Client, ClusterView, Code, Error, Result};
 
 /// Records what the cluster has, so that a configuration which leaves it open asks for no change.
 pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
+    containers::pins::record(client, view)?;
     let path = client.config().path.clone();
     let store = FirmwareStore::beside(&path);
     for digest in all_digests(&view.state).filter(|it| !store.has(&it.to_string())) {
@@ -65,20 +67,28 @@ pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
 
 /// Fetches the images that the text of a configuration names in the store, as `hearth guest show` writes them.
 pub fn fetch_named(client: &mut Client, view: &ClusterView, text: &str) -> Result<()> {
-    let store = FirmwareStore::beside(&client.config().path);
-    for image in view.state.images.iter() {
-        let sha256 = Digest(image.digest).to_string();
-        let path = store.path(&sha256);
-        if !text.contains(&format!(".firmware/{sha256}")) || path.exists() {
-            continue;
-        }
-        let folder = path.with_file_name("");
-        std::fs::create_dir_all(&folder).map_err(|error| Error::file("create", &folder, error))?;
-        let mut file = PartialFile::create(&path, Access::Owner)?;
-        download_to(client, view, &image.digest, file.file()?)?;
-        file.finish()?;
+    let digests = view.state.images.iter().map(|it| it.digest);
+    digests
+        .filter(|it| text.contains(&format!(".firmware/{}", Digest(*it))))
+        .try_for_each(|it| fetch(client, view, &it))
+}
+
+/// Copies an image of any size from the boards to the store, unless it is there and intact.
+pub fn fetch(client: &mut Client, view: &ClusterView, digest: &[u8; 32]) -> Result<()> {
+    let (store, sha256) = (
+        FirmwareStore::beside(&client.config().path),
+        Digest(*digest).to_string(),
+    );
+    if store.has(&sha256) {
+        return Ok(());
     }
-    Ok(())
+    let path = store.path(&sha256);
+    store
+        .create()
+        .map_err(|error| Error::file("create", &path, error))?;
+    let mut file = PartialFile::create(&path, Access::Owner)?;
+    download_to(client, view, digest, file.file()?)?;
+    file.finish()
 }
 
 /// Records each guest's seed, and its successor's: asking for either must not look like a further change.
@@ -107,10 +117,16 @@ fn is_configurable(state: &FullClusterState, id: GuestId) -> bool {
     is_standalone(state, id) || state.is_template(id)
 }
 
-/// The stored firmware and seeds that guests need and no board holds.
+/// The stored images that guests need and no board holds.
 pub fn lost_images(client: &Client, state: &FullClusterState) -> Vec<FoundImage> {
     let store = FirmwareStore::beside(&client.config().path);
+    let containers = state
+        .guests()
+        .map(|it| it.0)
+        .filter(|it| state.is_container(*it));
+    let of_containers = BTreeSet::from_iter(containers.flat_map(|it| state.images_of(it)).copied());
     let lost = all_digests(state)
+        .chain(of_containers.into_iter().map(Digest))
         .filter(|it| !is_held(state, &it.0))
         .map(|it| it.to_string());
     lost.filter(|it| store.has(it))

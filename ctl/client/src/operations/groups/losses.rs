@@ -6,6 +6,7 @@ use cluster_proto::state::types::{Group, GroupSpec, Operation, Template, VolumeK
 use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
 
+use crate::operations::replicas::is_read_only;
 use crate::operations::volumes::disks::disks;
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::{Client, ClusterView, Result};
@@ -94,6 +95,7 @@ pub(crate) fn member_losses(
         .flat_map(|it| state.volumes_of(it));
     let losses = volumes
         .filter(|it| it.kind != VolumeKind::Ephemeral)
+        .filter(|it| !(state.is_container(it.guest) && is_read_only(state, it)))
         .filter_map(|volume| {
             let name = Label::new(&volume.name)?;
             let bytes = disks

@@ -14,6 +14,8 @@ use cluster_proto::state::types::Operation;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::key_guard::Use;
+use crate::operations::containers::cleanup::remove_unused;
 use crate::operations::guests::addresses::LearnedAddressTable;
 use crate::plan::batch::Batch;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
@@ -67,6 +69,9 @@ impl Request for GroupRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Batch)> {
         let (view, name) = (client.view()?, &self.name);
+        if let Ok(model) = view.guest_named(self.from.as_ref().unwrap_or(name)) {
+            client.permit(&view, model, Use::Copy)?;
+        }
         let learned = LearnedAddressTable::ask(client, &view)?;
         let batch = operations::plan_change(&client.outline, &view, &learned, self)?;
         let steps = batch.operations.iter().map(|it| match it {
@@ -146,6 +151,7 @@ fn losses_of(client: &mut Client, view: &ClusterView, batch: &Batch) -> Result<V
 }
 
 fn execute_and_wait(client: &mut Client, batch: Batch, name: &str, wait: Wait) -> Result<Done> {
+    let before = client.view()?.state;
     let done = batch.execute(client)?;
     if !wait.waits() {
         return Ok(Done::new(done));
@@ -154,6 +160,7 @@ fn execute_and_wait(client: &mut Client, batch: Batch, name: &str, wait: Wait) -
         Some(group) => follow_roll(client, group, wait.timeout())?,
         None => Waited::Complete,
     };
+    remove_unused(client, &before);
     let goal = match client.view()?.state.group_named(name) {
         Some(_) => format!("all members of {name} are ready"),
         None => format!("group {name} and its members are gone"),

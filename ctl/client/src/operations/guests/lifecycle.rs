@@ -6,13 +6,16 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::placement::fits_elsewhere;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Manager, Operation, Phase, Wanted};
+use hearth_pack::container::is_image_volume;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::own_volumes::OwnVolumes;
+use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::listed;
+use crate::operations::containers::cleanup::remove_unused;
 use crate::operations::replicas::{board_names, boards_of, names_of};
 use crate::operations::why;
 use crate::plan::executor::{self, Effects, Request, impl_plan, stale_plan};
@@ -79,7 +82,7 @@ impl Request for Power {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let (view, name, action) = (client.view()?, &self.request.guest, self.request.action);
-        let guest = find_for(&view, name, action)?;
+        let guest = find_for(client, &view, name, action)?;
         let verb = match action {
             PowerAction::Start => {
                 return Ok((Effects::step(format!("start {name}")), (view, guest)));
@@ -208,6 +211,7 @@ impl Request for DeleteGuest {
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let (view, name) = (client.view()?, &self.name);
         let guest = view.guest_named(name)?;
+        client.permit(&view, guest, Use::Stop)?;
         if let Some(hint) = shrink_hint(&view, guest).filter(|_| view.is_owned(guest)) {
             return Err(Code::Conflict.error(format!(
             "{name} is a running member of a group: {hint}. `hearth guest restart {name}` restarts it"
@@ -263,6 +267,7 @@ impl Request for DeleteGuest {
             done += &format!("; removed it from service {}", service.spec.name);
         }
         let Some(volumes) = volumes else {
+            remove_unused(client, state);
             return Ok(Done::new(done + &kept_volumes(&view, guest)));
         };
         let removed = client.uncancellable(|client| volumes.remove(client));
@@ -271,6 +276,7 @@ impl Request for DeleteGuest {
                 format!("{done}, but {why}. `hearth volume list` shows the volumes that are left")
             })
         })?;
+        remove_unused(client, state);
         done.extend(volumes.remarks.iter().map(|it| format!("\n{it}")));
         if state.manager(guest) == Manager::File {
             done += "\nif cluster.toml has its table, remove that, or the next `hearth apply` creates it again";
@@ -281,7 +287,8 @@ impl Request for DeleteGuest {
 
 /// A clause that says where a deleted guest's volumes are.
 fn kept_volumes(view: &ClusterView, guest: GuestId) -> String {
-    let volumes = Vec::from_iter(names_of(&view.state, guest).iter().map(ToString::to_string));
+    let mut volumes = Vec::from_iter(names_of(&view.state, guest).iter().map(ToString::to_string));
+    volumes.retain(|it| !is_image_volume(it));
     let boards = board_names(view, boards_of(&view.state, guest));
     match &volumes[..] {
         [] => String::new(),
@@ -334,8 +341,16 @@ pub fn wake(client: &mut Client, name: &str) -> Result<Done> {
 }
 
 /// The guest called `name`, unless `action` is pointless because its group is about to delete it.
-pub(super) fn find_for(view: &ClusterView, name: &str, action: PowerAction) -> Result<GuestId> {
+pub(super) fn find_for(
+    client: &Client,
+    view: &ClusterView,
+    name: &str,
+    action: PowerAction,
+) -> Result<GuestId> {
     let guest = view.guest_named(name)?;
+    if action == PowerAction::Stop {
+        client.permit(view, guest, Use::Stop)?;
+    }
     if action != PowerAction::Stop && view.is_retiring(guest) {
         return Err(Code::Conflict.error(format!(
             "{name} is being deleted by its group, and only finishes its connections"

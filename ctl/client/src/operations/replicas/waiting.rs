@@ -67,6 +67,12 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
     if view.state.manager(id) == Manager::Trial {
         return "it is a trial restore whose volumes a full pool has deleted: `hearth backup run` removes it".into();
     }
+    if view.state.is_container(id) && super::restore_advice(view, id).is_none() {
+        return format!(
+            "it waits for its volumes on {}. That needs a pool with free space, and its image, which `hearth apply` pulls",
+            names(view, lacking)
+        );
+    }
     if view.state.is_new_member(id) {
         let templates = view
             .state

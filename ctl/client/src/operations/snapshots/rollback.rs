@@ -9,12 +9,14 @@ use cluster_proto::service::jobs::{JobTask, ReplicaRank};
 use cluster_proto::state::types::{Operation, Wanted};
 use el2_hyp::volume::Label;
 use hearth_pack::Size;
+use hearth_pack::container::is_image_volume;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::copies::{CurrentCopies, GuestVolumes};
 use super::list::GuestSnapshot;
 use super::take::{change_catalogs, check_not_started, new_snapshot};
+use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
 use crate::operations::replicas::only_copy_note;
@@ -73,6 +75,9 @@ pub fn plan_rollback(
 fn change_since(volume: &VolumeInfo, id: u64) -> Option<String> {
     let name = &volume.name;
     match volume.snapshot(id) {
+        None if is_image_volume(name) => Some(
+            "that snapshot may be of an earlier image, and the guest keeps its present one".into(),
+        ),
         None => Some(format!(
             "volume {name} is not in that snapshot, and stays as it is"
         )),
@@ -175,6 +180,7 @@ impl Rollback {
     fn check(client: &mut Client, request: &RollbackRequest) -> Result<Self> {
         let keep_as = request.keep_as.as_deref().map(volume_name).transpose()?;
         let guest = GuestVolumes::query(client, &request.guest)?;
+        client.permit(&guest.view, guest.guest, Use::Stop)?;
         let state = &guest.view.state;
         let volumes_of = |id| {
             state

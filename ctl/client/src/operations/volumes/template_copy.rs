@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ExportMode, ImportTarget};
 use el2_hyp::volume::Label;
+use hearth_pack::container::is_container_template;
 use hearth_pack::{DiskImage, Size};
 
 use super::disks::{Disk, VolumeCopy, disk_of, disks, mib, name_list, no_disk, volume_name};
@@ -29,6 +30,24 @@ pub fn find<'a>(disks: &'a [(BoardId, Disk)], name: &Label) -> Result<&'a Templa
         false => Err(Code::Conflict.error(format!(
             "boards have different templates called {name} (`hearth image list`): delete it and add it again"
         ))),
+    }
+}
+
+/// True for a container's template that no board has. The tool adds it before it creates the volumes.
+pub fn is_to_be_pulled(disks: &[(BoardId, Disk)], name: &Label) -> bool {
+    is_container_template(name.as_str()) && disks.iter().all(|it| it.1.template(name).is_none())
+}
+
+/// Like [`check`], for a template that may have yet [to be pulled](is_to_be_pulled). Its size then counts as zero.
+pub fn check_before_pull(
+    disks: &[(BoardId, Disk)],
+    boards: &[BoardId],
+    name: &Label,
+    wanted: Option<u64>,
+) -> Result<u64> {
+    match is_to_be_pulled(disks, name) {
+        true => Ok(wanted.unwrap_or(0)),
+        false => check(disks, boards, name, wanted),
     }
 }
 

@@ -6,6 +6,7 @@ use cluster_proto::state::types::{
     DeviceSpec, GuestSpec, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, Volume,
     VolumeKind, VolumeOptionList, VolumeOptions,
 };
+use hearth_pack::container::is_image_volume;
 use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
 
 use crate::cluster::devices::{devices_of, ram_mib};
@@ -80,7 +81,9 @@ impl<'a> Machine<'a> {
             configured_options(self.state, self.id, wanted.state, wanted.id).unwrap_or_default();
         let template = |it: &VolumeOptions| it.template.as_deref().unwrap_or("none").to_string();
         let mut all = Vec::new();
-        for (volume, new) in self.state.volumes_of(self.id).zip(options) {
+        // A clone or a restored guest may have its container's image without the template.
+        let volumes = self.state.volumes_of(self.id).zip(options);
+        for (volume, new) in volumes.filter(|it| !is_image_volume(&it.0.name)) {
             let old = options_of(self.state, volume);
             let differences = [
                 difference("template", template(&old), template(&new)),
@@ -145,7 +148,10 @@ impl<'a> Machine<'a> {
                 old_devices.rules != devices.rules && !nics,
                 "other rules for its NICs",
             ),
-            another(disks, &format!("other disks{serials}")),
+            disks.then(|| {
+                self.container_difference(wanted, home)
+                    .unwrap_or(format!("other disks{serials}"))
+            }),
             another(
                 vacant(self) != vacant(wanted) && !nics && !disks,
                 "other PCI addresses",
@@ -160,6 +166,32 @@ impl<'a> Machine<'a> {
         let addresses =
             (0..MAX_NICS).map(|nic| difference("address", self.address(nic), wanted.address(nic)));
         differences.into_iter().chain(addresses).flatten().collect()
+    }
+
+    /// Says what other disks mean for a container that keeps its data volume.
+    fn container_difference(
+        &self,
+        wanted: &Self,
+        home: &dyn Fn(BoardId) -> BoardId,
+    ) -> Option<String> {
+        let (old, new) = (self.volumes(home), wanted.volumes(home));
+        if !self.state.is_container(self.id)
+            || !wanted.state.is_container(wanted.id)
+            || old.first() != new.first()
+        {
+            return None;
+        }
+        Some(if old.get(1) == new.get(1) {
+            "other container settings".into()
+        } else if self.state.is_template(self.id) {
+            "another image".into()
+        } else {
+            format!(
+                "another image, which discards the files outside its volumes (`hearth guest update {}` also takes a \
+                 snapshot, and goes back if the image fails)",
+                self.spec.name
+            )
+        })
     }
 
     /// Its NICs' MAC addresses. A template's are blank: members get their own, so only their number matters.

@@ -6,6 +6,7 @@
 //! halfway. `runner` runs the steps, with `rollout` for groups and services and `starting` for restarts, and `report`
 //! describes the result. `replace_board` applies only what follows from new hardware, and `one_guest` only what
 //! Kubernetes or an edit asks of a guest. `policies` compares failover delays, checks and the rejoin grace.
+//! `one_group` serves the update of a group of containers.
 
 mod capacity;
 mod changes;
@@ -14,6 +15,7 @@ mod groups;
 mod images;
 mod machine;
 pub(crate) mod managers;
+pub(crate) mod one_group;
 mod one_guest;
 mod policies;
 mod prepare;

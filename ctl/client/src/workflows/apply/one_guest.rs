@@ -245,7 +245,8 @@ fn keep_dependencies(
     Ok(())
 }
 
-/// What it takes to give `guest` the volumes that neither it nor its successor has. Its others are left as they are.
+/// What it takes to give `guest` the volumes that neither it nor its successor has. Its others are left as they are,
+/// except that a container's data volume can grow.
 fn further_volumes(
     client: &mut Client,
     view: &ClusterView,
@@ -264,7 +265,8 @@ fn further_volumes(
     let mut configured = configured(view, plan, wanted, state.manager(guest));
     // The present volumes tell the survey that the guest has something to boot.
     configured.retain(|it| is_present(it.name()) || is_new(it.name()));
-    if !configured.iter().any(|it| is_new(it.name())) {
+    let may_grow = configured.iter().any(|it| it.is_sized_container_data());
+    if !may_grow && !configured.iter().any(|it| is_new(it.name())) {
         return Ok(Provision::default());
     }
     let mut found = survey(client, view, &configured, Scope::Listed, &[])?;
@@ -294,7 +296,9 @@ fn further_volumes(
     }
     found.new.retain(|it| is_new(it.name()));
     found.effects.retain(|it| is_new(&it.name));
-    found.small.retain(|it| is_new(it.name.as_str()));
+    found
+        .small
+        .retain(|it| may_grow || is_new(it.name.as_str()));
     found.notes.clear();
     Ok(found)
 }

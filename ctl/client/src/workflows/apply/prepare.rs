@@ -23,6 +23,7 @@ use super::types::{Applied, ApplyRequest};
 use super::{groups, images};
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
+use crate::operations::containers;
 use crate::operations::groups::{member_losses, scaling_loss};
 use crate::operations::load::load_configuration;
 use crate::operations::policy;
@@ -35,7 +36,7 @@ use crate::operations::volumes::template_copy;
 use crate::plan::executor::Effects;
 use crate::plan::loss::{Loss, LossKind};
 use crate::queries::status::encryption::has_other_setting;
-use crate::workflows::managed;
+use crate::workflows::{kept_config, managed};
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// Changes that have passed all checks against `view`.
@@ -68,7 +69,11 @@ impl<'a> Prepared<'a> {
     ) -> Result<Self> {
         let (mut plan, old_lock) = load_configuration(client)?;
         let view = client.view()?;
+        kept_config::check_current(client, &view)?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
+        if replaced.is_none() && !plan.containers().is_empty() {
+            containers::templates::require_support(&view).map_err(advise_two_steps)?;
+        }
         check_limits(&view, &wanted)?;
         let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
         let is_spared =
@@ -91,7 +96,7 @@ impl<'a> Prepared<'a> {
         if edition < applied {
             return Err(Code::Conflict.error(format!(
                 "this configuration is number {edition}, and number {applied} was applied \
-                 already: get that one, with its cluster.lock, and change it"
+                 already: get that one, with its cluster.lock, and change it (`hearth config pull`)"
             )));
         }
         let mut volumes = match replaced {
@@ -229,8 +234,10 @@ impl<'a> Prepared<'a> {
             lock.write(&path)?;
         }
         if self.report.changes.is_empty() {
+            containers::cleanup::remove_unused(client, &self.view.state);
             return Ok(self.report);
         }
+        containers::templates::provide(client, &path, &self.plan.containers(), &self.volumes)?;
         template_copy::provide_all(client, &self.view, &self.volumes.templates)?;
         place_replicas(client, &self.volumes.founding)?;
         // Volumes come first, because the steps start the guests that need them.
@@ -249,6 +256,7 @@ impl<'a> Prepared<'a> {
             timeout: Duration::from_secs(request.timeout_s),
         };
         executor.run(&self.volumes.small)?;
+        containers::cleanup::remove_unused(executor.client, &self.view.state);
         let healthy = match request.wait {
             true => executor.confirm_checks(&self.view.state),
             false => Ok(()),

@@ -1,17 +1,20 @@
-//! Creates a guest from a disk image. All of its volumes are new, so a request that fails can remove them again.
+//! Creates a guest from a disk image, and does the same for `from_container`. All of its volumes are new, so a request
+//! that fails can remove them again.
 
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{GuestPolicy, Manager, Operation};
 use hearth_common::source::Source;
-use hearth_pack::{GuestFiles, boot};
+use hearth_pack::container::KnownContainer;
+use hearth_pack::{GuestFiles, Lock, boot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::Table;
 
 use super::begun::BegunVolumes;
 use super::configuration::{self, with_guest};
+use super::defaults::Defaults;
 use super::entry::{GuestEntry, Purpose, check_new_name, spec_of};
 use super::image_table::{ImageGuestRequest, TableBuilder};
 use super::images::upload_images;
@@ -19,21 +22,22 @@ use super::{Created, check_guest, volumes_for};
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::listed;
+use crate::operations::containers;
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_durable;
-use crate::operations::load::{check_configuration, load_guest};
+use crate::operations::load::{check_known, load_guest};
 use crate::operations::policy::{DefaultDelay, Policy};
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_name};
 use crate::operations::volumes::provision::Provision;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Waited};
+use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait, Waited};
 
 /// How long the boards of a cluster that is starting may take to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A guest that was created from a disk image.
+/// A guest that was created from a disk image or a container image.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub struct CreatedFromImage {
     /// The same as for any new guest.
@@ -87,7 +91,7 @@ pub fn plan_from_image_with_policy(
 }
 
 /// Waits for a cluster that is starting, since the defaults depend on its boards. Those that are lost are not awaited.
-fn wait_for_boards(client: &mut Client) -> Result<()> {
+pub(super) fn wait_for_boards(client: &mut Client) -> Result<()> {
     let waited = wait_until(client, Some(JOIN_TIMEOUT), &mut |view| {
         let boards = view.state.boards();
         let out = boards.filter(|it| !it.1.witness && it.1.tenure.0 == 0);
@@ -127,43 +131,52 @@ impl Request for ImageGuestWithPolicy {
     type Output = CreatedFromImage;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
-        let prepared = Prepared::new(client, self)?;
-        let (view, text, volumes) = (&prepared.view, &prepared.text, &prepared.volumes);
-        let mut steps = vec![format!("guest {} is new:", self.guest.name)];
-        // The random values are drawn again when the plan is executed.
-        let is_shown =
-            |it: &&str| !it.is_empty() && !it.starts_with("uuid =") && !it.starts_with("mac =");
-        steps.extend(text.lines().filter(is_shown).map(|it| format!("  {it}")));
-        steps.extend(volumes.new.iter().map(|it| it.describe(view)));
-        steps.extend(prepared.delay_step.clone());
-        let effects = Effects::steps(steps).losing_in(view, volumes.losses.clone());
-        Ok((effects, prepared))
+        let request = &self.guest;
+        let build = |defaults: &Defaults<'_>, policy: &Policy| {
+            TableBuilder {
+                request,
+                policy,
+                defaults,
+            }
+            .build()
+        };
+        let mut prepared = Prepared::new(
+            client,
+            &request.name,
+            &self.policy,
+            request.save,
+            None,
+            build,
+        )?;
+        if let Some(source) = prepared
+            .files
+            .new_volumes
+            .first()
+            .and_then(|it| it.image_source())
+            && boot::inspect(&mut client.open_image(&source, None)?).is_iso
+        {
+            return Err(refusal(
+                Code::InvalidRequest,
+                format!(
+                    "{source} is an ISO: give it with --iso, and the guest gets an empty disk to install on"
+                ),
+            ));
+        }
+        if request.iso.is_none() && request.ssh_keys.is_empty() && request.user_data.is_none() {
+            prepared.volumes.notes.push(
+                "without --ssh-key or --user-data, nobody can log in to a cloud image".into(),
+            );
+        }
+        Ok((prepared.effects(), prepared))
     }
 
     fn run(
         &self,
         client: &mut Client,
-        mut prepared: Prepared,
+        prepared: Prepared,
         approved: &Effects,
     ) -> Result<CreatedFromImage> {
-        let (request, name) = (&self.guest, &self.guest.name);
-        DefaultDelay::confirm(&approved.steps, prepared.delay_step.as_deref())?;
-        client.notes(&prepared.volumes.notes);
-        let mut begun = BegunVolumes::default();
-        let guest = prepared
-            .create(client, &mut begun)
-            .inspect_err(|_| begun.remove_unused(client))?;
-        client
-            .uncancellable(|client| prepared.finish(client, guest, request.save))
-            .map_err(|error| {
-                error.map_message(|why| format!("guest {name} is created, but {why}"))
-            })?;
-        let done = format!("guest {name} is created (number {guest})");
-        Ok(CreatedFromImage {
-            created: Created::after_waiting(client, done, guest, !request.stopped, request.wait)?,
-            table: prepared.text,
-            saved: request.save,
-        })
+        prepared.run(client, approved, self.guest.wait)
     }
 }
 
@@ -178,38 +191,48 @@ pub(crate) struct Prepared {
     volumes: Provision,
     /// Says which failover delay was chosen, if the request has none.
     delay_step: Option<String>,
+    /// Whether the table is added to the configuration file.
+    save: bool,
 }
 
 impl Prepared {
-    fn new(client: &mut Client, request: &ImageGuestWithPolicy) -> Result<Self> {
-        let (mut policy, request) = (request.policy.clone(), &request.guest);
+    /// Checks the guest whose table `build` writes.
+    pub(super) fn new(
+        client: &mut Client,
+        name: &str,
+        policy: &Policy,
+        save: bool,
+        container: Option<&KnownContainer>,
+        build: impl FnOnce(&Defaults<'_>, &Policy) -> Result<Table>,
+    ) -> Result<Self> {
+        let mut policy = policy.clone();
         let (view, path) = (client.view()?, client.config().path.clone());
-        check_new_name(&view.state, volume_name(&request.name)?.as_str())?;
+        check_new_name(&view.state, volume_name(name)?.as_str())?;
         let disks = disks(client, &view, &[])?;
         let mut delay_step = None;
         if policy.failover_delay_ms.is_none() {
-            let default = DefaultDelay::of(&view, &request.name);
+            let default = DefaultDelay::of(&view, name);
             (policy.failover_delay_ms, delay_step) = (default.delay_ms, Some(default.step));
         }
-        let table = TableBuilder {
-            request,
-            policy: &policy,
+        let defaults = Defaults {
             client,
             view: &view,
             disks: &disks,
-        }
-        .build()?;
+        };
+        let table = build(&defaults, &policy)?;
         let extended = with_guest(Source::read(&path)?, &table)?;
         let empty = Source {
             path: path.with_file_name("the new guest"),
             text: String::new(),
         };
         let alone = with_guest(empty, &table)?;
-        let (files, policy, notes) = load_guest(client, alone.clone())?;
+        let (files, policy, notes) = load_guest(client, alone.clone(), container)?;
         check_guest(client, &view, &files.guest, &policy)?;
         refuse_existing(&view, &disks, &files)?;
-        if request.save {
-            check_configuration(client, &extended)?;
+        if save {
+            crate::workflows::kept_config::check_current(client, &view)?;
+            let lock = Lock::read(&path)?.unwrap_or_default();
+            check_known(client, &extended, &lock, &view.state, container)?;
         }
         let mut volumes = volumes_for(client, &view, &files)?;
         if volumes.new.len() != files.new_volumes.len() || !volumes.effects.is_empty() {
@@ -219,22 +242,7 @@ impl Prepared {
                  back, or choose another --board or fewer --copies",
             ));
         }
-        if let Some(source) = files.new_volumes.first().and_then(|it| it.image_source())
-            && boot::inspect(&mut client.open_image(&source, None)?).is_iso
-        {
-            return Err(refusal(
-                Code::InvalidRequest,
-                format!(
-                    "{source} is an ISO: give it with --iso, and the guest gets an empty disk to install on"
-                ),
-            ));
-        }
         volumes.notes.extend(notes);
-        if request.iso.is_none() && request.ssh_keys.is_empty() && request.user_data.is_none() {
-            volumes.notes.push(
-                "without --ssh-key or --user-data, nobody can log in to a cloud image".into(),
-            );
-        }
         Ok(Self {
             view,
             table,
@@ -243,13 +251,62 @@ impl Prepared {
             files,
             volumes,
             delay_step,
+            save,
+        })
+    }
+
+    pub(super) fn effects(&self) -> Effects {
+        let mut steps = vec![format!("guest {} is new:", self.files.guest.name)];
+        // The random values are drawn again when the plan is executed.
+        let is_shown =
+            |it: &&str| !it.is_empty() && !it.starts_with("uuid =") && !it.starts_with("mac =");
+        steps.extend(
+            self.text
+                .lines()
+                .filter(is_shown)
+                .map(|it| format!("  {it}")),
+        );
+        steps.extend(
+            self.files
+                .container()
+                .map(|it| format!("its image is pinned to {}", it.digest)),
+        );
+        steps.extend(self.volumes.new.iter().map(|it| it.describe(&self.view)));
+        steps.extend(self.delay_step.clone());
+        Effects::steps(steps).losing_in(&self.view, self.volumes.losses.clone())
+    }
+
+    pub(super) fn run(
+        mut self,
+        client: &mut Client,
+        approved: &Effects,
+        wait: Option<Wait>,
+    ) -> Result<CreatedFromImage> {
+        DefaultDelay::confirm(&approved.steps, self.delay_step.as_deref())?;
+        client.notes(&self.volumes.notes);
+        let mut begun = BegunVolumes::default();
+        let guest = self
+            .create(client, &mut begun)
+            .inspect_err(|_| begun.remove_unused(client))?;
+        let name = &self.files.guest.name;
+        client
+            .uncancellable(|client| self.finish(client, guest))
+            .map_err(|error| {
+                error.map_message(|why| format!("guest {name} is created, but {why}"))
+            })?;
+        let done = format!("guest {name} is created (number {guest})");
+        Ok(CreatedFromImage {
+            created: Created::after_waiting(client, done, guest, self.files.guest.starts, wait)?,
+            table: self.text,
+            saved: self.save,
         })
     }
 
     /// Creates the volumes and the stopped guest.
     fn create(&mut self, client: &mut Client, begun: &mut BegunVolumes) -> Result<GuestId> {
-        let files = &self.files;
-        files.keep_boot_images(&client.config().path)?;
+        let (files, path) = (&self.files, client.config().path.clone());
+        containers::templates::provide(client, &path, files.container().as_slice(), &self.volumes)?;
+        files.keep_boot_images(&path)?;
         begun.create(client, std::mem::take(&mut self.volumes.new))?;
         let view = client.view()?;
         upload_images(client, &view, &spec_of(files)?, &files.all())?;
@@ -264,14 +321,15 @@ impl Prepared {
     }
 
     /// Starts the guest as `apply` would, and records it beside or in the configuration.
-    fn finish(&self, client: &mut Client, guest: GuestId, save: bool) -> Result<()> {
+    fn finish(&self, client: &mut Client, guest: GuestId) -> Result<()> {
         let spec = spec_of(&self.files)?;
         submit(client, Operation::revise(guest, spec, false))?;
         let (view, path) = (client.view()?, client.config().path.clone());
         pins::record(client, &view)?;
-        if save {
+        if self.save {
             // The file may have been edited while the volumes were filled.
             configuration::write(&with_guest(Source::read(&path)?, &self.table)?)?;
+            containers::pins::record(client, &view)?;
             let manager = Manager::File;
             submit(client, Operation::SetManager { guest, manager })?;
             // Otherwise a configuration that is pulled would remove this guest.
@@ -282,7 +340,7 @@ impl Prepared {
         let (name, path) = (&self.files.guest.name, path.display());
         let mut images = view.state.images_of(guest);
         let is_durable = images.all(|it| is_durable(&view, it));
-        client.note(match save {
+        client.note(match self.save {
             true if is_durable => format!("{name} is added to {path}"),
             false if is_durable => format!("{name} is not in {path} (--save adds a new guest)"),
             true => format!(
@@ -324,17 +382,22 @@ fn refuse_existing(
             taken.push(format!("{name} (on {})", board_names(view, boards)));
         }
     }
+    let table = if files.guest.is_container() {
+        "[guest.container]"
+    } else {
+        "[[guest.disk]]"
+    };
     match taken.is_empty() {
         true => Ok(()),
         false => Err(refusal(
             Code::AlreadyExists,
             format!(
                 "the guest needs new volumes, and the cluster has {} already. To get a guest back on them, add a \
-                 [[guest]] to the configuration whose [[guest.disk]] has `volume = \"{}-root\"` and its `copies`, and \
+                 [[guest]] to the configuration whose {table} has `volume = \"{}\"` and its `copies`, and \
                  run `hearth apply`. For a new guest, choose another name, or delete the data with `hearth volume \
                  remove`",
                 listed(&taken, "and"),
-                files.guest.name
+                files.new_volumes.first().map_or("", |it| it.name.as_str())
             ),
         )),
     }

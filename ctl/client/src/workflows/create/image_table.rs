@@ -1,23 +1,18 @@
 //! Turns a request for a guest from a disk image into its `[[guest]]` table, with defaults that suit the cluster.
 
-use std::cmp::Reverse;
 use std::path::{self, Path, PathBuf};
 
-use cluster_proto::ids::BoardId;
-use cluster_proto::placement::free_mib;
-use cluster_proto::state::types::{Board, FLASH_MEMORY_MIB};
+use cluster_proto::state::types::FLASH_MEMORY_MIB;
 use el2_hyp::volume::Label;
-use hearth_pack::{DEFAULT_FIRMWARE_MEMORY_MIB, ImageSource, Uuid, cloud, written};
+use hearth_pack::{DEFAULT_FIRMWARE_MEMORY_MIB, ImageSource, Uuid, cloud};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::{Array, ArrayOfTables, Table, value};
 
+use super::defaults::Defaults;
 use crate::operations::policy::Policy;
 use crate::operations::policy::set;
-use crate::operations::volumes::disks::{
-    Disk, expected_boards, hosts, optional_board, unused_name,
-};
-use crate::{Client, ClusterView, Code, Error, Result, Wait, WithCode as _};
+use crate::{Client, Code, Error, Result, Wait, WithCode as _};
 
 /// The copies of the volumes, where the cluster has as many disks.
 pub(crate) const DEFAULT_COPIES: usize = 2;
@@ -85,9 +80,7 @@ pub struct ImageGuestRequest {
 pub struct TableBuilder<'a> {
     pub request: &'a ImageGuestRequest,
     pub policy: &'a Policy,
-    pub client: &'a Client,
-    pub view: &'a ClusterView,
-    pub disks: &'a [(BoardId, Disk)],
+    pub defaults: &'a Defaults<'a>,
 }
 
 impl TableBuilder<'_> {
@@ -99,7 +92,11 @@ impl TableBuilder<'_> {
         guest["name"] = value(&request.name);
         guest["memory"] = value(size_text(memory_mib));
         set(&mut guest, "vcpus", request.vcpus.map(i64::from));
-        guest["board"] = value(self.view.board_name(self.home(memory_mib)?));
+        let needed = memory_mib.saturating_add(FLASH_MEMORY_MIB + IMAGES_MIB);
+        let home = self
+            .defaults
+            .home(request.board.as_deref(), needed, !request.stopped)?;
+        guest["board"] = value(self.defaults.view.board_name(home));
         set(&mut guest, "priority", request.priority.map(i64::from));
         set(&mut guest, "protect", request.protect.as_ref());
         guest.extend(self.policy.table());
@@ -109,63 +106,11 @@ impl TableBuilder<'_> {
         // It is a new machine, with new ssh host keys, even if a deleted guest had its name.
         let uuid = Uuid::random().code(Code::Failed)?;
         guest["uuid"] = value(uuid.to_string());
-        // The MAC address that would be derived from this name may belong to a guest that was renamed.
-        let mut renamed = self.client.outline.lock.names.iter();
-        if renamed.any(|(now, first)| [now, first].contains(&&request.name)) {
-            let [a, b, c, d, e, ..] = uuid.0;
-            nic["mac"] = value(written(&[2, a, b, c, d, e]));
-        }
+        set(&mut nic, "mac", self.defaults.mac(&request.name)?);
         guest.extend(self.cloud()?.map(|it| ("cloud", it)));
         guest["nic"] = ArrayOfTables::from_iter([nic]).into();
         guest["disk"] = self.disk_tables()?.into();
         Ok(guest)
-    }
-
-    /// The boards that can get new volumes.
-    fn usable(&self) -> impl Iterator<Item = &(BoardId, Disk)> {
-        let is_usable = |it: &Board| !it.drained && it.tenure.0 != 0;
-        let all = self.disks.iter();
-        all.filter(move |it| self.view.state.board(it.0).is_some_and(is_usable))
-    }
-
-    /// A board that is away counts, so that its absence leads to a refusal and not to a single copy.
-    fn default_copies(&self) -> usize {
-        let is_away = |board: &BoardId| {
-            self.view.report(*board).is_none() || self.view.state.tenure(*board).0 == 0
-        };
-        (self.usable().count() + hosts(self.view).into_iter().filter(is_away).count())
-            .min(DEFAULT_COPIES)
-    }
-
-    fn home(&self, memory_mib: u32) -> Result<BoardId> {
-        let named = optional_board(self.client, self.request.board.as_deref())?;
-        let all = hosts(self.view);
-        let needed = memory_mib.saturating_add(FLASH_MEMORY_MIB + IMAGES_MIB);
-        let free = |board| free_mib(&self.view.state, board);
-        // The second copy goes to the next board unless that one answers and a better one is found.
-        let has_partner = |board| {
-            let next = all.iter().find(|it| **it > board).or(all.first());
-            self.usable().any(|it| Some(&it.0) == next)
-        };
-        let usable = self.usable().map(|it| it.0);
-        let candidates = usable.filter(|it| named.is_none_or(|named| named == *it));
-        let Some(home) =
-            candidates.min_by_key(|it| Reverse((free(*it) >= needed, has_partner(*it), free(*it))))
-        else {
-            return Err(Code::NoSpace.error(
-                "the guest needs a board that has joined, is not drained, and has a disk: see `hearth volume list`. \
-                 In a lab, `disk_size = \"32G\"` under [lab] gives each board one at the next `hearth up`",
-            ));
-        };
-        if free(home) < needed && !self.request.stopped {
-            return Err(Code::NoSpace.error(format!(
-                "the guest needs {needed} MiB of memory with its firmware, and {} has {} MiB left: give it less \
-                 --memory, stop another guest, or in a lab raise `memory` under [lab]",
-                self.view.board_name(home),
-                free(home)
-            )));
-        }
-        Ok(home)
     }
 
     /// An image gets a seed only on request, since that makes cloud-init set up a used machine again.
@@ -197,9 +142,7 @@ impl TableBuilder<'_> {
                 _ => "only one of --image and --iso can be a URL. Download the other first",
             }));
         }
-        // A guest that was renamed keeps its volumes.
-        let is_taken = |volume: &str| !expected_boards(&self.view.state, volume).is_empty();
-        let volume = unused_name(&format!("{name}-root"), is_taken);
+        let volume = self.defaults.volume(&format!("{name}-root"));
         let mut root = Table::from_iter([("name", "root".into()), ("volume", volume)]);
         match (image, template) {
             (Some(_), Some(_)) => {
@@ -216,9 +159,9 @@ impl TableBuilder<'_> {
         let is_empty = image.is_none() && template.is_none();
         let size_mib = request.size_mib.or(is_empty.then_some(DEFAULT_EMPTY_MIB));
         set(&mut root, "size", size_mib.map(size_text));
-        let has_pools = self.usable().all(|it| it.1.has_pool());
+        let has_pools = self.defaults.usable().all(|it| it.1.has_pool());
         set(&mut root, "thin", has_pools.then_some(true));
-        let default_copies = self.default_copies() as i64;
+        let default_copies = self.defaults.default_copies() as i64;
         root["copies"] = value(request.copies.map_or(default_copies, i64::from));
         let mut tables = ArrayOfTables::from_iter([root]);
         if let Some(location) = iso {
@@ -232,7 +175,12 @@ impl TableBuilder<'_> {
     /// A file counts before a template of the same name.
     fn is_template(&self, name: &str) -> bool {
         let label = Label::new(name).filter(|_| !Path::new(name).is_file());
-        label.is_some_and(|label| self.disks.iter().any(|it| it.1.template(&label).is_some()))
+        label.is_some_and(|label| {
+            self.defaults
+                .disks
+                .iter()
+                .any(|it| it.1.template(&label).is_some())
+        })
     }
 
     fn set_source(&self, table: &mut Table, key: &str, location: &str) -> Result<()> {
@@ -247,7 +195,7 @@ impl TableBuilder<'_> {
                 };
             set(table, key, checksum);
         } else {
-            table[key] = value(path_text(self.client, Path::new(location))?);
+            table[key] = value(path_text(self.defaults.client, Path::new(location))?);
         }
         set(table, "raw", self.request.raw.then_some(true));
         Ok(())
@@ -255,7 +203,7 @@ impl TableBuilder<'_> {
 
     fn set_path(&self, table: &mut Table, key: &str, file: &Option<PathBuf>) -> Result<()> {
         if let Some(file) = file {
-            table[key] = value(path_text(self.client, file)?);
+            table[key] = value(path_text(self.defaults.client, file)?);
         }
         Ok(())
     }

@@ -1,11 +1,14 @@
 //! Creates a guest in a running cluster. `images` uploads its files, and `entry` adds it to the cluster state.
 //!
 //! For a disk image, `image_table` writes the guest's table, `from_image` carries it out, and `configuration` adds it
-//! to `cluster.toml`. `begun` removes the volumes of a request that fails.
+//! to `cluster.toml`. `begun` removes the volumes of a request that fails. `from_container` writes the table for a
+//! container image, and both take their `defaults` from the cluster.
 
 pub(crate) mod begun;
 pub(crate) mod configuration;
+mod defaults;
 pub(crate) mod entry;
+pub(crate) mod from_container;
 mod from_image;
 pub(crate) mod image_table;
 pub(crate) mod images;
@@ -25,6 +28,7 @@ use toml_edit::DocumentMut;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
+use crate::operations::containers;
 use crate::operations::guests::lifecycle::wait_running;
 use crate::operations::load::load_guest;
 use crate::operations::policy::{self, DefaultDelay};
@@ -40,6 +44,7 @@ use entry::{
 };
 use images::{upload_images, upload_target};
 
+pub use from_container::{ContainerGuestRequest, plan_from_container};
 pub use from_image::{
     CreatedFromImage, ImageGuestWithPolicy, plan_from_image, plan_from_image_with_policy,
 };
@@ -122,6 +127,12 @@ impl Request for CreateGuestRequest {
         for effect in &volumes.effects {
             client.step(format!("  {}", effect.text));
         }
+        containers::templates::provide(
+            client,
+            &self.origin,
+            files.container().as_slice(),
+            &volumes,
+        )?;
         client.notes(volumes.notes);
         client.notes(volumes.small.iter().map(Growth::advice));
         files.keep_boot_images(&client.config().path)?;
@@ -181,7 +192,7 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
         path: request.origin.clone(),
         text: request.table.clone(),
     };
-    let (files, mut policy, notes) = load_guest(client, source)?;
+    let (files, mut policy, notes) = load_guest(client, source, None)?;
     let view = client.view()?;
     check_guest(client, &view, &files.guest, &policy)?;
     let mut delay_step = None;
@@ -218,6 +229,9 @@ fn check_guest(
     policy: &GuestPolicy,
 ) -> Result<()> {
     check_new_name(&view.state, guest.name.as_str())?;
+    if guest.is_container() {
+        containers::templates::require_support(view)?;
+    }
     newer_keys(guest).map_or(Ok(()), |what| require_services(view, what))?;
     if *policy != GuestPolicy::NONE {
         policy::require_support(view)?;

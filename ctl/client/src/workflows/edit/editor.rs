@@ -48,7 +48,9 @@ impl Editor<'_> {
                 settings,
                 kernel,
                 initrd,
+                env_file,
             } => {
+                self.set_container(&settings.container, env_file.as_deref())?;
                 let mut keys = self.changed_keys(settings)?;
                 for (key, file) in [("kernel", kernel), ("initrd", initrd)] {
                     let path = file.as_ref().map(|it| path_text(self.client, it));
@@ -56,10 +58,14 @@ impl Editor<'_> {
                 }
                 self.set_keys(keys)?;
                 self.set_policy(&settings.policy)?;
-                settings
-                    .address
-                    .as_ref()
-                    .map_or(Ok(()), |it| self.set_address(it))?;
+                self.set_address(settings)?;
+            }
+            Edit::AddDisk(_) | Edit::RemoveDisk(_) | Edit::Eject(_)
+                if self.table.container.is_some() =>
+            {
+                return Err(invalid(
+                    "a container keeps its data on one volume, which can grow and hold further paths",
+                ));
             }
             Edit::AddDisk(disk) => self.add_disk(disk)?,
             Edit::RemoveDisk(name) => self.remove_disk(self.find_disk(name)?)?,
@@ -153,18 +159,24 @@ impl Editor<'_> {
         Ok(())
     }
 
-    fn set_address(&mut self, address: &str) -> Result<()> {
+    fn set_address(&mut self, settings: &Settings) -> Result<()> {
+        if settings.address.is_none() && settings.gateway.is_none() && settings.dns.is_none() {
+            return Ok(());
+        }
         let name = &self.table.name;
         let Some(nic) = self.table.nics.first_mut() else {
             let why = format!("{name} has no NIC: `hearth guest nic add {name}` adds one");
             return Err(refusal(Code::NotFound, why));
         };
-        match address {
-            NO_ADDRESS => nic
+        match settings.address.as_deref() {
+            Some(NO_ADDRESS) => nic
                 .keys
                 .retain(|key, _| !["address", "gateway", "dns"].contains(&key)),
-            _ => nic.keys["address"] = value(address),
+            address => set(&mut nic.keys, "address", address),
         }
+        let dns = settings.dns.as_ref().map(Array::from_iter);
+        set(&mut nic.keys, "gateway", settings.gateway.as_ref());
+        set(&mut nic.keys, "dns", dns);
         Ok(())
     }
 
@@ -415,6 +427,9 @@ impl Editor<'_> {
         check_name(&self.view.state, name).map_err(taken)?;
         refuse_departed(self.view, name)?;
         self.table.name = name.into();
+        if let Some(container) = &mut self.table.container {
+            container.known.guest = name.into();
+        }
         Ok(())
     }
 }

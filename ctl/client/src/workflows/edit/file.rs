@@ -4,12 +4,13 @@
 use cluster_proto::manifest::{Backing, Guest};
 use hearth_common::source::Source;
 use hearth_pack::Uuid;
-use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value, value};
+use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, TableLike, Value, value};
 
 use super::table::GuestTable;
-use crate::operations::load::{check_held, document_of, load_configuration};
+use crate::operations::load::{check_known, document_of, load_configuration};
 use crate::plan::executor::refusal;
 use crate::workflows::create::configuration::{self, has, put, replace, tables, values};
+use crate::workflows::kept_config;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// How the name of the folder with images from the cluster ends.
@@ -41,6 +42,7 @@ impl FileEdit {
         before: &GuestTable,
         after: &GuestTable,
     ) -> Result<Option<Self>> {
+        kept_config::check_current(client, view)?;
         let (plan, mut lock) = load_configuration(client)?;
         let old = Source::read(&client.config().path)?;
         let mut document = document_of(&old)?;
@@ -60,8 +62,10 @@ impl FileEdit {
                 .code(Code::Failed)?;
         }
         let new = configuration::with_text(&old, document.to_string());
-        check_held(client, &new, &lock, &view.state)?;
-        let is_needed = new.text != old.text || before.seed != after.seed;
+        check_known(client, &new, &lock, &view.state, after.known())?;
+        let is_needed = new.text != old.text
+            || before.seed != after.seed
+            || before.container != after.container;
         Ok(is_needed.then_some(Self { old, new }))
     }
 
@@ -100,6 +104,9 @@ impl FileEdit {
     }
 
     pub fn write(&self) -> Result<()> {
+        if Source::read(&self.old.path)?.text != self.old.text {
+            return Err(Code::Busy.error("the configuration file has just changed: try again"));
+        }
         configuration::write(&self.new)
     }
 
@@ -121,6 +128,15 @@ fn carry(table: &mut dyn TableLike, configured: &Guest, before: &GuestTable, aft
     let is_renamed = before.name != after.name;
     let has_other_disks = ids(&old_disks) != ids(&disks);
 
+    if let Some((old, new)) = before.container.as_ref().zip(after.container.as_ref()) {
+        new.carry(old, table);
+        // A container has a NIC without a table, which needs one to change.
+        let texts =
+            |devices: &[(String, Table)]| Vec::from_iter(devices.iter().map(|it| it.1.to_string()));
+        if !table.contains_key("nic") && (is_renamed || texts(&old_nics) != texts(&nics)) {
+            insert_device(table, "nic", 0, Table::new());
+        }
+    }
     // What the file derives from the guest's name, or from its other devices, is spelled out before those change.
     let macs = Vec::from_iter(configured.nics.iter().map(|it| it.mac.to_string()));
     if is_renamed || !ids(&nics).starts_with(&ids(&old_nics)) {
@@ -168,10 +184,14 @@ fn carry(table: &mut dyn TableLike, configured: &Guest, before: &GuestTable, aft
         carry_devices(table, "nic", macs, &old_nics, &nics);
         carry_devices(table, "disk", serials, &old_disks, &disks);
     }
+    if after.container.is_some() && nics.is_empty() && !old_nics.is_empty() {
+        table.remove("nic");
+        put(table, "nic", &value(Array::new()));
+    }
 }
 
 /// Gives `table` the keys of `new` that differ from `old`. One that it lacks is not added just to state its default.
-fn carry_keys(
+pub(super) fn carry_keys(
     table: &mut dyn TableLike,
     old: &Table,
     new: &Table,
@@ -268,7 +288,7 @@ fn rename_references(document: &mut DocumentMut, old: &str, new: &str) {
 }
 
 /// Adds a key that the table lacks.
-fn spell_out(table: &mut dyn TableLike, key: &str, text: &str) {
+pub(super) fn spell_out(table: &mut dyn TableLike, key: &str, text: &str) {
     if !table.contains_key(key) {
         put(table, key, &value(text));
     }

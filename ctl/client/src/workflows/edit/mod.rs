@@ -3,9 +3,12 @@
 //! `table` writes the guest as a `[[guest]]` table, and `editor` changes that as a `request` asks. The result takes the
 //! way of any configuration: `hearth-pack` checks it, and [`apply`](crate::apply) compares it with the cluster. `file`
 //! carries the same difference into `cluster.toml`, if that has the guest. `show` answers with the table.
+//! `container` is the part of the table for a container, and `image` exchanges that one's image.
 
+mod container;
 mod editor;
 mod file;
+pub(crate) mod image;
 mod request;
 mod show;
 mod table;
@@ -18,8 +21,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::connection::SUCCESSOR_SUFFIX;
 use crate::cluster::devices::view_with_devices;
+use crate::operations::containers;
 use crate::operations::firmware::pins;
-use crate::operations::load::{check_held, with_only_guest, without_lines};
+use crate::operations::load::{check_known, with_only_guest, without_lines};
 use crate::operations::lock;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::apply::{GuestChanges, PlannedChange};
@@ -31,7 +35,7 @@ use file::FileEdit;
 use table::GuestTable;
 
 pub use file::is_in_file;
-pub use request::{Edit, EditRequest, NO_ADDRESS, NewDisk, NewNic, Settings};
+pub use request::{ContainerChange, Edit, EditRequest, NO_ADDRESS, NewDisk, NewNic, Settings};
 pub use show::{DiskSettings, GuestSettings, NicSettings, show};
 
 /// A guest that was changed.
@@ -84,61 +88,7 @@ impl Request for EditRequest {
     type Output = Edited;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
-        let is_in_file = is_in_file(client, &self.guest)?;
-        if is_in_file || self.is_rename() {
-            lock::rebuild_if_missing(client)?;
-        }
-        let (view, guest) = view_with_devices(client, &self.guest)?;
-        if let Some(why) = obstacle(&view, guest) {
-            return Err(refusal(Code::Conflict, why));
-        }
-        let newest = view.state.successor(guest).unwrap_or(guest);
-        let before = GuestTable::of(client, &view, guest, newest)?;
-        let editor = Editor {
-            table: before.clone(),
-            client,
-            view: &view,
-            guest,
-        };
-        let after = editor.apply(&self.edit)?;
-        let plan = plan_of(client, &view, &before, &after)?;
-        let changes = GuestChanges::of_edit(client, &view, plan, guest, self.restart)?;
-        let file = is_in_file.then(|| FileEdit::prepare(client, &view, &before, &after));
-        let is_revert = matches!(self.edit, Edit::Revert);
-        let (file, remark) = match file.transpose() {
-            // The mistake may be the very change that is to be dropped, such as a kernel that has been deleted.
-            Err(error) if is_revert => (
-                None,
-                Some(format!("undo it in the configuration file too: {error}")),
-            ),
-            file => (file?.flatten(), None),
-        };
-        let remark = remark.or_else(|| file.as_ref()?.remark(&before, &after, is_revert));
-
-        let mut steps = Vec::from_iter(changes.lines(&view).iter().map(line));
-        let record = view.state.backup_record(guest);
-        let backup_count = match self.is_rename() {
-            true => backup::rename::count(client, &before.name, record)?,
-            false => 0,
-        };
-        if backup_count > 0 {
-            steps.push(format!("its backups become those of {}", after.name));
-        }
-        steps.extend(
-            file.as_ref()
-                .map(|it| format!("{} gets the same change", it.name())),
-        );
-        let effects = Effects::steps(steps).losing_in(&view, changes.losses(&view));
-        let prepared = Prepared {
-            guest,
-            before,
-            after,
-            changes,
-            file,
-            remark,
-            backups: (backup_count > 0).then_some(record),
-        };
-        Ok((effects, prepared))
+        self.prepare(client, None)
     }
 
     /// A backup in flight would end under the old name.
@@ -212,6 +162,72 @@ impl Request for EditRequest {
 }
 
 impl EditRequest {
+    /// Checks the edit. With a `version`, a container also gets that image.
+    fn prepare(
+        &self,
+        client: &mut Client,
+        version: Option<&image::ImageVersion>,
+    ) -> Result<(Effects, Prepared)> {
+        let is_in_file = is_in_file(client, &self.guest)?;
+        if is_in_file || self.is_rename() {
+            lock::rebuild_if_missing(client)?;
+        }
+        let (view, guest) = view_with_devices(client, &self.guest)?;
+        if let Some(why) = obstacle(&view, guest) {
+            return Err(refusal(Code::Conflict, why));
+        }
+        let newest = view.state.successor(guest).unwrap_or(guest);
+        let before = GuestTable::of(client, &view, guest, newest)?;
+        let editor = Editor {
+            table: before.clone(),
+            client,
+            view: &view,
+            guest,
+        };
+        let mut after = editor.apply(&self.edit)?;
+        if let Some((version, container)) = version.zip(after.container.as_mut()) {
+            version.apply_to_guest(client, &mut container.known)?;
+        }
+        let plan = plan_of(client, &view, &before, &after)?;
+        let changes = GuestChanges::of_edit(client, &view, plan, guest, self.restart)?;
+        let file = is_in_file.then(|| FileEdit::prepare(client, &view, &before, &after));
+        let is_revert = matches!(self.edit, Edit::Revert);
+        let (file, remark) = match file.transpose() {
+            // The mistake may be the very change that is to be dropped, such as a kernel that has been deleted.
+            Err(error) if is_revert => (
+                None,
+                Some(format!("undo it in the configuration file too: {error}")),
+            ),
+            file => (file?.flatten(), None),
+        };
+        let remark = remark.or_else(|| file.as_ref()?.remark(&before, &after, is_revert));
+
+        let mut steps = Vec::from_iter(changes.lines(&view).iter().map(line));
+        let record = view.state.backup_record(guest);
+        let backup_count = match self.is_rename() {
+            true => backup::rename::count(client, &before.name, record)?,
+            false => 0,
+        };
+        if backup_count > 0 {
+            steps.push(format!("its backups become those of {}", after.name));
+        }
+        steps.extend(
+            file.as_ref()
+                .map(|it| format!("{} gets the same change", it.name())),
+        );
+        let effects = Effects::steps(steps).losing_in(&view, changes.losses(&view));
+        let prepared = Prepared {
+            guest,
+            before,
+            after,
+            changes,
+            file,
+            remark,
+            backups: (backup_count > 0).then_some(record),
+        };
+        Ok((effects, prepared))
+    }
+
     fn is_rename(&self) -> bool {
         matches!(self.edit, Edit::Rename(_))
     }
@@ -220,6 +236,7 @@ impl EditRequest {
     fn follow_up(&self, client: &mut Client, file: Option<&FileEdit>) -> Result<ClusterView> {
         let view = client.view()?;
         if let Some(file) = file {
+            containers::pins::record(client, &view)?;
             pins::fetch_named(client, &view, file.text())?;
             // Otherwise a configuration that is pulled would undo the change.
             if view.state.configuration().is_some() {
@@ -274,7 +291,8 @@ fn plan_of(
     let mut lock = Lock::read(&client.config().path)?.unwrap_or_default();
     lock.machines.clear();
     let source = with_only_guest(client, table)?;
-    let mut plan = check_held(client, &source, &lock, &view.state).map_err(without_lines)?;
+    let mut plan =
+        check_known(client, &source, &lock, &view.state, after.known()).map_err(without_lines)?;
     // No key says this of an ISO or of UEFI variables.
     for volume in plan.guests.iter_mut().flat_map(|it| &mut it.new_volumes) {
         volume.thin |= after
@@ -289,7 +307,8 @@ fn plan_of(
 fn is_unchanged(client: &mut Client, table: &GuestTable) -> Result<bool> {
     let (view, guest) = view_with_devices(client, &table.name)?;
     let newest = view.state.successor(guest).unwrap_or(guest);
-    Ok(GuestTable::of(client, &view, guest, newest)?.to_toml() == table.to_toml())
+    let now = GuestTable::of(client, &view, guest, newest)?;
+    Ok(now.to_toml() == table.to_toml() && now.container == table.container)
 }
 
 fn line(change: &PlannedChange) -> String {

@@ -1,10 +1,14 @@
 //! What can be asked of a guest's settings. Paths start in the working directory.
 
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use cluster_proto::manifest::NicAddress;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::operations::containers::SecretValues;
 use crate::operations::policy::Policy;
 
 /// The `address` of a request that leaves a NIC to the network's DHCP server.
@@ -27,6 +31,7 @@ pub struct EditRequest {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
+#[expect(clippy::large_enum_variant, reason = "a request has one edit")]
 pub enum Edit {
     /// Changes some of its settings.
     Set {
@@ -37,6 +42,8 @@ pub enum Edit {
         kernel: Option<PathBuf>,
         /// Another initrd.
         initrd: Option<PathBuf>,
+        /// A file whose variables replace all of a container's secrets.
+        env_file: Option<PathBuf>,
     },
     /// Adds a disk.
     AddDisk(NewDisk),
@@ -68,6 +75,10 @@ pub struct Settings {
     pub command_line: Option<String>,
     /// The address that its first NIC gets by DHCP, such as `10.7.0.11/24`; or `none`.
     pub address: Option<String>,
+    /// The router that goes with that address.
+    pub gateway: Option<String>,
+    /// The name servers that go with that address.
+    pub dns: Option<Vec<String>>,
     /// Whether it has a port for qemu-guest-agent.
     pub agent: Option<bool>,
     /// When not every guest fits, those with a higher priority run first.
@@ -87,6 +98,47 @@ pub struct Settings {
     /// Its failover delay and check.
     #[serde(default)]
     pub policy: Policy,
+    /// The settings of its container.
+    #[serde(default)]
+    pub container: ContainerChange,
+}
+
+impl Settings {
+    /// The change that gives the first NIC this address, router and name servers.
+    pub(crate) fn for_nic(nic: &NicAddress) -> Self {
+        let text = |it: &[u8; 4]| Ipv4Addr::from(*it).to_string();
+        Self {
+            address: Some(format!("{}/{}", text(&nic.address), nic.prefix)),
+            gateway: nic.gateway.as_ref().map(text),
+            dns: Some(nic.dns.iter().map(text).collect()),
+            ..Self::default()
+        }
+    }
+}
+
+/// What changes in a container. What is absent stays as it is.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ContainerChange {
+    /// Variables to add or replace, which anybody may see.
+    pub env: BTreeMap<String, String>,
+    /// Secret variables to add or replace.
+    pub secrets: SecretValues,
+    /// Variables of either kind to remove.
+    pub unset: Vec<String>,
+    /// All paths that are kept besides the image's VOLUMEs.
+    pub volumes: Option<Vec<String>>,
+    /// Replaces the image's CMD; empty for the image's own.
+    pub command: Option<Vec<String>>,
+    /// The same for its ENTRYPOINT.
+    pub entrypoint: Option<Vec<String>>,
+    /// The same for its USER.
+    pub user: Option<String>,
+    /// The seconds from its stop signal to SIGKILL.
+    pub stop_timeout_s: Option<u32>,
+    /// The size of its data volume in MiB, which grows at once.
+    pub size_mib: Option<u32>,
 }
 
 /// A further disk, which is a volume. It has at most one of `image`, `template` and `iso`.

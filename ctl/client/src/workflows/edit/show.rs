@@ -9,6 +9,8 @@ use super::file::is_in_file;
 use super::obstacle;
 use super::table::{Device, GuestTable, wanted_name};
 use crate::cluster::devices::view_with_devices;
+use crate::cluster::key_guard::Use;
+use crate::operations::containers::ContainerSettings;
 use crate::workflows::apply::pending_changes;
 use crate::{Client, Result};
 
@@ -41,6 +43,9 @@ pub struct GuestSettings {
     pub disks: Vec<DiskSettings>,
     /// Its NICs.
     pub nics: Vec<NicSettings>,
+    /// Its container, if it runs one. It has no `disks` then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub container: Option<ContainerSettings>,
 }
 
 /// A guest's disk.
@@ -82,6 +87,7 @@ pub struct NicSettings {
 /// There is no such guest, or no board answers.
 pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
     let (view, guest) = view_with_devices(client, name)?;
+    client.permit(&view, guest, Use::Reach)?;
     let newest = view.state.successor(guest).unwrap_or(guest);
     let (Some(present), Some(next)) = (view.state.guest(guest), view.state.guest(newest)) else {
         return Err(view.no_guest(name));
@@ -122,5 +128,6 @@ pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
         command_line: (!table.machine.has_firmware()).then(|| next.spec.command_line.to_string()),
         disks: table.disks.iter().map(disk).collect(),
         nics: table.nics.iter().map(nic).collect(),
+        container: table.known().map(Into::into),
     })
 }

@@ -15,10 +15,13 @@ use cluster_proto::state::types::{
     Digest, GuestCheck, MachineOptions, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, VolumeOptions,
     Wanted,
 };
+use hearth_pack::container::KnownContainer;
 use hearth_pack::pci::{DISK_NUMBERS, NIC_NUMBERS};
 use hearth_pack::{FirmwareStore, MachineKeys, derived_serial, protect, variables_name, written};
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, value};
 
+use super::container::ContainerTable;
+use crate::operations::containers::definition::known;
 use crate::operations::policy::{Policy, set};
 use crate::workflows::create::image_table::{list, size_text};
 use crate::{Client, ClusterView, Code, Result};
@@ -57,6 +60,8 @@ pub struct GuestTable {
     pub nics: Vec<Device>,
     /// Its disks, without cloud-init's seed and the UEFI variables.
     pub disks: Vec<Device>,
+    /// Its container, which stands for its kernel, initrd and disks.
+    pub container: Option<ContainerTable>,
     pub machine: MachineOptions,
     /// The file of its seed.
     pub seed: Option<String>,
@@ -70,12 +75,18 @@ pub struct GuestTable {
 impl GuestTable {
     /// The table of `guest` with the machine of `version`, which is the guest itself or its successor.
     pub fn of(
-        client: &Client,
+        client: &mut Client,
         view: &ClusterView,
         guest: GuestId,
         version: GuestId,
     ) -> Result<Self> {
         let (state, name) = (&view.state, view.guest_name(guest));
+        let container = known(client, view, version)?.map(|it| {
+            ContainerTable::new(KnownContainer {
+                guest: name.clone(),
+                ..it
+            })
+        });
         // A successor's own name is none that a manifest can have.
         let mut named = state.clone();
         if let Some(it) = &mut named.guests[version.at()].guest {
@@ -114,6 +125,7 @@ impl GuestTable {
             given: Vec::new(),
             nics: nics.collect(),
             disks: Vec::new(),
+            container,
             machine,
             seed: None,
             // The guest's own rules may have changed since its successor was made.
@@ -123,6 +135,12 @@ impl GuestTable {
             thin_volumes: Vec::new(),
             variables: None,
         };
+        if table.container.is_some() {
+            table
+                .keys
+                .retain(|key, _| !["kernel", "initrd", "command_line"].contains(&key));
+            return Ok(table);
+        }
         let disks = definition.guest.disks.iter().zip(&definition.disks);
         let numbered = disks.zip(state.volumes_of(version)).zip(free(DISK_NUMBERS));
         for (((disk, image), volume), pci) in numbered {
@@ -205,6 +223,11 @@ impl GuestTable {
         found.map_or_else(|| self.next_disk_name(), String::from)
     }
 
+    /// What its table does not say of its container.
+    pub fn known(&self) -> Option<&KnownContainer> {
+        self.container.as_ref().map(|it| &it.known)
+    }
+
     pub fn has_disk_named(&self, name: &str) -> bool {
         let serial = derived_serial(&self.name, name);
         let has_serial = |disk: &Device| serial.as_ref().is_some_and(|it| it.as_str() == disk.id);
@@ -232,6 +255,9 @@ impl GuestTable {
     /// All of the guest's own keys but its name.
     pub fn own_keys(&self) -> Table {
         let mut keys = self.keys.clone();
+        if self.container.is_some() {
+            keys.entry("check").or_insert(value("none"));
+        }
         let mut written = self.disks.iter().filter(|it| !it.is_ejectable());
         let derived = written.find_map(|it| variables_name(it.text("volume")?));
         let is_derived = |name: &&str| derived.as_ref().is_none_or(|it| it.as_str() == *name);
@@ -261,7 +287,8 @@ impl GuestTable {
             "protect" => value("none"),
             "virtio" => value(machine.virtio),
             "on_poweroff" => value(machine.on_poweroff),
-            "agent" => value(machine.agent),
+            "agent" => value(machine.agent || self.container.is_some()),
+            "check" if self.container.is_some() => value("container"),
             "failover_delay" => value("0s"),
             "check_startup" => value(format!("{}s", GuestCheck::DEFAULT_STARTUP_S)),
             "check_interval" => value(format!("{}s", GuestCheck::DEFAULT_INTERVAL_S)),
@@ -311,6 +338,13 @@ impl GuestTable {
         table.extend(keys.filter(|(key, item)| !self.is_default(key, item)));
         if let Some(seed) = &self.seed {
             table["cloud"] = Table::from_iter([("seed", seed)]).into();
+        }
+        if let Some(container) = &self.container {
+            let mut keys = container.keys();
+            keys["copies"] = value(self.rules.map_or(1, |it| i64::from(it.copies)));
+            keys.extend(self.rules.into_iter().flat_map(rule_keys));
+            set(&mut table, "nic", self.nics.is_empty().then(Array::new));
+            table["container"] = keys.into();
         }
         let mut disks = self.disk_tables();
         let replicated = disks.iter_mut().find(|it| it.1.contains_key("copies"));

@@ -23,6 +23,8 @@ use crate::operations::load::{check_configuration, document_of};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::create::configuration;
 use crate::workflows::edit::{Edit, EditRequest, Settings, is_in_file, plan_edit};
+use crate::workflows::kept_config;
+use crate::workflows::server_guest;
 use crate::{Client, Code, Plan as _, Planned, Result};
 use mapping::{Mapping, Subnet};
 
@@ -100,6 +102,7 @@ impl Request for RenumberRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let (mapping, view) = (self.mapping(client)?, client.view()?);
+        kept_config::check_current(client, &view)?;
         let source = Source::read(&client.config().path)?;
         let mut document = document_of(&source)?;
         let mut rewriter = Rewriter {
@@ -205,6 +208,7 @@ fn guest_changes(
                     settings,
                     kernel: None,
                     initrd: None,
+                    env_file: None,
                 },
                 restart: true,
             };
@@ -290,8 +294,7 @@ fn guest_change(
         .nic_address(id, 0)
         .filter(|it| mapping.from.contains(it.address.into()))
     {
-        let new = nic_address(old, mapping)?;
-        settings.address = Some(format!("{}/{}", Ipv4Addr::from(new.address), new.prefix));
+        settings = Settings::for_nic(&nic_address(old, mapping)?);
     }
     let old = state
         .guest(id)
@@ -328,14 +331,16 @@ pub fn renumber_services(client: &mut Client, request: &RenumberRequest) -> Resu
     carry_out(client, changes)
 }
 
-/// Does the same for the guests that the file lacks, and restarts them.
+/// Does the same for the guests that the file lacks, and restarts them. A server guest is told where the boards are.
 ///
 /// # Errors
 /// The cluster refuses an address, or a guest does not start again.
 pub fn renumber_guests(client: &mut Client, request: &RenumberRequest) -> Result<Vec<String>> {
     let view = client.view()?;
     let changes = guest_changes(client, &view.state, &request.mapping(client)?)?;
-    carry_out(client, changes)
+    let mut left = carry_out(client, changes)?;
+    left.extend(server_guest::refresh(client));
+    Ok(left)
 }
 
 fn carry_out(client: &mut Client, changes: Vec<UnmanagedChange>) -> Result<Vec<String>> {

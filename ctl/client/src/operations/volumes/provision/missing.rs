@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::Operation;
 use el2_hyp::volume::Label;
+use hearth_pack::container::is_image_volume;
 use hearth_pack::{ImageSource, Size, boot};
 
 use crate::cluster::submit::submit;
@@ -67,6 +68,9 @@ impl Missing {
             Origin::Image(image) => format!("volume {name}: new on {boards}, made of {image}"),
             Origin::BootEntry(loader) => {
                 format!("volume {name}: new on {boards}, with a boot entry for {loader}")
+            }
+            Origin::Template(_) if is_image_volume(name.as_str()) => {
+                format!("volume {name}: new on {boards}, with the container's image")
             }
             Origin::Template(template) => {
                 format!("volume {name}: new on {boards}, a clone of template {template}")

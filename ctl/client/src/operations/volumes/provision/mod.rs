@@ -15,7 +15,9 @@ mod types;
 use cluster_proto::state::types::VolumeKind;
 
 use super::disks::disks;
+use crate::cluster::key_guard::Use;
 use crate::operations::load::load_configuration;
+use crate::operations::{containers, templates};
 use crate::{Client, ClusterView, Result};
 use survey::Survey;
 use types::volume_of;
@@ -55,7 +57,12 @@ pub fn survey(
                 Some(boards) => boards,
                 None => survey.keep(volume, present)?,
             },
-            None => survey.attach(volume)?,
+            None => {
+                survey
+                    .client
+                    .permit_volume(volume.name.as_str(), Use::Copy)?;
+                survey.attach(volume)?
+            }
         };
         survey.complete(volume, boards, present)?;
         survey.check_size(volume, boards, present)?;
@@ -95,7 +102,12 @@ pub fn create_initial(client: &mut Client) -> Result<bool> {
             ));
         }
     }
-    let volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
+    let mut volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
+    let (path, containers) = (client.config().path.clone(), plan.containers());
+    if !containers.is_empty() {
+        volumes.templates = templates::lacking_for_groups(client, &view.state)?;
+        containers::templates::provide(client, &path, &containers, &volumes)?;
+    }
     client.notes(volumes.notes);
     client.notes(volumes.small.iter().map(Growth::advice));
     client.notes(volumes.founding.iter().map(|it| it.describe(&view)));

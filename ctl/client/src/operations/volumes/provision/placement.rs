@@ -114,7 +114,10 @@ impl Survey<'_> {
     fn can_create(&self, volume: &Configured) -> bool {
         match volume.origin() {
             _ if !self.absent_candidates(volume).is_empty() => false,
-            Some(Origin::Template(name)) => template_copy::find(&self.disks, &name).is_ok(),
+            Some(Origin::Template(name)) => {
+                template_copy::find(&self.disks, &name).is_ok()
+                    || template_copy::is_to_be_pulled(&self.disks, &name)
+            }
             origin => origin.is_some(),
         }
     }

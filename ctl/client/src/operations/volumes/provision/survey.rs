@@ -4,6 +4,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::limits::EVENTS;
 use cluster_proto::state::types::{EventKind, Manager, Volume, VolumeKind};
 use el2_hyp::volume::Label;
+use hearth_pack::container::is_image_volume;
 use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 
 use super::missing::{Growth, Missing, Origin};
@@ -217,7 +218,8 @@ impl Survey<'_> {
         if present.is_some() && !missing.is_empty() && (holders.is_empty() || !is_in_use) {
             self.refuse_orphans(volume, boards)?;
         }
-        let is_lost = present.is_some_and(|it| may_have_run(state, it.guest));
+        let is_lost = present.is_some_and(|it| may_have_run(state, it.guest))
+            && !is_image_volume(name.as_str());
         let holder = holders.iter().next();
         let origin = match holder {
             Some(_) if is_in_use => Some(Origin::Owner),
@@ -268,8 +270,11 @@ impl Survey<'_> {
         let name = &volume.name;
         let existing = holder.and_then(|it| self.disk(it)?.volume(name));
         let disks = || boards.iter().filter_map(|it| self.disk(it));
+        if volume.is_container {
+            disks().try_for_each(|it| it.require_pool("containers"))?;
+        }
         let bytes = match &origin {
-            Origin::Template(template) => template_copy::check(
+            Origin::Template(template) => template_copy::check_before_pull(
                 &self.disks,
                 &Vec::from_iter(boards.iter()),
                 template,
@@ -445,7 +450,9 @@ impl Survey<'_> {
     pub fn note_released(&mut self) {
         let state = &self.view.state;
         for volume in state.volumes.iter().flatten() {
-            let Some(name) = Label::new(&volume.name) else {
+            // A container's image holds no data, and is removed.
+            let Some(name) = Label::new(&volume.name).filter(|it| !is_image_volume(it.as_str()))
+            else {
                 continue;
             };
             let boards = self.holders(state.boards_of(volume), &name);

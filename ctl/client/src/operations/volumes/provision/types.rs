@@ -31,6 +31,8 @@ pub struct Configured {
     /// It holds the guest's UEFI variables.
     pub(super) is_variables: bool,
     pub(super) boot: BootMethod,
+    /// Its guest runs a container.
+    pub(super) is_container: bool,
     /// The guest also has a disk that is neither a volume nor cloud-init's seed.
     pub(super) has_ephemeral_disk: bool,
 }
@@ -66,6 +68,7 @@ impl Configured {
                     volume_name(it) == Some(&source.name) && it.serial.as_str() == VARIABLES_SERIAL
                 }),
                 boot: guest.machine.boot,
+                is_container: guest.is_container(),
                 has_ephemeral_disk: guest
                     .disks
                     .iter()
@@ -77,6 +80,11 @@ impl Configured {
 
     pub fn name(&self) -> &str {
         self.name.as_str()
+    }
+
+    /// True for a container's data volume that is given a `size`.
+    pub fn is_sized_container_data(&self) -> bool {
+        self.is_container && self.source.size.is_some()
     }
 
     /// What the volume is first made of, if the configuration says so.
@@ -134,6 +142,15 @@ pub struct Provision {
 }
 
 impl Provision {
+    /// True if a new volume or a group needs this template.
+    pub fn needs_template(&self, name: &str) -> bool {
+        self.templates.contains_key(name)
+            || self
+                .new
+                .iter()
+                .any(|it| matches!(&it.origin, Origin::Template(its) if its.as_str() == name))
+    }
+
     /// Adds a loss and its line to the plan.
     pub fn add_loss(&mut self, loss: Loss, at_next_start: bool) {
         self.effects.push(Effect {

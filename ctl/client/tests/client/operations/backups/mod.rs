@@ -2,6 +2,7 @@
 
 mod arrivals;
 pub mod boards;
+mod containers;
 mod damage;
 mod faults;
 mod model;

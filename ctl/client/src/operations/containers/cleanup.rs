@@ -1,0 +1,90 @@
+//! Removes the volumes and templates of container images that guests have left.
+//!
+//! Only what a known guest has had is removed. Anything else may belong to a guest that is being created.
+
+use cluster_proto::service::jobs::JobTask;
+use hearth_pack::FullClusterState;
+use hearth_pack::container::{data_volume_of, is_clone_of, is_container_template, is_image_volume};
+
+use crate::operations::snapshots::copies::BACKUP_PREFIX;
+use crate::operations::volumes::cleanup::remove_when_released;
+use crate::operations::volumes::disks::{VolumeInfo, disks, volume_name};
+use crate::operations::volumes::task::{run_task, wire_name};
+use crate::{Client, Code, Result};
+
+/// Removes the images that the guests of `before` no longer use. An image stays as long as its guest has a snapshot
+/// that was taken with it, so that going back needs no registry. A failure is reported as a note.
+pub(crate) fn remove_unused(client: &mut Client, before: &FullClusterState) {
+    if before.guests().any(|it| before.is_container(it.0))
+        && let Err(why) = client.uncancellable(|client| try_remove(client, before))
+    {
+        client.note(format!(
+            "an unused container image may be left (see `hearth volume list`): {why}"
+        ));
+    }
+}
+
+fn volume_names(state: &FullClusterState) -> Vec<&str> {
+    state
+        .volumes
+        .iter()
+        .flatten()
+        .map(|it| it.name.as_str())
+        .collect()
+}
+
+fn try_remove(client: &mut Client, before: &FullClusterState) -> Result<()> {
+    let view = client.view()?;
+    // Without a leader, the state may lack guests that exist.
+    if view.leader.is_none() {
+        return Ok(());
+    }
+    let disks = disks(client, &view, &[])?;
+    let (former, attached) = (volume_names(before), volume_names(&view.state));
+    let volumes = || disks.iter().flat_map(|it| &it.1.volumes);
+    let is_attached = |it: &VolumeInfo| attached.contains(&it.name.as_str());
+    let snapshots = volumes()
+        .filter(|it| is_attached(it))
+        .flat_map(|it| &it.snapshots);
+    let snapshots = Vec::from_iter(
+        snapshots
+            .filter(|it| !it.name.starts_with(BACKUP_PREFIX))
+            .map(|it| it.id),
+    );
+    let is_unused = |volume: &VolumeInfo| {
+        let was_guests = |data| former.contains(&data) || former.contains(&volume.name.as_str());
+        data_volume_of(&volume.name).is_some_and(was_guests)
+            && !is_attached(volume)
+            && !volume.snapshots.iter().any(|it| snapshots.contains(&it.id))
+    };
+    let is_unused_template = |name: &str| {
+        let clones =
+            || volumes().filter(|it| is_image_volume(&it.name) && is_clone_of(&it.name, name));
+        let is_used = |state: &FullClusterState| {
+            !state.template_users(name).is_empty()
+                || volume_names(state).iter().any(|it| is_clone_of(it, name))
+        };
+        is_container_template(name)
+            && (is_used(before) || clones().next().is_some())
+            && !is_used(&view.state)
+            && clones().all(is_unused)
+    };
+    for (board, disk) in &disks {
+        for volume in disk.volumes.iter().filter(|it| is_unused(it)) {
+            match remove_when_released(client, &view, &volume_name(&volume.name)?, *board) {
+                // The server guest's volumes are left to an admin.
+                Err(error) if error.code == Code::Forbidden => {}
+                removed => removed?,
+            }
+        }
+        for template in disk
+            .templates
+            .iter()
+            .filter(|it| is_unused_template(&it.name))
+        {
+            let name = wire_name(&volume_name(&template.name)?);
+            run_task(client, &view, &[*board], JobTask::DeleteTemplate { name })?;
+        }
+    }
+    Ok(())
+}

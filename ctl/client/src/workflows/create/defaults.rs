@@ -1,0 +1,84 @@
+//! Chooses what a request for a new guest leaves open, so that it suits the cluster.
+
+use std::cmp::Reverse;
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::placement::free_mib;
+use cluster_proto::state::types::Board;
+
+use super::image_table::DEFAULT_COPIES;
+use crate::operations::volumes::disks::{
+    Disk, expected_boards, hosts, optional_board, unused_name,
+};
+use crate::workflows::clone::addresses::random_mac;
+use crate::{Client, ClusterView, Code, Result};
+
+/// The cluster that gets the guest.
+pub struct Defaults<'a> {
+    pub client: &'a Client,
+    pub view: &'a ClusterView,
+    pub disks: &'a [(BoardId, Disk)],
+}
+
+impl Defaults<'_> {
+    /// The boards that can get new volumes.
+    pub fn usable(&self) -> impl Iterator<Item = &(BoardId, Disk)> {
+        let is_usable = |it: &Board| !it.drained && it.tenure.0 != 0;
+        let all = self.disks.iter();
+        all.filter(move |it| self.view.state.board(it.0).is_some_and(is_usable))
+    }
+
+    /// A board that is away counts, so that its absence leads to a refusal and not to a single copy.
+    pub fn default_copies(&self) -> usize {
+        let is_away = |board: &BoardId| {
+            self.view.report(*board).is_none() || self.view.state.tenure(*board).0 == 0
+        };
+        (self.usable().count() + hosts(self.view).into_iter().filter(is_away).count())
+            .min(DEFAULT_COPIES)
+    }
+
+    /// The board for a guest that takes `needed` MiB with its images, which must be free if it `starts`.
+    pub fn home(&self, named: Option<&str>, needed: u32, starts: bool) -> Result<BoardId> {
+        let named = optional_board(self.client, named)?;
+        let all = hosts(self.view);
+        let free = |board| free_mib(&self.view.state, board);
+        // The second copy goes to the next board unless that one answers and a better one is found.
+        let has_partner = |board| {
+            let next = all.iter().find(|it| **it > board).or(all.first());
+            self.usable().any(|it| Some(&it.0) == next)
+        };
+        let usable = self.usable().map(|it| it.0);
+        let candidates = usable.filter(|it| named.is_none_or(|named| named == *it));
+        let Some(home) =
+            candidates.min_by_key(|it| Reverse((free(*it) >= needed, has_partner(*it), free(*it))))
+        else {
+            return Err(Code::NoSpace.error(
+                "the guest needs a board that has joined, is not drained, and has a disk: see `hearth volume list`. \
+                 In a lab, `disk_size = \"32G\"` under [lab] gives each board one at the next `hearth up`",
+            ));
+        };
+        if free(home) < needed && starts {
+            return Err(Code::NoSpace.error(format!(
+                "the guest needs {needed} MiB of memory with what it boots, and {} has {} MiB left: give it less \
+                 --memory, stop another guest, or in a lab raise `memory` under [lab]",
+                self.view.board_name(home),
+                free(home)
+            )));
+        }
+        Ok(home)
+    }
+
+    /// A random MAC address, if the one that would be derived from this name may belong to a guest that was renamed.
+    pub fn mac(&self, guest: &str) -> Result<Option<String>> {
+        let mut renamed = self.client.outline.lock.names.iter();
+        let is_taken = renamed.any(|(now, first)| now == guest || first == guest);
+        is_taken.then(|| Ok(random_mac()?.to_string())).transpose()
+    }
+
+    /// The name for a new volume. A guest that was renamed may still have the `wanted` one.
+    pub fn volume(&self, wanted: &str) -> String {
+        unused_name(wanted, |it| {
+            !expected_boards(&self.view.state, it).is_empty()
+        })
+    }
+}

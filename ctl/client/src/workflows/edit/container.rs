@@ -1,0 +1,183 @@
+//! The `[guest.container]` of a guest that is edited.
+
+use std::path::Path;
+
+use hearth_pack::container::{KnownContainer, read_env_file};
+use toml_edit::{InlineTable, Item, Table, TableLike, value};
+
+use super::editor::Editor;
+use super::file::{carry_keys, spell_out};
+use super::request::ContainerChange;
+use crate::operations::policy::set;
+use crate::operations::volumes::disks::volume_sizes;
+use crate::plan::executor::refusal;
+use crate::workflows::create::configuration::{put, replace};
+use crate::workflows::create::from_container::settings_keys;
+use crate::workflows::create::image_table::{path_text, size_text};
+use crate::{Code, Result};
+
+/// A container as the cluster has it, with a request's changes.
+#[derive(Clone, PartialEq)]
+pub struct ContainerTable {
+    pub known: KnownContainer,
+    /// The file from which a request has read the secrets.
+    env_file: Option<String>,
+    /// The size that a request has given the data volume.
+    size_mib: Option<u32>,
+}
+
+impl ContainerTable {
+    pub fn new(known: KnownContainer) -> Self {
+        Self {
+            known,
+            env_file: None,
+            size_mib: None,
+        }
+    }
+
+    /// Its keys, without those for replication.
+    pub fn keys(&self) -> Table {
+        let mut keys = settings_keys(&self.known.settings);
+        if let Some(file) = &self.env_file {
+            keys.remove("secrets");
+            keys["env_file"] = value(file);
+        }
+        set(&mut keys, "volume", self.known.pin.volume.as_ref());
+        set(&mut keys, "size", self.size_mib.map(size_text));
+        keys
+    }
+
+    /// Changes the `container` in a file's table of a guest or group, as `before` differs from this.
+    pub fn carry(&self, before: &Self, guest: &mut dyn TableLike) {
+        let Some(item) = guest.get_mut("container") else {
+            return;
+        };
+        if let Some(table) = item.as_table_like_mut() {
+            self.carry_into(before, table);
+        } else if let Some(shorthand) = item.as_value_mut() {
+            let mut table = InlineTable::from_iter([("image", shorthand.clone())]);
+            self.carry_into(before, &mut table);
+            table.fmt();
+            replace(
+                shorthand,
+                if table.len() == 1 {
+                    table["image"].clone()
+                } else {
+                    table.into()
+                },
+            );
+        }
+    }
+
+    fn carry_into(&self, before: &Self, table: &mut dyn TableLike) {
+        let (mut old, mut new) = (before.keys(), self.keys());
+        // The file's variables keep their layout and comments.
+        if let Some(env) = table.get_mut("env").and_then(Item::as_table_like_mut) {
+            let [old, new] = [&mut old, &mut new].map(|it| {
+                it.remove("env")
+                    .and_then(|it| it.into_table().ok())
+                    .unwrap_or_default()
+            });
+            carry_keys(env, &old, &new, &|_, _| false);
+        }
+        carry_keys(table, &old, &new, &|_, _| false);
+        // With its environment file, the next `apply` would bring the old secrets back.
+        if self.env_file.is_none() && self.known.settings.secrets != before.known.settings.secrets {
+            table.remove("env_file");
+            if let Some(names) = new.get("secrets") {
+                put(table, "secrets", names);
+            }
+        }
+        if let Some(volume) = self
+            .known
+            .pin
+            .volume
+            .as_ref()
+            .filter(|_| self.known.guest != before.known.guest)
+        {
+            spell_out(table, "volume", volume);
+        }
+    }
+}
+
+impl Editor<'_> {
+    pub(super) fn set_container(
+        &mut self,
+        change: &ContainerChange,
+        env_file: Option<&Path>,
+    ) -> Result<()> {
+        if env_file.is_none() && *change == ContainerChange::default() {
+            return Ok(());
+        }
+        let (name, invalid) = (&self.table.name, |why| refusal(Code::InvalidRequest, why));
+        let Some(container) = &mut self.table.container else {
+            return Err(invalid(format!(
+                "{name} runs no container, so these settings do not apply to it"
+            )));
+        };
+        if let Some(mib) = change.size_mib {
+            let bytes = volume_sizes(self.client, self.view, self.guest)?
+                .first()
+                .and_then(|it| it.bytes);
+            let bytes = bytes.ok_or_else(|| {
+                refusal(
+                    Code::Unreachable,
+                    "no board with its volume answers: see `hearth status`",
+                )
+            })?;
+            if bytes >> 20 > u64::from(mib) {
+                return Err(invalid(format!(
+                    "the volume of {name} has {} MiB, and cannot shrink",
+                    bytes >> 20
+                )));
+            }
+        }
+        container.size_mib = change.size_mib;
+        let settings = &mut container.known.settings;
+        for variable in &change.unset {
+            if [&mut settings.env, &mut settings.secrets.0].map(|it| it.remove(variable))
+                == [None, None]
+            {
+                return Err(refusal(
+                    Code::NotFound,
+                    format!(
+                        "{name} has no such variable to unset: `hearth guest show {name}` lists them"
+                    ),
+                ));
+            }
+        }
+        if let Some(file) = env_file {
+            if !change.secrets.0.is_empty() {
+                return Err(invalid(
+                    "give either an environment file or secrets, not both".into(),
+                ));
+            }
+            container.env_file = Some(path_text(self.client, file)?);
+            settings.secrets.0 = read_env_file(file).map_err(invalid)?;
+        }
+        // A plain variable would override a new secret of its name.
+        settings
+            .env
+            .retain(|it, _| !change.secrets.0.contains_key(it));
+        settings.env.extend(change.env.clone());
+        settings.secrets.0.extend(change.secrets.0.clone());
+        if let Some(volumes) = &change.volumes {
+            settings.volumes.clone_from(volumes);
+        }
+        set_override(&mut settings.command, change.command.clone());
+        set_override(&mut settings.entrypoint, change.entrypoint.clone());
+        set_override(&mut settings.user, change.user.clone());
+        settings.stop_timeout_ms = change
+            .stop_timeout_s
+            .map(|it| u64::from(it) * 1000)
+            .or(settings.stop_timeout_ms);
+        Ok(())
+    }
+}
+
+/// An empty value brings the image's own back.
+fn set_override<T: Default + PartialEq>(setting: &mut Option<T>, given: Option<T>) {
+    if given.is_some() {
+        *setting = given.filter(|it| *it != T::default());
+    }
+}

@@ -1,0 +1,37 @@
+//! A container guest's backup has all that it needs.
+
+use hearth_client::Planned;
+use hearth_client::backup::{TrialRequest, TrialResult};
+use hearth_client::edit::show;
+
+use super::*;
+use crate::operations::container_definitions::{create, new_container};
+
+#[test]
+fn a_container_comes_back_on_a_new_cluster_without_its_image_or_secrets_at_hand() {
+    let old = &mut Site::empty("", "");
+    create(&mut old.client, &new_container(&old.rig, "app"));
+    old.rig.settle();
+    old.back_up("app");
+    let trial = Planned::lossless(TrialRequest {
+        guest: "app".into(),
+    });
+    let tried = trial.execute(&mut old.client).unwrap();
+    assert_eq!(tried.result, TrialResult::Passed, "{tried:?}");
+    assert!(old.restore(request!("guest": "app")).unwrap().guests[0].running);
+
+    let new = &mut Site::attach(Rig::real(""), old.home.clone(), "");
+    assert!(new.restore(request!("guest": "app")).unwrap().guests[0].running);
+    assert!(new.rig.volumes().iter().any(|it| it.ends_with(": hsqs")));
+    let shown = show(&mut new.client, "app").unwrap();
+    assert_eq!(
+        shown.container,
+        show(&mut old.client, "app").unwrap().container
+    );
+    new.rig.append(&shown.table);
+    let changes = apply(&mut new.client, false).unwrap().changes;
+    assert!(
+        changes.len() == 1 && !changes[0].at_next_start,
+        "{changes:?}"
+    );
+}

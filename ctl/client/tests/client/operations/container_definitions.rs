@@ -1,0 +1,342 @@
+//! Container guests are created, changed and deleted, on boards with the real pool.
+
+use std::fs;
+
+use hearth_client::apply::plan_apply;
+use hearth_client::containers::ContainerSettings;
+use hearth_client::create::{ContainerGuestRequest, plan_from_container};
+use hearth_client::edit::{plan_edit, show};
+use hearth_client::guests::lifecycle;
+use hearth_client::{Client, Code, Plan as _, Wait, clone, snapshots, templates};
+use hearth_pack::container::{EMPTY_TEMPLATE, template_name};
+use hearth_pack::{FirmwareStore, Lock};
+use serde_json::json;
+use test_images::Image;
+
+use super::backups::boards::RealBoards;
+use super::edits::edit;
+use super::rig::*;
+
+const SECRET: &str = "hunter2-hunter2";
+/// Stands in for Debian's kernel and the init.
+const RUNTIME: &str = "memory = 128\nkernel = 'count.elf'\ninitrd = 'seed.img'\n";
+
+/// Writes an image's archive, and returns its digest.
+fn publish(rig: &Rig<impl World>, file: &str, version: &str) -> String {
+    let image = Image::tiny(version);
+    image.write_archive(&rig.path(file));
+    image.digest()
+}
+
+/// Writes `app.tar` and `app.env`, and asks for a guest with these.
+pub fn new_container(rig: &Rig<impl World>, name: &str) -> ContainerGuestRequest {
+    publish(rig, "app.tar", "v1");
+    fs::write(rig.path("app.env"), format!("PASSWORD={SECRET}\r\n")).unwrap();
+    let mut request = ContainerGuestRequest::new(name, rig.path("app.tar").display().to_string());
+    (request.kernel, request.initrd) = (Some(rig.path("count.elf")), Some(rig.path("seed.img")));
+    (request.memory_mib, request.size_mib) = (Some(128), Some(32));
+    (request.env_file, request.wait) = (Some(rig.path("app.env")), Some(Wait::Seconds(60)));
+    request
+}
+
+pub fn create(client: &mut Client, request: &ContainerGuestRequest) {
+    let plan = stored(plan_from_container(client, request));
+    let created = plan.clone().execute(client).unwrap();
+    assert_eq!(created.created.complete, Some(true), "{created:?}");
+    assert!(!format!("{plan:?} {created:?}").contains(SECRET));
+}
+
+fn with_saved_guest() -> (Rig<RealBoards>, Client) {
+    let rig = Rig::real("");
+    let (mut client, mut request) = (rig.connect(), new_container(&rig, "app"));
+    request.save = true;
+    create(&mut client, &request);
+    (rig, client)
+}
+
+fn settings(client: &mut Client, guest: &str) -> ContainerSettings {
+    let shown = stored(show(client, guest));
+    assert!(!format!("{shown:?}").contains(SECRET));
+    shown.container.unwrap()
+}
+
+fn template_names(client: &mut Client) -> Vec<String> {
+    templates::list(client)
+        .unwrap()
+        .images
+        .into_iter()
+        .map(|it| it.info.name)
+        .collect()
+}
+
+fn delete(client: &mut Client, guest: &str) {
+    lifecycle::plan_power(
+        client,
+        request!("guest": guest, "action": "stop", "wait": "unlimited"),
+    )
+    .unwrap()
+    .execute(client)
+    .unwrap();
+    lifecycle::plan_delete(client, guest)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+}
+
+/// Checks that the file describes the cluster.
+#[track_caller]
+fn assert_applied(client: &mut Client) {
+    assert_eq!(plan_apply(client, request!()).unwrap().report.changes, []);
+}
+
+fn password(rig: &Rig<RealBoards>, guest: &str) -> String {
+    let path = rig.path("cluster.toml");
+    let pins = Lock::read(&path).unwrap().unwrap().containers();
+    let settings = FirmwareStore::beside(&path)
+        .container_settings(&pins[guest][0].settings)
+        .unwrap();
+    for file in ["cluster.toml", "cluster.lock"] {
+        let text = fs::read_to_string(rig.path(file)).unwrap();
+        assert!(
+            !text.contains(&settings.salt) && !text.contains(&settings.secrets.0["PASSWORD"]),
+            "{text}"
+        );
+    }
+    settings.secrets.0["PASSWORD"].clone()
+}
+
+#[test]
+fn guests_share_a_template_until_the_last_is_deleted() {
+    let (rig, client) = &mut with_saved_guest();
+    let (mut second, digest) = (new_container(rig, "second"), settings(client, "app").digest);
+    second.digest = Some(digest.clone());
+    fs::remove_file(rig.path("app.tar")).unwrap();
+    create(&mut rig.client(), &second);
+
+    delete(client, "app");
+    assert_eq!(template_names(client), [template_name(&digest)]);
+    assert_eq!(
+        rig.volumes()
+            .iter()
+            .filter(|it| it.ends_with(": hsqs"))
+            .count(),
+        2
+    );
+    delete(client, "second");
+    assert_eq!(template_names(client), [""; 0]);
+    let left = rig.volumes();
+    assert!(
+        left.len() == 4 && left.iter().all(|it| it.contains("-data:")),
+        "{left:?}"
+    );
+}
+
+#[test]
+fn lost_files_and_a_moved_tag_change_nothing() {
+    let (rig, client) = &mut with_saved_guest();
+    publish(rig, "app.tar", "v2");
+    rig.edit("kernel = \"count.elf\"\ninitrd = \"seed.img\"\n", "");
+    assert_applied(client);
+    fs::remove_dir_all(rig.path("cluster.firmware")).unwrap();
+    for file in ["cluster.lock", "app.env", "app.tar"] {
+        fs::remove_file(rig.path(file)).unwrap();
+    }
+    assert_applied(client);
+    assert_eq!(password(rig, "app"), SECRET);
+    pack_board(&rig.path("cluster.toml"), "alpha", &rig.path("boot.cpio")).unwrap();
+}
+
+#[test]
+fn apply_swaps_the_image_and_keeps_the_old_one_for_a_snapshot() {
+    let (rig, client) = &mut with_saved_guest();
+    rig.settle();
+    snapshots::plan_take(client, request!("guest": "app", "snapshot": "old"))
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    let digest = publish(rig, "next.tar", "v2");
+    rig.edit("app.tar", "next.tar");
+    let applied = format!("{:?}", apply(client, true).unwrap());
+    assert!(
+        applied.contains("discards the files outside its volumes (`hearth guest update app`"),
+        "{applied}"
+    );
+    assert_eq!(settings(client, "app").digest, digest);
+    assert_eq!(template_names(client).len(), 2);
+    rig.settle();
+
+    let request = request!("guest": "app", "name": "copy", "snapshot": "old", "stopped": true);
+    clone::plan_clone(client, request)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    assert!(
+        rig.volumes()
+            .iter()
+            .any(|it| it.contains("copy-data-oci-") && it.ends_with(": hsqs"))
+    );
+    assert_eq!(settings(client, "copy").secrets, ["PASSWORD"]);
+    snapshots::plan_rollback(client, request!("guest": "app", "snapshot": "old"))
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    rig.settle();
+    snapshots::plan_delete(client, request!("guest": "app", "snapshot": "old"))
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    assert_eq!(template_names(client), [template_name(&digest)]);
+    assert_applied(client);
+}
+
+#[test]
+fn edits_of_a_guest_reach_its_table_and_secrets_do_not() {
+    let rig = Rig::real("");
+    let client = &mut rig.connect();
+    new_container(&rig, "app");
+    rig.append(&format!(
+        "[[guest]]\nname = 'app'\n{RUNTIME}container = './app.tar' # the shop\nwanted = 'stopped'\n"
+    ));
+    apply(client, false).unwrap();
+    let container =
+        json!({ "env": { "A": "1" }, "volumes": ["/srv"], "command": ["serve"], "size_mib": 4100 });
+    for change in [
+        json!({ "set": { "settings": { "address": "10.7.0.21/24", "policy": { "check": "none" } } } }),
+        json!({ "set": { "settings": { "container": container }, "env_file": rig.path("app.env") } }),
+        json!({ "rename": "shop" }),
+    ] {
+        edit(client, "app", change).unwrap();
+        assert_applied(client);
+    }
+    assert_eq!(password(&rig, "shop"), SECRET);
+
+    let change = json!({ "set": { "settings": { "container": { "secrets": { "PASSWORD": "swordfish" }, "unset": ["A"] } } } });
+    let plan = plan_edit(client, request!("guest": "shop", "edit": change)).unwrap();
+    assert!(!format!("{plan:?} {}", json!(plan)).contains("swordfish"));
+    plan.execute(client).unwrap();
+    edit(client, "shop", json!({ "remove_nic": "1" })).unwrap();
+    assert_applied(client);
+    assert_eq!(password(&rig, "shop"), "swordfish");
+    let shown = settings(client, "shop");
+    assert!(
+        shown.env.is_empty() && shown.volume == "app-data" && shown.volumes == ["/srv"],
+        "{shown:?}"
+    );
+    assert!(
+        fs::read_to_string(rig.path("cluster.toml"))
+            .unwrap()
+            .contains("# the shop")
+    );
+    let smaller = json!({ "set": { "settings": { "container": { "size_mib": 4098 } } } });
+    assert_fails(edit(client, "shop", smaller), Code::InvalidRequest);
+}
+
+#[test]
+fn the_table_of_an_unsaved_guest_describes_it() {
+    let rig = Rig::real("");
+    let client = &mut rig.connect();
+    create(client, &new_container(&rig, "app"));
+    fs::remove_file(rig.path("app.env")).unwrap();
+    fs::remove_dir_all(rig.path("cluster.firmware")).unwrap();
+    edit(
+        client,
+        "app",
+        json!({ "set": { "settings": { "container": { "user": "www" } } } }),
+    )
+    .unwrap();
+    assert_eq!(
+        show(client, "app").unwrap().pending,
+        ["other container settings"]
+    );
+    edit(client, "app", json!("revert")).unwrap();
+    rig.append(&show(client, "app").unwrap().table);
+    let changes = apply(client, false).unwrap().changes;
+    assert!(
+        changes.len() == 1 && !changes[0].at_next_start,
+        "{changes:?}"
+    );
+    assert_eq!(password(&rig, "app"), SECRET);
+}
+
+#[test]
+fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
+    let folder = tempfile::tempdir().unwrap();
+    let archive = folder.path().join("app.tar");
+    Image::tiny("v1").write_archive(&archive);
+    let keys = format!(
+        "{}container = {{ image = {archive:?}, size = 32 }}\n",
+        RUNTIME.replace("128", "16")
+    );
+    let rig = Rig::real(&format!(
+        "[[guest]]\nname = 'app'\n{keys}[[group]]\nname = 'web'\nsize = 2\n{keys}"
+    ));
+    let client = &mut rig.connect();
+    assert_applied(client);
+    assert_eq!(rig.volumes().len(), 3 * 2 * 2);
+
+    let digest = publish(&rig, "next.tar", "v2");
+    rig.edit(archive.to_str().unwrap(), "next.tar");
+    apply(client, true).unwrap();
+    let state = client.view().unwrap().state;
+    for (.., guest) in state.guests().filter(|it| !state.is_template(it.0)) {
+        assert_eq!(settings(client, &guest.spec.name).digest, digest);
+    }
+    assert_eq!(
+        template_names(client),
+        [EMPTY_TEMPLATE, &template_name(&digest)]
+    );
+}
+
+#[test]
+fn extents_and_mistakes_are_refused() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    let error = plan_from_container(client, &new_container(&rig, "app")).unwrap_err();
+    assert!(error.message.contains("containers need a pool"), "{error}");
+
+    fs::write(rig.path("bad.env"), format!("export A={SECRET}")).unwrap();
+    let cluster = fs::read_to_string(rig.path("cluster.toml")).unwrap();
+    let guest = format!("[[guest]]\nname = 'app'\n{RUNTIME}container.image = 'app.tar'\n");
+    for (text, reason) in [
+        (
+            format!("{cluster}{guest}container.env_file = 'bad.env'"),
+            "line 1 has an invalid name",
+        ),
+        (
+            format!("{cluster}{guest}container.env_file = 'none.env'"),
+            "cannot read",
+        ),
+        (
+            format!("{cluster}{guest}container.secrets = ['A={SECRET}']"),
+            "is not known",
+        ),
+        (
+            format!("{cluster}{guest}container.volumes = ['./data:/data']"),
+            "names a source",
+        ),
+        (
+            format!("{cluster}{guest}container.volumes = ['/srv/..']"),
+            "cannot be a volume",
+        ),
+        (
+            format!("{cluster}{guest}disk = [{{ volume = 'more' }}]"),
+            "cannot have `disk`",
+        ),
+        (
+            format!("{cluster}{}size = '1..2'", guest.replace("guest", "group")),
+            "shrinks by itself",
+        ),
+        (
+            format!("cluster.name = 'home'\n{guest}"),
+            "a container needs a cluster",
+        ),
+    ] {
+        fs::write(rig.path("cluster.toml"), text).unwrap();
+        let error = plan_apply(client, request!()).unwrap_err();
+        assert!(
+            error.problems.len() == 1 && error.problems[0].message.contains(reason),
+            "{error}"
+        );
+        assert!(!format!("{error} {}", json!(error)).contains(SECRET));
+    }
+}
