@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::SystemTime;
 
 use hearth_client::events::EventRecord;
+use hearth_client::key_guard::Authority;
 use hearth_client::managed::{BackupReference, Observer, SiteReport};
 use hearth_client::{
     CancelToken, Client, ClusterConfig, Code, ConfigSource, Environment, Progress, Result, lock,
@@ -46,6 +47,7 @@ impl Connection {
             None => {
                 let config = ClusterConfig::load(&self.source)?;
                 let mut client = Client::connect(config, self.environment.clone())?;
+                client.restrict(Authority::Operator);
                 lock::rebuild_if_missing(&mut client)?;
                 self.observer = None;
                 let stamps = modified(&client);

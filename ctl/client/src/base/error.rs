@@ -56,6 +56,8 @@ identifiers! {
         ConfirmationRequired = "confirmation_required",
         /// Any other failure.
         Failed = "failed",
+        /// The client acts for somebody who may not do this.
+        Forbidden = "forbidden",
     }
 }
 

@@ -10,6 +10,7 @@ use hearth_pack::backup::{BackupConfig, BackupPolicy, Schedule};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::cluster::key_guard::holds_key;
 use crate::cluster::standalone::is_standalone;
 
 /// What follows every error about a damaged repository.
@@ -34,9 +35,9 @@ pub struct Due {
     pub trials: Vec<String>,
 }
 
-/// True for the guests that get backups of their own. A group makes its members anew.
+/// True for the guests that get backups of their own. A group recreates its members, and the server is installed again.
 pub(crate) fn is_backed_up(state: &FullClusterState, id: GuestId) -> bool {
-    is_standalone(state, id) && state.manager(id) != Manager::Trial
+    is_standalone(state, id) && state.manager(id) != Manager::Trial && !holds_key(state, id)
 }
 
 /// True if a guest is backed up without being named. The copy that a move has left is not, since its old data would

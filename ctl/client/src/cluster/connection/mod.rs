@@ -38,6 +38,7 @@ use hearth_common::wire::{BULK_PORT, Wire};
 use hearth_pack::{Outline, secret};
 
 use crate::base::clock::{Deadline, Stopwatch};
+use crate::cluster::key_guard::KeyGuard;
 use crate::{
     CancelToken, ClusterConfig, Code, Environment, Error, ProgressSink, Result, WithCode as _,
 };
@@ -75,7 +76,8 @@ enum Response {
 
 /// A connection to the boards of one cluster. It dereferences to its [`Environment`].
 ///
-/// Any method that sends or receives can fail with [`Code::Transport`].
+/// Any method that sends or receives can fail with [`Code::Transport`], and one that sends can be refused by the
+/// [key guard](crate::key_guard).
 pub struct Client {
     /// The cluster's name, boards and settings.
     pub outline: Outline,
@@ -97,6 +99,7 @@ pub struct Client {
     /// The same for frames of bulk streams.
     bulk: VecDeque<Vec<u8>>,
     pub(crate) images: hearth_pack::ImageStore,
+    pub(super) guard: KeyGuard,
     key: FrameKey,
 }
 
@@ -143,7 +146,9 @@ impl Client {
         let entropy = secret::random_number().code(Code::Failed)?;
         let (protocol, key) = (self.protocol.sibling(entropy), self.key);
         let channel = self.channel.clone();
-        Self::open(&self.config, &self.environment, protocol, key, channel)
+        let mut sibling = Self::open(&self.config, &self.environment, protocol, key, channel)?;
+        sibling.guard = self.guard.inherited();
+        Ok(sibling)
     }
 
     fn open(
@@ -167,6 +172,7 @@ impl Client {
             messages: VecDeque::new(),
             bulk: VecDeque::new(),
             images: Default::default(),
+            guard: KeyGuard::default(),
             key,
         })
     }
@@ -404,6 +410,7 @@ impl Client {
     /// # Errors
     /// [`Code::Timeout`] if no answer comes. The operation may still have been applied.
     pub fn propose(&mut self, operation: Operation) -> Result<Outcome> {
+        self.guard_operation(&operation)?;
         tracing::debug!(?operation, "proposing");
         match self.ask(Question::Order(operation), TIMEOUT)? {
             Some(Response::Outcome(outcome)) => Ok(outcome),
@@ -429,6 +436,7 @@ impl Client {
     /// # Errors
     /// The message does not fit into a frame.
     pub fn send(&mut self, board: BoardId, message: &ServiceMessage<'_>) -> Result<bool> {
+        self.guard_message(message)?;
         let mut buffer = [0; MAX_BODY];
         let mut to = Writer::new(&mut buffer);
         if message.put(&mut to).is_err() {

@@ -44,10 +44,12 @@ impl Client {
     /// # Errors
     /// Those of [`ClusterConfig::load`] and [`Client::connect`]. The client is unchanged then.
     pub fn reconnect(&mut self) -> Result<()> {
+        let guard = self.guard.inherited();
         *self = Self::connect(
             ClusterConfig::load(&self.config.source)?,
             self.environment.clone(),
         )?;
+        self.guard = guard;
         Ok(())
     }
 

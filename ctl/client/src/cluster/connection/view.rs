@@ -309,7 +309,10 @@ impl Client {
     }
 
     /// Reads the cluster state from a board, page by page.
-    fn read_state(&mut self, board: BoardId) -> Result<(Era, Box<FullClusterState>)> {
+    pub(in crate::cluster) fn read_state(
+        &mut self,
+        board: BoardId,
+    ) -> Result<(Era, Box<FullClusterState>)> {
         // The protocol sends the following requests to the board that it has asked last.
         let report = self.peers(board)?;
         let speaks = report.map_or(0, |report| report.status.speaks);
@@ -331,7 +334,10 @@ impl Client {
             };
             match gather(&mut state, &head, &page) {
                 Some(next) => from = next,
-                None => return Ok((head.era, state)),
+                None => {
+                    self.guard.observe(board, &state);
+                    return Ok((head.era, state));
+                }
             }
         }
         Err(Code::Busy.error("the cluster's state changes faster than it can be read: try again"))

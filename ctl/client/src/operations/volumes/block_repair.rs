@@ -144,7 +144,8 @@ fn copy_chunk(
         mode: ExportMode::Salvage,
     };
     let mut bytes = vec![0; CHUNK];
-    download.read_part(client, u64::from(chunk) * CHUNK as u64, &mut bytes)?;
+    let offset = u64::from(chunk) * CHUNK as u64;
+    client.with_key_volume(|client| download.read_part(client, offset, &mut bytes))?;
     let image = &mut DiskImage::from_reader(name.as_str(), CHUNK as u64, Box::new(InMemory(bytes)));
     let import = Import {
         name,

@@ -299,6 +299,7 @@ impl Creation {
     /// Checks a new volume on the `named` boards or, if there are none, wherever a guest is missing it.
     pub fn check(client: &mut Client, mut spec: VolumeSpec, named: &[BoardId]) -> Result<Self> {
         let (name, view) = (&spec.name, client.view()?);
+        client.permit_new_volume(name.as_str())?;
         // Any board may supply a template.
         let asked = if let Contents::Template(_) = spec.contents {
             &[]

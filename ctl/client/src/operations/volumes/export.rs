@@ -15,6 +15,7 @@ use super::job::Task;
 use super::read::{Destination, read_volume};
 use super::repair::{damage_of, first_sound};
 use super::source;
+use crate::cluster::key_guard::Use;
 use crate::operations::boards::damage::Damage;
 use crate::operations::guests::stopping::stop_command;
 use crate::operations::partial_file::{Access, PartialFile, replaced_file};
@@ -120,6 +121,7 @@ pub(crate) struct Export {
 impl Export {
     fn check(client: &mut Client, request: &ExportRequest) -> Result<Self> {
         let name = volume_name(&request.name)?;
+        client.permit_volume(&request.name, Use::Copy)?;
         let losses = replaced_file(&request.file, request.overwrite)?;
         let view = client.view()?;
         let named = board_ids(client, &request.boards)?;

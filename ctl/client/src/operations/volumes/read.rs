@@ -81,7 +81,8 @@ pub fn read_volume(
 /// Reads a volume into a private temporary file, which is gone once the image is dropped or the process ends.
 pub fn to_temporary(client: &mut Client, name: &Label, copy: VolumeCopy) -> Result<DiskImage> {
     fill_temporary(copy.bytes, |to| {
-        read_volume(client, name, copy, Task::Read, to)
+        // The contents only go to another copy of the same volume, or into a comparison.
+        client.with_key_volume(|client| read_volume(client, name, copy, Task::Read, to))
     })
 }
 

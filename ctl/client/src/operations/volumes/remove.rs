@@ -16,6 +16,7 @@ use super::disks::{
 use super::figures::count_snapshots;
 use super::import::{summarize, thin_bytes};
 use super::job::{Job, Task};
+use crate::cluster::key_guard::Use;
 use crate::cluster::words::listed;
 use crate::plan::executor::{self, Effects, Request, authorize, impl_plan, refuse_if_cancelled};
 use crate::plan::loss::Loss;
@@ -95,6 +96,7 @@ impl Request for ImportRequest {
     type Output = VolumeChanged;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Removal)> {
+        client.permit_volume(&self.name, Use::Copy)?;
         let removal = self.prepare(client)?;
         let step = format!("fill volume {} from {}", self.name, self.image.display());
         Ok((Effects::step(step).losing(removal.losses()), removal))

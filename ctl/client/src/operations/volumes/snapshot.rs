@@ -10,6 +10,7 @@ use super::create::{Contents, Creation, VolumeChanged, VolumeSpec};
 use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, volume_name};
 use super::repair::{first_sound, with_repair};
 use super::source;
+use crate::cluster::key_guard::Use;
 use crate::operations::guest_agent::while_frozen;
 use crate::plan::executor::{Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
@@ -96,6 +97,8 @@ impl Snapshot {
     fn check(client: &mut Client, request: &SnapshotRequest) -> Result<Self> {
         let (source, name) = (volume_name(&request.name)?, volume_name(&request.snapshot)?);
         let view = client.view()?;
+        client.permit_volume(&request.name, Use::Copy)?;
+        client.permit_volume(&request.snapshot, Use::Copy)?;
         let named = board_ids(client, &request.boards)?;
         let disks = disks(client, &view, &[])?;
         let mut copies = source::choose(&view, &source, &disks, &named, |it| client.note(it))?;

@@ -9,6 +9,7 @@ use super::types::{BoardStatus, ClusterStatus, GuestStatus};
 use super::{Links, quorum};
 use crate::ClusterView;
 use crate::base::ids::{BoardState, DesiredState, ManagerId, ReasonId};
+use crate::cluster::key_guard::holds_key;
 use crate::cluster::words;
 use crate::operations::groups::{GroupStatus, Sources};
 use crate::operations::guests::addresses::LearnedAddressTable;
@@ -156,6 +157,8 @@ fn guest_status(
         suspended: guest.phase == Phase::Running && view.is_asleep(id),
         board: owned.then(|| view.board_name(guest.owner)),
         epoch,
+        container: view.state.is_container(id),
+        holds_key: holds_key(&view.state, id),
         vcpus: guest.spec.vcpus,
         memory_mib: guest.spec.memory_mib,
         ram_mib: view.ram_mib(id),

@@ -214,6 +214,12 @@ pub struct GuestStatus {
     /// The size of its own memory, as configured.
     #[serde(default)]
     pub ram_mib: u32,
+    /// Whether it runs a container image.
+    #[serde(default)]
+    pub container: bool,
+    /// Whether it is the server guest, whose volume holds the cluster's key.
+    #[serde(default)]
+    pub holds_key: bool,
     /// Its placement priority; a higher one wins.
     pub priority: u8,
     /// The number of its recent failures.

@@ -13,6 +13,7 @@ use super::scratch::exclude_others;
 use super::store::{not_configured, policy_of};
 use super::{record, trial};
 use crate::cluster::connection::require_services;
+use crate::cluster::key_guard::Use;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
@@ -147,7 +148,9 @@ pub(super) fn targets(
     names.sort();
     names.dedup();
     let target = |name: String| {
-        if !is_backed_up(&view.state, view.guest_named(&name)?) {
+        let guest = view.guest_named(&name)?;
+        client.permit(&view, guest, Use::Copy)?;
+        if !is_backed_up(&view.state, guest) {
             return Err(Code::InvalidRequest.error(format!(
                 "{name} is a group's member or a trial, and has no backups: it is made anew when it is needed"
             )));

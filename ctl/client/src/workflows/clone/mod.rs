@@ -14,6 +14,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::connection::require_services;
+use crate::cluster::key_guard::Use;
 use crate::cluster::submit::{rehearse, submit};
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::snapshots::copies::GuestVolumes;
@@ -131,6 +132,7 @@ pub(crate) struct Prepared {
 
 fn prepare(client: &mut Client, request: &CloneRequest) -> Result<Prepared> {
     let original = GuestVolumes::query(client, &request.guest)?;
+    client.permit(&original.view, original.guest, Use::Copy)?;
     require_services(&original.view, "clones")?;
     let mut definition = CloneDefinition::new(client, &original, request)?;
     let volumes = (!original.volumes.is_empty() || request.snapshot.is_some())

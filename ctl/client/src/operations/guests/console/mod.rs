@@ -12,6 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::clock::Stopwatch;
+use crate::cluster::key_guard::Use;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 use input::Input;
 
@@ -123,6 +124,7 @@ impl Console {
     pub fn open(client: &mut Client, name: &str) -> Result<Self> {
         let view = client.view()?;
         let guest = view.guest_named(name)?;
+        client.permit(&view, guest, Use::Reach)?;
         // Any board answers that the guest is elsewhere, and the console then looks for it until it runs.
         let board = view
             .owner(guest)

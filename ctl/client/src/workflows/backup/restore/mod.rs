@@ -32,6 +32,7 @@ use super::scratch::exclude_others;
 use super::store::Store;
 use super::stored::Stored;
 use crate::cluster::connection::require_services;
+use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
 use crate::operations::volumes::volume_name;
@@ -220,6 +221,7 @@ impl GuestRestore {
     ) -> Result<Self> {
         let blueprint = Blueprint::of(&stored, stored.position()?, &capacity.view)?;
         let present = capacity.view.guest_named(blueprint.name()).ok();
+        present.map_or(Ok(()), |it| client.permit(&capacity.view, it, Use::Copy))?;
         if present.is_some_and(|it| !is_backed_up(&capacity.view.state, it)) {
             return Err(Code::Conflict.error(format!(
                 "{} is now a group's member or a trial: restore the backup under another name, with --as",

@@ -21,6 +21,7 @@ use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::cluster::words::{self, listed};
 use crate::operations::guests::lifecycle::{is_stopped, wait_stopped};
@@ -195,6 +196,7 @@ fn prepare<'a>(
                  apply`, and restore with --force. If it was made from an image, create it again as it was, with an \
                  ssh key if it had one"
     )))?;
+    client.permit(view, id, Use::Copy)?;
     let disks = check_matches(client, view, id, contents, &request.file)?;
     let identity = Identity::saved(contents).losses(view, id)?;
     let volumes = VolumeRestore::check(client, view, id, contents, &request.file, to)?;

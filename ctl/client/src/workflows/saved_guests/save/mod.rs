@@ -13,6 +13,7 @@ use hearth_pack::{Size, secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::key_guard::Use;
 use crate::cluster::words::listed;
 use crate::operations::firmware::BootImages;
 use crate::operations::partial_file::{Access, PartialFile, replaced_file};
@@ -77,6 +78,7 @@ impl Request for SaveRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let view = client.view()?;
+        client.permit(&view, view.guest_named(&self.guest)?, Use::Copy)?;
         let (board, stream) = new_stream(&view, &self.guest)?;
         let step = format!("save {} to {}", self.guest, self.file.display());
         let effects = Effects::step(step).losing(replaced_file(&self.file, self.overwrite)?);

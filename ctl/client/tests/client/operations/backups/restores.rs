@@ -259,6 +259,21 @@ fn a_site_comes_back_on_a_cluster_with_another_key() {
 }
 
 #[test]
+fn a_site_is_backed_up_and_restored_without_its_server_guest() {
+    let old = &mut Site::new();
+    crate::operations::key_guard::install(&mut old.client);
+    assert_fails(old.run(&["hub"]), Code::Refused);
+    let backed_up = old.run(&[]).unwrap();
+    assert_eq!((backed_up.guests.len(), backed_up.failed.len()), (2, 0));
+    assert!(!old.status().trouble_ids.contains(&TroubleId::BackupOverdue));
+
+    let new = &mut Site::attach(Rig::real(""), old.home.clone(), "");
+    let plan = plan_restore_site(&mut new.client, request!()).unwrap();
+    assert_eq!(plan.execute(&mut new.client).unwrap().failed, [""; 0]);
+    assert_eq!(new.status().guests.len(), 2);
+}
+
+#[test]
 fn repeating_the_restore_of_a_site_leaves_its_guests_alone() {
     let (site, _) = &mut changed_since_backup();
     let plan = plan_restore_site(&mut site.client, request!()).unwrap();

@@ -1,0 +1,231 @@
+//! What each operation and service message does to guests and volumes. One that is not listed needs an admin.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::service::ServiceMessage as Message;
+use cluster_proto::service::guest_agent::GuestAgentCommand;
+use cluster_proto::service::jobs::{ExportMode, ImportTarget, JobRequest, JobTask, Origin};
+use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
+use cluster_proto::state::types::{
+    Backends, Manager, Name, Operation, PowerOffAction, Template, VolumeKind, Wanted,
+};
+use cluster_proto::wire::codec::whole;
+
+use super::{Policy, Use};
+use crate::{Code, Result};
+
+const UNLISTED: &str = "the request concerns the whole cluster";
+
+/// True for questions about status, and for the parts of a transfer whose start has been checked.
+pub(super) fn is_harmless(message: &Message<'_>) -> bool {
+    if let Message::AskGuestAgent { request, .. } = message {
+        return request.command == GuestAgentCommand::Interfaces;
+    }
+    matches!(
+        message,
+        Message::Ask { .. }
+            | Message::AskAddresses { .. }
+            | Message::AskAlert { .. }
+            | Message::AskAsleep {}
+            | Message::AskCards { .. }
+            | Message::AskCheckpoints {}
+            | Message::AskContents { .. }
+            | Message::AskCounts { .. }
+            | Message::AskCourses {}
+            | Message::AskDamage { .. }
+            | Message::AskDatasets { .. }
+            | Message::AskDisk {}
+            | Message::AskFull {}
+            | Message::AskGear { .. }
+            | Message::AskGuestHealth {}
+            | Message::AskHealth {}
+            | Message::AskImage { tool: 0, .. }
+            | Message::AskLoad {}
+            | Message::AskLog { .. }
+            | Message::AskPool {}
+            | Message::AskRenewals {}
+            | Message::AskService { .. }
+            | Message::AskSilent {}
+            | Message::AskSuspended {}
+            | Message::AskTime {}
+            | Message::AskUnstarted { .. }
+            | Message::AskVolumes { .. }
+            | Message::CancelJob { .. }
+            | Message::Contents { .. }
+            | Message::Diagnose { .. }
+            | Message::Follow { .. }
+            | Message::Offer { .. }
+            | Message::Piece { .. }
+            | Message::Time { .. }
+    )
+}
+
+impl Policy<'_> {
+    pub(super) fn operation(&self, operation: &Operation) -> Result<()> {
+        use Operation::*;
+        match *operation {
+            Restore { guest, .. }
+            | SetManager {
+                guest,
+                manager: Manager::Kubernetes | Manager::Trial,
+            } => self.guest(guest, Use::Copy),
+            CreateGroup { ref template, .. }
+            | UpdateGroup {
+                template: Some(ref template),
+                ..
+            } => {
+                let (Template::Adopt { guest } | Template::Copy { guest }) = *template;
+                self.guest(guest, Use::Copy)
+            }
+            DeleteGuest { guest }
+            | Want {
+                guest,
+                wanted: Wanted::Stopped,
+            }
+            | Shutdown {
+                guest,
+                then: PowerOffAction::Stop,
+                ..
+            } => self.guest(guest, Use::Stop),
+            Want { guest, .. }
+            | Shutdown { guest, .. }
+            | Restart { guest }
+            | Scale { guest, .. }
+            | Revise { guest, .. }
+            | Equip { guest, .. }
+            | Limit { guest, .. }
+            | Force { guest, .. }
+            | Relocate { guest, .. }
+            | Protect { guest, .. }
+            | SetRules { guest, .. }
+            | Replicate { guest, .. }
+            | Localize { guest }
+            | PreferApart { guest, .. }
+            | SetManager { guest, .. }
+            | SetVolumeOptions { guest, .. }
+            | PlaceReplicas { guest, .. }
+            | SetPowerOffAction { guest, .. }
+            | RecordBackup { guest, .. }
+            | StartAfter { guest, .. }
+            | SetPolicy { guest, .. }
+            | DescribeHome { guest, .. } => self.guest(guest, Use::Reach),
+            Replace { guest, by, .. } => self.reach([guest, by]),
+            SetAddresses {
+                guest, replaces, ..
+            } => self.reach(replaces.into_iter().chain([guest])),
+            CreateService { ref spec } | UpdateService { ref spec, .. } => match spec.backends {
+                Backends::Guests { guests } => self.reach(guests.iter()),
+                Backends::Group { .. } => Ok(()),
+            },
+            CreateGuest { ref spec } | CreateMachine { ref spec, .. } => {
+                self.image(&spec.kernel).and(self.image(&spec.initrd))
+            }
+            CreateVolume { ref volume } => {
+                self.guest(volume.guest, Use::Reach)?;
+                match volume.kind {
+                    VolumeKind::Ephemeral => self.image(&volume.image),
+                    _ => self.new_volume(&volume.name),
+                }
+            }
+            // Whoever drains or balances boards moves the server along with the other guests.
+            Migrate { .. }
+            | CancelMove { .. }
+            | Drain { .. }
+            | Balance { .. }
+            | Disarm { .. }
+            | DisarmAll { .. }
+            | Follow { .. }
+            | DeleteService { .. }
+            | UpdateGroup { .. }
+            | RollGroup { .. }
+            | DeleteGroup { .. }
+            | KeepConfiguration { .. }
+            | RecordPlacement { .. }
+            | RecordMove { .. }
+            | RecordBackupDamage { .. } => Ok(()),
+            _ => self.require_admin(UNLISTED),
+        }
+    }
+
+    pub(super) fn message(&self, message: &Message<'_>) -> Result<()> {
+        let malformed = |_| Code::InvalidRequest.error("a request for a volume is malformed");
+        match *message {
+            Message::Save { guest, .. } => self.guest(guest, Use::Copy),
+            Message::Listen { guest, .. }
+            | Message::Type { guest, .. }
+            | Message::Input { guest, .. }
+            | Message::AskGuestAgent { guest, .. }
+            | Message::TellInit { guest, .. }
+            | Message::AskLastOutput { guest, .. }
+            | Message::Wake { guest }
+            | Message::Compare { guest, .. } => self.guest(guest, Use::Reach),
+            Message::Volume { order } => self.volume_request(&whole(order).map_err(malformed)?),
+            Message::Job { request, .. } => {
+                self.job(&whole::<JobRequest>(request).map_err(malformed)?.task)
+            }
+            _ => self.require_admin(UNLISTED),
+        }
+    }
+
+    fn volume_request(&self, request: &VolumeRequest) -> Result<()> {
+        self.volumes(&request.others, Use::Copy)?;
+        match request.task {
+            VolumeTask::Make | VolumeTask::Fill => self.new_volume(&request.name),
+            VolumeTask::Remove | VolumeTask::Grow => self.volume(&request.name, Use::Reach),
+            _ => self.volume(&request.name, Use::Copy),
+        }
+    }
+
+    fn job(&self, task: &JobTask) -> Result<()> {
+        use JobTask::*;
+        match task {
+            Create {
+                name,
+                origin: Some(base),
+                ..
+            }
+            | ImportOver { name, base, .. } => {
+                self.new_volume(name).and(self.origin(base, Use::Copy))
+            }
+            DeleteTemplate { name }
+            | Import {
+                name,
+                target: ImportTarget::Template { .. },
+                ..
+            } => self.template(name),
+            Create { name, .. } | Import { name, .. } => self.new_volume(name),
+            Repair { origin, .. }
+            | Export {
+                origin,
+                mode: ExportMode::Ranges,
+                ..
+            } => self.origin(origin, Use::Reach),
+            Export { origin, .. } => self.origin(origin, Use::Copy),
+            Snapshot { volumes, .. } | DeleteSnapshot { volumes, .. } => {
+                self.volumes(volumes, Use::Reach)
+            }
+            Rollback { volumes, .. } => self.volumes(volumes, Use::Stop),
+            Grow { name, .. } => self.volume(name, Use::Reach),
+            Scrub { .. } | Measure {} | Refresh {} => Ok(()),
+            Convert {} | GrowPool {} => self.require_admin(UNLISTED),
+        }
+    }
+
+    fn origin(&self, origin: &Origin, usage: Use) -> Result<()> {
+        match origin {
+            Origin::Volume { name } | Origin::Snapshot { volume: name, .. } => {
+                self.volume(name, usage)
+            }
+            Origin::Template { .. } => Ok(()),
+        }
+    }
+
+    fn volumes(&self, names: &[Name], usage: Use) -> Result<()> {
+        names.iter().try_for_each(|it| self.volume(it, usage))
+    }
+
+    fn reach(&self, guests: impl IntoIterator<Item = GuestId>) -> Result<()> {
+        guests
+            .into_iter()
+            .try_for_each(|it| self.guest(it, Use::Reach))
+    }
+}

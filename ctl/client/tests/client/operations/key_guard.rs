@@ -1,0 +1,198 @@
+//! Who reaches the guest and the volume that hold the cluster's key.
+
+use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::jobs::{ExportMode, JobRequest, JobTask, Origin};
+use cluster_proto::state::types::{Operation, Wanted};
+use cluster_proto::wire::codec::{Wire as _, Writer};
+use hearth_client::guests::lifecycle::{plan_delete, plan_power};
+use hearth_client::key_guard::{
+    Authority, is_key_volume, key_volume, new_key_volume, server_guest,
+};
+use hearth_client::{
+    Client, Code, Plan as _, Result, clone, create, groups, managed, save, volumes,
+};
+use serde_json::json;
+
+use super::edits::edit;
+use super::rig::*;
+use super::snapshots::take;
+
+const KEY: &str = "hearth-key-0123456789abcdef";
+
+fn create_with(client: &mut Client, name: &str, volume: &str) -> Result<GuestId> {
+    let table = guest_table(name, &format!("volume = '{volume}', size = 1, copies = 2"));
+    let origin = client.config().path.with_file_name("guest.toml");
+    let plan = create::plan_create(
+        client,
+        request!("table": table, "origin": origin, "wait": "unlimited"),
+    )?;
+    Ok(GuestId(plan.execute(client)?.number))
+}
+
+/// Creates the guest `hub` with the key's volume.
+pub fn install(client: &mut Client) -> GuestId {
+    client
+        .with_key_volume(|it| create_with(it, "hub", KEY))
+        .unwrap()
+}
+
+fn operator(rig: &Rig) -> Client {
+    let mut client = rig.client();
+    client.restrict(Authority::Operator);
+    client
+}
+
+fn delete(rig: &Rig, client: &mut Client, name: &str) {
+    rig.want(
+        client.view().unwrap().guest_named(name).unwrap(),
+        Wanted::Stopped,
+    );
+    plan_delete(client, name).unwrap().execute(client).unwrap();
+}
+
+/// Sends a job without a plan, as an operation would that has forgotten to check.
+fn send_job(client: &mut Client, task: JobTask) -> Result<bool> {
+    let mut buffer = [0; 1_024];
+    let mut to = Writer::new(&mut buffer);
+    JobRequest { id: 1, task }.put(&mut to).unwrap();
+    client.send(
+        BoardId(0),
+        &ServiceMessage::Job {
+            incarnation: None,
+            request: to.bytes(),
+        },
+    )
+}
+
+fn assert_volume_cannot_be_copied(rig: &Rig, client: &mut Client, code: Code) {
+    assert_fails(
+        volumes::plan_export(client, request!("name": KEY, "file": rig.path("copy"))),
+        code,
+    );
+    assert_fails(
+        volumes::plan_snapshot(client, request!("name": KEY, "snapshot": "copy")),
+        code,
+    );
+    assert_fails(create_with(client, "spy", KEY), code);
+    let origin = Origin::Snapshot {
+        volume: KEY.try_into().unwrap(),
+        id: 1,
+    };
+    let clone = JobTask::Create {
+        name: "copy".try_into().unwrap(),
+        mib: 1,
+        is_thin: true,
+        origin: Some(origin.clone()),
+    };
+    assert_fails(send_job(client, clone), code);
+    let export = JobTask::Export {
+        origin,
+        base: None,
+        mode: ExportMode::Salvage,
+        window: None,
+        cluster: 0,
+    };
+    assert_fails(send_job(client, export), code);
+}
+
+#[test]
+fn only_an_installation_creates_a_key_volume() {
+    let rig = Rig::with_pools();
+    let (client, name) = (&mut rig.connect(), new_key_volume().unwrap());
+    assert!(is_key_volume(&name) && name != new_key_volume().unwrap());
+    assert_fails(create_with(client, "hub", &name), Code::Refused);
+    assert_fails(
+        volumes::plan_create(client, request!("name": name, "bytes": MIB, "copies": 1)),
+        Code::Refused,
+    );
+    assert_fails(
+        create_with(&mut operator(&rig), "hub", &format!("{name}-next")),
+        Code::Forbidden,
+    );
+    assert_eq!(rig.volumes(), VOLUMES);
+    create_with(&mut operator(&rig), "other", "hearth-key-store").unwrap();
+}
+
+#[test]
+fn nobody_copies_the_server_after_a_change_a_rename_or_its_deletion() {
+    let rig = Rig::with_pools();
+    let admin = &mut rig.connect();
+    let id = install(admin);
+    rig.settle();
+    take(admin, "hub", "before").unwrap();
+    edit(
+        admin,
+        "hub",
+        json!({ "set": { "settings": { "memory_mib": 24 } } }),
+    )
+    .unwrap();
+    edit(admin, "hub", json!({ "rename": "main" })).unwrap();
+    let state = admin.view().unwrap().state;
+    assert_eq!(
+        (server_guest(&state), key_volume(&state, id)),
+        (Some(id), Some(KEY))
+    );
+    let guest = state.successor(id).unwrap();
+    assert_fails(
+        operator(&rig).propose(Operation::DeleteGuest { guest }),
+        Code::Forbidden,
+    );
+
+    let mut clients = [
+        (rig.client(), Code::Refused),
+        (operator(&rig), Code::Forbidden),
+    ];
+    for (client, code) in &mut clients {
+        assert_fails(
+            clone::plan_clone(client, request!("guest": "main", "name": "spy")),
+            *code,
+        );
+        assert_fails(
+            save::plan_save(client, request!("guest": "main", "file": rig.path("saved"))),
+            *code,
+        );
+        assert_fails(
+            groups::plan_change(client, request!("name": "spies", "from": "main")),
+            *code,
+        );
+        assert_fails(managed::adopt(client, "main"), *code);
+        assert_volume_cannot_be_copied(&rig, client, *code);
+    }
+    delete(&rig, admin, "main");
+    for (client, code) in &mut clients {
+        assert_volume_cannot_be_copied(&rig, client, *code);
+    }
+    let remove =
+        |client: &mut Client| volumes::plan_remove(client, request!("name": KEY))?.execute(client);
+    assert_fails(remove(&mut operator(&rig)), Code::Forbidden);
+    remove(admin).unwrap();
+    assert_eq!(rig.volumes(), VOLUMES);
+}
+
+#[test]
+fn an_operator_does_not_reach_a_server_that_takes_a_guests_name_and_number() {
+    let rig = Rig::with_pools();
+    let (admin, operator) = (&mut rig.connect(), &mut operator(&rig));
+    let guest = create_with(operator, "hub", "own").unwrap();
+    let plan = plan_power(operator, request!("guest": "hub", "action": "start")).unwrap();
+    delete(&rig, admin, "hub");
+    assert_eq!(install(admin), guest);
+
+    assert_fails(
+        operator.propose(Operation::Restart { guest }),
+        Code::Forbidden,
+    );
+    assert_fails(plan.execute(operator), Code::Forbidden);
+    operator.restrict(Authority::Admin);
+    operator.reconnect().unwrap();
+    let listen = ServiceMessage::Listen { guest, from: 0 };
+    assert_fails(
+        operator.sibling().unwrap().send(BoardId(0), &listen),
+        Code::Forbidden,
+    );
+    assert_fails(
+        operator.propose(Operation::GrantAccess { guest: Some(DB) }),
+        Code::Forbidden,
+    );
+}
