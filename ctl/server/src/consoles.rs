@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use axum::body::Bytes;
 use hearth_client::guests::console::Console;
+use hearth_client::key_guard::Authority;
 use hearth_client::{Client, Result};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -19,9 +20,9 @@ use crate::threads::{lock, spawn};
 /// The pieces of output that a socket may lag behind, each of at most one datagram.
 const OUTPUT_QUEUE: usize = 1_024;
 /// The messages of input that wait until the guest has read earlier ones.
-const INPUT_QUEUE: usize = 4;
+pub const INPUT_QUEUE: usize = 4;
 /// How often input is looked for between two polls.
-const INPUT_INTERVAL: Duration = Duration::from_millis(10);
+pub const INPUT_INTERVAL: Duration = Duration::from_millis(10);
 /// How long queued input gets to reach the guest after the last socket has closed.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The pause while a guest has no console.
@@ -58,14 +59,25 @@ struct Shared {
     input: mpsc::Sender<Bytes>,
 }
 
-/// The open consoles, by guest.
+/// Operators do not share an admin's console, since its guest's name could pass to the server guest.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Key {
+    guest: String,
+    authority: Authority,
+}
+
+/// The open consoles.
 #[derive(Default)]
-pub struct Consoles(Mutex<HashMap<String, Shared>>);
+pub struct Consoles(Mutex<HashMap<Key, Shared>>);
 
 /// Attaches to a guest's console, whether the guest runs or not.
-pub fn attach(app: &Arc<App>, guest: &str) -> ApiResult<Attachment> {
+pub fn attach(app: &Arc<App>, guest: &str, authority: Authority) -> ApiResult<Attachment> {
+    let key = &Key {
+        guest: guest.to_string(),
+        authority,
+    };
     let mut open = lock(&app.consoles.0);
-    if !open.contains_key(guest) {
+    if !open.contains_key(key) {
         if open.len() >= MAX_CONSOLES {
             return Err(ApiError::too_many(format!(
                 "the consoles of {MAX_CONSOLES} guests are open: close one"
@@ -74,7 +86,7 @@ pub fn attach(app: &Arc<App>, guest: &str) -> ApiResult<Attachment> {
         let (input, typed) = mpsc::channel(INPUT_QUEUE);
         let relay = Relay {
             app: app.clone(),
-            guest: guest.into(),
+            key: key.clone(),
             typed,
             session: None,
         };
@@ -86,9 +98,9 @@ pub fn attach(app: &Arc<App>, guest: &str) -> ApiResult<Attachment> {
             output: broadcast::Sender::new(OUTPUT_QUEUE),
             input,
         };
-        open.insert(guest.into(), shared);
+        open.insert(key.clone(), shared);
     }
-    let shared = &open[guest];
+    let shared = &open[key];
     let board = shared.board.clone();
     Ok(Attachment {
         backlog: vec![
@@ -101,9 +113,9 @@ pub fn attach(app: &Arc<App>, guest: &str) -> ApiResult<Attachment> {
 }
 
 impl Consoles {
-    fn publish(&self, guest: &str, output: Output) {
+    fn publish(&self, key: &Key, output: Output) {
         let mut open = lock(&self.0);
-        let Some(shared) = open.get_mut(guest) else {
+        let Some(shared) = open.get_mut(key) else {
             return;
         };
         match &output {
@@ -120,18 +132,18 @@ impl Consoles {
         let _ = shared.output.send(output);
     }
 
-    fn is_used(&self, guest: &str) -> bool {
-        (lock(&self.0).get(guest)).is_some_and(|it| it.output.receiver_count() > 0)
+    fn is_used(&self, key: &Key) -> bool {
+        (lock(&self.0).get(key)).is_some_and(|it| it.output.receiver_count() > 0)
     }
 
     /// Closes a console if no socket is attached, and returns whether it has.
-    fn close_if_unused(&self, guest: &str) -> bool {
+    fn close_if_unused(&self, key: &Key) -> bool {
         let mut open = lock(&self.0);
         let is_unused = open
-            .get(guest)
+            .get(key)
             .is_none_or(|it| it.output.receiver_count() == 0);
         if is_unused {
-            open.remove(guest);
+            open.remove(key);
         }
         is_unused
     }
@@ -140,7 +152,7 @@ impl Consoles {
 /// Moves bytes between one guest and its sockets.
 struct Relay {
     app: Arc<App>,
-    guest: String,
+    key: Key,
     typed: mpsc::Receiver<Bytes>,
     /// The client, the console, and the generation of the configuration that the client has.
     session: Option<(Client, Console, u64)>,
@@ -160,14 +172,20 @@ impl Relay {
             }
             last_error = error;
             // What was typed just before the last socket closed gets a moment to reach the guest, and no more.
-            if self.app.consoles.is_used(&self.guest) {
+            if self.app.consoles.is_used(&self.key) {
                 used_at = Instant::now();
             } else if (!self.has_input() || used_at.elapsed() > FLUSH_TIMEOUT)
-                && self.app.consoles.close_if_unused(&self.guest)
+                && self.app.consoles.close_if_unused(&self.key)
             {
                 return;
             }
         }
+    }
+
+    fn client(&self) -> Result<Client> {
+        let mut client = self.app.connector.client()?;
+        client.restrict(self.key.authority);
+        Ok(client)
     }
 
     fn has_input(&self) -> bool {
@@ -175,14 +193,14 @@ impl Relay {
     }
 
     fn publish(&self, output: Output) {
-        self.app.consoles.publish(&self.guest, output);
+        self.app.consoles.publish(&self.key, output);
     }
 
     /// The guest's board by the last known status.
     fn board(&self) -> Option<String> {
         let latest = self.app.monitor.latest();
         let mut guests = latest.overview.status.iter().flat_map(|it| &it.guests);
-        guests.find(|it| it.name == self.guest)?.board.clone()
+        guests.find(|it| it.name == self.key.guest)?.board.clone()
     }
 
     fn step(&mut self) -> Result<()> {
@@ -194,16 +212,15 @@ impl Relay {
             std::thread::sleep(IDLE_PAUSE);
             return Ok(());
         };
-        let connector = &self.app.connector;
-        let generation = connector.generation();
+        let generation = self.app.connector.generation();
         let (mut client, mut console) = match self.session.take() {
             Some((client, console, of)) if of == generation => (client, console),
-            Some((_, console, _)) => (connector.client()?, console),
+            Some((_, console, _)) => (self.client()?, console),
             None => {
                 // Input must not wait for a console that may never open, and reach the guest much later.
                 while self.typed.try_recv().is_ok() {}
-                let mut client = connector.client()?;
-                let console = Console::open(&mut client, &self.guest)?;
+                let mut client = self.client()?;
+                let console = Console::open(&mut client, &self.key.guest)?;
                 (client, console)
             }
         };

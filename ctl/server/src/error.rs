@@ -49,7 +49,7 @@ impl ApiError {
     }
 
     pub fn forbidden(trouble: impl Into<String>) -> Self {
-        Self::new(StatusCode::FORBIDDEN, "forbidden", trouble)
+        Code::Forbidden.error(trouble).into()
     }
 
     pub fn too_large(trouble: impl Into<String>) -> Self {
@@ -75,6 +75,7 @@ impl From<Error> for ApiError {
         let status = match error.code {
             Code::InvalidRequest => StatusCode::BAD_REQUEST,
             Code::Configuration | Code::File | Code::Damaged => StatusCode::UNPROCESSABLE_ENTITY,
+            Code::Forbidden => StatusCode::FORBIDDEN,
             Code::NotFound => StatusCode::NOT_FOUND,
             Code::AlreadyExists
             | Code::Conflict

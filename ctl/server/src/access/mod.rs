@@ -6,6 +6,7 @@ mod throttle;
 use std::fmt;
 use std::str::FromStr;
 
+use hearth_client::key_guard::Authority;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +83,15 @@ impl Principal {
 
     pub fn is_admin(&self) -> bool {
         self.role == Role::Admin
+    }
+
+    /// What a client that acts for this token is restricted to.
+    pub fn authority(&self) -> Authority {
+        match self.role {
+            Role::Viewer => Authority::Viewer,
+            Role::Operator => Authority::Operator,
+            Role::Admin => Authority::Admin,
+        }
     }
 
     /// Whether the token is limited to some guests.

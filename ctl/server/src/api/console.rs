@@ -43,26 +43,32 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
+/// Accepts a request for the WebSocket of a terminal.
+pub async fn upgrade(call: &mut Call) -> ApiResult<WebSocketUpgrade> {
+    let upgrade = WebSocketUpgrade::from_request_parts(&mut call.parts, &()).await;
+    let upgrade = upgrade.map_err(|it| {
+        ApiError::invalid(format!("this route is a WebSocket: {}", it.body_text()))
+    })?;
+    Ok(upgrade
+        .protocols([PROTOCOL])
+        .read_buffer_size(BUFFER_BYTES)
+        .write_buffer_size(BUFFER_BYTES)
+        .max_frame_size(MAX_INPUT_BYTES)
+        .max_message_size(MAX_INPUT_BYTES))
+}
+
 async fn open(mut call: Call, _: Body) -> ApiResult<Response> {
     call.query::<NoQuery>()?;
-    let upgrade = WebSocketUpgrade::from_request_parts(&mut call.parts, &()).await;
-    let upgrade = upgrade
-        .map_err(|it| ApiError::invalid(format!("a console is a WebSocket: {}", it.body_text())))?;
+    let upgrade = upgrade(&mut call).await?;
     let slot = take_slot(&call)?;
     let (call, attachment) = blocking(move || {
         let guest = named_guest(&call)?.name;
-        let attachment = consoles::attach(&call.app, &guest)?;
+        let attachment = consoles::attach(&call.app, &guest, call.who.authority())?;
         let text = format!("opened the console of {guest}");
         call.app.audit(&call.who, Some(&guest), None, &text);
         Ok((call, attachment))
     })
     .await?;
-    let upgrade = upgrade
-        .protocols([PROTOCOL])
-        .read_buffer_size(BUFFER_BYTES)
-        .write_buffer_size(BUFFER_BYTES)
-        .max_frame_size(MAX_INPUT_BYTES)
-        .max_message_size(MAX_INPUT_BYTES);
     Ok(upgrade.on_upgrade(async move |mut socket| {
         relay(&call, &mut socket, attachment).await;
         send(&mut socket, Message::Close(None)).await;
@@ -117,6 +123,6 @@ fn message(output: Output) -> Message {
     }
 }
 
-async fn send(socket: &mut WebSocket, message: Message) -> Option<()> {
+pub async fn send(socket: &mut WebSocket, message: Message) -> Option<()> {
     timeout(SEND_TIMEOUT, socket.send(message)).await.ok()?.ok()
 }

@@ -11,7 +11,7 @@ use hearth_client::create::{
 };
 use hearth_client::policy::Policy;
 use hearth_client::submit::submit;
-use hearth_client::{Plan as _, Wait, volumes};
+use hearth_client::{Plan, Wait, volumes};
 use hearth_pack::cloud::is_inline_key;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -200,14 +200,23 @@ fn from_image(job: &mut Job, new: NewGuest) -> ApiResult<CreatedFromImage> {
         policy: new.policy,
     };
     let plan = create::plan_from_image_with_policy(&mut job.client, &request)?;
+    run_creation(job, plan, new.save)
+}
+
+/// Runs the plan for a new guest, which `save` also adds to the server's configuration.
+pub fn run_creation(
+    job: &mut Job,
+    plan: impl Plan<Output = CreatedFromImage>,
+    save: bool,
+) -> ApiResult<CreatedFromImage> {
     job.approve(plan.preview())?;
-    let lab = job.app.host.lab().filter(|_| new.save);
+    let lab = job.app.host.lab().filter(|_| save);
     let before = lab.map(|_| configuration_digest(&job.client)).transpose()?;
     let mut answer = plan.execute(&mut job.client)?;
     if let Some((lab, before)) = lab.zip(before) {
         lab.record_edit(&job.client, &before);
     }
-    if !new.save {
+    if !save {
         mark_as_ours(job, &mut answer.created);
     }
     Ok(answer)

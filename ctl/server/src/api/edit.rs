@@ -1,6 +1,6 @@
 //! A guest's settings, disks, NICs and name.
 
-use hearth_client::Plan as _;
+use hearth_client::Plan;
 use hearth_client::apply::configuration_digest;
 use hearth_client::edit::{self, Edit, EditRequest, Edited, NewDisk, NewNic, Settings};
 use schemars::JsonSchema;
@@ -125,7 +125,8 @@ pub fn routes() -> Vec<Route> {
     let changes = [
         route("change_settings", "POST /guests/{guest}/settings")
             .task(Cluster(Operator), set)
-            .summary("Change the settings of {guest}"),
+            .summary("Change the settings of {guest}")
+            .with_secrets_at("/settings/container"),
         route("add_disk", "POST /guests/{guest}/disks")
             .task(Cluster(Operator), add_disk)
             .summary("Add a disk to {guest}"),
@@ -173,6 +174,7 @@ fn set(job: &mut Job, request: ChangeSettings) -> ApiResult<Edited> {
         settings: request.settings,
         kernel: job.optional_image(request.kernel.as_ref())?,
         initrd: job.optional_image(request.initrd.as_ref())?,
+        env_file: None,
     };
     change(job, request.guest, edit, request.restart)
 }
@@ -213,15 +215,7 @@ fn change(job: &mut Job, guest: String, edit: Edit, restart: bool) -> ApiResult<
     };
     check_file_access(job, &request.guest)?;
     let plan = edit::plan_edit(&mut job.client, &request)?;
-    job.approve(plan.preview())?;
-    // The file may have got the guest while the plan awaited its confirmation.
-    let is_in_file = check_file_access(job, &request.guest)?;
-    let lab = job.app.host.lab().filter(|_| is_in_file);
-    let before = lab.map(|_| configuration_digest(&job.client)).transpose()?;
-    let mut edited = plan.execute(&mut job.client)?;
-    if let Some((lab, before)) = lab.zip(before) {
-        lab.record_edit(&job.client, &before);
-    }
+    let mut edited = run_on_guest(job, plan, &request.guest)?;
     let changes = edited.changes.iter_mut().map(|it| &mut it.change);
     for text in changes.chain([&mut edited.done]) {
         *text = job.app.images.hide_paths(text);
@@ -229,8 +223,22 @@ fn change(job: &mut Job, guest: String, edit: Edit, restart: bool) -> ApiResult<
     Ok(edited)
 }
 
+/// Runs a plan that changes a guest, also in the server's configuration if that has the guest.
+pub fn run_on_guest<P: Plan>(job: &mut Job, plan: P, guest: &str) -> ApiResult<P::Output> {
+    job.approve(plan.preview())?;
+    // The file may have got the guest while the plan awaited its confirmation.
+    let is_in_file = check_file_access(job, guest)?;
+    let lab = job.app.host.lab().filter(|_| is_in_file);
+    let before = lab.map(|_| configuration_digest(&job.client)).transpose()?;
+    let answer = plan.execute(&mut job.client)?;
+    if let Some((lab, before)) = lab.zip(before) {
+        lab.record_edit(&job.client, &before);
+    }
+    Ok(answer)
+}
+
 /// Returns whether the server's configuration has the guest, and refuses to change that unless an admin asks.
-fn check_file_access(job: &Job, guest: &str) -> ApiResult<bool> {
+pub fn check_file_access(job: &Job, guest: &str) -> ApiResult<bool> {
     let is_in_file = edit::is_in_file(&job.client, guest)?;
     if is_in_file {
         job.who.require(Admin, "changing a guest of cluster.toml")?;

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use hearth_client::templates::{self, AddTemplateRequest, TemplateChanged};
 use hearth_client::{Code, Done, Error, Preview, WithCode as _};
+use hearth_pack::container::is_container_template;
 use hearth_pack::{ImageSource, Size, boot};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -108,7 +109,7 @@ pub fn routes() -> Vec<Route> {
             .summary("List the token's images; for an admin, everybody's"),
         route("upload_image", "POST /images")
             .custom(Cluster(Operator), upload)
-            .summary("Upload a disk image, an ISO, a kernel or a saved guest")
+            .summary("Upload a disk image, an ISO, a kernel, a container archive or a saved guest")
             .with_query::<UploadQuery>()
             .taking(Content::Other(BINARY))
             .returning(Content::Json(schema_of::<Image>)),
@@ -291,6 +292,11 @@ fn fetch(job: &mut Job, request: Fetch) -> ApiResult<Image> {
 }
 
 fn add_template(job: &mut Job, new: NewTemplate) -> ApiResult<TemplateChanged> {
+    // Container guests, and the server among them, trust such a template to hold the image with that digest.
+    if new.image.is_some() && is_container_template(&new.name) {
+        job.who
+            .require(Admin, "filling the template of a container image")?;
+    }
     let request = AddTemplateRequest {
         file: job.optional_image(new.image.as_ref())?,
         name: new.name,

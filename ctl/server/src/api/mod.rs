@@ -7,8 +7,10 @@ pub mod backups;
 mod boards;
 mod cluster;
 mod console;
+mod containers;
 mod create;
 mod edit;
+mod exec;
 mod guests;
 mod images;
 mod notifications;
@@ -47,6 +49,8 @@ pub fn routes() -> Vec<Route> {
         create::routes,
         edit::routes,
         console::routes,
+        containers::routes,
+        exec::routes,
         boards::routes,
         volumes::routes,
         backups::routes,

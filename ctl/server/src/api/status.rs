@@ -97,7 +97,7 @@ pub fn routes() -> Vec<Route> {
             .summary("Get an inventory for Ansible"),
         route("metrics", "GET /metrics")
             .custom(Cluster(Viewer), |call: Call, _| {
-                call.ask(|_, client| {
+                call.ask(|_, client, NoQuery {}| {
                     let text = metrics::query(client)?.to_string();
                     Ok(typed_response(PROMETHEUS, text))
                 })

@@ -141,11 +141,7 @@ async fn start(call: Call, body: Body, prepare: Prepare) -> ApiResult<Response> 
     let StartQuery { timeout, review } = call.query()?;
     let request = complete_request(&call, body).await?;
     let work = prepare(&request)?;
-    // All of it is dropped, since a secret may also have been typed into the wrong field.
-    let request = match call.route.has_secret_body {
-        true => serde_json::json!(call.names),
-        false => request,
-    };
+    let request = without_secrets(&call, request);
     let new = NewTask {
         operation: call.route.id,
         title: title(call.route.summary, &request),
@@ -178,6 +174,26 @@ async fn complete_request(call: &Call, body: Body) -> ApiResult<Value> {
         request.entry(key).or_insert_with(|| value.clone());
     }
     Ok(request.into())
+}
+
+/// What a task keeps of its request. Only names stay, since a secret may also have been typed into the wrong field.
+fn without_secrets(call: &Call, mut request: Value) -> Value {
+    let Route {
+        secrets_at,
+        summary,
+        ..
+    } = *call.route;
+    // A struct can also be sent as an array of its fields, which a pointer would miss.
+    let has_secrets = secrets_at.is_some_and(|pointer| {
+        let parent = pointer.rsplit_once('/').unwrap_or_default().0;
+        request.pointer(pointer).is_some() || request.pointer(parent).is_some_and(Value::is_array)
+    });
+    if has_secrets && let Some(keys) = request.as_object_mut() {
+        keys.retain(|key, _| {
+            call.names.contains_key(key) || summary.contains(&format!("{{{key}}}"))
+        });
+    }
+    request
 }
 
 fn idempotency_key(call: &Call) -> ApiResult<Option<String>> {

@@ -2,6 +2,7 @@
 //!
 //! An operator reaches the volumes of its guests. One that no guest has may hold anybody's data, and needs an admin.
 
+use hearth_client::key_guard::Use;
 use hearth_client::volumes::{
     self, CheckReport, CheckRequest, CopiesRequest, CreateVolumeRequest, DiffRequest, Difference,
     ExportRequest, Exported, GrowRequest, ImportRequest, SnapshotRequest, VolumeChanged,
@@ -205,6 +206,7 @@ fn require_own(job: &mut Job, volume: &str, boards: &[String]) -> ApiResult<()> 
     if job.who.is_scoped() && (users.is_empty() || !users.iter().all(|it| job.who.has_guest(it))) {
         return Err(job.who.out_of_scope());
     }
+    job.client.permit_volume(volume, Use::Reach)?;
     match (users.is_empty(), boards.is_empty()) {
         (true, _) => job
             .who

@@ -10,13 +10,14 @@ use axum::extract::Request;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, header};
 use axum::response::Response;
+use hearth_client::Client;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use tokio::time::timeout;
 
 use super::Peer;
 use super::route::{Handler, Route};
-use crate::access::Principal;
+use crate::access::{Principal, Role};
 use crate::app::App;
 use crate::error::{ApiError, ApiResult};
 use crate::limits::{MAX_BODY_BYTES, MAX_NAME_BYTES, READ_TIMEOUT};
@@ -57,6 +58,13 @@ pub async fn dispatch(
     };
     let guest = names.as_ref().and_then(|it| it.get("guest"));
     route.access.check(&who, guest.map(String::as_str))?;
+    // This only refuses early. The guard of the request's client decides, and does not rely on names.
+    if route.access.role() > Some(Role::Viewer) && guest.is_some_and(|it| app.is_server_guest(it)) {
+        who.require(
+            Role::Admin,
+            "the server guest holds the cluster's key, so this",
+        )?;
+    }
     let names = names.filter(|it| it.values().all(|name| is_name(name)));
     let call = Call {
         names: names
@@ -89,6 +97,12 @@ fn is_name(text: &str) -> bool {
 }
 
 impl App {
+    fn is_server_guest(&self, name: &str) -> bool {
+        let latest = self.monitor.latest();
+        let mut guests = latest.overview.status.iter().flat_map(|it| &it.guests);
+        guests.any(|it| it.holds_key && it.name == name)
+    }
+
     /// Refuses a sign-in if its address has had too many failed ones.
     pub fn check_login_rate(&self, parts: &Parts) -> ApiResult<()> {
         match self.throttle.is_blocked(peer_of(parts), Instant::now()) {
@@ -119,6 +133,13 @@ impl Call {
     /// The name that the path has for `parameter`.
     pub fn name(&self, parameter: &str) -> &str {
         self.names.get(parameter).map_or("", String::as_str)
+    }
+
+    /// A client for reading, with no more authority than the token has.
+    pub fn client(&self) -> ApiResult<Client> {
+        let mut client = self.app.connector.client()?;
+        client.restrict(self.who.authority());
+        Ok(client)
     }
 
     pub fn query<Q: DeserializeOwned>(&self) -> ApiResult<Q> {

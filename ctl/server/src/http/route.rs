@@ -77,8 +77,8 @@ pub struct Route {
     pub defaults: Map<String, Value>,
     /// Whether its task first checks that `cluster.lock` numbers the boards as the cluster does.
     pub needs_lock: bool,
-    /// Whether its body may hold secrets, so that its task must not keep it.
-    pub has_secret_body: bool,
+    /// The JSON pointer to where its body may hold secrets. Its task does not keep a body that has anything there.
+    pub secrets_at: Option<&'static str>,
     pub handler: Handler,
 }
 
@@ -126,7 +126,7 @@ impl Address {
             fixed: Map::new(),
             defaults: Map::new(),
             needs_lock: true,
-            has_secret_body: false,
+            secrets_at: None,
             handler,
         }
     }
@@ -150,10 +150,24 @@ impl Address {
     where
         A: Serialize + JsonSchema + 'static,
     {
+        self.asking_with_query(access, move |call, client, NoQuery {}| answer(call, client))
+    }
+
+    /// The same for a route that takes a query.
+    pub fn asking_with_query<Q, A>(
+        self,
+        access: Access,
+        answer: impl Fn(&Call, &mut Client, Q) -> ApiResult<A> + Copy + Send + Sync + 'static,
+    ) -> Route
+    where
+        Q: DeserializeOwned + JsonSchema + Send + 'static,
+        A: Serialize + JsonSchema + 'static,
+    {
         let handler = move |call: Call, _| {
-            call.ask(move |call, client| Ok(json_response(&answer(call, client)?)))
+            call.ask(move |call, client, query| Ok(json_response(&answer(call, client, query)?)))
         };
         self.custom(access, handler)
+            .with_query::<Q>()
             .returning(Content::Json(schema_of::<A>))
     }
 }
@@ -200,9 +214,14 @@ impl Route {
         self
     }
 
-    /// For a task whose body may hold secrets. Its `request` then has only the names in the path.
-    pub fn with_secret_body(mut self) -> Self {
-        self.has_secret_body = true;
+    /// For a task whose body may hold secrets. Its `request` then has only the names in its path and its title.
+    pub fn with_secret_body(self) -> Self {
+        self.with_secrets_at("")
+    }
+
+    /// The same only for those bodies that have something at this JSON pointer.
+    pub fn with_secrets_at(mut self, pointer: &'static str) -> Self {
+        self.secrets_at = Some(pointer);
         self
     }
 
@@ -215,11 +234,11 @@ impl Route {
 
 impl Call {
     /// Runs `work` with a client, once few enough other requests have one.
-    pub async fn ask(
+    pub async fn ask<Q: DeserializeOwned + Send + 'static>(
         self,
-        work: impl FnOnce(&Self, &mut Client) -> ApiResult<Response> + Send + 'static,
+        work: impl FnOnce(&Self, &mut Client, Q) -> ApiResult<Response> + Send + 'static,
     ) -> ApiResult<Response> {
-        self.query::<NoQuery>()?;
+        let query = self.query()?;
         // Asking boards that are known to be gone would only make the caller wait.
         let latest = self.app.monitor.latest();
         if latest.overview.unreachable.is_some() {
@@ -228,7 +247,7 @@ impl Call {
         let slot = wait_for_slot(&self.app.query_slots, "the boards").await?;
         blocking(move || {
             let _slot = slot;
-            work(&self, &mut self.app.connector.client()?).map_err(|it| self.who.censor(it))
+            work(&self, &mut self.client()?, query).map_err(|it| self.who.censor(it))
         })
         .await
     }

@@ -178,6 +178,7 @@ fn perform(app: &Arc<App>, start: Start, work: Work) -> ApiResult<(Value, bool)>
         observer.tasks.update(id, |task| task.advance(event, tidy));
     };
     let mut client = app.connector.client_for_change()?;
+    client.restrict(start.who.authority());
     client.observe(Arc::new(progress), start.cancel);
     if start.needs_lock {
         client.check_board_numbers()?;

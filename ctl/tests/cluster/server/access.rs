@@ -15,7 +15,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "viewer",
         true,
         "whoami sign_out status overview list_guests get_guest explain_guest guest_load list_events stream list_tasks \
-         get_task get_protection list_snapshots list_guest_volumes list_backups",
+         get_task get_protection list_snapshots list_guest_volumes list_backups get_container",
     ),
     (
         "viewer",
@@ -29,7 +29,8 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "confirm_task cancel_task start_guest stop_guest restart_guest shut_down_guest reboot_guest wake_guest \
          migrate_guest cancel_migration protect_guest take_snapshot delete_snapshot roll_back save_guest console \
          console_output export_volume diff_volume check_volume grow_volume set_copies move_copy list_images \
-         download_image delete_image back_up_guest try_restore restore_backup get_guest_settings",
+         download_image delete_image back_up_guest try_restore restore_backup get_guest_settings container_log exec \
+         shell",
     ),
     (
         "operator",
@@ -38,7 +39,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
          arm disarm set_balance rebalance lab_kill lab_restart lab_cut lab_heal create_volume copy_volume upload_image \
          add_template delete_template create_service delete_service set_group delete_group set_guest_policy \
          change_settings add_disk remove_disk eject_iso add_nic remove_nic rename_guest revert_guest \
-         check_image",
+         check_image create_container_guest update_container",
     ),
     (
         "admin",
@@ -57,7 +58,7 @@ fn probe(user: &User<'_>, request: &str, headers: &[&str]) -> u16 {
         .status
 }
 
-fn operations(document: &Value) -> BTreeMap<String, (String, Value)> {
+pub fn operations(document: &Value) -> BTreeMap<String, (String, Value)> {
     let mut all = BTreeMap::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {

@@ -2,7 +2,10 @@
 
 mod access;
 mod backups;
+mod containers;
 mod images;
+mod in_cluster;
+mod key_guard;
 mod limits;
 mod notify;
 mod operations;

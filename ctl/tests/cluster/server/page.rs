@@ -12,6 +12,8 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::backups::{backed_up, cluster, site_with_repository};
+use super::containers::prepare_image;
+use super::key_guard::site_with_server_guest;
 use super::notify::Hook;
 use super::rig::{CLUSTER, Site};
 use crate::NAMES;
@@ -55,6 +57,11 @@ fn obey(site: &mut Site, order: &[&str]) -> String {
             let text = std::fs::read_to_string(site.boards.path("cluster.toml"));
             return json!(text.unwrap()).to_string();
         }
+        ["archive", version] => return prepare_image(site, version),
+        ["print", ref words @ ..] => {
+            writeln!(site.boards.lock().script.init.log, "{}", words.join(" ")).unwrap()
+        }
+        ["exit"] => site.boards.lock().script.init.commands[0].has_input_ended = true,
         ["volumes"] => return volume_names(site),
         ["off", "all"] => NAMES.iter().for_each(|it| site.boards.off(it)),
         ["on", "all"] => NAMES.iter().for_each(|it| site.boards.on(it)),
@@ -164,6 +171,11 @@ fn backups_and_notifications_are_set_up_and_what_a_guest_has_left_is_cleared_awa
 fn a_guest_is_changed_renamed_and_deleted_with_its_volumes() {
     let mut site = Site::start();
     drive(&mut site, "change-guest.js");
+}
+
+#[test]
+fn a_container_is_created_and_updated_and_the_server_guest_offers_less() {
+    drive(&mut site_with_server_guest(), "containers.js");
 }
 
 #[test]

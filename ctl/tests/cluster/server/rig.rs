@@ -241,6 +241,7 @@ fn start_server(boards: &impl Fleet, words: &[&str]) -> (Child, String) {
     let mut command = boards.command(words);
     command
         .env("HEARTH_UEFI", "kernel")
+        .env("HEARTH_CONTAINER_RUNTIME", boards.folder().join("runtime"))
         .env("XDG_CACHE_HOME", boards.folder().join("cache"));
     let mut server = command
         .stdout(Stdio::piped())

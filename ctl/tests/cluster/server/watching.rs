@@ -52,12 +52,16 @@ impl Stream {
     }
 }
 
-struct Console(WebSocket<TcpStream>);
+pub struct Console(pub WebSocket<TcpStream>);
 
 impl Console {
+    pub fn open(user: &User<'_>, guest: &str) -> Self {
+        Self::at(user, &format!("/guests/{guest}/console"))
+    }
+
     /// Attaches as a browser does, with the token as a subprotocol.
-    fn open(user: &User<'_>, guest: &str) -> Self {
-        let url = format!("ws://{}/api/v1/guests/{guest}/console", user.address);
+    pub fn at(user: &User<'_>, path: &str) -> Self {
+        let url = format!("ws://{}/api/v1{path}", user.address);
         let request = ClientRequestBuilder::new(url.parse().unwrap())
             .with_sub_protocol("hearth")
             .with_sub_protocol(format!("bearer.{}", user.secret));
@@ -67,7 +71,7 @@ impl Console {
 
     /// Skips to a message that has `text`. The server's pings keep this from blocking.
     #[track_caller]
-    fn shows(&mut self, text: &str) {
+    pub fn shows(&mut self, text: &str) {
         eventually(text, || {
             self.0
                 .read()
