@@ -104,9 +104,9 @@ export function upload(file, onProgress, signal) {
   });
 }
 
-/** @param {string} guest */
-export function openConsole(guest) {
-  const url = location.origin.replace(/^http/, "ws") + PREFIX + path`/guests/${guest}/console`;
+/** @param {string} address That of a console or a shell. */
+export function openSocket(address) {
+  const url = location.origin.replace(/^http/, "ws") + PREFIX + address;
   const socket = new WebSocket(url, ["hearth", `bearer.${session.get()}`]);
   socket.binaryType = "arraybuffer";
   return socket;

@@ -67,7 +67,7 @@ function View() {
   if (section === "images" && seesCluster()) return html`<${ImagesView} />`;
   if (section === "data" && name === "setup" && isAdmin()) return html`<${BackupSetupView} />`;
   if (section === "data" && seesCluster()) return html`<${DataView} status=${status} />`;
-  if (section === "new" && operatesCluster()) return html`<${NewGuestView} status=${status} />`;
+  if (section === "new" && operatesCluster()) return html`<${NewGuestView} status=${status} kind=${name} />`;
   return html`<${OverviewView} status=${status} />`;
 }
 

@@ -54,6 +54,16 @@ export function isOperator() {
   return !!state.user && state.user.role !== "viewer";
 }
 
+/** @param {Guest} guest Only an admin operates the server guest. */
+export function mayOperate(guest) {
+  return guest.holds_key ? isAdmin() : isOperator();
+}
+
+/** @param {Guest} guest Whatever stops the server guest could end this page, and is left to the commands. */
+export function mayStop(guest) {
+  return isOperator() && !guest.holds_key;
+}
+
 /** Whether the user's token is for the whole cluster, rather than for some guests. */
 export function seesCluster() {
   return state.user?.guests.length === 0;

@@ -1,7 +1,7 @@
-// A terminal that is connected to a guest's console. It is loaded on first use, being larger than all else together.
+// A terminal for a guest's console or a container's shell. It is loaded on first use, since it is large.
 import { FitAddon } from "@xterm/addon-fit";
 import { Terminal } from "@xterm/xterm";
-import { openConsole } from "./api.js";
+import { openSocket, path } from "./api.js";
 
 const RECONNECT_MS = 2_000;
 /** Well below the server's limit for one message. */
@@ -13,6 +13,7 @@ const SCROLLBACK_LINES = 5_000;
  * @property {(board: string | null | undefined) => void} onLocation Null if the guest does not run, and undefined if
  *   there is no connection.
  * @property {(text: string) => void} onNotice
+ * @property {(isRunning: boolean) => void} onShell A shell has started or ended.
  * @property {() => void} onEscape The user wants the keyboard back.
  */
 
@@ -42,15 +43,16 @@ export class ConsoleTerminal {
    * @param {HTMLElement} element
    * @param {string} guest
    * @param {ConsoleListener} listener
+   * @param {boolean} isShell
    */
-  constructor(element, guest, listener) {
+  constructor(element, guest, listener, isShell) {
     const fit = new FitAddon();
     this.#terminal.loadAddon(fit);
     this.#terminal.open(element);
     fit.fit();
     this.#resizer = new ResizeObserver(() => fit.fit());
     this.#resizer.observe(element);
-    this.#ignoreQueries();
+    if (!isShell) this.#ignoreQueries();
     this.#terminal.onData((text) => this.type(text));
     this.#terminal.attachCustomKeyEventHandler((event) => {
       const isEscape = event.ctrlKey && event.key === "]";
@@ -58,7 +60,8 @@ export class ConsoleTerminal {
       // Ctrl-Shift-V is left to the browser, which pastes.
       return !isEscape && !(event.ctrlKey && event.shiftKey && event.code === "KeyV");
     });
-    this.#connect(guest, listener);
+    if (isShell) this.#startShell(guest, listener);
+    else this.#connect(guest, listener);
   }
 
   /** A terminal answers some escape sequences by typing. Old output would make it do so again for each new viewer. */
@@ -79,7 +82,7 @@ export class ConsoleTerminal {
    * @param {ConsoleListener} listener
    */
   #connect(guest, listener) {
-    const socket = (this.#socket = openConsole(guest));
+    const socket = (this.#socket = openSocket(path`/guests/${guest}/console`));
     // The server begins with the output that it has kept.
     socket.onopen = () => this.#terminal.reset();
     socket.onmessage = ({ data }) => {
@@ -92,6 +95,33 @@ export class ConsoleTerminal {
     socket.onclose = () => {
       listener.onLocation(undefined);
       this.#retry = setTimeout(() => this.#connect(guest, listener), RECONNECT_MS);
+    };
+  }
+
+  /**
+   * A shell ends with its socket, so this never reconnects.
+   * @param {string} guest
+   * @param {ConsoleListener} listener
+   */
+  #startShell(guest, listener) {
+    const socket = (this.#socket = openSocket(path`/guests/${guest}/shell`));
+    const sendSize = () => {
+      const { rows, cols } = this.#terminal;
+      if (socket.readyState === WebSocket.OPEN) socket.send(JSON.stringify({ rows, columns: cols }));
+    };
+    socket.onopen = sendSize;
+    this.#terminal.onResize(sendSize);
+    let reason = "The connection to the server was lost.";
+    socket.onmessage = ({ data }) => {
+      if (typeof data !== "string") return this.#terminal.write(new Uint8Array(data));
+      /** @type {Api<"ShellMessage">} */
+      const message = JSON.parse(data);
+      if (message.type === "started") listener.onShell(true);
+      else reason = message.type === "exit" ? `The shell has exited with code ${message.code}.` : message.text;
+    };
+    socket.onclose = () => {
+      listener.onShell(false);
+      listener.onNotice(reason);
     };
   }
 

@@ -2,7 +2,7 @@
 import { perform } from "../actions.js";
 import { path } from "../api.js";
 import { html } from "../html.js";
-import { isOperator, operatesCluster } from "../store.js";
+import { mayOperate, operatesCluster, state } from "../store.js";
 import { Action, Sentence } from "./basics.js";
 
 /**
@@ -12,14 +12,15 @@ import { Action, Sentence } from "./basics.js";
  */
 function remedy({ action, subject }) {
   const [guest, board] = [path`/guests/${subject ?? ""}`, path`/boards/${subject ?? ""}`];
+  const mayAct = () => !!state.overview?.status?.guests.some((it) => it.name === subject && mayOperate(it));
   /** @type {Record<Api<"ActionId">, ReturnType<typeof remedy>>} */
   const remedies = {
-    start: [`Start ${subject}`, isOperator, ["POST", `${guest}/start`]],
-    wake: [`Wake ${subject}`, isOperator, ["POST", `${guest}/wake`]],
-    restart: [`Force restart ${subject}`, isOperator, ["POST", `${guest}/restart`]],
-    cancel_migration: [`Keep ${subject} here`, isOperator, ["DELETE", `${guest}/migration`]],
-    back_up: [`Back up ${subject}`, isOperator, ["POST", `${guest}/backups`]],
-    try_restore: [`Try a restore of ${subject}`, isOperator, ["POST", `${guest}/backups/trial`]],
+    start: [`Start ${subject}`, mayAct, ["POST", `${guest}/start`]],
+    wake: [`Wake ${subject}`, mayAct, ["POST", `${guest}/wake`]],
+    restart: [`Force restart ${subject}`, mayAct, ["POST", `${guest}/restart`]],
+    cancel_migration: [`Keep ${subject} here`, mayAct, ["DELETE", `${guest}/migration`]],
+    back_up: [`Back up ${subject}`, mayAct, ["POST", `${guest}/backups`]],
+    try_restore: [`Try a restore of ${subject}`, mayAct, ["POST", `${guest}/backups/trial`]],
     drain: [`Drain ${subject}`, operatesCluster, ["POST", `${board}/drain`]],
     undrain: [`Undrain ${subject}`, operatesCluster, ["POST", `${board}/undrain`]],
     arm: [`Turn failover on for ${subject ?? "all"}`, operatesCluster, ["POST", "/cluster/arm", { board: subject }]],

@@ -16,6 +16,13 @@ export function Badge({ label, tone }) {
   return html`<span class="badge ${tone}"><span class="dot" />${label}</span>`;
 }
 
+/** @param {{ guest: Guest }} props */
+export function ServerBadge({ guest }) {
+  return guest.holds_key && html`<span class="badge idle" title="It holds the cluster's key, so only admins reach it">
+    <${Icon} name="shield" />server
+  </span>`;
+}
+
 /**
  * A sentence of the tool, with the commands that it quotes in backticks set as code.
  * @param {{ text: string }} props

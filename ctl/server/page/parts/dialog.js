@@ -8,9 +8,9 @@ import { Icon } from "./icons.js";
 
 /**
  * @param {{ title: string, verb: string, kind?: string, onSubmit: (fields: Fields) => void, onCancel: () => void,
- *   children: Children }} props
+ *   disabled?: boolean, children: Children }} props
  */
-export function Dialog({ title, verb, kind = "primary", onSubmit, onCancel, children }) {
+export function Dialog({ title, verb, kind = "primary", disabled, onSubmit, onCancel, children }) {
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const id = useId();
   useLayoutEffect(() => {
@@ -25,7 +25,7 @@ export function Dialog({ title, verb, kind = "primary", onSubmit, onCancel, chil
       ${children}
       <div class="buttons">
         <button type="button" onClick=${onCancel}>Cancel</button>
-        <button class=${kind}>${verb}</button>
+        <button class=${kind} disabled=${disabled}>${verb}</button>
       </div>
     </form>
   </dialog>`;

@@ -6,6 +6,10 @@ import { html } from "../html.js";
 import { Problem, Progress } from "./basics.js";
 import { Icon } from "./icons.js";
 
+const DISK_INVITATION = "Drop a disk image here, or choose a file";
+const DISK_FORMATS =
+  "An arm64 image as you downloaded it: qcow2, raw, VMDK, VHD(X), OVA or ISO, also compressed or zipped";
+
 /**
  * @typedef {object} Upload
  * @property {File} file
@@ -37,8 +41,10 @@ export function useUpload(file) {
   return file && (latest?.file === file ? latest : { file, sent: 0 });
 }
 
-/** @param {{ upload: Upload | null, onFile: (file: File | null) => void }} props */
-export function DropZone({ upload, onFile }) {
+/**
+ * @param {{ upload: Upload | null, onFile: (file: File | null) => void, invitation?: string, formats?: string }} props
+ */
+export function DropZone({ upload, onFile, invitation = DISK_INVITATION, formats = DISK_FORMATS }) {
   const [isOver, setOver] = useState(false);
   if (upload) return html`<${UploadProgress} upload=${upload} onRemove=${() => onFile(null)} />`;
   const pick = (/** @type {Event} */ event) => {
@@ -48,8 +54,8 @@ export function DropZone({ upload, onFile }) {
   // The input covers the whole zone, so dropping, clicking and the keyboard are all the browser's own.
   return html`<label class="drop ${isOver ? "over" : ""}">
     <${Icon} name="upload" />
-    <strong>Drop a disk image here, or choose a file</strong>
-    <small>An arm64 image as you downloaded it: qcow2, raw, VMDK, VHD(X), OVA or ISO, also compressed or zipped</small>
+    <strong>${invitation}</strong>
+    <small>${formats}</small>
     <input type="file" onChange=${pick} onDragEnter=${() => setOver(true)} onDragLeave=${() => setOver(false)} />
   </label>`;
 }

@@ -1,5 +1,4 @@
 // One board: its load, temperature, disk, guests and log.
-import { useLayoutEffect, useRef } from "preact/hooks";
 import { perform } from "../actions.js";
 import { path } from "../api.js";
 import { MIB, boardCondition, byName, count, size, time, usedSize, words } from "../format.js";
@@ -10,12 +9,11 @@ import { BoardMeters, GuestChip, LabControls, LossSummary } from "../parts/board
 import { Prompt } from "../parts/dialog.js";
 import { RecentEvents } from "../parts/events.js";
 import { LoadCard } from "../parts/load.js";
+import { LogText } from "../parts/log.js";
 import { operatesCluster, seesCluster, state } from "../store.js";
 
 const LOG_REFRESH_MS = 3_000;
 const VOLUMES_REFRESH_MS = 60_000;
-/** A log that is scrolled this close to its end keeps following it, in pixels. */
-const FOLLOW_MARGIN = 24;
 
 /** @param {{ status: ClusterStatus, name: string }} props */
 export function BoardView({ status, name }) {
@@ -136,17 +134,7 @@ function Volumes({ name }) {
 function Log({ name }) {
   /** @type {import("../hooks.js").Resource<Api<"LogExcerpt">>} */
   const log = useResource(path`/boards/${name}/log`, { everyMs: LOG_REFRESH_MS });
-  const element = useRef(/** @type {HTMLElement | null} */ (null));
-  const follows = useRef(true);
-  useLayoutEffect(() => {
-    if (follows.current) element.current?.scrollTo(0, element.current.scrollHeight);
-  }, [log.data]);
-  const scrolled = (/** @type {{ currentTarget: HTMLElement }} */ { currentTarget: it }) => {
-    follows.current = it.scrollHeight - it.scrollTop - it.clientHeight < FOLLOW_MARGIN;
-  };
   return html`<${Card} title="Log">
-    ${loaded(log, ({ lines }) => html`<pre class="log" ref=${element} role="group"
-      aria-label="Log of ${name}" tabindex="0"
-      onScroll=${scrolled}>${lines.join("\n") || "It has logged nothing."}</pre>`)}
+    ${loaded(log, ({ lines }) => html`<${LogText} label="Log of ${name}" text=${lines.join("\n")} />`)}
   <//>`;
 }

@@ -9,6 +9,7 @@ import {
 } from "../parts/basics.js";
 import { Prompt } from "../parts/dialog.js";
 import { isAdmin, operatesCluster } from "../store.js";
+import { ContainerSettings } from "./guest-container.js";
 import { GrowVolume } from "./guest-storage.js";
 
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
@@ -34,16 +35,18 @@ export function GuestSettings({ guest }) {
       ${obstacle && html`<${Problem} tone="warn" text=${obstacle} />`}
       ${settings.pending.length > 0 && html`<${Pending} ...${part} guest=${guest} />`}
       <${Machine} ...${part} />
-      <${Disks} ...${part} />
+      ${settings.container
+        ? html`<${ContainerSettings} name=${guest.name} container=${settings.container} mayChange=${!obstacle} />`
+        : html`<${Disks} ...${part} />`}
       <${Nics} ...${part} />
-      <${Card} title="As a table">
+      ${!guest.holds_key && html`<${Card} title="As a table">
         <p class="muted">${settings.in_file
           ? "This guest is in cluster.toml, and changes go there too."
           : "Add this to cluster.toml, and the file manages the guest."}</p>
         <div class="scroller" role="group" aria-label="The guest's table" tabindex="0">
           <pre>${settings.table}</pre>
         </div>
-      <//>
+      <//>`}
     </div>`;
   });
 }
@@ -70,7 +73,7 @@ function Pending({ settings, base, mayChange, guest }) {
 /** @param {Part} props */
 function Machine({ settings, base, mayChange }) {
   const { guest, memory_mib, vcpus, priority, on_poweroff, command_line, nics } = settings;
-  const hasKernel = command_line != null;
+  const hasKernel = command_line != null && !settings.container;
   const address = nics[0]?.address ?? "none";
   const action = POWER_OFF_ACTIONS.find((it) => it[0] === on_poweroff) ?? POWER_OFF_ACTIONS[0];
   const presentFirst = [action, ...POWER_OFF_ACTIONS.filter((it) => it !== action)];
@@ -118,7 +121,7 @@ function Machine({ settings, base, mayChange }) {
       ["vCPUs", vcpus],
       ["Priority", priority],
       ["When it powers off", action[1]],
-      !!command_line && ["Command line", html`<code>${command_line}</code>`],
+      hasKernel && !!command_line && ["Command line", html`<code>${command_line}</code>`],
     ]} />
   <//>`;
 }

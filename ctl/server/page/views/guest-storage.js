@@ -6,12 +6,14 @@ import { taskRevision, useResource } from "../hooks.js";
 import { html } from "../html.js";
 import { Action, Badge, Card, Empty, Input, NAME_INPUT, Problem, Progress, Table, loaded } from "../parts/basics.js";
 import { Prompt } from "../parts/dialog.js";
-import { isOperator } from "../store.js";
+import { mayOperate, mayStop } from "../store.js";
 
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
 
 const GIB = 2 ** 30;
 const REFRESH_MS = 30_000;
+/** The names of the volumes with a firmware's variables or a container's image, which never need to grow. */
+const FIXED_VOLUME = /-(efivars|oci-[0-9a-f]+)$/;
 
 /** @type {Record<Api<"SyncState">, import("../format.js").Condition>} */
 const SYNC_STATES = {
@@ -55,10 +57,11 @@ function Volumes({ guest, list }) {
     <td>${size(bytes)}</td>
     <td>${usedSize(usage)}</td>
     <td><div class="row">${copies(name)}</div></td>
-    <td>${isOperator() && html`<div class="buttons">
+    <td>${mayOperate(guest) && html`<div class="buttons">
       <${Action} kind="small" label="Check ${name}"
         onClick=${() => perform("POST", path`/volumes/${name}/check`)}>Check<//>
-      ${!read_only && !name.endsWith("-efivars") && html`<${GrowVolume} name=${name} bytes=${bytes} />`}
+      ${!read_only && !FIXED_VOLUME.test(name) &&
+        html`<${GrowVolume} name=${name} bytes=${bytes} isAutomatic=${guest.container} />`}
     </div>`}</td>
   </tr>`;
   return html`
@@ -67,13 +70,14 @@ function Volumes({ guest, list }) {
     <${Table} label="Volumes" columns=${["Name", "Size", "Used", "Copies", ""]}>${[...volumes.values()].map(row)}<//>`;
 }
 
-/** @param {{ name: string, bytes: number }} props */
-export function GrowVolume({ name, bytes }) {
+/** @param {{ name: string, bytes: number, isAutomatic?: boolean }} props */
+export function GrowVolume({ name, bytes, isAutomatic }) {
+  const next = isAutomatic ? "Its file system grows with it." : "Grow the file system inside the guest afterwards.";
   const grow = (/** @type {Fields} */ { gib }) =>
     perform("POST", path`/volumes/${name}/grow`, { bytes: Math.ceil(Number(gib) * GIB) });
   return html`<${Prompt} kind="small" label="Grow" title="Grow ${name}" onSubmit=${grow}>
     <${Input} label="New size in GiB" name="gib" type="number" step="any" min=${bytes / GIB} required
-      hint="It has ${size(bytes)} now, and can never shrink. Grow the file system inside the guest afterwards." />
+      hint="It has ${size(bytes)} now, and can never shrink. ${next}" />
   <//>`;
 }
 
@@ -91,16 +95,16 @@ function Snapshots({ guest }) {
     <th scope="row">${name}</th>
     <td>${unixS ? time(unixS * 1_000) : "–"}</td>
     <td>${boards.join(", ")}</td>
-    <td>${isOperator() && html`<div class="buttons">
-      <${Action} kind="small" label="Roll back to ${name}"
+    <td>${mayOperate(guest) && html`<div class="buttons">
+      ${mayStop(guest) && html`<${Action} kind="small" label="Roll back to ${name}"
         onClick=${() => perform("POST", base + path`/${name}/rollback`)}>
         Roll back
-      <//>
+      <//>`}
       <${Action} kind="small risky" label="Delete ${name}"
         onClick=${() => perform("DELETE", base + path`/${name}`)}>Delete<//>
     </div>`}</td>
   </tr>`;
-  return html`<${Card} title="Snapshots" tools=${isOperator() && take}>
+  return html`<${Card} title="Snapshots" tools=${mayOperate(guest) && take}>
     ${loaded(list, ({ snapshots }) => snapshots.length === 0
       ? html`<p class="muted">None yet. A snapshot is instant, and takes space only as the guest overwrites data.</p>`
       : html`<${Table} label="Snapshots" columns=${["Name", "Taken", "Boards", ""]}>${snapshots.map(row)}<//>`)}

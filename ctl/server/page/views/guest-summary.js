@@ -9,7 +9,8 @@ import { Action, Badge, Card, Copyable, Facts, Input, Problem, Sentence, boardLi
 import { Prompt } from "../parts/dialog.js";
 import { RecentEvents } from "../parts/events.js";
 import { LoadCard } from "../parts/load.js";
-import { isOperator, state } from "../store.js";
+import { mayOperate, state } from "../store.js";
+import { ContainerSummary } from "./guest-container.js";
 
 const MANAGERS = {
   file: "cluster.toml",
@@ -36,6 +37,7 @@ const FATES = {
 export function GuestSummary({ guest }) {
   return html`<div class="columns">
     <div class="stack">
+      ${guest.container && html`<${ContainerSummary} guest=${guest} />`}
       <${LoadCard} title="CPU, in percent of one core" address=${path`/guests/${guest.name}/load`} showsWaiting />
       <${Why} guest=${guest} />
       <${RecentEvents} filter=${{ guest: guest.name }} />
@@ -54,7 +56,7 @@ export function GuestSummary({ guest }) {
           ["Recent failures", guest.failures],
           ["Managed by", guest.group ? `Group ${guest.group}` : MANAGERS[guest.manager]],
         ]} />
-        ${isOperator() && html`<div class="buttons"><${ChangePolicy} guest=${guest} /></div>`}
+        ${mayOperate(guest) && html`<div class="buttons"><${ChangePolicy} guest=${guest} /></div>`}
       <//>
     </div>
   </div>`;
@@ -72,7 +74,7 @@ function ChangePolicy({ guest }) {
     <${Input} label="Failover delay in seconds" name="delay" type="number" min="0" max="600" step="any"
       defaultValue=${(guest.policy.failover_delay_ms ?? 0) / 1_000} />
     <${Input} label="Health check" name="check" placeholder="None" defaultValue=${guest.policy.check ?? ""}
-      hint="Such as tcp:22, http:8080/health or agent." />
+      hint="Such as tcp:22, http:8080/health or ${guest.container ? "container" : "agent"}." />
   <//>`;
 }
 
@@ -84,7 +86,7 @@ function Addresses({ guest }) {
     ${addresses.map(({ address, claimed }) => html`<p class="row" key=${address}>
       <${Copyable} text=${address} />${claimed && html`<small>according to its agent</small>`}
     </p>`)}
-    ${addresses.length > 0 && state.overview?.lab && html`<p class="muted">
+    ${addresses.length > 0 && state.overview?.lab && !guest.container && html`<p class="muted">
       A lab's network is private. Log in with <code>hearth guest ssh ${guest.name}</code>.
     </p>`}
   <//>`;
@@ -112,12 +114,12 @@ function Protection({ guest }) {
       checkpoints && ["Standby's lag", `${Math.round(checkpoints.lag_ms)} ms`],
       checkpoints && ["Output delay", `${checkpoints.delay_ms.toFixed(1)} ms`],
     ]} />`}
-    ${isOperator() && html`<div class="buttons">
+    ${mayOperate(guest) && html`<div class="buttons">
       ${kind === "none"
         ? html`<${Action} icon="shield" onClick=${set("memory")}>Protect its memory<//>`
         : html`<${Action} onClick=${set("none")}>Turn protection off<//>`}
     </div>`}
-    ${isOperator() && guest.manager === "file" && html`<small>
+    ${mayOperate(guest) && guest.manager === "file" && html`<small>
       Set <code>protect</code> in cluster.toml too, or the next <code>hearth apply</code> undoes a change.
     </small>`}
   <//>`;

@@ -6,12 +6,13 @@ import { MIB, count, guestCondition, size } from "../format.js";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import {
-  Action, Badge, Empty, Heading, Input, NAME_INPUT, Problem, Progress, Select, boardLink,
+  Action, Badge, Empty, Heading, Input, NAME_INPUT, Problem, Progress, Select, ServerBadge, boardLink,
 } from "../parts/basics.js";
 import { Dialog, Menu, Prompt } from "../parts/dialog.js";
-import { isAdmin, isOperator, operatesCluster } from "../store.js";
+import { isAdmin, mayOperate, mayStop, operatesCluster } from "../store.js";
 import { GuestBackups } from "./guest-backups.js";
-import { GuestConsole } from "./guest-console.js";
+import { GuestConsole, GuestShell } from "./guest-console.js";
+import { GuestLogs } from "./guest-container.js";
 import { GuestSettings } from "./guest-settings.js";
 import { GuestStorage } from "./guest-storage.js";
 import { GuestSummary } from "./guest-summary.js";
@@ -27,22 +28,27 @@ export function GuestView({ status, name, tab = "" }) {
     return html`<${Heading} title=${name} back=${back} />
       <section class="card"><${Empty} icon="guest" title="There is no guest of this name" /></section>`;
   }
+  const containerTabs = [
+    { id: "logs", label: "Logs", view: GuestLogs },
+    { id: "shell", label: "Shell", view: GuestShell },
+  ];
   const tabs = [
     { id: "", label: "Summary", view: GuestSummary },
-    ...(isOperator() ? [{ id: "console", label: "Console", view: GuestConsole }] : []),
+    ...(guest.container && mayOperate(guest) ? containerTabs : []),
+    ...(mayOperate(guest) ? [{ id: "console", label: "Console", view: GuestConsole }] : []),
     { id: "storage", label: "Storage", view: GuestStorage },
-    { id: "backups", label: "Backups", view: GuestBackups },
-    ...(isOperator() ? [{ id: "settings", label: "Settings", view: GuestSettings }] : []),
+    ...(guest.holds_key ? [] : [{ id: "backups", label: "Backups", view: GuestBackups }]),
+    ...(mayOperate(guest) ? [{ id: "settings", label: "Settings", view: GuestSettings }] : []),
   ];
   const shown = tabs.find((it) => it.id === tab) ?? tabs[0];
-  const subtitle = html`<${Badge} ...${guestCondition(guest)} />
+  const subtitle = html`<${Badge} ...${guestCondition(guest)} /><${ServerBadge} guest=${guest} />
     <span>
       ${guest.board && html`on ${boardLink(guest.board)} · `}
       ${count(guest.vcpus, "vCPU")} · ${size(guest.ram_mib * MIB)}
     </span>`;
   return html`
     <${Heading} title=${name} back=${back} subtitle=${subtitle}>
-      ${isOperator() && html`<${GuestActions} guest=${guest} status=${status} />`}
+      ${mayOperate(guest) && html`<${GuestActions} guest=${guest} status=${status} />`}
     <//>
     ${guest.trouble && html`<${Problem} tone="warn" text=${guest.trouble} />`}
     ${guest.moves_to && html`<${Migration} guest=${guest} />`}
@@ -62,7 +68,7 @@ function Migration({ guest }) {
   return html`<section class="card">
     <header>
       <h2>Migrating to ${guest.moves_to}</h2>
-      ${isOperator() && html`<${Action} kind="small"
+      ${mayOperate(guest) && html`<${Action} kind="small"
         onClick=${() => perform("DELETE", path`/guests/${guest.name}/migration`)}>
         Cancel migration
       <//>`}
@@ -99,11 +105,12 @@ function GuestActions({ guest, status }) {
   return html`
     ${guest.wanted === "stopped" && html`<${Action} kind="primary" icon="play" onClick=${act("start")}>Start<//>`}
     ${guest.suspended && html`<${Action} kind="primary" icon="play" onClick=${act("wake")}>Wake<//>`}
-    ${!isStopped && html`
+    ${!isStopped && mayStop(guest) && html`
       <${Prompt} label="Shut down" icon="power" title="Shut ${guest.name} down?"
         disabled=${!isRunning} onSubmit=${act("shutdown")}>
         <p>This presses its power button. It stays off until you start it.</p>
-      <//>
+      <//>`}
+    ${!isStopped && html`
       <${Prompt} label="Migrate" icon="move" title="Migrate ${guest.name}" disabled=${!isRunning || !!guest.moves_to}
         onSubmit=${(/** @type {Fields} */ { to }) => perform("POST", `${base}/migration`, { to })}>
         <p>It keeps running, and keeps its connections.</p>
@@ -111,10 +118,10 @@ function GuestActions({ guest, status }) {
       <//>`}
     <${Menu}>
       <${Action} disabled=${!isRunning} onClick=${act("reboot")}>Reboot<//>
-      ${operatesCluster() && html`<${Action} onClick=${() => setCloning(true)}>Clone<//>`}
+      ${operatesCluster() && !guest.holds_key && html`<${Action} onClick=${() => setCloning(true)}>Clone<//>`}
       <${Action} kind="risky" disabled=${isStopped} onClick=${act("restart")}>Force restart<//>
-      <${Action} kind="risky" disabled=${isStopped} onClick=${act("stop")}>Force stop<//>
-      ${operatesCluster() && html`<${Action} kind="risky" disabled=${!isStopped}
+      ${mayStop(guest) && html`<${Action} kind="risky" disabled=${isStopped} onClick=${act("stop")}>Force stop<//>`}
+      ${operatesCluster() && mayStop(guest) && html`<${Action} kind="risky" disabled=${!isStopped}
         onClick=${() => (isAdmin() ? setDeleting(true) : remove({}))}>
         ${isStopped ? "Delete" : "Delete (stop it first)"}
       <//>`}

@@ -3,7 +3,9 @@ import { useState } from "preact/hooks";
 import { MIB, addressesOf, byName, count, guestCondition, percent, size } from "../format.js";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
-import { Badge, Copyable, Empty, Heading, Input, Table, boardLink, guestLink, valueOf } from "../parts/basics.js";
+import {
+  Badge, Copyable, Empty, Heading, Input, ServerBadge, Table, boardLink, guestLink, valueOf,
+} from "../parts/basics.js";
 import { Icon } from "../parts/icons.js";
 import { operatesCluster } from "../store.js";
 
@@ -47,7 +49,7 @@ function Row({ guest }) {
     guest.replicas && `${copies} of ${count(guest.replicas.copies, "copy", "copies")}`,
   ];
   return html`<tr>
-    <th scope="row">${guestLink(guest.name)}</th>
+    <th scope="row">${guestLink(guest.name)} <${ServerBadge} guest=${guest} /></th>
     <td><${Badge} ...${guestCondition(guest)} /></td>
     <td>${boardLink(guest.board)}</td>
     <td>${address ? html`<${Copyable} text=${address} />` : "–"}</td>

@@ -110,8 +110,8 @@ function Totals({ status }) {
   const usable = joined.filter((board) => !board.drained);
   const sum = (/** @type {(board: Board) => number} */ of) => usable.reduce((total, board) => total + of(board), 0);
   const disk = sum((board) => board.storage?.bytes ?? 0);
-  // A group's members and trial restores never have backups.
-  const own = status.guests.filter((it) => !it.group && it.manager !== "trial");
+  // A group's members, trial restores and the server guest never have backups.
+  const own = status.guests.filter((it) => !it.group && it.manager !== "trial" && !it.holds_key);
   const tiles = [
     ["Guests running", status.guests.filter((it) => it.phase_id === "running").length, `of ${status.guests.length}`],
     ["Boards online", joined.length, `of ${hosts.length}`],

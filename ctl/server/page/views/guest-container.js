@@ -1,0 +1,138 @@
+// What only a container guest has: its image and health, its update, its log and its own settings.
+import { useEffect, useState } from "preact/hooks";
+import { perform } from "../actions.js";
+import { get, messageOf, path } from "../api.js";
+import { taskRevision, useResource } from "../hooks.js";
+import { html } from "../html.js";
+import { Action, Badge, Card, Facts, Problem, loaded } from "../parts/basics.js";
+import { ContainerFields, containerChange, useContainerSource } from "../parts/container.js";
+import { Dialog, Prompt } from "../parts/dialog.js";
+import { LogText } from "../parts/log.js";
+import { isAdmin, mayStop, operatesCluster } from "../store.js";
+
+/** @typedef {import("../parts/dialog.js").Fields} Fields */
+
+const STATUS_REFRESH_MS = 5_000;
+const LOG_REFRESH_MS = 1_000;
+const FIRST_LOG_LINES = 500;
+const KEPT_LOG_CHARACTERS = 256 * 1_024;
+const SHORT_DIGEST_LENGTH = "sha256:".length + 12;
+/** A terminal's escape sequences, such as colours, and control characters other than tabs and line feeds. */
+const CONTROLS = /(?![\t\n\r])\p{Cc}(\[[0-?]*[ -/]*[@-~])?|\r/gu;
+
+/** @type {Record<string, Tone>} */
+const HEALTH_TONES = { starting: "busy", healthy: "good", unhealthy: "bad" };
+
+/** @param {{ guest: Guest }} props */
+export function ContainerSummary({ guest }) {
+  const [isUpdating, setUpdating] = useState(false);
+  /** @type {import("../hooks.js").Resource<Api<"ContainerStatus">>} */
+  const status = useResource(path`/guests/${guest.name}/container`, {
+    revision: [taskRevision(), guest.epoch, guest.phase_id].join(),
+    everyMs: STATUS_REFRESH_MS,
+  });
+  const mayUpdate = mayStop(guest) && operatesCluster() && !guest.group && (guest.manager !== "file" || isAdmin());
+  const tools = mayUpdate && html`<${Action} opensDialog onClick=${() => setUpdating(true)}>Update<//>`;
+  return html`<${Card} title="Container" tools=${tools}>
+    ${loaded(status, ({ image, digest, health, health_output, volumes, ended }) => html`
+      <${Facts} rows=${[
+        ["Image", image ? html`<code>${image}</code>` : "–"],
+        !!digest && ["Digest", html`<code title=${digest}>${digest.slice(0, SHORT_DIGEST_LENGTH)}</code>`],
+        health && ["Health", html`<${Badge} label=${health} tone=${HEALTH_TONES[health] ?? "idle"} />`],
+        volumes.length > 0 && ["Kept paths", listOf(volumes)],
+        ended?.exit_code != null && ["Last exit code", ended.exit_code],
+      ]} />
+      ${health === "unhealthy" && health_output && html`<${LogText} label="Health check" text=${health_output} />`}`)}
+    ${isUpdating && html`<${Update} name=${guest.name} onClose=${() => setUpdating(false)} />`}
+  <//>`;
+}
+
+/** @param {{ name: string, onClose: () => void }} props */
+function Update({ name, onClose }) {
+  const { source, isPreparing, isRefused, picker } = useContainerSource("The newest image of its tag");
+  const submit = (/** @type {Fields} */ { back }) => {
+    onClose();
+    perform("POST", path`/guests/${name}/update`, { ...source, back: !!back });
+  };
+  return html`<${Dialog} title="Update ${name}" verb="Show the plan" disabled=${isPreparing || isRefused}
+    onSubmit=${submit} onCancel=${onClose}>
+    <p>It restarts with the new image, and goes back to a snapshot if that does not become healthy.</p>
+    ${picker}
+    <label class="check">
+      <input type="checkbox" name="back" />
+      <span>Undo the last update instead
+        <small>Its data also returns to that moment. If the earlier image had another name, enter that above.</small>
+      </span>
+    </label>
+  <//>`;
+}
+
+/** @param {{ guest: Guest }} props */
+export function GuestLogs({ guest }) {
+  const { text, problem } = useLog(guest.name);
+  return html`<${Card} title="Logs">
+    ${problem && html`<${Problem} tone="warn" text=${problem} />`}
+    ${(text !== undefined || !problem) && loaded({ data: text }, (all) =>
+      html`<${LogText} kind="tall" label="Log of ${guest.name}" text=${all.replace(CONTROLS, "")} />`)}
+  <//>`;
+}
+
+/**
+ * Follows a container's log. What has been read stays while the guest is out of reach.
+ * @param {string} name
+ */
+function useLog(name) {
+  const [log, setLog] = useState(/** @type {{ text?: string, problem?: string }} */ ({}));
+  useEffect(() => {
+    const controller = new AbortController();
+    const follow = async () => {
+      let text, offset;
+      while (!controller.signal.aborted) {
+        try {
+          if (!document.hidden) {
+            const query = offset == null ? `tail=${FIRST_LOG_LINES}` : `offset=${offset}`;
+            /** @type {Api<"ContainerLog">} */
+            const page = await get(path`/guests/${name}/logs?` + query, controller.signal);
+            // A container that has ended has no offset, and only its last lines.
+            const isContinued = offset != null && page.offset != null;
+            text = `${isContinued ? text : ""}${page.text}`.slice(-KEPT_LOG_CHARACTERS);
+            offset = page.offset;
+            setLog({ text, problem: page.notices.join("; ") });
+          }
+        } catch (error) {
+          setLog({ text, problem: messageOf(error) });
+        }
+        await new Promise((resolve) => setTimeout(resolve, LOG_REFRESH_MS));
+      }
+    };
+    follow();
+    return () => controller.abort();
+  }, [name]);
+  return log;
+}
+
+/** @param {{ name: string, container: Api<"ContainerSettings">, mayChange: boolean }} props */
+export function ContainerSettings({ name, container, mayChange }) {
+  const change = (/** @type {Fields} */ fields) =>
+    perform("POST", path`/guests/${name}/settings`, { settings: { container: containerChange(fields, container) } });
+  const tools = html`<${Prompt} label="Edit container" title="Container of ${name}" verb="Save" onSubmit=${change}>
+    <p>A running guest gets these at its next start.</p>
+    <${ContainerFields} present=${container} />
+  <//>`;
+  const { env, secrets, volumes, entrypoint, command, user } = container;
+  return html`<${Card} title="Container" tools=${mayChange && tools}>
+    <${Facts} rows=${[
+      ["Variables", listOf(Object.entries(env).map((it) => it.join("=")))],
+      ["Secrets", listOf(secrets)],
+      ["Further kept paths", listOf(volumes)],
+      entrypoint && ["Entrypoint", html`<code>${entrypoint.join(" ")}</code>`],
+      command && ["Command", html`<code>${command.join(" ")}</code>`],
+      !!user && ["User", user],
+    ]} />
+  <//>`;
+}
+
+/** @param {string[]} items */
+function listOf(items) {
+  return items.length ? items.map((it) => html`<div key=${it}><code>${it}</code></div>`) : "None";
+}
