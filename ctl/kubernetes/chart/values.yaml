@@ -10,9 +10,11 @@
 sites: {}
 
 placer:
-  # A container image whose entry point is hearth-operator. Without one, the chart only creates the placer's account,
-  # and you run `hearth-operator placer` wherever you like.
+  # The image of `scripts/package server`, or one whose entry point is hearth-operator. Without one, the chart only
+  # creates the placer's account, and you run `hearth-operator placer` wherever you like.
   image: ""
+  # The image of `scripts/package server` needs {kubernetes.io/arch: arm64} if there are other nodes.
+  nodeSelector: {}
   # All but one stand by.
   replicas: 2
   # Further options, such as ["--replace-after-seconds", "600"].

@@ -87,6 +87,9 @@ spec:
       labels: {app.kubernetes.io/name: hearth-placer}
     spec:
       serviceAccountName: hearth-placer
+      {{- with .Values.placer.nodeSelector }}
+      nodeSelector: {{ toJson . }}
+      {{- end }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
