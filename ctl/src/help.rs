@@ -23,7 +23,7 @@ pub const TASKS: [(&str, &[&str]); 7] = [
     ),
     (
         "Monitoring and automation",
-        &["serve", "token", "notify", "metrics", "inventory"],
+        &["server", "serve", "token", "notify", "metrics", "inventory"],
     ),
     (
         "Recovery and other tools",

@@ -4,15 +4,18 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hearth_client::server_guest::plan_image_update;
 use hearth_client::upgrade::{
     Loader, OutdatedBoard, UpgradeHost, UpgradeRequest, Upgraded, plan_upgrade,
 };
-use hearth_client::{Client, Code, Error, Result, WithCode as _};
+use hearth_client::{Client, Code, Error, Plan as _, Result, WithCode as _};
 use hearth_common::report::EXIT_CODES;
 use hearth_lab as lab;
 use hearth_pack as pack;
 
 use super::confirm::{Prompt, confirmed, lines};
+use super::execute::run_plan;
+use super::server::find_archive;
 use super::volume::convert;
 use super::{Output, Target, cancel_on_interrupt};
 use crate::always_waits::AlwaysWaits;
@@ -28,12 +31,21 @@ image; the upgrade then stops, and says so.
 It can be interrupted and repeated at any time: boards that are up to date are skipped. Ctrl-C leaves the current \
 board as it was.
 
+A server guest is updated afterwards, as by `hearth guest update`.
+
 Changes to guests in cluster.toml are made by `hearth apply`, before or after this.";
 
 const PROMPT: Prompt = Prompt {
     question: "Restart them, one after another?",
     unattended: "--yes upgrades these boards, --dry-run only shows them",
 };
+
+const SERVER_PROMPT: Prompt = Prompt {
+    question: "Update the server guest too?",
+    unattended: "--yes updates it",
+};
+
+const SERVER_IS_LEFT: &str = "the server guest is not updated";
 
 /// How much longer than this tool the lab waits before it ends a trial by itself.
 const LAB_TRIAL_MARGIN: Duration = Duration::from_secs(30);
@@ -66,6 +78,9 @@ pub struct Arguments {
     /// `hearth flash`.
     #[arg(long, value_name = "FOLDER")]
     firmware: Option<PathBuf>,
+    /// The image for a server guest; otherwise as for `hearth server install`.
+    #[arg(long, value_name = "FILE", env = "HEARTH_SERVER_ARCHIVE")]
+    archive: Option<PathBuf>,
     #[command(flatten)]
     wait: AlwaysWaits,
     #[command(flatten)]
@@ -87,10 +102,10 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             lab: client.network_name(),
         };
         let plan = plan_upgrade(client, &request, &host)?;
-        if plan.report.complete {
+        if plan.report.complete || arguments.dry_run {
             return conclude(client, arguments, plan.report);
         }
-        if arguments.dry_run || !confirmed(&lines(plan.preview()), PROMPT, arguments.yes)? {
+        if !confirmed(&lines(plan.preview()), PROMPT, arguments.yes)? {
             return Ok(Output::of(&plan.report));
         }
         cancel_on_interrupt()?;
@@ -99,9 +114,16 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     })
 }
 
-/// Offers to convert the disks. That cannot be undone, so `--yes` does not answer for it.
+/// Updates the server guest, and offers to convert the disks. That cannot be undone, so `--yes` does not answer for it.
 fn conclude(client: &mut Client, arguments: &Arguments, mut report: Upgraded) -> Result<Output> {
-    let mut has_failed = !report.complete;
+    let mut has_failed = !report.complete && !arguments.dry_run;
+    if !has_failed
+        && arguments.board.is_none()
+        && let Err(why) = update_server(client, arguments, &mut report)
+    {
+        has_failed = true;
+        report.next.push(format!("{SERVER_IS_LEFT}: {why}"));
+    }
     if report.offers_conversion()
         && !arguments.yes
         && !arguments.dry_run
@@ -111,6 +133,22 @@ fn conclude(client: &mut Client, arguments: &Arguments, mut report: Upgraded) ->
         report.add_conversion(&converted);
     }
     Ok(Output::of(&report).failed_if(has_failed))
+}
+
+/// An update that cannot be planned is no failure, since the boards do not depend on the server.
+fn update_server(client: &mut Client, arguments: &Arguments, report: &mut Upgraded) -> Result<()> {
+    let archive = find_archive(arguments.archive.as_deref());
+    match plan_image_update(client, archive.as_deref()) {
+        Ok(None) => {}
+        Ok(Some(plan)) if arguments.dry_run => report.next.extend(lines(plan.preview())),
+        Ok(Some(plan)) => {
+            if confirmed(&lines(plan.preview()), SERVER_PROMPT, arguments.yes)? {
+                report.done += &format!("\n{}", run_plan(client, plan)?.done);
+            }
+        }
+        Err(why) => report.next.push(format!("{SERVER_IS_LEFT}: {why}")),
+    }
+    Ok(())
 }
 
 /// What an upgrade gives the boards.

@@ -38,6 +38,7 @@ pub mod machine;
 pub mod monitor;
 pub mod moves;
 pub mod outages;
+pub mod outside;
 pub mod package;
 pub mod pages;
 pub mod paths;

@@ -3,5 +3,6 @@
 mod lab;
 mod profile;
 mod quick;
+mod server_guest;
 mod time;
 mod web;

@@ -12,7 +12,7 @@ use crate::cluster::connection::BoardReport;
 const EVERYTHING: &str = "commands, consoles, the log, and guests' memory and disks";
 
 /// What a board encrypts, by its own report or else by that of a board which hears it.
-pub(super) fn of_board(view: &ClusterView, board: BoardId) -> EncryptionId {
+pub(crate) fn of_board(view: &ClusterView, board: BoardId) -> EncryptionId {
     let support = match view.report(board) {
         Some(report) => Some(reported(report, board).unwrap_or(Support::OlderRelease)),
         None => (view.reports.iter().flatten()).find_map(|report| reported(report, board)),

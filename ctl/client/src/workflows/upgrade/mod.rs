@@ -31,6 +31,8 @@ use crate::operations::load::load_configuration;
 use crate::operations::lock;
 use crate::operations::volumes::disks::optional_board;
 use crate::plan::executor::{self, refusal, stale_plan};
+use crate::workflows::kept_config;
+use crate::workflows::server_guest;
 use crate::{Client, ClusterView, Code, Planned, Preview, Result, WithCode as _};
 use claim::already_claimed;
 pub(crate) use claim::running_image;
@@ -184,6 +186,10 @@ impl UpgradePlan {
         if report.complete {
             return Ok(report);
         }
+        // Boards stop accepting the former key once the last of them has the new one.
+        if client.config().former_key.is_some() {
+            report.next.extend(server_guest::refresh(client));
+        }
         let new = NewImage {
             host,
             package: found.package,
@@ -251,6 +257,7 @@ impl Outdated {
             .first_cluster_state()
             .code(Code::InvalidRequest)?;
         let view = client.view()?;
+        kept_config::check_current(client, &view)?;
         lock::refuse_if_lost(&client.config().path, &view, &wanted)?;
         let goal = UpgradeGoal {
             image: host.image_id(),
@@ -314,6 +321,7 @@ impl Outdated {
             return Err(already_claimed());
         }
         restartable?;
+        server_guest::refuse_unencrypted_upgrade(client, &self.view)?;
         if !host.speaks(self.needed_version) {
             let why = "this image is too old to join the cluster, which uses features of a later release, such as \
                        `failover_delay` or `check`; use a later one";

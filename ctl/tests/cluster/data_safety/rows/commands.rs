@@ -109,6 +109,15 @@ pub const ROWS: &[Row] = &[
         ],
         changes: &[],
     },
+    Row {
+        title: "a server is installed without encryption, and removed where there is none",
+        covers: "server install, server remove",
+        steps: &[
+            Refused("server install --address 10.7.0.30", 3, "encrypt = true"),
+            Run("server remove", "has no server guest"),
+        ],
+        changes: &[],
+    },
     // Commands for boards
     Row {
         title: "boards are drained",

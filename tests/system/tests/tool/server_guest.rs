@@ -1,0 +1,204 @@
+//! The server as a guest, with its real image.
+
+use std::fs;
+use std::net::SocketAddr;
+use std::process::Command;
+use std::time::Duration;
+
+use hearth_client::server_guest::{Installed, ServerStatus};
+use serde_json::Value;
+use system::cluster::BOARDS;
+use system::outside::{OutsideServer, in_own_network};
+use system::{Cluster, Package, json, paths, saw};
+
+const TEST: &str = "server_guest";
+const ADDRESS: &str = "10.7.0.30";
+/// Names an image to take instead of building one.
+const ARCHIVE_VARIABLE: &str = "HEARTH_SERVER_ARCHIVE";
+/// Several periods of the backups' schedule.
+const TIMEOUT: Duration = Duration::from_mins(20);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const CONFIGURATION: &str = "
+cluster = { name = 'home', encrypt = true, gateway = '10.7.0.254', ntp = '10.7.0.254' }
+lab = { smp = 1, memory = '1G', disk_size = '4G', cache = 'unsafe', gateway = true }
+board = [
+  { name = 'alpha', address = '10.7.0.1/24' },
+  { name = 'beta', address = '10.7.0.2/24' },
+  { name = 'gamma', address = '10.7.0.3/24' },
+]
+[[guest]]
+name = 'db'
+memory = 16
+kernel = 'web.bin'
+wanted = 'stopped'
+disk = [{ image = 'data.img', volume = 'data', copies = 3 }]
+[[notify]]
+kind = 'json'
+url_file = 'alerts.url'
+";
+
+fn build_image() {
+    if std::env::var_os(ARCHIVE_VARIABLE).is_none() {
+        let output = Command::new("sh")
+            .args([
+                "-c",
+                "scripts/setup server-image && scripts/package server --quick",
+            ])
+            .current_dir(paths::project())
+            .output()
+            .unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+}
+
+/// A cluster with a server guest, and all that its operator has without the tool.
+struct Site {
+    cluster: Cluster,
+    outside: OutsideServer,
+    /// The port of this machine that leads to the page.
+    page: SocketAddr,
+    token: String,
+    fingerprint: String,
+}
+
+impl Site {
+    fn install() -> Self {
+        // An earlier run has left its disks.
+        let _ = fs::remove_dir_all(paths::results().join(TEST));
+        let cluster = Cluster::new(TEST, &Package::of([]));
+        let path = |name| cluster.folder().join(name);
+        let outside = OutsideServer::start(&path("repository"));
+        fs::write(path("cluster.toml"), CONFIGURATION).unwrap();
+        fs::write(path("alerts.url"), outside.alerts_url()).unwrap();
+        fs::copy(paths::bare_metal("web"), path("web.bin")).unwrap();
+        cluster.uses_repository(
+            &outside.repository(),
+            "",
+            "schedule = 'every 5m'\ntrial = 'never'",
+        );
+        cluster.with_restic("head -c 4194304 /dev/urandom > data.img");
+        cluster.good(&["up", "--folder=lab"]);
+
+        let built = paths::project().join("target/package/hearth-server-quick.tar");
+        let archive = std::env::var(ARCHIVE_VARIABLE).unwrap_or(built.display().to_string());
+        let installed: Installed = cluster.query(&[
+            "server",
+            "install",
+            "--address",
+            ADDRESS,
+            "--archive",
+            &archive,
+        ]);
+        let create_token = "guest exec server -- hearth token create anna --role viewer";
+        let token = cluster.good(&Vec::from_iter(create_token.split(' ')));
+        let forward = cluster.good(&["lab", "forward", "127.0.0.1:0", &format!("{ADDRESS}:443")]);
+        Self {
+            page: forward.split(' ').find_map(|it| it.parse().ok()).unwrap(),
+            token: token.trim().into(),
+            fingerprint: installed.sign_in.fingerprint,
+            cluster,
+            outside,
+        }
+    }
+
+    fn serves(&self, path: &str) -> bool {
+        let output = Command::new("curl")
+            .args([
+                "--fail",
+                "--insecure",
+                "--max-time",
+                "120",
+                "--oauth2-bearer",
+                &self.token,
+            ])
+            .args(["--connect-to", &format!("{ADDRESS}:443:{}", self.page)])
+            .arg(format!("https://{ADDRESS}{path}"))
+            .output();
+        output.unwrap().status.success()
+    }
+
+    /// The IDs of the complete backups, as restic alone lists them.
+    fn backups(&self) -> Vec<Value> {
+        self.cluster.with_restic(
+            "restic snapshots --no-lock --json --tag guest=db,complete > backups.json",
+        );
+        let all: Vec<Value> =
+            json::parse(fs::read(self.cluster.folder().join("backups.json")).unwrap());
+        all.iter().map(|it| it["id"].clone()).collect()
+    }
+
+    fn alerts(&self, kind: &str) -> usize {
+        self.outside
+            .alerts()
+            .iter()
+            .filter(|it| it["kind"] == kind)
+            .count()
+    }
+
+    #[track_caller]
+    fn wait_for(&self, what: &str, is_so: impl Fn() -> bool) {
+        let time = self.cluster.time();
+        let (start, is_over) = (time.now(), time.limit(TIMEOUT));
+        while !is_so() {
+            assert!(
+                !is_over(),
+                "waited in vain for {what}: {:#?}",
+                self.outside.alerts()
+            );
+            time.sleep(POLL_INTERVAL);
+        }
+        saw!(TEST, "{what} after {:.0?}", time.now() - start);
+    }
+
+    /// No tool talks to the cluster from the `failure` until the next scheduled backup is complete.
+    fn outlives(&self, alert: &str, failure: impl FnOnce()) {
+        let cluster = &self.cluster;
+        self.wait_for("a healthy cluster", || {
+            cluster.run(&["status", "--check"]).status.success()
+        });
+        assert_eq!(self.alerts(alert), 0, "{:#?}", self.outside.alerts());
+        failure();
+        let earlier = self.backups();
+        self.wait_for("the page", || {
+            self.serves("/") && self.serves("/api/v1/status")
+        });
+        self.wait_for(alert, || self.alerts(alert) > 0);
+        self.wait_for("the next backup", || {
+            self.backups().iter().any(|it| !earlier.contains(it))
+        });
+        assert_eq!(self.alerts(alert), 1, "{:#?}", self.outside.alerts());
+    }
+
+    fn restores_newest_backup(&self) {
+        let cluster = &self.cluster;
+        cluster.good(&["backup", "restore", "db", "--as=copy", "--stopped"]);
+        cluster.good(&["volume", "export", "copy-data", "copy.img", "--force"]);
+        cluster.with_restic("cmp data.img copy.img");
+    }
+}
+
+#[test]
+fn page_alerts_and_backups_outlive_the_servers_board_and_a_power_cut() {
+    in_own_network(build_image, || {
+        let site = Site::install();
+        let cluster = &site.cluster;
+        let lab = |verb, board| _ = cluster.good(&["lab", verb, board]);
+        site.wait_for("the first backup", || !site.backups().is_empty());
+
+        let owner = cluster.owner("server");
+        site.outlives("board_lost", || lab("kill", owner));
+        cluster.restic_restores("db", "data", &cluster.folder().join("data.img"));
+        lab("restart", owner);
+        site.wait_for("the all-clear", || site.alerts("well") > 0);
+
+        site.outlives("cluster_restarted", || {
+            for verb in ["kill", "restart"] {
+                BOARDS.into_iter().for_each(|it| lab(verb, it));
+            }
+        });
+        site.restores_newest_backup();
+        assert_eq!(site.alerts("board_lost"), 1, "{:#?}", site.outside.alerts());
+        let status: ServerStatus = cluster.query(&["server", "status"]);
+        assert_eq!(status.fingerprint.as_ref(), Some(&site.fingerprint));
+    });
+}
