@@ -115,20 +115,18 @@ pub fn copy(from: &Path, to: &Path) -> io::Result<()> {
 fn copy_attributes(from: &Path, to: &Path) -> io::Result<()> {
     let metadata = fs::symlink_metadata(from)?;
     copy_owner_and_mode(&metadata, to)?;
-    let length = match rustix::fs::llistxattr(from, &mut [0_u8; 0]) {
+    let mut names = [0_u8; MAX_XATTR_BYTES];
+    let length = match rustix::fs::llistxattr(from, &mut names) {
         Err(Errno::NOTSUP) => 0,
         length => length?,
     };
-    if length > 0 {
-        let (mut names, mut value) = (vec![0_u8; MAX_XATTR_BYTES], vec![0_u8; MAX_XATTR_BYTES]);
-        let length = rustix::fs::llistxattr(from, &mut names[..])?;
-        for name in names[..length]
-            .split(|it| *it == 0)
-            .filter(|it| !it.is_empty())
-        {
-            let length = rustix::fs::lgetxattr(from, name, &mut value[..])?;
-            rustix::fs::lsetxattr(to, name, &value[..length], XattrFlags::empty())?;
-        }
+    for name in names[..length]
+        .split(|it| *it == 0)
+        .filter(|it| !it.is_empty())
+    {
+        let mut value = vec![0_u8; MAX_XATTR_BYTES];
+        let length = rustix::fs::lgetxattr(from, name, &mut value[..])?;
+        rustix::fs::lsetxattr(to, name, &value[..length], XattrFlags::empty())?;
     }
     let time = Timespec {
         tv_sec: metadata.mtime(),
