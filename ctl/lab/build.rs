@@ -1,19 +1,11 @@
 //! Makes the files that the tool takes along (`src/carried.rs`), and leaves them in `OUT_DIR`.
 
+#[path = "../pack/nested_build.rs"]
+mod nested_build;
+
 use std::env;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, exit};
-
-/// What `scripts/build` makes image and guest from, beside the [`board_crates`].
-const SOURCES: [&str; 6] = [
-    ".cargo",
-    "Cargo.lock",
-    "Cargo.toml",
-    "scripts/build",
-    "scripts/lib",
-    "tests/guests",
-];
 
 fn main() {
     let variable = |name| PathBuf::from(env::var_os(name).expect("cargo sets it"));
@@ -40,29 +32,6 @@ fn board_files(project: &Path, out: &Path) {
         }
         return;
     }
-    for source in board_crates(project).chain(SOURCES.map(|it| project.join(it))) {
-        println!("cargo::rerun-if-changed={}", source.display());
-    }
-    // The cargo that runs this is the one to go on with, whether it is in PATH or not. What wraps the compiler for this
-    // package (clippy does) is not for others.
-    let cargo = PathBuf::from(env::var_os("CARGO").expect("cargo sets it"));
-    let own = cargo.parent().map(Path::to_path_buf);
-    let path = env::var_os("PATH").unwrap_or_default();
-    let path = env::join_paths(own.into_iter().chain(env::split_paths(&path)));
-    let made = Command::new(project.join("scripts/build"))
-        .args(["--quiet", "image", "web", "--to"])
-        .arg(out)
-        .env("CARGO_TARGET_DIR", out.join("target"))
-        .env("PATH", path.expect("a PATH made of a PATH's parts"))
-        .env_remove("RUSTC_WORKSPACE_WRAPPER")
-        .status();
-    match made {
-        Ok(status) if status.success() => {}
-        // It has said why.
-        Ok(_) => exit(1),
-        Err(error) => {
-            eprintln!("cannot run scripts/build, which needs bash and perl: {error}");
-            exit(1);
-        }
-    }
+    let sources = board_crates(project).chain([project.join("tests/guests")]);
+    nested_build::run(project, out, &["image", "web"], sources);
 }

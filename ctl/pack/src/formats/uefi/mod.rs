@@ -2,13 +2,12 @@
 
 mod file;
 
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::{env, fs, io};
+use std::path::PathBuf;
+use std::{env, fs};
 
 use hearth_common::report::Failure;
 
-use crate::formats::helper::Helper;
+use crate::formats::debian;
 use crate::progress::Observer;
 pub use file::open;
 pub(crate) use file::{VARIABLE_VOLUME_GUID, VOLUME_SIGNATURE};
@@ -17,20 +16,11 @@ pub(crate) use file::{VARIABLE_VOLUME_GUID, VOLUME_SIGNATURE};
 const FILE_NAME: &str = "QEMU_EFI-13.fd";
 /// Where Debian's and Ubuntu's package `qemu-efi-aarch64` has it.
 const PACKAGED: &str = "/usr/share/qemu-efi-aarch64/QEMU_EFI.fd";
-/// Fetches it as `scripts/setup` does, from the mirror that this machine's apt uses. `$2` is a scratch folder.
-const FETCH: [&str; 4] = [
-    include_str!("../../../../../scripts/lib/say"),
-    include_str!("../../../../../scripts/lib/apt"),
+/// Fetches it as `scripts/setup` does.
+const FETCH: &str = concat!(
     include_str!("../../../../../scripts/lib/uefi"),
-    r#"
-set -euo pipefail
-command -v apt-get >/dev/null && command -v dpkg-deb >/dev/null || die "this machine has no apt-get and dpkg-deb"
-scratch=$2
-trap 'rm -rf "$scratch"' EXIT
-apt_open "$scratch"
-uefi_fetch "$1"
-"#,
-];
+    r#"uefi_fetch "$1""#
+);
 
 /// The default firmware: `$HEARTH_UEFI`, or else that of the checkout in which this program was built, this machine's
 /// package or the tool's cache. If none has it, it is fetched into the cache.
@@ -52,7 +42,7 @@ pub(crate) fn locate(observer: &dyn Observer) -> Result<PathBuf, String> {
         });
     }
     let cache = hearth_common::state::cache_folder("uefi");
-    let in_checkout = env::current_exe().ok().and_then(|it| in_checkout(&it));
+    let in_checkout = debian::in_checkout(".guests/uefi").map(|it| it.join(FILE_NAME));
     let candidates = [
         in_checkout,
         Some(PACKAGED.into()),
@@ -61,44 +51,11 @@ pub(crate) fn locate(observer: &dyn Observer) -> Result<PathBuf, String> {
     if let Some(found) = candidates.into_iter().flatten().find(|it| it.is_file()) {
         return Ok(found);
     }
-    let cache = cache.ok_or_else(|| io::Error::other("HOME is not set"));
-    cache.and_then(|it| fetch(&it, observer)).map_err(|error| {
+    let fetched = debian::fetch("the UEFI firmware", FETCH, cache.as_deref(), observer);
+    fetched.map(|it| it.join(FILE_NAME)).map_err(|error| {
         format!(
             "cannot fetch the UEFI firmware ({error}): install Debian's package qemu-efi-aarch64, or name its \
              QEMU_EFI.fd in `firmware` or HEARTH_UEFI"
         )
     })
-}
-
-/// Only the folder that holds `target` counts. One further up, such as /tmp, may be writable by others.
-fn in_checkout(program: &Path) -> Option<PathBuf> {
-    let target = program.ancestors().find(|it| it.ends_with("target"))?;
-    Some(
-        target
-            .with_file_name(".guests")
-            .join("uefi")
-            .join(FILE_NAME),
-    )
-}
-
-fn fetch(cache: &Path, observer: &dyn Observer) -> io::Result<PathBuf> {
-    fs::create_dir_all(cache)?;
-    let scratch = tempfile::tempdir_in(cache)?;
-    let mut command = Command::new("bash");
-    command
-        .args(["-c", &FETCH.concat(), "hearth"])
-        .args([cache, scratch.path()])
-        .stdout(Stdio::null());
-    let outcome = Helper::spawn(&mut command)?.wait(|| {
-        observer.status(format_args!("fetching the UEFI firmware from Debian"));
-        if observer.is_cancelled() {
-            Err(io::Error::other("cancelled"))
-        } else {
-            Ok(())
-        }
-    })?;
-    match outcome.status.success() {
-        true => Ok(cache.join(FILE_NAME)),
-        false => Err(io::Error::other(outcome.errors)),
-    }
 }
