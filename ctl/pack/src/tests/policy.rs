@@ -68,6 +68,7 @@ fn mistakes_are_refused_with_their_line() {
         ("failover_delay = '11m'", "out of range"),
         ("check = 'tcp:22'", "needs a NIC"),
         ("check = 'agent'", "needs a port for the guest agent"),
+        ("check = 'container'", "only for container guests"),
         ("check = 22", "is not a check"),
         ("check = 'tcp:0'", "is not a check"),
         ("check = 'http://web/up'", "not a URL"),

@@ -25,9 +25,9 @@ pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<String> {
     ))
 }
 
-/// The operation that stops a guest for a change. One with firmware first gets time to shut down.
+/// The operation that stops a guest for a change. One with firmware or a container first gets time to shut down.
 pub(crate) fn stop_operation(view: &ClusterView, guest: GuestId) -> Operation {
-    if view.state.machine_options(guest).has_firmware() {
+    if view.state.shuts_down_cleanly(guest) {
         Operation::Shutdown {
             guest,
             then: PowerOffAction::Stop,
@@ -42,10 +42,10 @@ pub(crate) fn stop_operation(view: &ClusterView, guest: GuestId) -> Operation {
     }
 }
 
-/// The command to advise for stopping a guest. Only one with firmware can be expected to handle its button.
+/// The command to advise for stopping a guest. Not every kernel can be expected to handle its button.
 pub(crate) fn stop_command(state: &FullClusterState, guest: GuestId) -> String {
     let name = state.guest(guest).map_or("", |it| &it.spec.name);
-    if state.machine_options(guest).has_firmware() && !state.awaits_board(guest) {
+    if state.shuts_down_cleanly(guest) && !state.awaits_board(guest) {
         format!("hearth guest shutdown {name}")
     } else {
         format!("hearth guest stop {name} --wait")

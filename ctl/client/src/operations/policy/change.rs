@@ -101,6 +101,7 @@ impl Change {
             CheckProbe::Agent {} => {
                 (!state.machine_options(guest).has_agent_port).then_some("port for a guest agent")
             }
+            CheckProbe::Container {} => (!state.is_container(guest)).then_some("container"),
             _ => state.nics(guest).next().is_none().then_some("NIC"),
         });
         if let Some(what) = lacks {

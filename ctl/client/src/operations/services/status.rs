@@ -360,6 +360,7 @@ fn explain(failure: &CheckFailure) -> (&'static str, String) {
         CheckFailure::Status { code } => {
             ("http_status", format!("the check got HTTP status {code}"))
         }
+        CheckFailure::Unhealthy {} => ("unhealthy", "its container is unhealthy".into()),
         CheckFailure::NotHttp {} => ("not_http", "the answer to the check is not HTTP".into()),
     }
 }

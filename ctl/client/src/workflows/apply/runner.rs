@@ -206,7 +206,7 @@ impl Executor<'_> {
         let wants = |state: &FullClusterState, id| state.guest(id).map(|it| it.spec.wanted);
         let stops = (wants(&now, guest), wants(self.wanted, slot))
             == (Some(Wanted::Running), Some(Wanted::Stopped));
-        if stops && now.machine_options(guest).has_firmware() {
+        if stops && now.shuts_down_cleanly(guest) {
             self.stop(guest, name)?;
         }
         self.revise_spec(guest, name)

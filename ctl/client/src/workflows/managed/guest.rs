@@ -150,8 +150,7 @@ pub fn start(client: &mut Client, name: &str) -> Result<()> {
 /// There is no such guest, or Kubernetes does not manage it.
 pub fn shut_down(client: &mut Client, name: &str, timeout_s: Option<u16>) -> Result<()> {
     let (view, guest) = find(client, name)?;
-    let has_data = view.state.machine_options(guest).has_firmware()
-        || !names_of(&view.state, guest).is_empty();
+    let has_data = view.state.shuts_down_cleanly(guest) || !names_of(&view.state, guest).is_empty();
     let operation = match timeout_s.unwrap_or(if has_data { SHUTDOWN_GRACE_S } else { 0 }) {
         0 => Operation::Want {
             guest,
