@@ -8,7 +8,7 @@ use std::io::{self, BufWriter, Read, Write};
 use hearth_init_protocol::image::{CONFIG_FILE, ImageConfig, ROOT_FOLDER};
 use tar::{Builder, EntryType, Header};
 
-use super::blob::{for_each_member, verify};
+use super::blob::{Layer, for_each_member, verify};
 use super::error::{Result, damaged, from_stream};
 use super::inode::{Inode, Kind};
 use super::layout::StoredImage;
@@ -17,55 +17,85 @@ use crate::formats::image_store::task::Task;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// Verifies and merges the layers. After an error, `output` must be discarded even if it looks complete.
-pub fn write(image: StoredImage, output: &mut dyn Write, task: &Task<'_>) -> Result<ImageConfig> {
-    let config = image.configuration.into_image_config()?;
-    verify(&image.layers, task)?;
-    let mut tree = Tree::new();
-    for_each_member("reading", &image.layers, task, |layer, member, _| {
-        tree.apply(layer, member)
-    })?;
-    let (inodes, paths) = tree.into_paths(ROOT_FOLDER);
-    let remaining = || {
-        paths
-            .chunk_by(|a, b| a.0 == b.0)
-            .map(|it| (&inodes[it[0].0], it))
-    };
+/// A verified image, of which it is known which files remain.
+pub struct MergedImage {
+    pub config: ImageConfig,
+    layers: Vec<Layer>,
+    inodes: Vec<Inode>,
+    /// Each with the index of its inode, and sorted by that.
+    paths: Vec<(usize, Box<[u8]>)>,
+}
 
-    let mut archive = TarWriter(Builder::new(BufWriter::with_capacity(BUFFER_BYTES, output)));
-    archive.add_config(&config).map_err(from_stream)?;
-    let mut folders = Vec::from_iter(remaining().filter(|it| it.0.is_folder()));
-    folders.sort_unstable_by_key(|&(_, paths)| &paths[0].1);
-    let special = remaining().filter(|it| !matches!(it.0.kind, Kind::Folder | Kind::File { .. }));
-    for (inode, paths) in folders.into_iter().chain(special) {
-        archive
-            .add(inode, paths, &mut io::empty())
-            .map_err(from_stream)?;
+impl MergedImage {
+    pub fn read(image: StoredImage, task: &Task<'_>) -> Result<Self> {
+        let (config, layers) = (image.configuration.into_image_config()?, image.layers);
+        verify(&layers, task)?;
+        let mut tree = Tree::new();
+        for_each_member("reading", &layers, task, |layer, member, _| {
+            tree.apply(layer, member)
+        })?;
+        let (inodes, paths) = tree.into_paths(ROOT_FOLDER);
+        Ok(Self {
+            config,
+            layers,
+            inodes,
+            paths,
+        })
     }
 
-    let mut files = remaining()
-        .filter_map(|(inode, paths)| match inode.kind {
-            Kind::File { member, length } => Some((member, length, inode, paths)),
-            _ => None,
-        })
-        .peekable();
-    let mut number = 0;
-    for_each_member("merging", &image.layers, task, |_, member, contents| {
-        if let Some((_, length, inode, paths)) = files.next_if(|it| it.0 == number) {
-            if member.length != length {
-                return Err(damaged("a layer has changed while it was read"));
-            }
-            archive.add(inode, paths, contents).map_err(from_stream)?;
+    pub fn newest_mtime(&self) -> u32 {
+        self.inodes.iter().map(|it| it.mtime).fold(0, u32::max)
+    }
+
+    /// After an error, `output` must be discarded even if it looks complete.
+    pub fn write(&self, output: &mut dyn Write, task: &Task<'_>) -> Result<()> {
+        let Self {
+            config,
+            layers,
+            inodes,
+            paths,
+        } = self;
+        let remaining = || {
+            paths
+                .chunk_by(|a, b| a.0 == b.0)
+                .map(|it| (&inodes[it[0].0], it))
+        };
+
+        let mut archive = TarWriter(Builder::new(BufWriter::with_capacity(BUFFER_BYTES, output)));
+        archive.add_config(config).map_err(from_stream)?;
+        let mut folders = Vec::from_iter(remaining().filter(|it| it.0.is_folder()));
+        folders.sort_unstable_by_key(|&(_, paths)| &paths[0].1);
+        let special =
+            remaining().filter(|it| !matches!(it.0.kind, Kind::Folder | Kind::File { .. }));
+        for (inode, paths) in folders.into_iter().chain(special) {
+            archive
+                .add(inode, paths, &mut io::empty())
+                .map_err(from_stream)?;
         }
-        number += 1;
-        Ok(())
-    })?;
-    archive
-        .0
-        .into_inner()
-        .and_then(|mut it| it.flush())
-        .map_err(from_stream)?;
-    Ok(config)
+
+        let mut files = remaining()
+            .filter_map(|(inode, paths)| match inode.kind {
+                Kind::File { member, length } => Some((member, length, inode, paths)),
+                _ => None,
+            })
+            .peekable();
+        let mut number = 0;
+        for_each_member("merging", layers, task, |_, member, contents| {
+            if let Some((_, length, inode, paths)) = files.next_if(|it| it.0 == number) {
+                if member.length != length {
+                    return Err(damaged("a layer has changed while it was read"));
+                }
+                archive.add(inode, paths, contents).map_err(from_stream)?;
+            }
+            number += 1;
+            Ok(())
+        })?;
+        archive
+            .0
+            .into_inner()
+            .and_then(|mut it| it.flush())
+            .map_err(from_stream)
+    }
 }
 
 struct TarWriter<'a>(Builder<BufWriter<&'a mut dyn Write>>);

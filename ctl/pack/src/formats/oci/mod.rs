@@ -41,6 +41,7 @@ use crate::progress::Observer;
 pub use digest::Digest;
 use error::Result;
 use layout::{Layout, StoredImage};
+use merge::MergedImage;
 pub use reference::{MAX_REFERENCE_BYTES, Reference, RegistryReference};
 use registry::Registry;
 use select::Source as _;
@@ -151,11 +152,10 @@ impl ImageStore {
         let task = &self.container_task(reference, observer);
         let mut cache = self.container_cache();
         if !cache.file_systems.contains_key(digest) {
-            // `mksquashfs` starts first, so that its absence is noticed before a long download.
-            let (file, config) = squashfs::make(task, |output| {
-                merge::write(cache.fetch(reference, digest, task)?, output, task)
-            })?;
-            cache.configs.insert(digest.clone(), config);
+            squashfs::check_installed()?;
+            let image = MergedImage::read(cache.fetch(reference, digest, task)?, task)?;
+            let file = squashfs::make(&image, task)?;
+            cache.configs.insert(digest.clone(), image.config);
             cache.file_systems.insert(digest.clone(), file);
         }
         let file = &cache.file_systems[digest];
@@ -176,7 +176,9 @@ impl ImageStore {
         let digest = self.resolve_container(reference, &())?;
         let task = &self.container_task(reference, &());
         let mut cache = self.container_cache();
-        merge::write(cache.fetch(reference, &digest, task)?, output, task)
+        let image = MergedImage::read(cache.fetch(reference, &digest, task)?, task)?;
+        image.write(output, task)?;
+        Ok(image.config)
     }
 
     fn container_task<'a>(&'a self, reference: &Reference, observer: &'a dyn Observer) -> Task<'a> {

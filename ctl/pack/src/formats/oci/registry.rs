@@ -202,7 +202,8 @@ pub fn explain(host: &str, errors: &str) -> ImageError {
         (
             "is on a registry whose certificate is not trusted".into(),
             format!(
-                "check this machine's date; a private CA's certificate belongs in ~/.config/containers/certs.d/{host}/ca.crt"
+                "check this machine's date; a private CA's certificate belongs in \
+                 ~/.config/containers/certs.d/{host}/ca.crt"
             ),
         )
     } else if says(&["digest did not match", "does not match", "size mismatch"]) {

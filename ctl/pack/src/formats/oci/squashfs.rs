@@ -6,17 +6,27 @@ use std::io::{self, Write};
 use std::process::{ChildStdin, Command, Stdio};
 
 use super::error::{Result, into_stream, missing_program, printable, refused};
+use super::merge::MergedImage;
 use crate::formats::helper::{Helper, path_of};
 use crate::formats::image_store::scratch::Scratch;
 use crate::formats::image_store::task::Task;
 
-/// Returns a scratch file with the file system whose tar stream `write` produces, and what that has returned.
-pub fn make<T>(
-    task: &Task<'_>,
-    write: impl FnOnce(&mut dyn Write) -> Result<T>,
-) -> Result<(File, T)> {
+const PROGRAM: &str = "mksquashfs";
+
+/// Lets the program's absence be noticed before a long download.
+pub fn check_installed() -> Result<()> {
+    start(Command::new(PROGRAM).arg("-version")).map(drop)
+}
+
+fn start(command: &mut Command) -> Result<(Helper, ChildStdin)> {
+    Helper::spawn_with_input(command.stdout(Stdio::null()))
+        .map_err(|it| missing_program(PROGRAM, "squashfs-tools", &it))
+}
+
+/// Returns a scratch file with the image's file system.
+pub fn make(image: &MergedImage, task: &Task<'_>) -> Result<File> {
     let scratch = Scratch::new(task.folder)?;
-    let mut command = Command::new("mksquashfs");
+    let mut command = Command::new(PROGRAM);
     command
         .arg("-")
         .arg(path_of(&scratch.file)?)
@@ -29,13 +39,10 @@ pub fn make<T>(
         ])
         .args(["-comp", "zstd", "-Xcompression-level", "3"])
         .args(["-mem", "32M", "-processors", "2"])
-        // The same image gives the same bytes, for any user and at any time.
-        .args(["-mkfs-time", "0", "-root-time", "0", "-root-mode", "755"])
-        .args(["-root-uid", "0", "-root-gid", "0"])
-        .env_remove("SOURCE_DATE_EPOCH")
-        .stdout(Stdio::null());
-    let (program, pipe) = Helper::spawn_with_input(&mut command)
-        .map_err(|it| missing_program("mksquashfs", "squashfs-tools", &it))?;
+        .args(["-root-mode", "755", "-root-uid", "0", "-root-gid", "0"])
+        // This caps all times, so it replaces the current time and changes no file's. Version 4.5 ignores `-root-time`.
+        .env("SOURCE_DATE_EPOCH", image.newest_mtime().to_string());
+    let (program, pipe) = start(&mut command)?;
     let check = || task.check_cancelled().and_then(|()| scratch.check_space(0));
 
     let mut input = Input {
@@ -43,7 +50,7 @@ pub fn make<T>(
         check: &check,
         is_broken: false,
     };
-    let written = match write(&mut input) {
+    let written = match image.write(&mut input, task) {
         Err(error) if !input.is_broken => return Err(error),
         written => written,
     };
@@ -58,7 +65,7 @@ pub fn make<T>(
             "check that squashfs-tools is 4.5.1 or newer, and that this machine has memory to spare",
         ));
     }
-    Ok((scratch.file, written?))
+    written.map(|()| scratch.file)
 }
 
 /// The program's standard input.

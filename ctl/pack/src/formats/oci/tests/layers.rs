@@ -222,12 +222,16 @@ fn the_tree_stops_growing_at_its_limits() {
     }
 }
 
+/// Few names, so that members often collide.
+const ANY_LAYER: &str =
+    r"(([ab]/|\.\./){0,2}([ab](/|=1|->/?(a|b|\.\.)|=>c)|\.wh\.(a|b|\.wh\.\.opq)=) ){1,6}c=2";
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
     fn any_layers_are_refused_or_merge_into_a_stream_that_merges_to_itself(
-        layers in prop::collection::vec(r"(([ab]/|\.\./){0,2}([ab](/|=1|->/?(a|b|\.\.)|=>c)|\.wh\.(a|b|\.wh\.\.opq)=) ){1,6}c=2", 1..4),
+        layers in prop::collection::vec(ANY_LAYER, 1..4),
     ) {
         if let Ok((tar, _)) = merge_image(&image_of(layers.iter().map(|it| layer(it)))) {
             let listed = list(&tar);

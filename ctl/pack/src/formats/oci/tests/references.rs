@@ -55,8 +55,8 @@ fn paths_are_recognised_by_their_start_or_end() {
 
 #[test]
 fn options_transports_and_malformed_names_are_refused() {
-    let names = "|--debug|-a.b/c|dir:/etc|docker-daemon:a:1|docker://a|https://a.example/b.tar|Postgres|a b|a:|a:-1|a//b|\
-                 a/../b|a@sha256:12|me:password@a.example/b|a:99999/b|./a\nb";
+    let names = "|--debug|-a.b/c|dir:/etc|docker-daemon:a:1|docker://a|https://a.example/b.tar|Postgres|a b|a:|\
+                 a:-1|a//b|a/../b|a@sha256:12|me:password@a.example/b|a:99999/b|./a\nb";
     for text in names.split('|').chain([&*"a".repeat(513)]) {
         assert!(text.parse::<Reference>().is_err(), "{text}");
     }

@@ -1,10 +1,11 @@
 //! Pulls from `docker-registry`.
 
+use std::process::Command;
 use std::{env, fs};
 
 use serde_json::json;
 use tempfile::tempdir;
-use test_images::{Encoding, Image, Layer, Layout, Registry};
+use test_images::{Encoding, Image, Layer, Layout, Registry, run};
 
 use super::front::{Fault, Front};
 use super::{
@@ -49,6 +50,26 @@ fn a_pinned_image_is_pulled_once_even_after_its_tag_has_moved() {
         assert!(build(&store, &reference, &digest, &activities).unwrap() == expected);
         assert_eq!(*activities.seen.lock().unwrap(), ACTIVITIES);
     }
+}
+
+#[test]
+fn dockers_own_manifest_list_is_pulled() {
+    let (registry, image) = (Registry::start(), Image::tiny("1"));
+    let layout = Layout::multi_platform(&[&Image::tiny("2").architecture("amd64"), &image]);
+    let name = format!("{}/app", registry.host());
+    run(Command::new("skopeo")
+        .args([
+            "--insecure-policy",
+            "copy",
+            "--all",
+            "--format=v2s2",
+            "--dest-tls-verify=false",
+        ])
+        .args([
+            format!("oci:{}", layout.path().display()),
+            format!("docker://{name}"),
+        ]));
+    assert!(merge(&name.parse().unwrap()).unwrap() == merge_image(&image).unwrap());
 }
 
 #[test]

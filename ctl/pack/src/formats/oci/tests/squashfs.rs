@@ -47,6 +47,12 @@ fn owners_modes_times_and_special_files_are_kept() {
         String::from_utf8(output).unwrap()
     };
     let listing = unsquashfs(&["-lln", "-UTC", "-d", "."], &[]);
+    // Version 4.5 gives the top folder, which no container sees, to the current user.
+    let (top, listing) = listing.split_once('\n').unwrap();
+    assert!(
+        top.starts_with("drwxr-xr-x") && top.ends_with("2001-09-09 01:46 ."),
+        "{top}"
+    );
     let lines = listing.lines().map(|line| {
         let mut words = Vec::from_iter(line.split_whitespace());
         // Only a device's column of sizes is of interest.
@@ -56,7 +62,6 @@ fn owners_modes_times_and_special_files_are_kept() {
         words.join(" ")
     });
     let expected = [
-        "drwxr-xr-x 0/0 1970-01-01 00:00 .",
         "-rw-r--r-- 0/0 1970-01-01 00:00 ./image.json",
         "drwxr-xr-x 0/0 1970-01-01 00:00 ./rootfs",
         "drwxr-xr-x 0/0 1970-01-01 00:00 ./rootfs/bin",
@@ -67,7 +72,7 @@ fn owners_modes_times_and_special_files_are_kept() {
         "drwxrwxrwt 0/0 1970-01-02 00:00 ./rootfs/tmp",
     ];
     assert_eq!(Vec::from_iter(lines), expected);
-    assert_eq!(unsquashfs(&["-mkfs-time"], &[]).trim(), "0");
+    assert_eq!(unsquashfs(&["-mkfs-time"], &[]).trim(), "1000000000");
     let config = serde_json::to_string(&merge_image(&image).unwrap().1).unwrap();
     assert_eq!(unsquashfs(&["-cat"], &["image.json"]), config);
 }

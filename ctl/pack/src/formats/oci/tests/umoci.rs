@@ -1,7 +1,7 @@
 //! Compares random images with what `umoci` unpacks.
 //!
 //! Without root, `umoci` records owners in an extended attribute, which `unsquashfs` does not. So it also unpacks the
-//! merged stream, and the owners are compared there. Devices and capabilities are compared only as root.
+//! merged stream, and the owners are compared there. Devices, setuid and capabilities are compared only as root.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -45,8 +45,12 @@ fn change(layer: Layer, numbers: [u16; 5]) -> Layer {
     let (path, shared) = (format!("{folder}/{name}"), format!("{tree}/shared"));
     let contents = detail.to_string();
     let attributes = |header: &mut Header| {
-        let is_file = header.entry_type().is_file();
-        header.set_mode([0o755, 0o700, if is_file { 0o6755 } else { 0o1777 }][detail % 3]);
+        let special_mode = match header.entry_type() {
+            EntryType::Directory => 0o1777,
+            _ if is_root() => 0o6755,
+            _ => 0o644,
+        };
+        header.set_mode([0o755, 0o700, special_mode][detail % 3]);
         header.set_uid(detail as u64 % 5 * 100);
         header.set_gid(detail as u64 % 7 * 100);
         header.set_mtime(1 + detail as u64);
