@@ -7,7 +7,7 @@ use hearth_client::backup::{
     BackedUp, BackupList, GuestBackup, Pruned, Repaired, Restored, TrialResult, Tried, Verified,
     WrittenFiles,
 };
-use hearth_client::kept_config::Pulled;
+use hearth_client::kept_config::{Merged, Pulled};
 use hearth_client::words::listed;
 use hearth_pack::Size;
 use serde::Serialize;
@@ -187,6 +187,32 @@ impl Render for Tried {
             None => guest.clone(),
         };
         writeln!(f, "the trial restore of {backup} {verdict}: {reason}")
+    }
+}
+
+impl Render for Merged {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write_lines(f, "took from the cluster: ", &self.taken)?;
+        write_lines(
+            f,
+            "changed both here and in the cluster, and left as you have it: ",
+            &self.conflicts,
+        )?;
+        let saved = self.saved.iter().map(|it| it.display());
+        write_lines(
+            f,
+            "a replaced file is saved, with any edits of yours, as ",
+            saved,
+        )?;
+        write_lines(
+            f,
+            "no board has this file, so put it back yourself: ",
+            &self.missing,
+        )?;
+        writeln!(
+            f,
+            "the configuration is up to date; `hearth apply` applies your own edits"
+        )
     }
 }
 

@@ -107,6 +107,11 @@ impl Environment {
         self.transport.name()
     }
 
+    /// Whether the program [runs in the server guest](Transport::is_inside_cluster).
+    pub fn is_inside_cluster(&self) -> bool {
+        self.transport.is_inside_cluster()
+    }
+
     /// Reports a [`Progress::Step`].
     pub fn step(&self, text: impl Into<String>) {
         (self.progress)(Progress::Step { text: text.into() });

@@ -18,6 +18,11 @@ pub trait Transport: Send + Sync {
     fn name(&self) -> Option<String> {
         None
     }
+
+    /// Whether the program runs in the cluster's server guest, whose clock and disk are the cluster's own.
+    fn is_inside_cluster(&self) -> bool {
+        false
+    }
 }
 
 /// This machine's network.

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use hearth_pack::Size;
 
 use crate::plan::loss::{Loss, LossKind};
-use crate::{Code, Error, Result};
+use crate::{Code, Error, Result, WithCode as _};
 
 /// Returns the loss of the file at `path` if there is one, or refuses unless `overwrite` is set.
 pub fn replaced_file(path: &Path, overwrite: bool) -> Result<Vec<Loss>> {
@@ -48,7 +48,9 @@ impl PartialFile {
         };
         let mut hidden = std::ffi::OsString::from(".");
         hidden.push(name);
-        hidden.push(format!(".{}", std::process::id()));
+        // In a container, the process has the same ID as the one whose file a power cut has left.
+        let unique = hearth_pack::secret::random_number().code(Code::Failed)? as u32;
+        hidden.push(format!(".{unique:08x}"));
         let temporary = path.with_file_name(hidden);
         let file = File::options()
             .read(true)

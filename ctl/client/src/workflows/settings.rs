@@ -4,6 +4,7 @@
 //! may choose is for the caller to decide.
 
 use std::fs::File;
+use std::path::Path;
 
 use hearth_common::source::{Problem, Source};
 use hearth_pack::Outline;
@@ -60,7 +61,7 @@ impl Edit {
     /// # Errors
     /// Those of [`Self::rehearse`], or the file cannot be written. It is unchanged then.
     pub fn write(&self, client: &mut Client) -> Result<Outline> {
-        let lock = lock_folder(client);
+        let lock = lock_folder(&client.config().path);
         let (source, outline) = self.edited(client)?;
         configuration::write(&source)?;
         drop(lock);
@@ -140,8 +141,8 @@ impl Section {
 }
 
 /// Keeps two edits from losing one another. Where there are no locks, as on some network file systems, they proceed.
-fn lock_folder(client: &Client) -> Option<File> {
-    let path = client.config().path.canonicalize().ok()?;
+pub(super) fn lock_folder(configuration: &Path) -> Option<File> {
+    let path = configuration.canonicalize().ok()?;
     let folder = File::open(path.parent()?).ok()?;
     folder.lock().ok().map(|()| folder)
 }

@@ -31,10 +31,10 @@ pub struct ClusterTime {
 
 impl Client {
     /// Offers the time to the boards that have answered, unless this clock was never set. They take it if they have
-    /// no better source.
+    /// no better source. The server guest offers none, since it has its time from them.
     pub(super) fn send_time(&mut self, reports: &[Option<BoardReport>]) -> Result<()> {
         let unix_ms = self.unix_ms();
-        if !is_time(unix_ms) {
+        if !is_time(unix_ms) || self.is_inside_cluster() {
             return Ok(());
         }
         let time = Some(TimeOfDay {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::answers::parse_frozen_count;
 use super::port::{AgentPort, POLL_INTERVAL};
+use crate::cluster::key_guard::holds_key;
 use crate::{Client, ClusterView, Code, Result};
 
 /// How long a guest may take to write out its caches, including the wait for another tool's freeze.
@@ -67,6 +68,8 @@ pub fn while_frozen<T>(
     skip: bool,
     snapshot: impl FnOnce(&mut Client) -> T,
 ) -> Result<(T, Option<FreezeOutcome>)> {
+    // The server would block on its own disk before it could thaw it.
+    let skip = skip || client.is_inside_cluster() && holds_key(&view.state, guest);
     let port = match AgentPort::open(view, guest)? {
         Some(port) if !skip => port,
         port => return Ok((snapshot(client), port.map(|_| FreezeOutcome::Skipped))),

@@ -9,9 +9,11 @@ use super::checks::check_removed_boards;
 use super::prepare::Prepared;
 use super::step::Step;
 use super::types::{Applied, ApplyRequest};
+use crate::cluster::key_guard::server_guest;
 use crate::operations::lock;
 use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
+use crate::workflows::kept_config;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// Asks to replace a board. Other differences between the configuration and the cluster are left alone.
@@ -74,6 +76,10 @@ impl Request for ReplaceBoardRequest {
         if applied.is_err() && Lock::read(&path)? == Some(lock) {
             before.write(&path)?;
             client.reconnect()?;
+        }
+        // The server guest needs the new number.
+        if applied.is_ok() && server_guest(&view.state).is_some() {
+            kept_config::keep(client);
         }
         applied
     }

@@ -8,10 +8,12 @@
 //! - `stored` reads a backup back and checks it. `restore` and `trial` build on that.
 //! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories.
 //! - `damage` finds what is wrong with a repository, `salvage` saves what is sound in it, and `repair` cures it.
+//! - `scratch` and `claim` let one of them run at a time, also beside a server guest.
 //! - `rename` lets a guest's backups follow it to another name.
 //! - [`schedule`] and `retention` decide what is due and what stays. They are pure.
 
 mod catalog;
+pub(crate) mod claim;
 mod contents;
 mod damage;
 mod job;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
+use super::claim::{Claim, refuse_other_holder};
 use crate::{Client, Code, Error, Result};
 
 const PREFIX: &str = "hearth-backup-";
@@ -66,10 +67,19 @@ fn remove_abandoned(parent: &Path) {
     }
 }
 
-/// Keeps this machine's other backups, restores and trials of the cluster away for as long as the result lives. Each
-/// removes what the one before has left. The lock is on the key's file, which cron and the server share.
-pub fn exclude_others(client: &Client) -> Result<Exclusive> {
+/// Keeps other backups, restores and trials of the cluster away for as long as the result lives. Each
+/// removes what the one before has left. Other machines are kept away only if the cluster has a server guest.
+pub fn exclude_others(client: &mut Client) -> Result<(Option<Claim>, Exclusive)> {
     let path = &client.config().key_file;
+    let local = lock_key_file(path)?;
+    match client.is_inside_cluster() {
+        true => refuse_other_holder(path, None, client.unix_ms()).map(|()| (None, local)),
+        false => Ok((Claim::take(client)?, local)),
+    }
+}
+
+/// Takes this machine's lock. It is on the key's file, which cron and the server share.
+pub fn lock_key_file(path: &Path) -> Result<Exclusive> {
     let file = File::open(path).map_err(|error| Error::file("open", path, error))?;
     match file.try_lock() {
         Err(TryLockError::WouldBlock) => Err(Code::Busy.error(

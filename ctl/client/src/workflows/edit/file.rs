@@ -181,6 +181,10 @@ fn carry(table: &mut dyn TableLike, configured: &Guest, before: &GuestTable, aft
             .iter()
             .map(|it| it.serial.as_str().to_string());
         let serials = serials.take(tables(table.get_mut("disk")).len()).collect();
+        let macs = macs
+            .into_iter()
+            .take(tables(table.get_mut("nic")).len())
+            .collect();
         carry_devices(table, "nic", macs, &old_nics, &nics);
         carry_devices(table, "disk", serials, &old_disks, &disks);
     }

@@ -1,27 +1,35 @@
 //! Gives the cluster the configuration that was applied.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
 
 use cluster_proto::limits::CONFIGURATION_BYTES;
 use cluster_proto::manifest::Backing;
 use cluster_proto::state::types::{GuestSpec, Operation};
-use hearth_common::source::{Source, resolve};
+use hearth_common::source::Source;
 use hearth_pack::{FoundImage, Size};
 
+use super::ancestry::{check_repositories, is_shared, unless_outdated};
+use super::folder::{Folder, original};
+use super::incoming::{Incoming, Owner};
 use super::references::{self, Role};
-use super::{Bundle, FORMAT, KeptFile};
+use super::{Bundle, Kept, KeptFile, follow, parse};
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
+use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_held;
-use crate::operations::load::check_configuration;
+use crate::operations::load::{check_configuration, document_of};
+use crate::operations::lock;
 use crate::workflows::create::images::upload_images;
-use crate::{Client, Code, Error, Result};
+use crate::workflows::settings::lock_folder;
+use crate::{Client, ClusterView, Code, Result};
 
 /// Has the cluster keep the client's configuration. The cluster works without that, so a failure is only a note.
 pub fn keep(client: &mut Client) {
-    match try_keep(client) {
+    let kept = match client.is_inside_cluster() {
+        true => follow(client).map(drop),
+        false => try_keep(client, None),
+    };
+    match kept {
         // An upgrade is in flight, and says enough.
         Err(error) if error.code == Code::Unsupported => {}
         Err(error) => client.note(format!(
@@ -31,40 +39,147 @@ pub fn keep(client: &mut Client) {
     }
 }
 
-fn try_keep(client: &mut Client) -> Result<()> {
-    let view = client.view()?;
-    require_services(&view, "copies of the configuration")?;
-    let bytes = serde_json::to_vec(&bundle(client)?).expect("it has only strings");
+/// Has the cluster keep the client's configuration with its secret files, for a server guest to follow.
+///
+/// # Errors
+/// Those of [`check_shareable`](super::check_shareable), or the cluster cannot keep it.
+pub fn share(client: &mut Client) -> Result<()> {
+    lock::rebuild_if_missing(client)?;
+    client.view().and_then(|view| pins::record(client, &view))?;
+    try_keep(client, Some(true))
+}
+
+/// Takes the secret files out of the kept configuration once the server guest is gone. A failure is only a note.
+///
+/// The folder first gets what was changed on the page, since a password that was made there has no other copy.
+pub fn unshare(client: &mut Client) {
+    let unshared = super::pull_changes(client).and_then(|merged| {
+        client.notes(
+            merged
+                .taken
+                .iter()
+                .map(|it| format!("took {it} from the cluster's configuration")),
+        );
+        client.notes(
+            merged
+                .saved
+                .iter()
+                .map(|it| format!("saved a replaced file as {}", it.display())),
+        );
+        match merged.conflicts.first() {
+            Some(name) => {
+                Err(Code::Conflict.error(format!("{name} was changed both here and on the page")))
+            }
+            None => try_keep(client, Some(false)),
+        }
+    });
+    if let Err(error) = unshared {
+        client.note(format!(
+            "the cluster's copy of the configuration may still have its secret files: {error}"
+        ));
+    }
+}
+
+/// `share` starts or ends the sharing with a server guest.
+fn try_keep(client: &mut Client, share: Option<bool>) -> Result<()> {
+    let (_lock, view) = (lock_folder(&client.config().path), client.view()?);
+    let was_shared = is_shared(client, &view)?;
+    let is_shared = share.unwrap_or(was_shared);
+    if is_shared {
+        check_repositories(client)?;
+    }
+    let unseen = was_shared
+        .then(|| unless_outdated(client, &view))
+        .transpose()?;
+    store(client, &view, unseen.flatten(), is_shared)
+}
+
+/// Replaces the configuration that is kept in `view`. The caller passes that as `unseen` unless it is the ancestor.
+pub(super) fn store(
+    client: &mut Client,
+    view: &ClusterView,
+    unseen: Option<Kept>,
+    is_shared: bool,
+) -> Result<()> {
+    require_services(view, "copies of the configuration")?;
+    let path = client.config().path.clone();
+    let folder = Folder(&path);
+    let mut bundle = folder.read()?;
+    // The page names no new image files, and the server may lack one that only another machine has.
+    if !client.is_inside_cluster() {
+        bundle.files.extend(image_digests(client)?);
+    }
+    if let Some(unseen) = &unseen {
+        bundle.lock = Some(Incoming::new(folder, unseen, Owner::Operator)?.lock);
+    }
+    if let Some(earlier) = unseen.or(folder.ancestor()?) {
+        inherit_missing(&mut bundle, earlier.bundle)?;
+    }
+    // Without encryption, the boards would copy the secrets to each other in the clear.
+    let secrets = bundle.secrets.take().filter(|_| client.outline.encrypt);
+    bundle.secrets = is_shared.then(|| secrets.unwrap_or_default());
+    let kept = Kept::decode(serde_json::to_vec(&bundle).expect("it has only strings"))?;
+    upload(client, view, &kept)?;
+    if is_shared || folder.ancestor_digest()?.is_some() {
+        folder.commit(&bundle.lock.unwrap_or_default(), is_shared.then_some(&kept))?;
+    }
+    Ok(())
+}
+
+/// A machine that lacks a file, as a clone from version control lacks the secrets, must not take it from the others.
+fn inherit_missing(bundle: &mut Bundle, earlier: Bundle) -> Result<()> {
+    let named = references::all(&parse(&bundle.configuration)?);
+    for (name, file) in earlier
+        .files
+        .into_iter()
+        .filter(|it| named.contains_key(&it.0))
+    {
+        bundle.files.entry(name).or_insert(file);
+    }
+    for (name, text) in earlier
+        .secrets
+        .into_iter()
+        .flatten()
+        .filter(|it| named.contains_key(&it.0))
+    {
+        bundle
+            .secrets
+            .get_or_insert_default()
+            .entry(name)
+            .or_insert(text);
+    }
+    Ok(())
+}
+
+fn upload(client: &mut Client, view: &ClusterView, kept: &Kept) -> Result<()> {
     let most = Size(CONFIGURATION_BYTES.into());
-    if bytes.len() > CONFIGURATION_BYTES as usize {
+    if kept.bytes.len() > CONFIGURATION_BYTES as usize {
         return Err(Code::NoSpace.error(format!(
             "with its lock and cloud-init files it exceeds {most}"
         )));
     }
-    let image = FoundImage::made("the configuration", bytes);
+    let image = FoundImage::made("the configuration", kept.bytes.clone());
     let digest = image.image.digest.0;
     if view.state.configuration() == Some(&digest) && is_held(&view.state, &digest) {
         return Ok(());
     }
     let anywhere = GuestSpec::new(Default::default(), 0);
-    upload_images(client, &view, &anywhere, &[&image]).map_err(|error| match error.code {
+    upload_images(client, view, &anywhere, &[&image]).map_err(|error| match error.code {
         Code::NoSpace => Code::NoSpace.error("no board has memory to spare for it"),
         _ => error,
     })?;
+    if client.view()?.state.configuration() != view.state.configuration() {
+        return Err(Code::Conflict
+            .error("somebody else has just changed the configuration: repeat this command"));
+    }
     submit(client, Operation::KeepConfiguration { digest }).map(drop)
 }
 
-fn bundle(client: &Client) -> Result<Bundle> {
+fn image_digests(client: &Client) -> Result<BTreeMap<String, KeptFile>> {
     let source = Source::read(&client.config().path)?;
     let (plan, _) = check_configuration(client, &source)?;
-    let folder = source.path.parent().unwrap_or(Path::new(""));
-    let mut document = source
-        .text
-        .parse()
-        .map_err(|why| Error::file("read", &source.path, why))?;
     let mut files = BTreeMap::new();
-    references::for_each(&mut document, |position, role, value| {
-        let path = value.as_str().unwrap_or_default();
+    references::for_each(&mut document_of(&source)?, |position, role, value| {
         let guest = plan.machines().nth(position);
         let number = guest.and_then(|it| match role {
             Role::Kernel => Some(it.guest.kernel),
@@ -73,23 +188,10 @@ fn bundle(client: &Client) -> Result<Bundle> {
                 Backing::Ephemeral { image, .. } => Some(image),
                 Backing::Local { .. } | Backing::Replicated { .. } => None,
             },
-            Role::Text => None,
+            Role::Text | Role::Secret => None,
         });
-        let file = match number {
-            Some(number) => Some(KeptFile::Image(
-                plan.images.image(number).digest.to_string(),
-            )),
-            None if role == Role::Text => fs::read_to_string(resolve(folder, path))
-                .ok()
-                .map(KeptFile::Text),
-            None => None,
-        };
-        files.extend(file.map(|it| (path.to_owned(), it)));
+        let file = number.map(|it| KeptFile::Image(plan.images.image(it).digest.to_string()));
+        files.extend(file.map(|it| (original(value.as_str().unwrap_or_default()), it)));
     });
-    Ok(Bundle {
-        format: FORMAT,
-        lock: fs::read_to_string(hearth_pack::lock_path(&source.path)).ok(),
-        configuration: source.text,
-        files,
-    })
+    Ok(files)
 }

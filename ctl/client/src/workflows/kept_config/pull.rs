@@ -1,9 +1,8 @@
 //! Writes the configuration that a cluster keeps, with its lock and its files, into a folder.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::SocketAddrV4;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use cluster_proto::manifest::{Digest, MAX_BOARDS};
 use hearth_common::source::Source;
@@ -12,13 +11,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::DocumentMut;
 
-use super::{Bundle, FORMAT, KeptFile, references};
+use super::folder::{self, Folder, create_parent, is_inside};
+use super::incoming::{Incoming, Owner};
+use super::{Bundle, Kept, KeptFile, references};
 use crate::cluster::connection::parse_name;
 use crate::operations::firmware::download::{download, download_to};
 use crate::operations::firmware::pins;
 use crate::operations::partial_file::{Access, PartialFile};
 use crate::operations::replicas::board_names;
-use crate::{Client, ClusterConfig, Code, ConfigSource, Environment, Error, Result};
+use crate::{Client, ClusterConfig, ClusterView, Code, ConfigSource, Environment, Error, Result};
 
 /// The folder for files that the configuration had outside its own.
 const OUTSIDE_FOLDER: &str = "files";
@@ -51,7 +52,12 @@ pub struct Pulled {
 /// # Errors
 /// No board answers or has a configuration, or a file exists with other contents.
 pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
-    let bundle = fetch_bundle(request, &environment)?;
+    let client = &mut connect(request, &environment)?;
+    let kept = client.view().and_then(|view| fetch(client, &view))?;
+    if kept.bundle.secrets.is_some() {
+        return pull_shared(request, &kept, environment);
+    }
+    let bundle = kept.bundle;
     let folder = request.to.parent().unwrap_or(Path::new(""));
     let (text, places) = relocate(&bundle, &request.to)?;
     let mut texts = vec![(request.to.clone(), text.as_str())];
@@ -81,17 +87,10 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     let mut answer = Pulled::default();
     // The configuration comes last, so that it is never there without its lock.
     for (path, text) in texts.iter().rev().filter(|it| !it.0.exists()) {
-        create_folder(path)?;
-        let mut file = PartialFile::create(path, Access::Owner)?;
-        file.write(text.as_bytes())?;
-        file.finish()?;
+        folder::write(path, text.as_bytes(), Access::Owner)?;
     }
     answer.files.extend(texts.into_iter().map(|it| it.0));
-    let source = ConfigSource {
-        key: Some(request.key.clone()),
-        ..ConfigSource::new(&request.to)
-    };
-    let client = &mut Client::connect(ClusterConfig::load(&source)?, environment)?;
+    let client = &mut connect_to_pulled(request, environment)?;
     for (written, path, sha256) in images {
         match fetch_image(client, sha256, &path) {
             Err(error) if error.code == Code::NotFound => answer.missing.push(written.clone()),
@@ -103,9 +102,82 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     Ok(answer)
 }
 
-fn fetch_bundle(request: &PullRequest, environment: &Environment) -> Result<Bundle> {
-    let client = &mut connect(request, environment)?;
-    let view = client.view()?;
+/// Starts another folder that shares its configuration with a server guest.
+fn pull_shared(request: &PullRequest, kept: &Kept, environment: Environment) -> Result<Pulled> {
+    let folder = Folder(&request.to);
+    let incoming = Incoming::new(folder, kept, Owner::Operator)?;
+    let existing = request
+        .to
+        .exists()
+        .then(|| request.to.display().to_string());
+    if let Some(name) = existing.or(incoming.changes.conflicts.first().cloned()) {
+        return Err(Code::AlreadyExists.error(format!(
+            "{name} exists: pull into an empty folder, with --to, or bring a configuration up to date with a plain \
+             `hearth config pull`. Nothing was written"
+        )));
+    }
+    incoming.write()?;
+    let client = &mut connect_to_pulled(request, environment)?;
+    let missing = fetch_missing(client, &kept.bundle)?;
+    client.view().and_then(|view| pins::record(client, &view))?;
+    let mut files = vec![request.to.clone(), hearth_pack::lock_path(&request.to)];
+    files.extend(
+        folder
+            .places()?
+            .values()
+            .map(|it| folder.path(it))
+            .filter(|it| it.exists()),
+    );
+    Ok(Pulled { files, missing })
+}
+
+fn connect_to_pulled(request: &PullRequest, environment: Environment) -> Result<Client> {
+    let source = ConfigSource {
+        key: Some(request.key.clone()),
+        ..ConfigSource::new(&request.to)
+    };
+    Client::connect(ClusterConfig::load(&source)?, environment)
+}
+
+/// The paths and digests of the bundle's images that a folder names and lacks.
+pub(super) fn missing_images<'a>(
+    folder: Folder<'_>,
+    bundle: &'a Bundle,
+) -> Result<Vec<(String, &'a str)>> {
+    let image = |(name, place): (String, String)| match bundle.files.get(&name)? {
+        KeptFile::Image(sha256) => Some((place, sha256.as_str())),
+        KeptFile::Text(_) => None,
+    };
+    let images = folder.places()?.into_iter().filter_map(image);
+    Ok(images
+        .filter(|it| is_inside(&it.0) && !folder.path(&it.0).exists())
+        .collect())
+}
+
+/// Fetches the [`missing_images`] of the client's folder, and returns the paths of those that no board has.
+pub(super) fn fetch_missing(client: &mut Client, bundle: &Bundle) -> Result<Vec<String>> {
+    let (path, mut missing) = (client.config().path.clone(), Vec::new());
+    for (place, sha256) in missing_images(Folder(&path), bundle)? {
+        match fetch_image(client, sha256, &Folder(&path).prepare(&place)?) {
+            Err(error) if error.code == Code::NotFound => missing.push(place),
+            fetched => fetched?,
+        }
+    }
+    Ok(missing)
+}
+
+/// The digest with this SHA-256 in hexadecimal, if a board holds its image.
+pub(super) fn held_image(view: &ClusterView, sha256: &str) -> Option<[u8; 32]> {
+    let held = view
+        .state
+        .images
+        .iter()
+        .filter(|it| !it.holders().is_empty());
+    held.map(|it| it.digest)
+        .find(|it| Digest(*it).to_string() == sha256)
+}
+
+pub(super) fn fetch(client: &mut Client, view: &ClusterView) -> Result<Kept> {
     let digest = view.state.configuration().ok_or_else(|| {
         Code::NotFound.error(
             "the cluster keeps no configuration, since `hearth apply` has not run since it was founded or upgraded; \
@@ -117,20 +189,15 @@ fn fetch_bundle(request: &PullRequest, environment: &Environment) -> Result<Bund
     let missing = || match holders {
         Some(holders) => format!(
             "the configuration is on {}: give that address with --from",
-            board_names(&view, holders)
+            board_names(view, holders)
         ),
         None => "the boards have lost the configuration; each backup has a copy".into(),
     };
-    let bytes = download(client, &view, digest).map_err(|error| match error.code {
+    let bytes = download(client, view, digest).map_err(|error| match error.code {
         Code::NotFound => Code::NotFound.error(missing()),
         _ => error,
     })?;
-    let bundle = serde_json::from_slice(&bytes)
-        .ok()
-        .filter(|it: &Bundle| it.format == FORMAT);
-    bundle.ok_or_else(|| {
-        Code::Unsupported.error("a later release of Hearth has stored the configuration: use that")
-    })
+    Kept::decode(bytes)
 }
 
 /// Connects to boards of which only the addresses are known.
@@ -188,20 +255,15 @@ fn relocate(bundle: &Bundle, path: &Path) -> Result<(String, BTreeMap<String, Pa
         .configuration
         .parse()
         .map_err(|why| Error::file("write", path, why))?;
-    let (mut places, mut has_changed) = (BTreeMap::<String, PathBuf>::new(), false);
-    references::for_each(&mut document, |_, _, value| {
-        let written = value.as_str().unwrap_or_default().to_owned();
-        let Some(number) = bundle.files.keys().position(|it| *it == written) else {
-            return;
+    let mut places = BTreeMap::new();
+    let has_changed = references::rewrite(&mut document, |written| {
+        let Some(number) = bundle.files.keys().position(|it| it == written) else {
+            return written.into();
         };
         let place = places
-            .entry(written.clone())
-            .or_insert_with(|| place(&written, number));
-        if *place != Path::new(&written) {
-            let decor = value.decor().clone();
-            *value = place.display().to_string().into();
-            (*value.decor_mut(), has_changed) = (decor, true);
-        }
+            .entry(written.into())
+            .or_insert(place(written, number));
+        place.display().to_string()
     });
     match has_changed {
         true => Ok((document.to_string(), places)),
@@ -213,19 +275,15 @@ fn relocate(bundle: &Bundle, path: &Path) -> Result<(String, BTreeMap<String, Pa
 /// which a disk's serial is derived.
 fn place(written: &str, number: usize) -> PathBuf {
     let path = Path::new(written);
-    let is_plain = |part: Component<'_>| match part {
-        Component::Normal(name) => !name.as_encoded_bytes().starts_with(b".") && name != "~",
-        other => other == Component::CurDir,
-    };
     match path.file_name() {
-        Some(_) if path.components().all(is_plain) => path.into(),
+        Some(_) if is_inside(written) => path.into(),
         name => Path::new(OUTSIDE_FOLDER)
             .join(number.to_string())
             .join(name.unwrap_or("file".as_ref())),
     }
 }
 
-fn has_digest(path: &Path, sha256: &str) -> bool {
+pub(super) fn has_digest(path: &Path, sha256: &str) -> bool {
     FoundImage::plain(path).is_ok_and(|it| it.image.digest.to_string() == sha256)
 }
 
@@ -234,18 +292,12 @@ fn fetch_image(client: &mut Client, sha256: &str, path: &Path) -> Result<()> {
         return Ok(());
     }
     let view = client.view()?;
-    let mut digests = view.state.images.iter().map(|it| it.digest);
-    let digest = digests.find(|it| Digest(*it).to_string() == sha256);
+    let digest = held_image(&view, sha256);
     let digest = digest.ok_or_else(|| Code::NotFound.error("no board has it"))?;
-    create_folder(path)?;
+    create_parent(path)?;
     let mut partial = PartialFile::create(path, Access::Default)?;
     download_to(client, &view, &digest, partial.file()?)?;
     partial.finish()
-}
-
-fn create_folder(file: &Path) -> Result<()> {
-    let folder = file.parent().unwrap_or(Path::new(""));
-    fs::create_dir_all(folder).map_err(|error| Error::file("create", folder, error))
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use crate::plan::executor::refusal;
 use crate::queries::status::leaderless::no_leader;
 use crate::queries::status::quorum;
 use crate::workflows::create::configuration;
+use crate::workflows::kept_config;
 use crate::workflows::upgrade::{Installer, UpgradeHost};
 use crate::{Client, ClusterView, Code, Result, Waited, WithCode as _};
 
@@ -34,6 +35,7 @@ pub fn check(
     edited: &Source,
     except: Option<BoardId>,
 ) -> Result<()> {
+    kept_config::check_current(client, view)?;
     let (plan, lock) = check_configuration(client, edited)?;
     let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
     lock::refuse_if_lost(&edited.path, view, &wanted)?;

@@ -92,7 +92,7 @@ fn plan(client: &mut Client, mut request: Value) -> Result<InstallPlan> {
 fn install(client: &mut Client) -> Result<Installed> {
     plan(
         client,
-        json!({"address": "10.7.0.30", "gateway": "10.7.0.254"}),
+        json!({"address": "10.7.0.30", "gateway": "10.7.0.254", "memory_mib": 128}),
     )?
     .execute(client)
 }

@@ -6,7 +6,10 @@
 
 use std::time::Duration;
 
-use super::Restic;
+use rustix::process::{Pid, test_kill_process};
+use serde::Deserialize;
+
+use super::{Restic, runs};
 use crate::Result;
 use crate::base::clock::Stopwatch;
 
@@ -26,6 +29,9 @@ impl LockWatch {
         let locks = restic.list("locks")?;
         let is_known = |seen: &[String]| locks.iter().all(|it| seen.contains(it));
         let Some((_, age)) = self.seen.as_ref().filter(|it| is_known(&it.0)) else {
+            if restic.environment.is_inside_cluster() {
+                remove_own(restic, &locks)?;
+            }
             self.seen = Some((locks, restic.environment.stopwatch()));
             return Ok(());
         };
@@ -45,6 +51,51 @@ impl LockWatch {
         }
         Ok(())
     }
+}
+
+/// The process that has made a lock.
+#[derive(Deserialize)]
+struct Holder {
+    hostname: String,
+    pid: i32,
+}
+
+/// Unlocks the repository at once if the server guest has left all of these `locks` before it last started.
+fn remove_own(restic: &Restic, locks: &[String]) -> Result<()> {
+    let (lost, system) = (runs::lost(), rustix::system::uname());
+    if lost.is_empty() || locks.is_empty() {
+        return Ok(());
+    }
+    let lost_process = |id: &String| {
+        let text = restic
+            .run_once(None, &["cat", "lock", id, "--no-lock"])
+            .output
+            .ok()?;
+        let holder: Holder = serde_json::from_slice(&text).ok()?;
+        let is_own = holder.hostname.as_bytes() == system.nodename().to_bytes()
+            && lost.contains(&holder.pid);
+        is_own.then(|| Pid::from_raw(holder.pid)).flatten()
+    };
+    let Some(processes) = locks.iter().map(lost_process).collect::<Option<Vec<_>>>() else {
+        return Ok(());
+    };
+    let is_unchanged = || {
+        restic
+            .list("locks")
+            .map(|now| !now.is_empty() && now.iter().all(|it| locks.contains(it)))
+    };
+    // Process IDs start over with each boot. restic would send SIGHUP to whoever has one now, and keep its lock.
+    if processes
+        .into_iter()
+        .all(|it| test_kill_process(it).is_err())
+        && is_unchanged()?
+    {
+        restic.run_once(None, &["unlock"]).output?;
+    }
+    if is_unchanged()? {
+        restic.run_once(None, &["unlock", "--remove-all"]).output?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

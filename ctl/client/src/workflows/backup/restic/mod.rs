@@ -3,6 +3,7 @@
 //! Secrets reach it by its environment and by files, never by its arguments, and are removed from what it reports.
 
 mod locks;
+mod runs;
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
@@ -19,6 +20,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use self::locks::LockWatch;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
+use crate::workflows::in_cluster::require_remote;
 use crate::{Code, Environment, Error, Progress, Result};
 
 /// restic is a process of this machine, so all waits here go by this machine's clock.
@@ -75,11 +77,15 @@ pub struct Ended {
 pub struct Running {
     child: Child,
     errors: File,
+    _record: Option<tempfile::NamedTempFile>,
 }
 
 impl Restic {
     /// Reads the files with the secrets. The repository is not touched yet.
     pub fn open(config: &RepositoryConfig, environment: &Environment) -> Result<Self> {
+        if environment.is_inside_cluster() {
+            require_remote(&config.location)?;
+        }
         let password = &config.password_file;
         let has_password = fs::read(password).map(|it| !it.trim_ascii().is_empty());
         if !has_password.as_ref().is_ok_and(|it| *it) {
@@ -256,9 +262,12 @@ impl Restic {
         if let Some(folder) = folder {
             command.current_dir(folder);
         }
+        let is_inside = self.environment.is_inside_cluster();
         let child = command
             .args(arguments)
             .args((!self.has_cache).then_some("--no-cache"))
+            // Nobody else would remove the caches of former repositories from the server guest's volume.
+            .args((self.has_cache && is_inside).then_some("--cleanup-cache"))
             .env("RESTIC_REPOSITORY", &self.config.location)
             .env("RESTIC_PASSWORD_FILE", password)
             // It takes `--time` as local time.
@@ -267,8 +276,10 @@ impl Restic {
             .stdout(output)
             .stderr(errors.try_clone().map_err(temporary_file)?)
             .spawn();
+        let child = child.map_err(cannot_run)?;
         Ok(Running {
-            child: child.map_err(cannot_run)?,
+            _record: is_inside.then(|| runs::record(child.id())).flatten(),
+            child,
             errors,
         })
     }

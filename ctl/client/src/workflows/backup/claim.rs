@@ -1,0 +1,175 @@
+//! Keeps the backups, restores and trials of another machine apart from those of the server guest.
+//!
+//! The other machine has the guest write a claim that expires, and renews it for as long as it works. The claim is on
+//! the guest's volume, so it outlasts a failover.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use hearth_pack::secret;
+use serde::{Deserialize, Serialize};
+
+use super::scratch::lock_key_file;
+use crate::cluster::key_guard::server_guest;
+use crate::operations::containers::{ExecRequest, run_command};
+use crate::operations::partial_file::Access;
+use crate::workflows::{in_cluster, kept_config};
+use crate::{CancelToken, Client, Code, Environment, Error, Result, WithCode as _};
+
+const LIFETIME: Duration = Duration::from_mins(3);
+const RENEW_INTERVAL: Duration = Duration::from_secs(40);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// A view of the cluster state needs the stack of a main thread.
+const STACK_BYTES: usize = 8 << 20;
+
+#[derive(Serialize, Deserialize)]
+struct Request {
+    holder: u64,
+    release: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    holder: u64,
+    renewed_unix_ms: u64,
+}
+
+/// This machine's claim. Dropping it releases it.
+pub struct Claim {
+    stop: Sender<()>,
+    renewer: Option<JoinHandle<()>>,
+}
+
+impl Claim {
+    /// Returns `None` if no server guest answers: the tool has to work without it.
+    pub fn take(client: &mut Client) -> Result<Option<Self>> {
+        if !running_server(client).is_ok_and(|it| it.is_some()) {
+            return Ok(None);
+        }
+        let environment = Environment {
+            cancel: CancelToken::default(),
+            ..client.environment().clone()
+        };
+        // A sibling would take the messages that boards send to the backup.
+        let mut own = Client::connect(client.config().clone(), environment)?;
+        let holder = secret::random_number().code(Code::Failed)?;
+        match send(&mut own, holder, false) {
+            Ok(None) => {}
+            Ok(Some(refusal)) => return Err(refusal),
+            Err(error) => {
+                client.note(format!(
+                    "the server could not be told to hold its backups back: {error}"
+                ));
+                return Ok(None);
+            }
+        }
+        let (stop, stopped) = channel();
+        // A renewal that fails is followed by others in time, and a claim that is not released expires.
+        let renew = move || {
+            while stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                let _ = send(&mut own, holder, false);
+            }
+            let _ = send(&mut own, holder, true);
+        };
+        let renewer = thread::Builder::new().stack_size(STACK_BYTES).spawn(renew);
+        let renewer = renewer
+            .map_err(|error| Code::Failed.error(format!("cannot start a thread: {error}")))?;
+        Ok(Some(Self {
+            stop,
+            renewer: Some(renewer),
+        }))
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        if self.stop.send(()).is_ok() {
+            let _ = self.renewer.take().map(JoinHandle::join);
+        }
+    }
+}
+
+fn running_server(client: &mut Client) -> Result<Option<String>> {
+    let view = client.view()?;
+    let guest = server_guest(&view.state).filter(|it| view.is_owned(*it));
+    Ok(guest.map(|it| view.guest_name(it)))
+}
+
+/// Returns the server's refusal, if somebody else is at work.
+fn send(client: &mut Client, holder: u64, release: bool) -> Result<Option<Error>> {
+    let guest = running_server(client)?.ok_or_else(|| Code::Conflict.error("it does not run"))?;
+    let input = serde_json::to_vec(&Request { holder, release }).expect("it has no map");
+    let request = ExecRequest::new(&guest, in_cluster::command("claim"));
+    let output = run_command(client, &request, &input, ANSWER_TIMEOUT)?;
+    let answer: serde_json::Value = serde_json::from_str(&output.stdout).unwrap_or_default();
+    match output.exit_code {
+        0 => Ok(None),
+        _ if answer["code"] == Code::Busy.as_str() => Ok(Some(busy())),
+        code => Err(Code::Failed.error(format!("its command has ended with exit code {code}"))),
+    }
+}
+
+/// Takes, renews or releases a claim in the server guest, which has its key in `key_file`.
+///
+/// # Errors
+/// [`Code::Busy`] if the server or a third machine is at work, or the claim cannot be written.
+pub fn receive_claim(key_file: &Path, request: &[u8], unix_ms: u64) -> Result<()> {
+    let Request { holder, release } = serde_json::from_slice(request)
+        .map_err(|error| Code::InvalidRequest.error(error.to_string()))?;
+    let _exclusive = lock_key_file(key_file)?;
+    refuse_other_holder(key_file, Some(holder), unix_ms)?;
+    let record = (!release).then_some(Record {
+        holder,
+        renewed_unix_ms: unix_ms,
+    });
+    let bytes = serde_json::to_vec(&record).expect("it has no map");
+    kept_config::write(&record_path(key_file), &bytes, Access::Owner)
+}
+
+/// Fails if anybody but `holder` has a claim. One from far in the future was made by a wrong clock, and has expired.
+pub fn refuse_other_holder(key_file: &Path, holder: Option<u64>, unix_ms: u64) -> Result<()> {
+    let bytes = fs::read(record_path(key_file)).unwrap_or_default();
+    let age = |it: &Record| Duration::from_millis(unix_ms.abs_diff(it.renewed_unix_ms));
+    match serde_json::from_slice::<Record>(&bytes) {
+        Ok(record) if Some(record.holder) != holder && age(&record) < LIFETIME => Err(busy()),
+        _ => Ok(()),
+    }
+}
+
+fn record_path(key_file: &Path) -> PathBuf {
+    key_file.with_file_name("backup.claim")
+}
+
+fn busy() -> Error {
+    Code::Busy.error(format!(
+        "a backup, restore or trial of this cluster is running on another machine: wait for it, or cancel it there or \
+         on the page. One that was killed counts for {} more minutes",
+        LIFETIME.as_secs() / 60
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_excludes_others_until_it_is_released_or_expires() {
+        let folder = tempfile::tempdir().unwrap();
+        let key = folder.path().join("cluster.key");
+        fs::write(&key, "").unwrap();
+        let ask = |holder, release, minute: u64| {
+            let request = serde_json::to_vec(&Request { holder, release }).unwrap();
+            receive_claim(&key, &request, minute * 60_000).is_ok()
+        };
+        let own_backup = lock_key_file(&key).unwrap();
+        assert!(!ask(1, false, 10));
+        drop(own_backup);
+        assert!(ask(1, false, 10) && ask(1, false, 12) && !ask(2, false, 14) && !ask(2, true, 14));
+        let is_free = |minute: u64| refuse_other_holder(&key, None, minute * 60_000).is_ok();
+        assert_eq!([0, 14, 15].map(is_free), [true, false, true]);
+        assert!(ask(1, true, 13) && is_free(13));
+    }
+}

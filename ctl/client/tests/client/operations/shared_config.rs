@@ -1,0 +1,257 @@
+//! A configuration that an operator's folder shares with the server guest.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use hearth_client::in_cluster::{Delivery, receive};
+use hearth_client::kept_config::{
+    PullRequest, follow, is_followed, plan_push, pull, pull_changes, share, unshare,
+};
+use hearth_client::settings::{Edit, Section, Setting};
+use hearth_client::transport::{Transport, Wire};
+use hearth_client::{
+    Client, ClusterConfig, Code, ConfigSource, Environment, Plan as _, Result, backup, status,
+};
+use serde_json::json;
+use tempfile::TempDir;
+
+use super::edits::edit;
+use super::rig::*;
+
+struct Inside(Arc<dyn Transport>);
+
+impl Transport for Inside {
+    fn open(&self) -> Result<Box<dyn Wire + Send>> {
+        self.0.open()
+    }
+
+    fn is_inside_cluster(&self) -> bool {
+        true
+    }
+}
+
+/// A client of the server guest, whose configuration is at `path`.
+pub fn inside(mut environment: Environment, path: &Path) -> Client {
+    environment.transport = Arc::new(Inside(environment.transport));
+    Client::connect(
+        ClusterConfig::load(&ConfigSource::new(path)).unwrap(),
+        environment,
+    )
+    .unwrap()
+}
+
+struct Site {
+    rig: Rig,
+    volume: TempDir,
+}
+
+impl Site {
+    /// The laptop names a kernel by its absolute path, and has backups with the default password file.
+    fn new() -> Self {
+        let rig = Rig::with_pools();
+        rig.edit("patience", "encrypt = true, patience");
+        rig.edit(
+            "'count.elf'\nnic",
+            &format!("'{}'\nnic", rig.path("count.elf").display()),
+        );
+        rig.append("[backup]\nrepository = 'rest:http://nas/'\nschedule = 'manual'\n");
+        fs::write(rig.path("backup.key"), "password").unwrap();
+        let laptop = &mut rig.connect();
+        share(laptop).unwrap();
+        let site = Self {
+            rig,
+            volume: tempfile::tempdir().unwrap(),
+        };
+        receive(
+            &site.path("cluster.toml"),
+            &Delivery::new(laptop).unwrap().to_bytes(),
+        )
+        .unwrap();
+        site.follow();
+        site
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.volume.path().join(name)
+    }
+
+    fn server(&self) -> Client {
+        inside(self.rig.environment(), &self.path("cluster.toml"))
+    }
+
+    fn follow(&self) -> Vec<String> {
+        let server = &mut self.server();
+        let merged = follow(server).unwrap();
+        assert!(is_followed(&self.path("cluster.toml"), &server.view().unwrap()).unwrap());
+        merged.taken
+    }
+
+    fn set_on_page(&self, key: &'static str, value: &str) {
+        let edit = Edit::Set(Section::Backup, vec![(key, Setting::Text(value.into()))]);
+        edit.write(&mut self.server()).unwrap();
+    }
+
+    fn apply(&self) -> Result<usize> {
+        apply(&mut self.rig.client(), false).map(|it| it.changes.len())
+    }
+
+    fn pull_into_new_folder(&self) -> TempDir {
+        let folder = tempfile::tempdir().unwrap();
+        let request = PullRequest {
+            cluster: "home".into(),
+            from: self.rig.fake.cluster.addresses(),
+            key: self.rig.path("cluster.key"),
+            to: folder.path().join("cluster.toml"),
+        };
+        assert_eq!(
+            pull(&request, self.rig.environment()).unwrap().missing,
+            [""; 0]
+        );
+        folder
+    }
+}
+
+fn read(path: PathBuf) -> String {
+    fs::read_to_string(path).unwrap()
+}
+
+#[test]
+fn an_older_file_is_refused_until_it_has_pulled_and_keeps_its_own_edits() {
+    let site = Site::new();
+    let (rig, priority) = (&site.rig, || json!({"set": {"settings": {"priority": 7}}}));
+    assert_eq!(read(site.path("backup.key")), "password");
+    edit(&mut site.server(), "db", priority()).unwrap();
+    fs::write(site.path("cluster.secrets/new.key"), "from the page").unwrap();
+    site.set_on_page("password_file", "cluster.secrets/new.key");
+
+    rig.edit("memory = 32", "memory = 48 # mine");
+    let refusal = site.apply().unwrap_err().message;
+    assert!(
+        refusal.contains("backup.password_file and guest.db.priority."),
+        "{refusal}"
+    );
+    assert_fails(edit(&mut rig.client(), "files", priority()), Code::Conflict);
+    assert_eq!(pull_changes(&mut rig.client()).unwrap().conflicts, [""; 0]);
+    let text = read(rig.path("cluster.toml"));
+    assert!(
+        text.contains("48 # mine") && text.contains("priority = 7") && !text.contains("outside"),
+        "{text}"
+    );
+    assert_eq!(read(rig.path("cluster.secrets/new.key")), "from the page");
+    assert_eq!(site.apply().unwrap(), 1);
+    assert_eq!(site.follow(), ["guest.files.memory"]);
+}
+
+#[test]
+fn a_change_that_a_crash_kept_from_the_cluster_is_merged_with_the_laptops() {
+    let site = Site::new();
+    fs::write(
+        site.path("cluster.toml"),
+        read(site.path("cluster.toml")) + "keep_last = 9\n",
+    )
+    .unwrap();
+    fs::write(site.rig.path("backup.key"), "changed").unwrap();
+    fs::write(site.rig.path("count.elf"), [1; 5_000]).unwrap();
+    site.apply().unwrap();
+    site.follow();
+    assert_eq!(read(site.path("backup.key")), "changed");
+    assert_eq!(fs::read(site.path("count.elf")).unwrap(), [1; 5_000]);
+    assert_eq!(
+        pull_changes(&mut site.rig.client()).unwrap().taken,
+        ["backup.keep_last"]
+    );
+}
+
+#[test]
+fn a_conflict_is_reported_and_a_push_discards_only_what_its_plan_names() {
+    let site = Site::new();
+    site.set_on_page("schedule", "04:00");
+    site.rig.edit("'manual'", "'05:00'");
+    let laptop = &mut site.rig.client();
+    assert_eq!(pull_changes(laptop).unwrap().conflicts, ["backup.schedule"]);
+    site.set_on_page("trial", "daily");
+    let plan = plan_push(laptop).unwrap();
+    assert!(plan.preview().destroys[0].ends_with(": backup.trial"));
+    site.set_on_page("trial", "never");
+    assert_fails(plan.execute(laptop), Code::StalePlan);
+    plan_push(laptop).unwrap().execute(laptop).unwrap();
+    site.apply().unwrap();
+    assert_eq!(site.follow(), ["backup.schedule", "backup.trial"]);
+}
+
+#[test]
+fn a_clone_from_version_control_loses_neither_secrets_nor_edits() {
+    let site = Site::new();
+    let forget_ignored = || fs::remove_dir_all(site.rig.path("cluster.secrets")).unwrap();
+    forget_ignored();
+    fs::remove_file(site.rig.path("backup.key")).unwrap();
+    site.rig.append("keep_last = 9\n");
+    site.apply().unwrap();
+    assert_eq!(
+        read(site.pull_into_new_folder().path().join("backup.key")),
+        "password"
+    );
+
+    forget_ignored();
+    site.follow();
+    site.set_on_page("trial", "daily");
+    site.rig.append("keep_daily = 1\n");
+    assert_fails(site.apply(), Code::Conflict);
+    let merged = pull_changes(&mut site.rig.client()).unwrap();
+    assert!(read(merged.saved[0].clone()).contains("keep_daily = 1"));
+    site.apply().unwrap();
+
+    unshare(&mut site.rig.client());
+    assert!(
+        !site
+            .pull_into_new_folder()
+            .path()
+            .join("backup.key")
+            .exists()
+    );
+    assert!(!read(site.rig.path("cluster.lock")).contains("kept"));
+}
+
+#[test]
+fn a_pull_touches_no_file_that_the_operator_has_not_named() {
+    let site = Site::new();
+    fs::write(site.rig.path("notes"), "mine").unwrap();
+    fs::write(site.path("notes"), "the server's").unwrap();
+    site.set_on_page("password_file", "notes");
+    site.set_on_page("environment_file", "/nowhere/private");
+    let merged = pull_changes(&mut site.rig.client()).unwrap();
+    assert_eq!(merged.conflicts, ["the file notes"]);
+    assert_eq!(read(site.rig.path("notes")), "mine");
+    assert!(read(site.rig.path("cluster.toml")).contains("cluster.outside/@/@nowhere/private"));
+}
+
+#[test]
+fn a_folder_is_refused_as_the_servers_repository() {
+    let site = Site::new();
+    site.rig.edit("rest:http://nas/", "backups");
+    assert!(site.apply().unwrap_err().message.contains("is a folder"));
+    let server = inside(site.rig.environment(), &site.rig.path("cluster.toml"));
+    assert!(
+        backup::list(&server, None)
+            .unwrap_err()
+            .message
+            .contains("is a folder")
+    );
+}
+
+#[test]
+fn the_server_gives_the_boards_no_time() {
+    let rig = Rig::start();
+    let source_after = |client: &mut Client| {
+        rig.settle();
+        client.view().unwrap();
+        rig.settle();
+        json!(status::query(client).unwrap())["clock"]["source"].clone()
+    };
+    assert_eq!(
+        source_after(&mut inside(rig.environment(), &rig.path("cluster.toml"))),
+        json!(null)
+    );
+    assert_eq!(source_after(&mut rig.client()), "tool");
+}
