@@ -17,7 +17,8 @@ export async function start() {
   const code = /^#login=(.+)/.exec(location.hash)?.[1];
   if (code) {
     history.replaceState(null, "", "/#/");
-    if (await signIn(code, "This link has been used, or has expired. `hearth web` makes a new one.")) return;
+    const refusal = "This link has been used, or has expired. `hearth web` or `hearth server link` makes a new one.";
+    if (await signIn(code, refusal)) return;
   }
   if (session.get()) follow();
   else update({ user: null });

@@ -12,7 +12,7 @@ use crate::database::Database;
 use crate::history::{self, EventLog, LoadHistory};
 use crate::host::Host;
 use crate::images::ImageStore;
-use crate::limits::{MAX_LISTINGS, MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS};
+use crate::limits::{BACKUP_SCRATCH_BYTES, MAX_LISTINGS, MAX_QUERIES, MAX_STREAMS, MAX_UPLOADS};
 use crate::monitor::Monitor;
 use crate::notify::{Inbox, Outbox};
 use crate::quota::Quota;
@@ -43,14 +43,16 @@ impl App {
     pub fn open(source: ConfigSource, folder: &StateFolder, host: Box<dyn Host>) -> Result<Self> {
         let connector = Connector::new(source, host.environment())?;
         let database = Arc::new(Database::open(&folder.history_path(), history::SCHEMA)?);
+        let is_inside = connector.environment().is_inside_cluster();
+        let scratch_bytes = if is_inside { BACKUP_SCRATCH_BYTES } else { 0 };
         Ok(Self {
-            monitor: Monitor::new(connector.cluster_name()),
+            monitor: Monitor::new(connector.cluster_name(), is_inside),
             credentials: Credentials::open(folder)?,
             throttle: LoginThrottle::default(),
             events: EventLog::open(database.clone())?,
             load: LoadHistory::new(database.clone()),
             tasks: Tasks::open(database.clone())?,
-            images: ImageStore::open(folder.images_path(), database)?,
+            images: ImageStore::open(folder.images_path(), database)?.reserving(scratch_bytes),
             inbox: Inbox::default(),
             outbox: Outbox::open(&folder.notifications_path())?,
             consoles: Consoles::default(),

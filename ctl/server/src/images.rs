@@ -82,6 +82,8 @@ pub struct Image {
 }
 
 pub struct ImageStore {
+    /// The disk space that images leave free.
+    reserved_bytes: u64,
     folder: PathBuf,
     database: Arc<Database>,
     /// Held while a file and its row change together.
@@ -96,12 +98,19 @@ impl ImageStore {
         let _ = fs::remove_dir_all(&incoming);
         fs::create_dir_all(&incoming).map_err(|error| Error::file("create", &incoming, error))?;
         let store = Self {
+            reserved_bytes: RESERVED_DISK_BYTES,
             folder,
             database,
             changing: Mutex::default(),
         };
         store.adopt_strays()?;
         Ok(store)
+    }
+
+    /// Leaves `bytes` more of the disk free.
+    pub fn reserving(mut self, bytes: u64) -> Self {
+        self.reserved_bytes += bytes;
+        self
     }
 
     /// Lists the files that have no row for an admin. A crash or a full disk may leave one, and it may be a backup.
@@ -196,7 +205,7 @@ impl ImageStore {
         let disk = rustix::fs::statvfs(&self.folder);
         let disk = disk.map_err(|error| Error::file("read", &self.folder, error))?;
         let free =
-            (disk.f_bavail.saturating_mul(disk.f_frsize)).saturating_sub(RESERVED_DISK_BYTES);
+            (disk.f_bavail.saturating_mul(disk.f_frsize)).saturating_sub(self.reserved_bytes);
         match bytes <= free {
             true => Ok(()),
             false => Err(Code::NoSpace.error(format!(

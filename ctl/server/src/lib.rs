@@ -13,6 +13,7 @@
 //! | the routes | `api` |
 //! | talking to boards | `connector`, `monitor`, `tasks`, `consoles` |
 //! | what it does unasked | `schedule`, `notify` |
+//! | running in its own cluster | `guest` |
 //! | what is stored | `state`, `database`, `history`, `images` |
 #![forbid(unsafe_code)]
 
@@ -25,6 +26,7 @@ mod consoles;
 mod database;
 mod encoding;
 mod error;
+mod guest;
 mod history;
 mod host;
 mod http;
@@ -43,6 +45,7 @@ use std::sync::Arc;
 use hearth_client::{CancelToken, Code, ConfigSource, Result};
 
 pub use access::{Credentials, NewToken, Role, TokenInfo};
+pub use guest::GuestServer;
 pub use host::{Host, Lab, LabAction, LabBoard};
 pub use http::{Listen, TlsFiles};
 pub use notify::{TestedTarget, test_notifications};
@@ -82,7 +85,12 @@ impl Server {
         host: Box<dyn Host>,
     ) -> Result<Self> {
         let mut lock = folder.lock()?;
-        let listener = Listener::bind(listen)?;
+        let listener = match &listen.tls {
+            Some(tls) if host.environment().is_inside_cluster() => {
+                Listener::bind_for_any_host(listen.address, Some(tls))?
+            }
+            _ => Listener::bind(listen)?,
+        };
         let app = Arc::new(App::open(source, folder, host)?);
         lock.announce(listener.url())?;
         Ok(Self {

@@ -75,6 +75,8 @@ pub const MAX_UPLOADS: usize = 4;
 pub const MAX_IMAGE_BYTES: u64 = 1 << 40;
 /// The disk space that uploads leave free, for the databases and everything else on that disk.
 pub const RESERVED_DISK_BYTES: u64 = 256 << 20;
+/// What they also leave free in the server guest, for one pass of a backup and for restic's cache.
+pub const BACKUP_SCRATCH_BYTES: u64 = 1_280 << 20;
 
 /// The events that are kept.
 pub const KEPT_EVENTS: u32 = 100_000;

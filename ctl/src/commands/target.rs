@@ -8,11 +8,11 @@ use std::time::Duration;
 use hearth_client::clock::Clock;
 use hearth_client::transport::{Transport, Udp};
 use hearth_client::{
-    Client, ClusterConfig, Code, ConfigSource, Environment, Result, WithCode as _,
+    Client, ClusterConfig, Code, ConfigSource, Environment, Result, WithCode as _, in_cluster,
     parse_board_address,
 };
 use hearth_common::wire::Wire;
-use hearth_pack::Outline;
+use hearth_pack::{Outline, secret};
 use lab_clock::{Instant, instant};
 use serde::Serialize;
 
@@ -46,9 +46,11 @@ pub struct Target {
 impl Target {
     /// Where the configuration and the key are.
     pub fn source(&self) -> ConfigSource {
+        // The server guest's configuration may name a key file that only the operator's machine has.
+        let delivered = is_inside_cluster().then(|| self.cluster.with_file_name(secret::KEY_FILE));
         ConfigSource {
             cluster: self.cluster.clone(),
-            key: self.key.clone(),
+            key: self.key.clone().or(delivered),
             at: self.at.clone(),
         }
     }
@@ -152,6 +154,7 @@ impl Target {
 pub fn environment_for(lab: Option<String>) -> Environment {
     let transport: Arc<dyn Transport> = match lab {
         Some(lab) => Arc::new(LabNetwork(lab)),
+        None if is_inside_cluster() => Arc::new(GuestNetwork),
         None => Arc::new(Udp),
     };
     Environment {
@@ -167,6 +170,24 @@ pub fn interactive_environment(lab: Option<String>) -> Environment {
         progress: render::progress::to_stderr(),
         cancel: cancel_token(),
         ..environment_for(lab)
+    }
+}
+
+/// Whether this process runs in the server guest.
+pub fn is_inside_cluster() -> bool {
+    std::env::var_os(in_cluster::VARIABLE).is_some()
+}
+
+/// The network of the server guest.
+struct GuestNetwork;
+
+impl Transport for GuestNetwork {
+    fn open(&self) -> Result<Box<dyn Wire + Send>> {
+        Udp.open()
+    }
+
+    fn is_inside_cluster(&self) -> bool {
+        true
     }
 }
 

@@ -7,7 +7,7 @@ import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import { Copyable, Heading, Input, NAME_INPUT, Problem, Select, Sentence, loaded, valueOf } from "../parts/basics.js";
 import { SECRET_INPUT, SettingsForm, useInitialSettings } from "../parts/settings.js";
-import { hasDuties, isAdmin } from "../store.js";
+import { hasDuties, isAdmin, state } from "../store.js";
 
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
 /** @typedef {Api<"BackupSettings"> | null | undefined} Present */
@@ -58,7 +58,14 @@ export function BackupSetupView() {
 
 /** @param {{ present: Present }} props */
 function BackupForm({ present }) {
-  const [kind, setKind] = useState(present ? "" : "folder");
+  // A folder of a server in the cluster would be lost together with the guests.
+  const isInside = !!state.overview?.is_inside;
+  const places = PLACES.filter(([it]) => !isInside || it !== "folder");
+  const elsewhere = isInside
+    ? "It has to be outside the cluster. For SFTP, edit cluster.toml on your own machine, and apply it."
+    : "For another folder or for SFTP, edit cluster.toml on the server.";
+  const [chosen, setKind] = useState("");
+  const kind = chosen || (present ? "" : places[0][0]);
   const values = present ?? DEFAULTS;
   const request = (/** @type {Fields} */ fields) => {
     const { name, url, access_key_id, secret_access_key, user, userPassword, password, schedule, trial } = fields;
@@ -71,8 +78,8 @@ function BackupForm({ present }) {
   return html`<${SettingsForm} back="#/data" request=${request}>
     <h2>Where</h2>
     <${Select} label="Place" value=${kind} onChange=${(/** @type {Event} */ event) => setKind(valueOf(event))}
-      options=${present ? [["", "The present repository"], ...PLACES] : PLACES}
-      hint=${kind ? "For another folder or for SFTP, edit cluster.toml on the server." : present?.repository} />
+      options=${present ? [["", "The present repository"], ...places] : places}
+      hint=${kind ? elsewhere : present?.repository} />
     <${Place} key=${kind} kind=${kind} />
     ${kind && html`<${Password} present=${present} />`}
     <h2>When</h2>

@@ -16,7 +16,7 @@ const KINDS = {
   ntfy: { label: "ntfy", hint: "A message on your phone. Subscribe to the same topic in the ntfy app." },
   slack: { label: "Slack", hint: "An incoming webhook of Slack, or of a service that takes the same JSON." },
   json: { label: "JSON webhook", hint: "Hearth's own JSON, for a program of yours." },
-  mail: { label: "Mail", hint: "The server's machine needs a sendmail that works." },
+  mail: { label: "Mail", hint: "The server needs a sendmail that works; in the cluster, that takes a ~/.msmtprc." },
   heartbeat: { label: "Heartbeat", hint: "No messages, but requests whose absence shows that this server is gone." },
 };
 

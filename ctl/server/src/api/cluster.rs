@@ -4,7 +4,7 @@ use hearth_client::apply::{Applied, ApplyRequest, plan_apply, plan_replace_board
 use hearth_client::boards::failover::plan_reform;
 use hearth_client::boards::key;
 use hearth_client::upgrade::{Converted, UpgradeRequest, Upgraded, plan_convert, plan_upgrade};
-use hearth_client::{Done, lock};
+use hearth_client::{Code, Done, lock};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -17,6 +17,7 @@ use crate::images::ImageDigest;
 use crate::tasks::Job;
 
 const REVIEWED: &str = "Unless there is nothing to do, its plan always awaits confirmation.";
+const KEY_IS_OUTSIDE: &str = "must not be the only one to have its key";
 
 /// Asks to give the boards a new image and configuration, one after another.
 #[derive(Deserialize, JsonSchema)]
@@ -75,12 +76,24 @@ pub fn routes() -> Vec<Route> {
             .summary("Make a new cluster key"),
         route("finish_key", "POST /cluster/key/done")
             .task(Cluster(Admin), |job, FinishRotation { force }| {
+                refuse_inside(job, KEY_IS_OUTSIDE, "`hearth key done`")?;
                 let plan = key::plan_finish(&job.client, force)?;
                 job.run(plan)
             })
             .summary("Remove the former cluster key"),
     ];
     routes.map(|it| it.description(REVIEWED)).into()
+}
+
+/// Refuses what the server guest has to leave to the operator's machine.
+fn refuse_inside(job: &Job, why: &str, command: &str) -> ApiResult<()> {
+    if !job.client.is_inside_cluster() {
+        return Ok(());
+    }
+    let text = format!(
+        "this server is a guest of the cluster, and {why}: run {command} on your own machine"
+    );
+    Err(Code::Refused.error(text).into())
 }
 
 /// Rebuilds a lost `cluster.lock`, as the command does, and then checks the boards' numbers like any other task.
@@ -105,6 +118,11 @@ fn apply(job: &mut Job, request: ApplyRequest) -> ApiResult<Applied> {
 }
 
 fn upgrade(job: &mut Job, upgrade: Upgrade) -> ApiResult<Upgraded> {
+    refuse_inside(
+        job,
+        "cannot upgrade the boards that it runs on",
+        "`hearth upgrade`",
+    )?;
     let image = job.optional_image(upgrade.image.as_ref())?;
     let host = job.app.host.upgrade_host(image.as_deref())?;
     let request = UpgradeRequest {
@@ -133,6 +151,7 @@ fn convert(job: &mut Job, request: hearth_client::upgrade::ConvertRequest) -> Ap
 }
 
 fn renew_key(job: &mut Job, Nothing {}: Nothing) -> ApiResult<Done> {
+    refuse_inside(job, KEY_IS_OUTSIDE, "`hearth key renew`")?;
     job.require_review();
     job.approve_step("write a new key on the server, and keep the former one; other machines need a copy of both")?;
     Ok(key::renew(job.client.config())?)

@@ -37,6 +37,7 @@ pub struct Peer(pub IpAddr);
 
 pub struct Guard {
     has_tls: bool,
+    accepts_any_host: bool,
     proxies: Vec<IpAddr>,
     /// The configured URLs, as a browser writes them in `Origin`.
     origins: Vec<String>,
@@ -70,10 +71,23 @@ impl Guard {
         }
         Ok(Self {
             has_tls,
+            accepts_any_host: false,
             proxies: listen.proxies.iter().map(IpAddr::to_canonical).collect(),
             origins,
             hosts,
         })
+    }
+
+    /// For the server guest, which does not know its names. With TLS, a browser that is rebound to it refuses the
+    /// certificate. Without, it must serve nothing that is private.
+    pub fn for_any_host(has_tls: bool) -> Self {
+        Self {
+            has_tls,
+            accepts_any_host: true,
+            proxies: Vec::new(),
+            origins: Vec::new(),
+            hosts: Vec::new(),
+        }
     }
 
     /// The page's address, for a server that listens on `address`.
@@ -95,7 +109,7 @@ impl Guard {
     }
 
     pub fn check_peer(&self, address: IpAddr) -> ApiResult<()> {
-        match self.has_tls || self.speaks_for_many(address) {
+        match self.has_tls || self.accepts_any_host || self.speaks_for_many(address) {
             true => Ok(()),
             false => Err(ApiError::forbidden(
                 "this server is reached through its proxy only",
@@ -158,12 +172,12 @@ impl Guard {
         };
         match name.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(address) if address.is_loopback() || address == local => true,
-            _ => name == "localhost" || self.hosts.contains(&name),
+            _ => self.accepts_any_host || name == "localhost" || self.hosts.contains(&name),
         }
     }
 }
 
-fn host_name(host: &str) -> Option<String> {
+pub fn host_name(host: &str) -> Option<String> {
     let authority: Authority = host.parse().ok().filter(|_| !host.contains('@'))?;
     Some(authority.host().into())
 }

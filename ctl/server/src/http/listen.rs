@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
@@ -27,6 +27,7 @@ use crate::encoding::to_json;
 use crate::error::ApiError;
 use crate::limits::{MAX_CONNECTIONS, MAX_CONNECTIONS_PER_ADDRESS, MAX_HEADER_BYTES, READ_TIMEOUT};
 use crate::quota::{Quota, Slot};
+use crate::threads::lock;
 
 /// How often the server looks whether it is to stop, and its pause when it has run out of descriptors.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -63,7 +64,7 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    fn acceptor(&self) -> Result<TlsAcceptor> {
+    pub(crate) fn acceptor(&self) -> Result<TlsAcceptor> {
         let unreadable = |what: &str, path: &Path, error| {
             Error::file(&format!("read {what} as PEM from"), path, error)
         };
@@ -96,28 +97,48 @@ impl TlsFiles {
     }
 }
 
+/// A listener's certificate, if it has one. Clones share it.
+#[derive(Clone, Default)]
+pub struct Tls(Arc<Mutex<Option<TlsAcceptor>>>);
+
+impl Tls {
+    /// Uses these files for the connections from now on.
+    pub fn load(&self, files: &TlsFiles) -> Result<()> {
+        *lock(&self.0) = Some(files.acceptor()?);
+        Ok(())
+    }
+}
+
 pub struct Listener {
     socket: std::net::TcpListener,
-    tls: Option<TlsAcceptor>,
+    tls: Tls,
     guard: Arc<Guard>,
     url: String,
 }
 
 impl Listener {
     pub fn bind(listen: &Listen) -> Result<Self> {
-        let guard = Arc::new(Guard::new(listen)?);
-        let tls = listen.tls.as_ref().map(TlsFiles::acceptor).transpose()?;
+        Self::open(listen.address, listen.tls.as_ref(), Guard::new(listen)?)
+    }
+
+    /// See [`Guard::for_any_host`].
+    pub fn bind_for_any_host(address: SocketAddr, files: Option<&TlsFiles>) -> Result<Self> {
+        Self::open(address, files, Guard::for_any_host(files.is_some()))
+    }
+
+    fn open(address: SocketAddr, files: Option<&TlsFiles>, guard: Guard) -> Result<Self> {
+        let (guard, tls) = (Arc::new(guard), Tls::default());
+        files.map_or(Ok(()), |it| tls.load(it))?;
         let failed = |error: io::Error| {
             let code = match error.kind() {
                 ErrorKind::AddrInUse => Code::AlreadyExists,
                 _ => Code::Transport,
             };
             code.error(format!(
-                "cannot listen on {}: {error}; --listen names another address",
-                listen.address
+                "cannot listen on {address}: {error}; --listen names another address"
             ))
         };
-        let socket = std::net::TcpListener::bind(listen.address).map_err(failed)?;
+        let socket = std::net::TcpListener::bind(address).map_err(failed)?;
         socket.set_nonblocking(true).map_err(failed)?;
         let url = guard.url(socket.local_addr().map_err(failed)?);
         Ok(Self {
@@ -130,6 +151,10 @@ impl Listener {
 
     pub fn url(&self) -> &str {
         &self.url
+    }
+
+    pub fn tls(&self) -> Tls {
+        self.tls.clone()
     }
 
     pub async fn serve(self, router: Router, stop: &CancelToken) -> io::Result<()> {
@@ -154,7 +179,7 @@ impl Listener {
 
 struct Acceptor {
     router: Router,
-    tls: Option<TlsAcceptor>,
+    tls: Tls,
     guard: Arc<Guard>,
     open: Quota<IpAddr>,
     refusals: Semaphore,
@@ -186,7 +211,8 @@ impl Acceptor {
             (Err(_), Ok(permit)) => (Some(permit), REFUSAL_TIMEOUT),
             (Err(_), Err(_)) => return Ok(()),
         };
-        match &self.tls {
+        let tls = lock(&self.tls.0).clone();
+        match tls {
             None => self.speak(stream, endpoints, admitted).await,
             Some(tls) => {
                 let stream = timeout(limit, tls.accept(stream)).await??;

@@ -28,7 +28,7 @@ use crate::error::ApiError;
 use crate::limits::LOGIN_WINDOW;
 
 pub use call::{Call, blocking};
-pub use guard::Peer;
+pub use guard::{Peer, host_name};
 pub use listen::{Listen, Listener, TlsFiles};
 pub use route::{Address, Content, NoQuery, Route, route, schema_of, wait_for_slot};
 

@@ -60,9 +60,10 @@ struct Inputs {
 }
 
 impl Monitor {
-    pub fn new(cluster: String) -> Self {
+    pub fn new(cluster: String, is_inside: bool) -> Self {
         let overview = Overview {
             cluster,
+            is_inside,
             ..Overview::default()
         };
         Self {

@@ -42,6 +42,8 @@ pub struct Overview {
     pub notify: Vec<TargetStatus>,
     /// Whether this server keeps the schedule of backups and sends notifications, which `hearth web` does not.
     pub has_duties: bool,
+    /// Whether this server runs as a guest of the cluster.
+    pub is_inside: bool,
 }
 
 /// The server's loss of contact with the cluster.

@@ -14,6 +14,9 @@ use super::kind::{AT_ONCE, CRASHES, Kind, PATIENT};
 /// A Raspberry Pi slows its cores down from this temperature on.
 const HOT_CELSIUS: f64 = 80.0;
 
+/// Boards that are fenced within this time of each other have lost their power together.
+const POWER_CUT_SPREAD_MS: u64 = 300_000;
+
 /// One thing that is wrong, or has happened.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Finding {
@@ -282,6 +285,34 @@ fn of_board(board: &BoardStatus) -> Vec<Finding> {
     all
 }
 
+/// A power cut that a server has not seen, because it was off too. Boards with disks do not found the cluster again,
+/// so all that shows is that each was fenced.
+pub fn power_cut(events: &[&EventRecord], status: &ClusterStatus) -> Option<Finding> {
+    let last_fence = |board: &BoardStatus| {
+        events
+            .iter()
+            .rfind(|it| it.what == "fenced" && it.board.as_ref() == Some(&board.name))
+    };
+    let hosts = status.boards.iter().filter(|it| !it.witness && !it.drained);
+    let fences: Vec<_> = hosts.map(last_fence).collect::<Option<_>>()?;
+    let times = || fences.iter().filter_map(|it| it.unix_ms);
+    let spread = times().max().unwrap_or(0) - times().min().unwrap_or(0);
+    let has_rebooted = fences
+        .iter()
+        .any(|it| it.reason_id == Some(ReasonId::Rebooted));
+    (has_rebooted && spread <= POWER_CUT_SPREAD_MS)
+        .then(|| restarted("all boards were lost at the same time"))
+}
+
+fn restarted(text: &str) -> Finding {
+    Finding::new(
+        Kind::ClusterRestarted,
+        "",
+        "the cluster has restarted",
+        text,
+    )
+}
+
 /// What an event adds. It may be over before any status shows it.
 pub fn in_event(event: &EventRecord, status: &ClusterStatus) -> Option<Finding> {
     let (board, guest) = (event.board.as_deref(), event.guest.as_deref());
@@ -318,10 +349,7 @@ pub fn in_event(event: &EventRecord, status: &ClusterStatus) -> Option<Finding> 
             Finding::of_guest(Kind::CheckFailing, guest, "fails its check", &event.text)
         }
         ("clusterstopping", ..) => shutting_down(&event.text),
-        ("founded", ..) if reason == ReasonId::Rebooted => {
-            let title = "the cluster has restarted";
-            Finding::new(Kind::ClusterRestarted, "", title, &event.text)
-        }
+        ("founded", ..) if reason == ReasonId::Rebooted => restarted(&event.text),
         ("damaged", Some(board), _) if event.reason == "repaired" => {
             let title = "has repaired damage on its disk";
             Finding::of_board(Kind::DamageRepaired, board, title, &event.text).counted()

@@ -155,6 +155,11 @@ impl Reporter {
             .collect()
     }
 
+    /// Takes all further events for news, even if the warm-up is not over.
+    pub fn end_warm_up(&mut self) {
+        self.watched = WARM_UP;
+    }
+
     /// Changes whenever the reporter is worth storing, which the mere passing of time does not make it.
     pub fn fingerprint(&self) -> impl Eq + use<> {
         let mut stages = self.stages();
@@ -194,8 +199,9 @@ impl Reporter {
                 let news = events
                     .iter()
                     .filter(|it| it.seen.is_some() || self.watched == WARM_UP);
-                let mut found =
-                    Vec::from_iter(news.filter_map(|it| findings::in_event(it, status)));
+                let missed = Vec::from_iter(news.clone().filter(|it| it.seen.is_none()));
+                let mut found = Vec::from_iter(findings::power_cut(&missed, status));
+                found.extend(news.filter_map(|it| findings::in_event(it, status)));
                 found.extend_from_slice(of_tasks);
                 found.extend(findings::in_status(status));
                 (Some(status), found)

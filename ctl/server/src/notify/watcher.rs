@@ -95,17 +95,27 @@ impl Watcher {
     fn observe(&mut self, elapsed: Duration, targets: &[&NotifyTarget]) -> Result<()> {
         let (events, outbox) = (&self.app.events, &self.app.outbox);
         let newest = *events.subscribe().borrow();
+        let is_first = self.progress.is_none();
         let progress = match &mut self.progress {
             Some(progress) => progress,
             empty => empty.insert(match outbox.progress()? {
                 // If the event log was replaced, its numbers have started over.
-                Some(stored) if stored.event <= newest => stored,
+                Some(mut stored) if stored.event <= newest => {
+                    // The boards' history is behind it. What follows may be the loss of this server's own board.
+                    if stored.event > 0 {
+                        stored.reporter.end_warm_up();
+                    }
+                    stored
+                }
                 _ => Progress {
                     event: newest,
                     ..Progress::default()
                 },
             }),
         };
+        if is_first {
+            outbox.commit(progress, &[], &[])?;
+        }
         let (latest, mut records) = (self.app.monitor.latest(), Vec::new());
         let overview = &latest.overview;
         let of_tasks;

@@ -1,6 +1,7 @@
 //! `hearth serve` and `hearth web`.
 
 mod host;
+mod in_cluster;
 
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::process::CommandExt as _;
@@ -21,6 +22,8 @@ use host::ThisMachine;
 
 /// The exit code of a process that SIGINT has ended.
 const INTERRUPTED: i32 = 130;
+
+const STOPPED: &str = "the server has stopped; guests keep running";
 
 const SERVE: &str = "\
 The API does all that the commands do to a running cluster; /api/v1/openapi.json describes it. Every request needs a \
@@ -62,6 +65,9 @@ pub struct Serve {
     /// Print the OpenAPI document, and exit.
     #[arg(long)]
     openapi: bool,
+    /// Run as the guest that `hearth server install` makes, or act on that server.
+    #[arg(long, hide = true, value_name = "ACTION", num_args = 0..=1, default_missing_value = "run")]
+    in_cluster: Option<in_cluster::Action>,
     #[command(flatten)]
     state: StateOption,
     #[command(flatten)]
@@ -142,6 +148,10 @@ pub fn serve(arguments: &Serve, json: bool) -> Result<Output> {
     if arguments.openapi {
         return Output::document(&hearth_server::openapi());
     }
+    if let Some(action) = arguments.in_cluster {
+        let address = Some(arguments.listen).filter(|it| *it != Listen::DEFAULT_ADDRESS);
+        return in_cluster::run(action, &arguments.target, address);
+    }
     let tls = arguments.tls_cert.clone().zip(arguments.tls_key.clone());
     let listen = Listen {
         address: arguments.listen,
@@ -201,8 +211,15 @@ fn bind(target: &Target, folder: &StateFolder, listen: &Listen) -> Result<Server
     Server::bind(target.source(), folder, listen, Box::new(host))
 }
 
-/// Serves until the first signal, and ends the process at the second.
 fn run(server: Server, duties: Duties, serving: &Serving, json: bool) -> Result<Output> {
+    let stop = stop_on_signal()?;
+    Output::of(serving).emit(json);
+    server.run(duties, &stop)?;
+    Ok(Output::message(STOPPED))
+}
+
+/// A token that the first signal cancels. The second ends the process.
+fn stop_on_signal() -> Result<CancelToken> {
     // Threads inherit the blocked signals, so none may be started before this.
     let interrupt = Interrupt::catch()?;
     let stop = CancelToken::default();
@@ -218,11 +235,7 @@ fn run(server: Server, duties: Duties, serving: &Serving, json: bool) -> Result<
             }
         }
     });
-    Output::of(serving).emit(json);
-    server.run(duties, &stop)?;
-    Ok(Output::message(
-        "the server has stopped; guests keep running",
-    ))
+    Ok(stop)
 }
 
 /// Tries to open a link. Without a desktop, `xdg-open` would start a text browser, and use the link up.

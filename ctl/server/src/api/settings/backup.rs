@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use hearth_client::backup::Store;
+use hearth_client::in_cluster::require_remote;
 use hearth_client::settings::{Edit, Section, Setting};
 use hearth_client::{Code, Done, Preview};
 use hearth_pack::backup::{BackupConfig, BackupPolicy, RepositoryConfig, Retention};
@@ -81,7 +82,7 @@ pub struct SetBackup {
 #[derive(Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 enum Repository {
-    /// A folder in `cluster.backups/`, beside the server's configuration.
+    /// A folder in `cluster.backups/`, beside the server's configuration. A server in the cluster refuses it.
     Folder { name: String },
     /// A bucket, as in `https://s3.example.com/bucket/home`.
     S3 {
@@ -218,6 +219,11 @@ pub fn set(job: &mut Job, request: SetBackup) -> ApiResult<Done> {
         return Err(ApiError::invalid(
             "the repository needs a `password`: choose a long random one, and keep a copy in another place",
         ));
+    }
+    if let Some(Repository::Folder { name }) = &request.repository
+        && job.client.is_inside_cluster()
+    {
+        require_remote(name)?;
     }
     let mut files = SecretFiles::beside(&path);
     let edit = Edit::Set(Section::Backup, request.keys(&path, &mut files)?);
