@@ -3,8 +3,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::process::Stdio;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use hearth_client::backup::BackedUp;
 use serde_json::Value;
@@ -14,6 +13,7 @@ use system::replicas::{GUEST, WHOLE};
 use system::{Cluster, Guest, Package, json, paths};
 
 use crate::measure::Measured;
+use crate::memory;
 
 const MIB: u64 = 1 << 20;
 const SEGMENT_MIB: u64 = 4;
@@ -27,7 +27,6 @@ const DATABASE_MIB: u64 = 512;
 const TRANSACTIONS: u32 = 200;
 /// How often pgbench is timed alone before the backup and after it, and half of how often at most beside it.
 const RUNS: usize = 3;
-const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Measures all figures of `bench backup` once.
 pub fn all() -> Measured {
@@ -131,7 +130,7 @@ struct Observed {
     sent_bytes: u64,
     /// By this machine's clock.
     seconds: f64,
-    /// The most memory that the tool has had, plus the most that one restic has had.
+    /// The most memory that the tool has had, plus the most that restic has had.
     peak_mib: f64,
 }
 
@@ -151,34 +150,19 @@ fn observe(cluster: &Cluster, guest: &str) -> Observed {
         .stderr(Stdio::null())
         .spawn()
         .expect("the tool");
-    let (process, mut own, mut restic) = (tool.id(), 0, 0);
-    while tool.try_wait().expect("its status").is_none() {
-        own = peak_kib(&process.to_string()).max(own);
-        let children = fs::read_to_string(format!("/proc/{process}/task/{process}/children"));
-        restic = children
-            .unwrap_or_default()
-            .split_whitespace()
-            .map(peak_kib)
-            .fold(restic, u64::max);
-        thread::sleep(SAMPLE_INTERVAL);
-    }
+    let peaks = memory::watch(&mut tool);
     let seconds = started.elapsed().as_secs_f64();
     let answer: BackedUp = json::parse(tool.wait_with_output().expect("its answer").stdout);
-    assert!(answer.failed.is_empty() && restic > 0, "{answer:?}");
+    assert!(
+        answer.failed.is_empty() && peaks.children_kib > 0,
+        "{answer:?}"
+    );
     Observed {
         read_bytes: answer.guests[0].read_bytes,
         sent_bytes: sent() - before,
         seconds,
-        peak_mib: (own + restic) as f64 / 1024.0,
+        peak_mib: peaks.total_mib(),
     }
-}
-
-/// The most memory that a process has had so far; 0 once it has ended.
-fn peak_kib(process: &str) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
-    let line = status.lines().find_map(|it| it.strip_prefix("VmHWM:"));
-    line.and_then(|it| it.split_whitespace().next()?.parse().ok())
-        .unwrap_or(0)
 }
 
 fn beside_pgbench() -> Measured {

@@ -81,6 +81,9 @@ const fn kvm(mut figure: Figure, kvm: f64) -> Figure {
     figure
 }
 
+/// The figures of `bench containers`.
+pub const CONTAINERS: &[Figure] = &[figure("pull_peak_mib", 300.0, 0)];
+
 /// The figures of `bench outages`.
 pub const OUTAGES: [Figure; 4] = [
     figure("needless_reboots", 0.0, 0),

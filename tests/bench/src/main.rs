@@ -12,10 +12,12 @@
 //! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards,
 //! [`backup`] watches backups in a lab, and [`fleet`] times sites that Kubernetes steers. [`outages`] cuts a lab's
 //! links, and [`silicon`] looks for what only a real board would show. [`record`] keeps the results for the docs.
+//! [`containers`] has the figures of container guests.
 
 mod backup;
 mod bare;
 mod card;
+mod containers;
 mod counter;
 mod crypto;
 mod disk;
@@ -27,6 +29,7 @@ mod io;
 mod io_linux;
 mod kvm;
 mod measure;
+mod memory;
 mod migrate;
 mod orders;
 mod outages;

@@ -8,8 +8,8 @@ use crate::figures::{
 use crate::io_linux::Clock;
 use crate::measure::Measured;
 use crate::{
-    backup, card, crypto, drbd, figures, firmware, fleet, io, io_linux, kvm, measure, migrate,
-    outages, pages, protect, services, silicon, volumes, web,
+    backup, card, containers, crypto, drbd, figures, firmware, fleet, io, io_linux, kvm, measure,
+    migrate, outages, pages, protect, services, silicon, volumes, web,
 };
 
 type Measure = fn() -> Measured;
@@ -158,6 +158,11 @@ const SUBJECTS: &[Subject] = &[
         measure: backup::all,
     },
     Subject {
+        command: "containers",
+        figures: figures::CONTAINERS,
+        measure: containers::all,
+    },
+    Subject {
         command: "fleet",
         figures: &figures::FLEET,
         measure: fleet::all,
@@ -195,6 +200,7 @@ const SINGLE_FIGURES: &[(&str, Measure)] = &[
     ("usb_block_instructions", io::usb::blocks),
     ("kvm_block_ratio", kvm::blocks),
     ("pool_write_instructions", volumes::pool::write_instructions),
+    ("pull_peak_mib", containers::pull::peak_memory),
 ];
 
 /// The subject or the single figure of that name.
