@@ -235,7 +235,8 @@ impl<'a> GuestEntry<'a> {
         if set != 0 && replaces.is_none() {
             submit(Operation::PreferApart { guest, set })?;
         }
-        if self.policy != GuestPolicy::NONE && replaces.is_none() {
+        // Even an empty policy raises the cluster to version 8, before which a container gets no orderly stop.
+        if (self.policy != GuestPolicy::NONE || self.guest.is_container()) && replaces.is_none() {
             let policy = self.policy.clone();
             submit(Operation::SetPolicy { guest, policy })?;
         }

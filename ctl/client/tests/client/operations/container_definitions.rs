@@ -340,3 +340,15 @@ fn extents_and_mistakes_are_refused() {
         assert!(!format!("{error} {}", json!(error)).contains(SECRET));
     }
 }
+
+#[test]
+fn a_first_container_without_a_check_is_still_shut_down_cleanly() {
+    let rig = Rig::real("");
+    let (client, mut request) = (&mut rig.connect(), new_container(&rig, "app"));
+    assert!(!client.view().unwrap().state.is_version_8());
+    request.policy.check = Some("none".into());
+    create(client, &request);
+    let view = client.view().unwrap();
+    let guest = view.guest_named("app").unwrap();
+    assert!(view.state.guest_check(guest).is_none() && view.state.shuts_down_cleanly(guest));
+}
