@@ -264,7 +264,7 @@ fn a_backup_that_a_failover_broke_off_is_repeated_at_once() {
         .unwrap();
     assert!(restore.status.success(), "{restore:?}");
     assert!(
-        fs::read(guest.boards.folder().join("out/data.img"))
+        fs::read(guest.boards.folder().join("out"))
             .unwrap()
             .starts_with(b"rows")
     );
