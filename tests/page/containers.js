@@ -69,7 +69,7 @@ await withPage(loginLink, async (page) => {
   await sees("server", page.locator(".subtitle"));
   assert.deepEqual(await tabs(), ["Summary", "Console", "Storage", "Settings"]);
   assert.deepEqual(await actions(), ["Migrate", "Reboot", "Force restart"]);
-  const token = await order("token create otto --role=operator");
+  const token = await order("operator");
   await page.evaluate((secret) => localStorage.setItem("hearth.session", secret), token);
   await page.reload();
   await heading("hub").waitFor();

@@ -6,35 +6,61 @@ use serde_json::json;
 use test_images::{Image, Registry};
 use tungstenite::Message;
 
-use super::rig::{Site, User, eventually};
+use super::key_guard::{KEY, server_guest_table};
+use super::rig::{CLUSTER, Site, User, eventually};
 use super::watching::Console;
+use crate::NAMES;
+use crate::real_boards::RealBoards;
 
-/// Gives the server a kernel and an initrd for containers, and returns the path of an image's archive.
-pub fn prepare_image(site: &Site, version: &str) -> String {
-    let runtime = site.boards.path("runtime");
-    fs::create_dir_all(&runtime).unwrap();
-    fs::copy(site.boards.path("hearth.img"), runtime.join("Image")).unwrap();
-    fs::write(runtime.join("initrd"), [2; 512]).unwrap();
-    let archive = site.boards.path(&format!("app-{version}.tar"));
+/// Boards that can import templates, with the guests `db` and `hub`. Their server has a kernel and an initrd.
+pub fn site_for_containers() -> Site<RealBoards> {
+    let folder = tempfile::tempdir().unwrap();
+    fs::create_dir(folder.path().join("runtime")).unwrap();
+    for name in ["kernel", "runtime/Image", "runtime/initrd"] {
+        fs::write(folder.path().join(name), name).unwrap();
+    }
+    let head = CLUSTER.split_once("disk =").unwrap().0;
+    let boards = RealBoards::start(folder, &[head, &server_guest_table()].concat());
+    boards
+        .boards
+        .with(|it| (0..NAMES.len()).for_each(|board| it.put(board, KEY, b"key", 1)));
+    fs::write(boards.folder().join("cluster.toml"), head).unwrap();
+    let site = Site::serving(boards, &[]);
+    site.well();
+    site
+}
+
+/// Has every container print a line.
+pub fn print(site: &Site<RealBoards>, line: &str) {
+    let line = format!("{line}\n");
+    site.boards
+        .boards
+        .with(move |it| it.init.log.extend(line.bytes()));
+}
+
+/// Writes an image's archive, and returns its path.
+pub fn prepare_image(site: &Site<RealBoards>, version: &str) -> String {
+    let archive = site.boards.folder().join(format!("app-{version}.tar"));
     Image::tiny(version).write_archive(&archive);
     archive.display().to_string()
 }
 
-fn upload(site: &Site, user: &User<'_>, version: &str) -> String {
+fn upload(site: &Site<RealBoards>, user: &User<'_>, version: &str) -> String {
     user.upload(&fs::read(prepare_image(site, version)).unwrap())
 }
 
-fn create(site: &Site, user: &User<'_>) {
+fn create(site: &Site<RealBoards>, user: &User<'_>) {
     let body = json!({
         "name": "app", "archive": upload(site, user, "v1"), "memory_mib": 128, "size_mib": 32,
         "env": { "MODE": "test" }, "secrets": { "PASSWORD": "swordfish-1" },
     });
     user.does("POST /container-guests", body);
+    user.awaits("/guests/app/container", |it| it["uptime_s"].is_number());
 }
 
 #[test]
 fn a_container_is_created_changed_and_updated_and_its_secrets_are_stored_nowhere() {
-    let site = Site::start();
+    let site = site_for_containers();
     let (operator, viewer) = (
         site.user("o", &["--role=operator"]),
         site.user("v", &["--role=viewer"]),
@@ -91,7 +117,7 @@ fn a_container_is_created_changed_and_updated_and_its_secrets_are_stored_nowhere
     );
     assert!(!answers.contains("swordfish"), "{answers}");
     for folder in ["", "cluster.server"] {
-        for path in fs::read_dir(site.boards.path(folder))
+        for path in fs::read_dir(site.boards.folder().join(folder))
             .unwrap()
             .map(|it| it.unwrap().path())
         {
@@ -106,17 +132,16 @@ fn a_container_is_created_changed_and_updated_and_its_secrets_are_stored_nowhere
 
 #[test]
 fn an_operator_follows_the_log_and_has_a_shell_but_a_viewer_sees_no_output() {
-    let site = Site::start();
+    let site = site_for_containers();
     let (operator, viewer) = (
         site.user("o", &["--role=operator"]),
         site.user("v", &["--role=viewer"]),
     );
     create(&site, &site.admin());
-    let print = |text: &str| site.boards.lock().script.init.log.extend(text.bytes());
-    print("first\nsecond\n");
+    print(&site, "first\nsecond");
     let log = operator.get("/guests/app/logs?tail=1");
     assert_eq!(log["text"], "second\n");
-    print("private\n");
+    print(&site, "private");
     assert_eq!(
         operator.get(&format!("/guests/app/logs?offset={}", log["offset"]))["text"],
         "private\n"
@@ -129,17 +154,23 @@ fn an_operator_follows_the_log_and_has_a_shell_but_a_viewer_sees_no_output() {
         .unwrap();
     shell.0.send(Message::binary("echo")).unwrap();
     shell.shows("echo");
-    let size = site.boards.lock().script.init.commands[0].command.terminal;
+    let size = site
+        .boards
+        .boards
+        .with(|it| it.init.commands[0].command.terminal);
     assert_eq!(size.map(|it| (it.rows, it.columns)), Some((30, 100)));
-    Console::at(&operator, "/guests/web/shell").shows("\"error\"");
+    Console::at(&operator, "/guests/db/shell").shows("\"error\"");
     site.tokens(&["revoke", "o"]);
     eventually("the shell to end with its token", || {
-        site.boards.lock().script.init.commands[0]
-            .is_closed
+        site.boards
+            .boards
+            .with(|it| it.init.commands[0].is_closed)
             .then_some(())
     });
 
-    site.boards.lock().script.init.exits.insert("app".into(), 3);
+    site.boards
+        .boards
+        .with(|it| it.init.exits.insert("app".into(), 3));
     for path in ["/guests/app/why", "/why/app", "/guests/app/container"] {
         site.admin()
             .awaits(path, |it| it.to_string().contains("private"));
@@ -150,7 +181,7 @@ fn an_operator_follows_the_log_and_has_a_shell_but_a_viewer_sees_no_output() {
 
 #[test]
 fn an_update_follows_the_tag_in_a_registry() {
-    let (site, registry) = (Site::start(), Registry::start());
+    let (site, registry) = (site_for_containers(), Registry::start());
     let (admin, operator) = (site.admin(), site.user("o", &["--role=operator"]));
     let guest = |image: String| json!({ "name": "app", "container": image, "memory_mib": 128, "size_mib": 32 });
     admin

@@ -9,7 +9,7 @@ use super::rig::{CLUSTER, Site, volume_bytes};
 use super::watching::Console;
 use crate::NAMES;
 
-const KEY: &str = "hearth-key-0123456789abcdef";
+pub const KEY: &str = "hearth-key-0123456789abcdef";
 /// The routes for one guest that tell only its status, names and sizes.
 const STATUS_ROUTES: [&str; 8] = [
     "get_guest",
@@ -22,13 +22,16 @@ const STATUS_ROUTES: [&str; 8] = [
     "list_backups",
 ];
 
-/// The usual site, and the guest `hub` with the key's volume. Like an installed server, it is not in the file.
-pub fn site_with_server_guest() -> Site {
-    let hub = format!(
+pub fn server_guest_table() -> String {
+    format!(
         "[[guest]]\nname = 'hub'\nmemory = 16\nkernel = 'kernel'\nnic = [{{ address = '10.7.0.230/24' }}]\n\
          disk = [{{ volume = '{KEY}', size = 1, copies = 3 }}]\n"
-    );
-    let site = Site::of(&[CLUSTER, &hub].concat(), &[]);
+    )
+}
+
+/// The usual site, and the guest `hub` with the key's volume. Like an installed server, it is not in the file.
+fn site_with_server_guest() -> Site {
+    let site = Site::of(&[CLUSTER, &server_guest_table()].concat(), &[]);
     for board in NAMES {
         site.boards.disk(board, |it| it.put(KEY, volume_bytes(KEY)));
     }

@@ -12,8 +12,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::backups::{backed_up, cluster, site_with_repository};
-use super::containers::prepare_image;
-use super::key_guard::site_with_server_guest;
+use super::containers::{prepare_image, print, site_for_containers};
 use super::notify::Hook;
 use super::rig::{CLUSTER, Site};
 use crate::NAMES;
@@ -57,11 +56,6 @@ fn obey(site: &mut Site, order: &[&str]) -> String {
             let text = std::fs::read_to_string(site.boards.path("cluster.toml"));
             return json!(text.unwrap()).to_string();
         }
-        ["archive", version] => return prepare_image(site, version),
-        ["print", ref words @ ..] => {
-            writeln!(site.boards.lock().script.init.log, "{}", words.join(" ")).unwrap()
-        }
-        ["exit"] => site.boards.lock().script.init.commands[0].has_input_ended = true,
         ["volumes"] => return volume_names(site),
         ["off", "all"] => NAMES.iter().for_each(|it| site.boards.off(it)),
         ["on", "all"] => NAMES.iter().for_each(|it| site.boards.on(it)),
@@ -175,7 +169,20 @@ fn a_guest_is_changed_renamed_and_deleted_with_its_volumes() {
 
 #[test]
 fn a_container_is_created_and_updated_and_the_server_guest_offers_less() {
-    drive(&mut site_with_server_guest(), "containers.js");
+    let site = site_for_containers();
+    browse(&site.link(), "containers.js", |order| {
+        match *order {
+            ["archive", version] => return prepare_image(&site, version),
+            ["operator"] => return site.user("otto", &["--role=operator"]).secret,
+            ["print", ref words @ ..] => print(&site, &words.join(" ")),
+            ["exit"] => site
+                .boards
+                .boards
+                .with(|it| it.init.commands[0].has_input_ended = true),
+            _ => panic!("unknown order {order:?}"),
+        }
+        "done".into()
+    });
 }
 
 #[test]
