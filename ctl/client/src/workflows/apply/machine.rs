@@ -16,6 +16,9 @@ use crate::operations::power::order;
 use crate::plan::difference;
 use crate::{Code, Result};
 
+/// How a plan describes a container guest's new image.
+pub const IMAGE_CHANGE: &str = "another image, which discards the files outside its volumes";
+
 /// A guest in the cluster's state, or in the one that the configuration would begin with.
 pub struct Machine<'a> {
     pub state: &'a FullClusterState,
@@ -186,11 +189,7 @@ impl<'a> Machine<'a> {
         } else if self.state.is_template(self.id) {
             "another image".into()
         } else {
-            format!(
-                "another image, which discards the files outside its volumes (`hearth guest update {}` also takes a \
-                 snapshot, and goes back if the image fails)",
-                self.spec.name
-            )
+            IMAGE_CHANGE.into()
         })
     }
 

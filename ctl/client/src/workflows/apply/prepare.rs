@@ -14,6 +14,7 @@ use super::changes::{Goal, changes};
 use super::checks::{
     advise_two_steps, check_data, check_protection, check_removed_boards, check_volumes,
 };
+use super::machine::IMAGE_CHANGE;
 use super::managers::{may_take, unmanaged};
 use super::rehearsal::rehearsed;
 use super::report::{self, boards_where, manual_steps, misplaced, outdated_packages};
@@ -76,6 +77,12 @@ impl<'a> Prepared<'a> {
         }
         check_limits(&view, &wanted)?;
         let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
+        for Change { name, text, .. } in &mut changes {
+            let advised = format!(
+                "{IMAGE_CHANGE} (`hearth guest update {name}` also takes a snapshot, and can go back)"
+            );
+            *text = text.replace(IMAGE_CHANGE, &advised);
+        }
         let is_spared =
             |it: &mut Change| matches!(it.step, Step::Delete { .. }) && spared.contains(&it.name);
         let staying = changes
