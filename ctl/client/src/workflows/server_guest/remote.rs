@@ -20,6 +20,10 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 pub fn deliver(client: &mut Client) -> Result<()> {
     let view = client.view()?;
     require_encryption(client, &view)?;
+    // The mark is no proof, since an earlier release has let any operator choose that name for a volume.
+    if view.state.granted_guest != Some(find(&view)?) {
+        return Err(Code::Refused.error("no installation has granted it access to the boards"));
+    }
     let delivery = Delivery::new(client)?.to_bytes();
     call::<IgnoredAny>(client, &in_cluster::command("receive"), &delivery).map(drop)
 }
