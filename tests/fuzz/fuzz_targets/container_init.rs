@@ -1,0 +1,44 @@
+//! What a container's init and the tool read of each other: messages and settings survive being written again, and the
+//! agent answers every line, and can be synchronised after any bytes.
+#![no_main]
+
+// The module is private to the init, and uses nothing else of it.
+#[path = "../../../ctl/init/src/agent/wire.rs"]
+mod wire;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use hearth_init_protocol::image::ImageConfig;
+use hearth_init_protocol::settings::Settings;
+use hearth_init_protocol::stream::{Reply, Request, decode, encode};
+use libfuzzer_sys::fuzz_target;
+
+const SYNC: &[u8] = b"\xff{\"execute\":\"guest-sync-delimited\",\"arguments\":{\"id\":7}}\n";
+
+fn check_messages(text: &str) {
+    if let Some(request) = decode::<Request>(text) {
+        assert_eq!(decode(&encode(&request).unwrap()), Some(request));
+    }
+    if let Some(reply) = decode::<Reply>(text) {
+        assert_eq!(decode(&encode(&reply).unwrap()), Some(reply));
+    }
+}
+
+fn check_agent(bytes: &[u8]) {
+    let mut parser = wire::Parser::default();
+    let mut receive = |bytes: &[u8]| parser.receive(bytes, |_, arguments| Ok(arguments.clone()));
+    let lines = |bytes: &[u8]| bytes.iter().filter(|it| **it == b'\n').count();
+    assert_eq!(lines(&receive(bytes)), lines(bytes));
+    assert_eq!(receive(SYNC), b"\xff{\"return\":7}\n");
+}
+
+fuzz_target!(|bytes: &[u8]| {
+    check_messages(&String::from_utf8_lossy(bytes));
+    check_messages(&STANDARD.encode(bytes));
+    check_agent(bytes);
+    let _ = serde_json::from_slice::<ImageConfig>(bytes);
+    let settings = Settings::from_disk(bytes);
+    if let Some(disk) = settings.as_ref().and_then(Settings::to_disk) {
+        assert_eq!(Settings::from_disk(&disk), settings);
+    }
+});
