@@ -92,15 +92,15 @@ impl Log {
             last_read: None,
         };
         for (offset, path) in segments(folder) {
-            if offset != buffer.end() {
-                buffer.bytes.clear();
-                buffer.start = offset;
-            }
             let mut bytes = Vec::new();
-            if File::open(path)
-                .and_then(|it| it.take(SEGMENT_BYTES).read_to_end(&mut bytes))
-                .is_ok()
+            // After a crash the newest files are empty, since ext4 writes names sooner than contents.
+            if let Ok(1..) =
+                File::open(path).and_then(|it| it.take(SEGMENT_BYTES).read_to_end(&mut bytes))
             {
+                if offset != buffer.end() {
+                    buffer.bytes.clear();
+                    buffer.start = offset;
+                }
                 buffer.append(&bytes);
             }
         }

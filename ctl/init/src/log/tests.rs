@@ -35,6 +35,14 @@ fn torn_segment_drops_only_what_precedes_it() {
 }
 
 #[test]
+fn segment_that_a_crash_has_left_empty_drops_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("9"), "kept").unwrap();
+    fs::write(folder.path().join("10"), "").unwrap();
+    assert_eq!(Log::load(folder.path()).last_lines(0, 1), "kept");
+}
+
+#[test]
 fn failed_save_is_made_up_later() {
     let scratch = tempfile::tempdir().unwrap();
     let folder = scratch.path().join("log");

@@ -1,7 +1,8 @@
 //! The data volume's file system: formatting, repair, growth, trimming and freezing.
 
 use std::fs::File;
-use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::io::{self, Seek as _, SeekFrom};
+use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
@@ -15,7 +16,9 @@ use crate::support::{Context as _, background, lock, say, warn_on_error};
 use crate::sys;
 
 /// The start of a disk, with the superblock and any partition table. `mke2fs` writes the superblock last.
-pub const HEAD_BYTES: usize = 4096;
+const HEAD_BYTES: usize = 4096;
+/// Btrfs and Linux's RAID leave that start empty. These are their magic numbers, each with its offset.
+const LATER_SIGNATURES: [(u64, &[u8; 4]); 2] = [(0x1_0040, b"_BHR"), (0x1000, b"\xfc\x4e\x2b\xa9")];
 const SUPERBLOCK_OFFSET: usize = 1024;
 const EXT4_MAGIC: u32 = 0xef53;
 const STATE_HAS_ERRORS: u32 = 2;
@@ -45,31 +48,42 @@ pub enum Contents {
 }
 
 impl Contents {
-    pub fn of(head: &[u8; HEAD_BYTES]) -> Self {
+    pub fn of(disk: &File) -> io::Result<Self> {
+        let mut head = [0; HEAD_BYTES];
+        disk.read_exact_at(&mut head, 0)?;
         let word = |offset: usize| {
             u32::from_le_bytes(head.as_chunks().0[(SUPERBLOCK_OFFSET + offset) / 4])
         };
         let (magic, state) = (word(0x38) & 0xffff, word(0x38) >> 16);
-        if magic == EXT4_MAGIC {
+        Ok(if magic == EXT4_MAGIC {
             let blocks = u64::from(word(0x150)) << 32 | u64::from(word(0x04));
             Self::Ext4 {
                 blocks,
                 has_errors: state & STATE_HAS_ERRORS != 0,
             }
-        } else if head.iter().all(|it| *it == 0) {
+        } else if head.iter().all(|it| *it == 0) && !has_later_signature(disk)? {
             Self::Blank
         } else {
             Self::Unknown
-        }
+        })
     }
 
     fn read() -> io::Result<Self> {
-        let mut head = [0; HEAD_BYTES];
         File::open(DATA_DISK)
-            .and_then(|mut it| it.read_exact(&mut head))
-            .context("read the data volume")?;
-        Ok(Self::of(&head))
+            .and_then(|it| Self::of(&it))
+            .context("read the data volume")
     }
+}
+
+fn has_later_signature(disk: &File) -> io::Result<bool> {
+    for (offset, signature) in LATER_SIGNATURES {
+        let mut bytes = [0; 4];
+        disk.read_exact_at(&mut bytes, offset)?;
+        if bytes == *signature {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 #[derive(PartialEq)]

@@ -1,12 +1,12 @@
 use std::fs;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use proptest::prelude::*;
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
 use tempfile::TempDir;
 
-use super::data::{Contents, HEAD_BYTES};
+use super::data::Contents;
 use super::root::Root;
 use super::tree::{self, resolve};
 use super::volumes::Volumes;
@@ -49,16 +49,22 @@ impl Disk {
 }
 
 #[test]
-fn only_zeros_count_as_blank() {
-    let mut head = [0; HEAD_BYTES];
-    assert_eq!(Contents::of(&head), Contents::Blank);
-    head[510] = 0x55;
-    assert_eq!(Contents::of(&head), Contents::Unknown);
-    head[1029] = 1;
+fn only_an_empty_or_half_formatted_disk_counts_as_blank() {
+    let contents = |parts: &[(u64, &[u8])]| {
+        let disk = tempfile::tempfile().unwrap();
+        disk.set_len(1 << 20).unwrap();
+        for (offset, bytes) in parts {
+            disk.write_all_at(bytes, *offset).unwrap();
+        }
+        Contents::of(&disk).unwrap()
+    };
+    assert_eq!(contents(&[]), Contents::Blank);
+    assert_eq!(contents(&[(4096, b"group descriptors")]), Contents::Blank);
+    assert_eq!(contents(&[(510, &[0x55])]), Contents::Unknown);
+    assert_eq!(contents(&[(65_600, b"_BHRfS_M")]), Contents::Unknown);
     for (state, has_errors) in [(1, false), (3, true)] {
-        head[1080..1083].copy_from_slice(&[0x53, 0xef, state]);
         assert_eq!(
-            Contents::of(&head),
+            contents(&[(1029, &[1]), (1080, &[0x53, 0xef, state])]),
             Contents::Ext4 {
                 blocks: 256,
                 has_errors
