@@ -67,7 +67,7 @@ fn cluster(name: &str, guests: Vec<Guest>, disk_size: &str, random_mib: u64) -> 
 }
 
 /// Removes the gigabytes that a cluster has left.
-fn remove(cluster: Cluster) {
+pub fn remove(cluster: Cluster) {
     let folder = cluster.folder().to_owned();
     drop(cluster);
     fs::remove_dir_all(folder).expect("its folder");

@@ -6,6 +6,7 @@
 
 use std::fs;
 use std::io::{BufRead as _, BufReader};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
@@ -31,8 +32,17 @@ pub fn boot(name: &str, command_line: &str) -> String {
         paths::material("Image"),
         paths::material("initramfs.cpio.gz"),
     );
+    run_until(
+        linux(name, &kernel, &initrd, command_line),
+        "reboot: Power down",
+        || {},
+    )
+}
+
+/// A [`qemu`] that boots this kernel, with one slot for a virtio device.
+pub fn linux(name: &str, kernel: &Path, initrd: &Path, command_line: &str) -> Command {
     let tree = paths::results().join(name).with_extension("dtb");
-    fs::write(&tree, device_tree(&kernel, &initrd, command_line)).expect("the device tree written");
+    fs::write(&tree, device_tree(kernel, initrd, command_line)).expect("the device tree written");
     let mut qemu = qemu();
     qemu.arg("-kernel")
         .arg(kernel)
@@ -40,7 +50,7 @@ pub fn boot(name: &str, command_line: &str) -> String {
         .arg(initrd)
         .arg("-dtb")
         .arg(tree);
-    run_until(qemu, "reboot: Power down", || {})
+    qemu
 }
 
 /// A machine of one core without EL2, whose instructions are counted.
@@ -93,7 +103,7 @@ pub fn run_until(mut qemu: Command, last: &str, on_start: impl FnOnce()) -> Stri
 }
 
 /// The tree that Hearth makes for such a guest.
-fn device_tree(kernel: &std::path::Path, initrd: &std::path::Path, command_line: &str) -> Vec<u8> {
+fn device_tree(kernel: &Path, initrd: &Path, command_line: &str) -> Vec<u8> {
     let kernel = fs::read(kernel).expect("the kernel");
     let initrd = fs::metadata(initrd).expect("the initramfs").len();
     let memory = u64::from(MEMORY_MIB) << 20;

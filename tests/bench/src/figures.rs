@@ -82,7 +82,13 @@ const fn kvm(mut figure: Figure, kvm: f64) -> Figure {
 }
 
 /// The figures of `bench containers`.
-pub const CONTAINERS: &[Figure] = &[figure("pull_peak_mib", 300.0, 0)];
+pub const CONTAINERS: &[Figure] = &[
+    figure("start_ratio", 1.3, 2),
+    figure("init_mib", 4.0, 1),
+    figure("pull_peak_mib", 300.0, 0),
+    figure("second_guest_bytes", 8_388_608.0, 0),
+    figure("server_guest_mib", 512.0, 0),
+];
 
 /// The figures of `bench outages`.
 pub const OUTAGES: [Figure; 4] = [

@@ -200,7 +200,11 @@ const SINGLE_FIGURES: &[(&str, Measure)] = &[
     ("usb_block_instructions", io::usb::blocks),
     ("kvm_block_ratio", kvm::blocks),
     ("pool_write_instructions", volumes::pool::write_instructions),
+    ("start_ratio", containers::start::ratio),
+    ("init_mib", containers::footprint::init_memory),
     ("pull_peak_mib", containers::pull::peak_memory),
+    ("second_guest_bytes", containers::footprint::second_guest),
+    ("server_guest_mib", containers::server::peak_memory),
 ];
 
 /// The subject or the single figure of that name.

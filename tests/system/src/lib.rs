@@ -47,6 +47,7 @@ pub mod postgres;
 pub mod programs;
 pub mod protect;
 pub mod replicas;
+pub mod server_guest;
 pub mod silicon;
 pub mod slots;
 pub mod status;

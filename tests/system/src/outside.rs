@@ -24,23 +24,33 @@ const REST_VERSION: &str = "application/vnd.x.restic.rest.v2";
 /// # Panics
 /// If the test fails.
 pub fn in_own_network(prepare: impl FnOnce(), test: impl FnOnce()) {
-    if env::var_os(IN_NAMESPACE).is_some() {
+    let Some(mut program) = rerun_in_own_network() else {
         return test();
-    }
+    };
     prepare();
-    let script = format!(
-        r#"PATH=$PATH:/usr/sbin:/sbin; ip link set lo up; ip address add {ADDRESS}/32 dev lo; exec "$0" "$@""#
-    );
-    let output = Command::new("unshare")
-        .args(["--map-root-user", "--net", "sh", "-ec", &script])
-        .arg(env::current_exe().expect("the test program"))
+    let output = program
         .args(["--exact", thread::current().name().expect("a test")])
-        .envs([(IN_NAMESPACE, "1"), ("no_proxy", "*"), ("NO_PROXY", "*")])
         .output()
         .expect("unshare");
     let said = [output.stdout, output.stderr].concat();
     let said = String::from_utf8_lossy(&said);
     assert!(said.contains("ok. 1 passed"), "{said}");
+}
+
+/// The command that runs this program in a new namespace, without arguments; `None` if it runs in one already.
+///
+/// # Panics
+/// If the program's path is unknown.
+pub fn rerun_in_own_network() -> Option<Command> {
+    let script = format!(
+        r#"PATH=$PATH:/usr/sbin:/sbin; ip link set lo up; ip address add {ADDRESS}/32 dev lo; exec "$0" "$@""#
+    );
+    let mut command = Command::new("unshare");
+    command
+        .args(["--map-root-user", "--net", "sh", "-ec", &script])
+        .arg(env::current_exe().expect("this program"))
+        .envs([(IN_NAMESPACE, "1"), ("no_proxy", "*"), ("NO_PROXY", "*")]);
+    env::var_os(IN_NAMESPACE).is_none().then_some(command)
 }
 
 /// An HTTP server for both purposes. It runs until the process ends.

@@ -1,13 +1,13 @@
 //! The memory that `hearth guest create --container` takes, from a registry on loopback to a board's pool.
 
-use std::fs;
 use std::time::Instant;
 
-use system::{Cluster, Guest, Package, paths};
+use system::{Cluster, Package};
 use test_images::{Encoding, Image, Layer, Registry};
 
+use super::new_cluster;
 use crate::measure::Measured;
-use crate::memory;
+use crate::{backup, memory};
 
 /// A layer has 100 MB: many small files, and a large one.
 const SMALL_FILES: usize = 5000;
@@ -18,29 +18,10 @@ const NAME: &str = "bench-pull";
 
 /// Measures `pull_peak_mib`, which is the larger of the peaks for images of 200 MB and of 2 GB.
 pub fn peak_memory() -> Measured {
-    // The disks of an earlier run would have the templates.
-    let remove_disks = || drop(fs::remove_dir_all(paths::results().join(NAME)));
-    remove_disks();
-    let package = Package::of(vec![Guest::bare_metal("dirty", 1).named("idle").stopped()]);
-    let package = package.on(&["alpha"]).in_lab("disk_size = \"8G\"\n");
-    let cluster = Cluster::new(NAME, &package);
-    let text = package.configuration();
-    let text = text.replace("[cluster]\n", "[cluster]\nstandalone = false\n");
-    fs::write(cluster.folder().join("cluster.toml"), text).expect("the configuration");
-    let image = format!("--image={}", paths::image().display());
-    cluster.good(&[
-        "lab",
-        "up",
-        "cluster.toml",
-        "--folder=lab",
-        "--smp=1",
-        "--memory=768",
-        &image,
-    ]);
-    cluster.good(&["drill", "until", "idle", "--led", "--members", "1"]);
+    let cluster = new_cluster(NAME, Package::default().on(&["alpha"]), "");
+    cluster.bring_up();
     let [(small, _), (large, seconds)] = [200, 2000].map(|it| create_guest(&cluster, it));
-    drop(cluster);
-    remove_disks();
+    backup::remove(cluster);
     Measured {
         values: vec![("pull_peak_mib", small.max(large))],
         extra: vec![

@@ -1,20 +1,16 @@
 //! The server as a guest, with its real image.
 
 use std::fs;
-use std::net::SocketAddr;
-use std::process::Command;
 use std::time::Duration;
 
-use hearth_client::server_guest::{Installed, ServerStatus};
+use hearth_client::server_guest::ServerStatus;
 use serde_json::Value;
 use system::cluster::BOARDS;
 use system::outside::{OutsideServer, in_own_network};
+use system::server_guest::{ServerGuest, build_image};
 use system::{Cluster, Package, json, paths, saw};
 
 const TEST: &str = "server_guest";
-const ADDRESS: &str = "10.7.0.30";
-/// Names an image to take instead of building one.
-const ARCHIVE_VARIABLE: &str = "HEARTH_SERVER_ARCHIVE";
 /// Several periods of the backups' schedule.
 const TIMEOUT: Duration = Duration::from_mins(20);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -37,28 +33,11 @@ kind = 'json'
 url_file = 'alerts.url'
 ";
 
-fn build_image() {
-    if std::env::var_os(ARCHIVE_VARIABLE).is_none() {
-        let output = Command::new("sh")
-            .args([
-                "-c",
-                "scripts/setup server-image && scripts/package server --quick",
-            ])
-            .current_dir(paths::project())
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "{output:?}");
-    }
-}
-
 /// A cluster with a server guest, and all that its operator has without the tool.
 struct Site {
     cluster: Cluster,
     outside: OutsideServer,
-    /// The port of this machine that leads to the page.
-    page: SocketAddr,
-    token: String,
-    fingerprint: String,
+    server: ServerGuest,
 }
 
 impl Site {
@@ -78,43 +57,15 @@ impl Site {
         );
         cluster.with_restic("head -c 4194304 /dev/urandom > data.img");
         cluster.good(&["up", "--folder=lab"]);
-
-        let built = paths::project().join("target/package/hearth-server-quick.tar");
-        let archive = std::env::var(ARCHIVE_VARIABLE).unwrap_or(built.display().to_string());
-        let installed: Installed = cluster.query(&[
-            "server",
-            "install",
-            "--address",
-            ADDRESS,
-            "--archive",
-            &archive,
-        ]);
-        let create_token = "guest exec server -- hearth token create anna --role viewer";
-        let token = cluster.good(&Vec::from_iter(create_token.split(' ')));
-        let forward = cluster.good(&["lab", "forward", "127.0.0.1:0", &format!("{ADDRESS}:443")]);
         Self {
-            page: forward.split(' ').find_map(|it| it.parse().ok()).unwrap(),
-            token: token.trim().into(),
-            fingerprint: installed.sign_in.fingerprint,
+            server: ServerGuest::install(&cluster, "viewer"),
             cluster,
             outside,
         }
     }
 
     fn serves(&self, path: &str) -> bool {
-        let output = Command::new("curl")
-            .args([
-                "--fail",
-                "--insecure",
-                "--max-time",
-                "120",
-                "--oauth2-bearer",
-                &self.token,
-            ])
-            .args(["--connect-to", &format!("{ADDRESS}:443:{}", self.page)])
-            .arg(format!("https://{ADDRESS}{path}"))
-            .output();
-        output.unwrap().status.success()
+        self.server.request(path, &[]).status.success()
     }
 
     /// The IDs of the complete backups, as restic alone lists them.
@@ -184,6 +135,8 @@ fn page_alerts_and_backups_outlive_the_servers_board_and_a_power_cut() {
         let cluster = &site.cluster;
         let lab = |verb, board| _ = cluster.good(&["lab", verb, board]);
         site.wait_for("the first backup", || !site.backups().is_empty());
+        // The server's image would be larger than that.
+        cluster.with_restic("test $(du -sm repository | cut -f1) -lt 10");
 
         let owner = cluster.owner("server");
         site.outlives("board_lost", || lab("kill", owner));
@@ -199,6 +152,6 @@ fn page_alerts_and_backups_outlive_the_servers_board_and_a_power_cut() {
         site.restores_newest_backup();
         assert_eq!(site.alerts("board_lost"), 1, "{:#?}", site.outside.alerts());
         let status: ServerStatus = cluster.query(&["server", "status"]);
-        assert_eq!(status.fingerprint.as_ref(), Some(&site.fingerprint));
+        assert_eq!(status.fingerprint.as_ref(), Some(&site.server.fingerprint));
     });
 }
