@@ -273,7 +273,10 @@ impl Planner<'_> {
     }
 
     fn check_copyable(&self, guest: GuestId) -> Result<(), String> {
-        match self.view.state.uncopyable_volume(guest) { Some(_) if self.view.state.is_container(guest) => Err("a group cannot copy a container guest: add a [[group]] with `container` to cluster.toml".into()),
+        match self.view.state.uncopyable_volume(guest) {
+            Some(_) if self.view.state.is_container(guest) => {
+                Err("a container guest cannot be copied: give a [[group]] a `container`".into())
+            }
             Some(volume) => Err(format!(
                 "guest {} has the volume {}, which is not made from a `template`: copy a guest whose disks are \
                  images or have one",

@@ -69,7 +69,8 @@ fn for_volumes(view: &ClusterView, id: GuestId, lacking: &[BoardId]) -> String {
     }
     if view.state.is_container(id) && super::restore_advice(view, id).is_none() {
         return format!(
-            "it waits for its volumes on {}. That needs a pool with free space, and its image, which `hearth apply` pulls",
+            "it waits for its volumes on {}. That needs a pool with free space, and its image, which \
+             `hearth apply` pulls",
             names(view, lacking)
         );
     }

@@ -101,12 +101,18 @@ impl VolumeClones {
                 id,
             });
             // A container's image never changes, so a snapshot from before an update gets the present one.
-let image = || { let mut templates = original.disk(primary).ok()?.templates.iter();
-let template = templates.find(|it| it.ready && is_clone_of(source.as_str(), &it.name))?;
-Label::new(&template.name) };
-let image = image().filter(|_| origin.is_none());
-if origin.is_none() && image.is_none() && is_image_volume(source.as_str()) { return Err(Code::Conflict.error("that snapshot lacks the guest's image, and so does its pool: clone a newer one")); }
-if origin.is_none() && image.is_none() {
+            let image = || {
+                let mut templates = original.disk(primary).ok()?.templates.iter();
+                let template =
+                    templates.find(|it| it.ready && is_clone_of(source.as_str(), &it.name))?;
+                Label::new(&template.name)
+            };
+            let image = image().filter(|_| origin.is_none());
+            if origin.is_none() && image.is_none() && is_image_volume(source.as_str()) {
+                let why = "that snapshot lacks the guest's image: clone a newer one";
+                return Err(Code::Conflict.error(why));
+            }
+            if origin.is_none() && image.is_none() {
                 client.note(format!(
                     "volume {source} is not in that snapshot, so {name} is empty"
                 ));
@@ -114,8 +120,14 @@ if origin.is_none() && image.is_none() {
             for board in original.boards.iter() {
                 // A board without the snapshot gets an empty copy, which is resynced when the clone starts.
                 let origin = origin.clone().filter(|_| holders.has(board));
-let template = image.as_ref().filter(|name| original.disk(board).is_ok_and(|it| it.template(name).is_some()));
-let origin = origin.or(template.map(|it| Origin::Template { name: wire_name(it) }));
+                let template = image.as_ref().filter(|name| {
+                    original
+                        .disk(board)
+                        .is_ok_and(|it| it.template(name).is_some())
+                });
+                let origin = origin.or(template.map(|it| Origin::Template {
+                    name: wire_name(it),
+                }));
                 let task = JobTask::Create {
                     name: wire_name(name),
                     mib: mib(info.bytes)?,

@@ -28,8 +28,8 @@ pub const NO_ROW: [&str; 6] = [
     "guest console, guest exec, guest ssh, witness",
     // The server runs the same plans as the commands, and has tests of its own.
     "serve, token, web",
-    // They have tests of their own: `advice`, and the client library's of backups, updates and `config pull`.
-    "backup, guest.backup, guest update, config",
+    // They have tests of their own: `advice`, and the client library's of backups, containers and `config pull`.
+    "backup, guest.backup, guest.container, group.container, guest update, config",
     // They need QEMU or the real replication engine, so the system tests have them.
     "down, drill, lab, up, volume check",
 ];
