@@ -213,6 +213,7 @@ impl GuestUpdate {
         let name = &self.request.guest;
         self.shut_down(client)
             .and_then(|()| self.take_snapshot(client))
+            .and_then(|()| self.record_current_copy(client))
             .inspect_err(|_| self.resume(client))?;
         client.step(format!("giving {name} its new image"));
         swap_image(client, name, &self.images.new).map_err(|why| self.abort(client, why, false))?;
@@ -254,6 +255,19 @@ impl GuestUpdate {
             no_freeze: true,
         };
         Planned::lossless(request).execute(client).map(drop)
+    }
+
+    /// The cluster forgets the in-sync set when the guest gets another volume, but keeps a forced copy. Without one, a
+    /// guest that never opens its volumes could not be rolled back.
+    fn record_current_copy(&self, client: &mut Client) -> Result<()> {
+        let volumes = GuestVolumes::query(client, &self.request.guest)?;
+        let (guest, current) = (volumes.guest, volumes.current(Some(&self.snapshot))?);
+        if volumes.view.state.replicas(guest).is_some() {
+            volumes.check_forceable(current)?;
+            let board = current.primary;
+            submit(client, Operation::Force { guest, board })?;
+        }
+        Ok(())
     }
 
     /// Goes back after a failure, and adds the outcome to its error. The data has changed only if the guest `has_run`.
