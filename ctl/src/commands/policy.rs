@@ -11,7 +11,7 @@ pub struct PolicyOptions {
     /// --iso, otherwise 0. A bare number is seconds.
     #[arg(long, value_name = "TIME", value_parser = milliseconds)]
     failover_delay: Option<u32>,
-    /// Restart it when this keeps failing: tcp:PORT, http:PORT/PATH, agent or none.
+    /// Restart it when this keeps failing: tcp:PORT, http:PORT/PATH, agent, container or none.
     #[arg(long, value_name = "PROBE", value_parser = check)]
     check: Option<String>,
     /// How long after a boot failures of the check do not count. A new guest has 2m.
