@@ -2,83 +2,101 @@
 
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::process::{Output, Stdio};
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
 
-use cluster_proto::state::types::Class;
 use nix::pty::openpty;
 use nix::sys::signal::{Signal, kill};
 use nix::sys::termios::{LocalFlags, tcgetattr};
 use nix::unistd::Pid;
 use rustix::termios::{Winsize, tcsetwinsize};
+use serde_json::Value;
 use test_images::Image;
-use test_kit::{CommandResult, Disk, Pool};
+use test_kit::CommandResult;
 
-use super::boards::Boards;
 use super::console::until;
+use super::real_boards::RealBoards;
 
-const CLUSTER: &str = "cluster.name = 'home'\n[[board]]\nname = 'alpha'\naddress = '10.7.0.1/24'\n";
+const CLUSTER: &str = "\
+cluster = { name = 'home', patience = 1500 }
+board = [
+  { name = 'alpha', address = '10.7.0.1/24' },
+  { name = 'beta', address = '10.7.0.2/24' },
+  { name = 'gamma', address = '10.7.0.3/24' },
+]
+";
+const CREATE: &str = "guest create app --container app.tar --memory 128 --size 32";
 
-fn start() -> Boards {
-    let mut disk = Disk::default();
-    disk.pool = Some(Pool::default());
-    let boards = Boards::with_disks(
-        tempfile::tempdir().unwrap(),
-        CLUSTER,
-        &["alpha"],
-        vec![disk],
-        Class::NONE,
-    );
-    for name in ["Image", "initrd"] {
-        fs::write(boards.path(name), name.repeat(100)).unwrap();
+struct Site(RealBoards);
+
+impl Site {
+    fn start() -> Self {
+        let site = Self(RealBoards::start(tempfile::tempdir().unwrap(), CLUSTER));
+        for name in ["Image", "initrd"] {
+            fs::write(site.path(name), format!("a fake {name}\n")).unwrap();
+        }
+        Image::tiny("v1").write_archive(&site.path("app.tar"));
+        until(|| {
+            site.command("status --check")
+                .output()
+                .unwrap()
+                .status
+                .success()
+        });
+        site
     }
-    Image::tiny("v1").write_archive(&boards.path("app.tar"));
-    boards.well();
-    boards
-}
 
-fn words(line: &str) -> Vec<&str> {
-    line.split(' ').collect()
-}
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.folder().join(name)
+    }
 
-fn create(boards: &Boards, options: &str) -> Output {
-    let line = format!("guest create app --container app.tar --memory 128 --size 32 {options}");
-    boards
-        .command(&words(&line))
-        .env("HEARTH_CONTAINER_RUNTIME", boards.path(""))
-        .output()
-        .unwrap()
+    /// The boards' addresses have to come before the container's command.
+    fn command(&self, line: &str) -> Command {
+        let words = Vec::from_iter(line.split(' '));
+        let (ours, theirs) = words.split_at(words.iter().take_while(|it| **it != "--").count());
+        let mut command = self.0.command(ours);
+        command
+            .args(theirs)
+            .env("HEARTH_CONTAINER_RUNTIME", self.0.folder());
+        command
+    }
+
+    /// The standard output and standard error of a command that must end with `code`.
+    #[track_caller]
+    fn run(&self, code: i32, line: &str) -> [String; 2] {
+        let output = self.command(line).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{output:?}");
+        [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap())
+    }
 }
 
 #[test]
 fn a_container_that_exits_at_once_is_reported_and_corrected() {
-    let boards = start();
-    boards.lock().script.init.log = b"first\nMODE is missing\n".into();
-    boards.lock().script.init.exits.insert("app".into(), 2);
-    let created = create(
-        &boards,
-        "--volume /a --volume /b -e OLD=1 -- serve --port 80",
+    let site = Site::start();
+    site.0.boards.with(|it| {
+        it.init.log = b"starting\nreading\nMODE is missing\n".into();
+        it.init.exits.insert("app".into(), 2);
+    });
+    let [text, _] = site.run(
+        1,
+        &format!("{CREATE} --volume /a --volume /b -e OLD=1 -- serve --port 80"),
     );
-    let text = String::from_utf8_lossy(&created.stdout);
     assert!(
-        created.status.code() == Some(1) && text.contains("code 2\n  | first\n  | MODE is"),
-        "{created:?}"
+        text.contains("code 2") && text.contains("| MODE is missing"),
+        "{text}"
     );
-    boards.says(0, &words("guest stop app --wait"));
+    site.run(0, "guest stop app --wait");
     assert_eq!(
-        boards.hearth(&words("guest logs app --tail 1")).stdout,
-        b"MODE is missing\n"
+        site.run(0, "guest logs app --tail 1")[0],
+        "MODE is missing\n"
     );
-    assert!(
-        boards
-            .says(3, &words("guest exec app -- sh"))
-            .contains("`hearth guest start app`")
-    );
+    assert!(site.run(3, "guest exec app -- sh")[1].contains("`hearth guest start app`"));
 
-    boards.says(
+    site.run(
         0,
-        &words("guest set app -e MODE=a=b --unset-env OLD --volume /c --remove-volume /a"),
+        "guest set app -e MODE=a=b --unset-env OLD --volume /c --remove-volume /a",
     );
-    let shown = boards.eventually(&words("guest show app"), |_| true);
+    let shown: Value = site.run(0, "guest show app --json")[0].parse().unwrap();
     let shown = ["env", "volumes", "command"].map(|it| shown["container"][it].to_string());
     assert_eq!(
         shown,
@@ -93,29 +111,30 @@ fn a_container_that_exits_at_once_is_reported_and_corrected() {
         "--env A=1",
         "--container app.tar --raw",
     ] {
-        boards.says(2, &words(&format!("guest create other {mistake}")));
+        site.run(2, &format!("guest create other {mistake}"));
     }
+
+    // A newer tool has another init, which only an update brings.
+    assert!(site.run(0, "guest update app")[0].contains("already up to date"));
+    fs::write(site.path("initrd"), "a newer init").unwrap();
+    assert!(site.run(0, "guest update app --json")[0].contains(r#""changed":true"#));
+    assert!(site.run(0, "guest update app")[0].contains("already up to date"));
 }
 
 #[test]
 fn exec_passes_bytes_keys_sizes_and_exit_codes() {
-    let boards = start();
-    let created = create(&boards, "--no-wait");
-    assert!(created.status.success(), "{created:?}");
-    let exec = || boards.command(&words("guest exec app -u www -e A=1 cat -u"));
+    let site = Site::start();
+    site.run(0, &format!("{CREATE} --no-wait"));
+    let exec = || site.command("guest exec app -u www -e A=1 -- cat -u");
     let last = || {
-        boards
-            .lock()
-            .script
-            .init
-            .commands
-            .last()
-            .cloned()
-            .unwrap_or_default()
+        site.0
+            .boards
+            .with(|it| it.init.commands.last().cloned())
+            .unwrap()
     };
     let bytes = Vec::from_iter((0..=255).cycle().take(100_000));
-    fs::write(boards.path("input"), &bytes).unwrap();
-    let input = || File::open(boards.path("input")).unwrap();
+    fs::write(site.path("input"), &bytes).unwrap();
+    let input = || File::open(site.path("input")).unwrap();
     let output = exec().stdin(input()).output().unwrap();
     assert!(output.status.success() && output.stdout == bytes);
     let command = last().command;
@@ -177,11 +196,9 @@ fn exec_passes_bytes_keys_sizes_and_exit_codes() {
         stderr: b"denied".into(),
         exit_code: 42,
     };
-    boards.lock().script.init.run = Some(Box::new(move |_| Some(failure.clone())));
-    assert_eq!(boards.says(42, &words("guest exec app -- false")), "denied");
-    assert!(
-        boards
-            .says(1, &words("guest exec app --json -- false"))
-            .contains(r#""exit_code":42"#)
-    );
+    site.0
+        .boards
+        .with(|it| it.init.run = Some(Box::new(move |_| Some(failure.clone()))));
+    assert_eq!(site.run(42, "guest exec app -- false"), ["", "denied"]);
+    assert!(site.run(1, "guest exec app --json -- false")[0].contains(r#""exit_code":42"#));
 }

@@ -27,7 +27,11 @@ pub fn newest_firmware() -> PathBuf {
     set_up("uefi-sid", "uefi/QEMU_EFI-sid.fd")
 }
 
-fn set_up(part: &str, file: &str) -> PathBuf {
+/// Runs a part of `scripts/setup`, and returns a file that it makes.
+///
+/// # Panics
+/// If that fails.
+pub fn set_up(part: &str, file: &str) -> PathBuf {
     let output = Command::new(paths::project().join("scripts/setup"))
         .arg(part)
         .output();

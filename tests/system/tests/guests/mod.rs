@@ -1,6 +1,7 @@
 //! Guests on a board: the guest machine, their lifecycle, and their isolation.
 
 mod conformance;
+mod containers;
 mod dead;
 mod debian;
 mod debug;

@@ -113,7 +113,8 @@ fn a_restart_loop_is_explained_and_is_not_well() {
     let (rig, client) = &mut start();
     assert!(explanation(client).contains(&Image::tiny("v1").digest()));
     rig.boards(|it| {
-        it.init.log = b"\x1b[2Jno database\n".into();
+        // The first line ends the fake kernel's prompt.
+        it.init.log = b"\n\x1b[2Jno database\n".into();
         it.init.exits.insert("app".into(), 9);
     });
     rig.settle();
