@@ -73,10 +73,17 @@ impl Changes {
                     None => _ = ours.remove(key),
                 }
             }
-        }
-        // A table of dotted keys would vanish with its last one.
-        if ours.is_empty() {
-            ours.set_dotted(false);
+            // A table without a header or braces of its own would vanish with its last key.
+            match ours.get_mut(key) {
+                Some(Item::Table(table)) if table.is_empty() => {
+                    table.set_dotted(false);
+                    table.set_implicit(false);
+                }
+                Some(Item::Value(Value::InlineTable(table))) if table.is_empty() => {
+                    table.set_dotted(false)
+                }
+                _ => {}
+            }
         }
     }
 
