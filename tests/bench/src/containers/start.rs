@@ -1,4 +1,4 @@
-//! From a guest's first instruction to nginx's first answer: as a container on Hearth, and from an initramfs without it.
+//! From the first instruction to nginx's first answer: as a container on Hearth, and from an initramfs without it.
 
 use std::path::Path;
 
