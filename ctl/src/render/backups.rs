@@ -201,7 +201,7 @@ impl Render for Merged {
         let saved = self.saved.iter().map(|it| it.display());
         write_lines(
             f,
-            "a replaced file is saved, with any edits of yours, as ",
+            "the other version of a file, with its edits, is saved as ",
             saved,
         )?;
         write_lines(

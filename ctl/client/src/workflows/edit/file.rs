@@ -10,7 +10,6 @@ use super::table::GuestTable;
 use crate::operations::load::{check_known, document_of, load_configuration};
 use crate::plan::executor::refusal;
 use crate::workflows::create::configuration::{self, has, put, replace, tables, values};
-use crate::workflows::kept_config;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
 /// How the name of the folder with images from the cluster ends.
@@ -42,7 +41,6 @@ impl FileEdit {
         before: &GuestTable,
         after: &GuestTable,
     ) -> Result<Option<Self>> {
-        kept_config::check_current(client, view)?;
         let (plan, mut lock) = load_configuration(client)?;
         let old = Source::read(&client.config().path)?;
         let mut document = document_of(&old)?;

@@ -119,6 +119,9 @@ fn request(guest: &str) -> EditRequest {
 
 /// Makes the checks of [`swap_image`]. The guest may still run.
 pub(crate) fn check_swap(client: &mut Client, guest: &str, version: &ImageVersion) -> Result<()> {
+    if super::is_in_file(client, guest)? {
+        kept_config::require_current(client)?;
+    }
     request(guest).prepare(client, Some(version)).map(drop)
 }
 
@@ -199,7 +202,6 @@ pub(crate) fn swap_group_image(
     group: &str,
     version: &ImageVersion,
 ) -> Result<()> {
-    kept_config::require_current(client)?;
     let (plan, lock) = load_configuration(client)?;
     let view = client.view()?;
     one_group::require_applied(&view, &plan, group)?;
@@ -208,17 +210,21 @@ pub(crate) fn swap_group_image(
     templates::ensure(client, &version.reference, &version.digest)?;
     exchange_runtime(client, &view, template, version)?;
 
-    let (old, mut after) = (Source::read(&client.config().path)?, before.clone());
-    let mut document = document_of(&old)?;
-    if let Some(table) = find_table(&mut document, "group", group) {
-        version.apply_to(&mut after.known, Some(table));
-        after.carry(&before, table);
-    }
-    let new = configuration::with_text(&old, document.to_string());
+    let edited = |client: &Client| -> Result<_> {
+        let (old, mut after) = (Source::read(&client.config().path)?, before.clone());
+        let mut document = document_of(&old)?;
+        if let Some(table) = find_table(&mut document, "group", group) {
+            version.apply_to(&mut after.known, Some(table));
+            after.carry(&before, table);
+        }
+        Ok((configuration::with_text(&old, document.to_string()), after))
+    };
+    let (new, after) = edited(client)?;
     let plan = check_known(client, &new, &lock, &view.state, Some(&after.known))?;
     one_group::set(client, &plan, group)?;
     client.uncancellable(|client| {
-        configuration::write(&new)?;
+        // The file may have been edited while the boards got the template.
+        configuration::write(&edited(client)?.0)?;
         let view = client.view()?;
         pins::record(client, &view)?;
         if view.state.configuration().is_some() {

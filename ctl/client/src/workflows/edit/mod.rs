@@ -190,7 +190,13 @@ impl EditRequest {
         }
         let plan = plan_of(client, &view, &before, &after)?;
         let changes = GuestChanges::of_edit(client, &view, plan, guest, self.restart)?;
-        let file = is_in_file.then(|| FileEdit::prepare(client, &view, &before, &after));
+        let file = is_in_file.then(|| {
+            // An update checks this before it begins. A later change on the page must not keep it from going back.
+            if version.is_none() {
+                kept_config::check_current(client, &view)?;
+            }
+            FileEdit::prepare(client, &view, &before, &after)
+        });
         let is_revert = matches!(self.edit, Edit::Revert);
         let (file, remark) = match file.transpose() {
             // The mistake may be the very change that is to be dropped, such as a kernel that has been deleted.

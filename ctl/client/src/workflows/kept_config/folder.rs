@@ -111,16 +111,21 @@ impl Folder<'_> {
 
     /// Copies a file that is about to be replaced to a new name, and returns that.
     pub fn save_copy(self, path: &Path) -> Result<PathBuf> {
-        self.create_private_folder()?;
-        let name = path.file_name().unwrap_or_default().display();
-        let mut copies =
-            (1u64..).map(|it| self.private_folder().join(format!("replaced-{it}-{name}")));
-        let copy = copies
-            .find(|it| !it.exists())
-            .expect("a folder has fewer files");
+        let copy = self.unused_path("replaced", path)?;
         let copied = fs::copy(path, &copy).and_then(|_| fs::File::open(&copy)?.sync_all());
         copied.map_err(|error| Error::file("write", &copy, error))?;
         Ok(copy)
+    }
+
+    /// A new path in the private folder for another version of a file.
+    pub fn unused_path(self, prefix: &str, file: &Path) -> Result<PathBuf> {
+        self.create_private_folder()?;
+        let name = file.file_name().unwrap_or_default().display();
+        let mut paths =
+            (1u64..).map(|it| self.private_folder().join(format!("{prefix}-{it}-{name}")));
+        Ok(paths
+            .find(|it| !it.exists())
+            .expect("a folder has fewer files"))
     }
 
     pub fn create_private_folder(self) -> Result<()> {

@@ -25,7 +25,7 @@ pub struct Merged {
     pub taken: Vec<String>,
     /// Those that both have changed. The folder keeps its own version, unless it is the server guest's.
     pub conflicts: Vec<String>,
-    /// Copies of the files that were replaced and may have had changes of their own.
+    /// Copies of the files that were replaced, and of the cluster's new secret files that were not taken.
     pub saved: Vec<PathBuf>,
     /// The files that the configuration names and no board has.
     pub missing: Vec<String>,
@@ -172,6 +172,8 @@ impl<'a> Incoming<'a> {
         }
         if is_server {
             self.remove_unused_files();
+        } else {
+            saved.extend(self.save_unused_secrets()?);
         }
         let is_shared = is_server || self.kept.bundle.secrets.is_some();
         folder.commit(&self.lock, is_shared.then_some(self.kept))?;
@@ -181,6 +183,20 @@ impl<'a> Incoming<'a> {
             saved,
             missing: Vec::new(),
         })
+    }
+
+    /// A password that has lost a conflict may be the only one for some backups, and the next `apply` drops it.
+    fn save_unused_secrets(&self) -> Result<Vec<PathBuf>> {
+        let (own, mut saved) = (self.folder.read()?, Vec::new());
+        for (name, text) in self.kept.bundle.secrets.iter().flatten() {
+            let mut known = self.ancestor.iter().chain([&own]);
+            if known.all(|it| it.text(name) != Some(text.as_str())) {
+                let path = self.folder.unused_path("unused", name.as_ref())?;
+                folder::write(&path, text.as_bytes(), Access::Owner)?;
+                saved.push(path);
+            }
+        }
+        Ok(saved)
     }
 
     fn remove_unused_files(&self) {

@@ -14,6 +14,7 @@ use super::incoming::{Incoming, Owner};
 use super::references::{self, Role};
 use super::{Bundle, Kept, KeptFile, follow, parse};
 use crate::cluster::connection::require_services;
+use crate::cluster::key_guard::server_guest;
 use crate::cluster::submit::submit;
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_held;
@@ -64,7 +65,7 @@ pub fn unshare(client: &mut Client) {
             merged
                 .saved
                 .iter()
-                .map(|it| format!("saved a replaced file as {}", it.display())),
+                .map(|it| format!("saved the other version of a file as {}", it.display())),
         );
         match merged.conflicts.first() {
             Some(name) => {
@@ -84,14 +85,20 @@ pub fn unshare(client: &mut Client) {
 fn try_keep(client: &mut Client, share: Option<bool>) -> Result<()> {
     let (_lock, view) = (lock_folder(&client.config().path), client.view()?);
     let was_shared = is_shared(client, &view)?;
-    let is_shared = share.unwrap_or(was_shared);
+    let unseen = match was_shared {
+        true => unless_outdated(client, &view)?,
+        false => None,
+    };
+    // Another machine may have removed the server, and the secret files with it.
+    let has_ended = server_guest(&view.state).is_none()
+        && unseen
+            .as_ref()
+            .is_some_and(|it| it.bundle.secrets.is_none());
+    let is_shared = share.unwrap_or(was_shared && !has_ended);
     if is_shared {
         check_repositories(client)?;
     }
-    let unseen = was_shared
-        .then(|| unless_outdated(client, &view))
-        .transpose()?;
-    store(client, &view, unseen.flatten(), is_shared)
+    store(client, &view, unseen, is_shared)
 }
 
 /// Replaces the configuration that is kept in `view`. The caller passes that as `unseen` unless it is the ancestor.

@@ -13,6 +13,7 @@ use crate::operations::load::load_configuration;
 use crate::plan::executor::{Effects, refusal};
 use crate::workflows::apply::one_group::require_applied;
 use crate::workflows::edit::image::{ImageVersion, swap_group_image};
+use crate::workflows::kept_config;
 use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Result, Waited};
 
 pub(crate) struct GroupUpdate {
@@ -49,6 +50,7 @@ impl GroupUpdate {
         if images.old == images.new && (group.outdated & group.active()).is_empty() {
             return Ok(images.up_to_date(&name, ""));
         }
+        kept_config::check_current(client, view)?;
         require_applied(view, &load_configuration(client)?.0, &name)?;
         let timeout = request.timeout() * u32::from(group.size.max(1));
         let mut steps = images.steps();

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::path::Path;
 
 use cluster_proto::state::types::Wanted;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
@@ -56,6 +57,10 @@ fn assert_runs(rig: &Rig<RealBoards>, client: &mut Client, version: &str, data: 
         rig.boards(|it| it.io("app", Io::Read(0, 512)))
             .starts_with(data.as_bytes())
     );
+}
+
+fn replace_in(file: &Path, old: &str, new: &str) {
+    fs::write(file, fs::read_to_string(file).unwrap().replace(old, new)).unwrap();
 }
 
 fn snapshot_names(client: &mut Client) -> Vec<String> {
@@ -116,7 +121,7 @@ fn updates_keep_one_way_back_which_needs_no_registry() {
 fn an_exit_a_timeout_and_cancelling_go_back_with_the_data() {
     let (rig, client) = &mut start();
     write(rig, "good");
-    rig.boards(|it| it.init.log = b"bad schema\n".into());
+    rig.boards(|it| it.init.log = b"starting\nbad schema\n".into());
     let digest = publish(rig, "v2", Health::Unhealthy);
     for code in [Code::Timeout, Code::Cancelled, Code::Failed] {
         let (boards, digest) = (rig.handle(), digest.clone());
@@ -142,6 +147,27 @@ fn an_exit_a_timeout_and_cancelling_go_back_with_the_data() {
         assert_runs(rig, client, "v1", "good");
         assert_eq!(snapshot_names(client), ["failed-update"]);
     }
+}
+
+#[test]
+fn an_update_goes_back_although_its_folder_has_become_outdated() {
+    let (rig, client) = &mut start();
+    hearth_client::kept_config::share(client).unwrap();
+    write(rig, "good");
+    publish(rig, "v2", Health::Unhealthy);
+    let file = rig.path("cluster.toml");
+    rig.at("HEALTHCHECK fails", move |_| {
+        // Without a known ancestor, any difference counts as a change that the folder lacks.
+        replace_in(&file.with_extension("lock"), "kept = \"", "kept = \"0");
+        replace_in(&file, "name = 'app'", "name = 'app'\npriority = 7");
+    });
+    let error = update(client).unwrap_err();
+    assert!(error.message.contains("is back on its old"), "{error}");
+    assert_runs(rig, client, "v1", "good");
+    assert_fails(
+        plan_update(client, &UpdateRequest::new("app")),
+        Code::Conflict,
+    );
 }
 
 #[test]
@@ -223,7 +249,13 @@ fn a_group_is_rolled_and_keeps_its_member_if_the_image_is_broken() {
         )
     };
     let good = publish(rig, "v2", Health::Healthy);
+    let file = rig.path("cluster.toml");
+    rig.at("another image", move |_| {
+        replace_in(&file, "[[group]]", "[[group]] # mine")
+    });
     update(client).unwrap();
+    let text = fs::read_to_string(rig.path("cluster.toml")).unwrap();
+    assert!(text.contains("# mine"), "{text}");
     let (digest, name) = member(client);
     assert!(digest == good && !update(client).unwrap().changed);
     let refusal = plan_update(client, &UpdateRequest::new(name)).unwrap_err();

@@ -227,6 +227,32 @@ fn a_pull_touches_no_file_that_the_operator_has_not_named() {
 }
 
 #[test]
+fn a_password_from_the_page_survives_losing_a_conflict() {
+    let site = Site::new();
+    fs::write(site.path("page.key"), "from the page").unwrap();
+    site.set_on_page("password_file", "page.key");
+    site.rig.append("password_file = 'backup.key'\n");
+    let merged = pull_changes(&mut site.rig.client()).unwrap();
+    assert_eq!(merged.conflicts, ["backup.password_file"]);
+    site.apply().unwrap();
+    assert_eq!(
+        Vec::from_iter(merged.saved.into_iter().map(read)),
+        ["from the page"]
+    );
+}
+
+#[test]
+fn a_folder_that_has_missed_the_servers_removal_shares_no_secrets() {
+    let site = Site::new();
+    let lock = read(site.rig.path("cluster.lock"));
+    unshare(&mut site.rig.client());
+    fs::write(site.rig.path("cluster.lock"), lock).unwrap();
+    site.apply().unwrap();
+    let pulled = site.pull_into_new_folder();
+    assert!(!pulled.path().join("backup.key").exists());
+}
+
+#[test]
 fn a_folder_is_refused_as_the_servers_repository() {
     let site = Site::new();
     site.rig.edit("rest:http://nas/", "backups");
