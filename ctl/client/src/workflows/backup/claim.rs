@@ -40,7 +40,9 @@ struct Record {
 /// This machine's claim. Dropping it releases it.
 pub struct Claim {
     stop: Sender<()>,
-    renewer: Option<JoinHandle<()>>,
+    holder: u64,
+    /// It returns its client, for the release.
+    renewer: Option<JoinHandle<Client>>,
 }
 
 impl Claim {
@@ -72,13 +74,14 @@ impl Claim {
             while stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let _ = send(&mut own, holder, false);
             }
-            let _ = send(&mut own, holder, true);
+            own
         };
         let renewer = thread::Builder::new().stack_size(STACK_BYTES).spawn(renew);
         let renewer = renewer
             .map_err(|error| Code::Failed.error(format!("cannot start a thread: {error}")))?;
         Ok(Some(Self {
             stop,
+            holder,
             renewer: Some(renewer),
         }))
     }
@@ -86,8 +89,10 @@ impl Claim {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        if self.stop.send(()).is_ok() {
-            let _ = self.renewer.take().map(JoinHandle::join);
+        if self.stop.send(()).is_ok()
+            && let Some(Ok(mut client)) = self.renewer.take().map(JoinHandle::join)
+        {
+            let _ = send(&mut client, self.holder, true);
         }
     }
 }

@@ -8,6 +8,7 @@ use cluster_proto::manifest::Image;
 use cluster_proto::service::volume_stream::content_id;
 use cluster_proto::state::types::{GuestPolicy, VolumeKind};
 use el2_hyp::volume::Label;
+use hearth_pack::container::{data_volume_of, is_clone_of};
 
 use super::catalog::Backup;
 use super::contents::{Contents, FORMAT, StoredVolume, image_path};
@@ -16,10 +17,11 @@ use super::scratch::scratch_error;
 use super::site::Site;
 use super::stage::Stage;
 use super::volume_reader::{Pace, VolumeReader};
+use crate::cluster::key_guard::is_key_volume;
 use crate::operations::firmware::download::download_to;
 use crate::operations::policy::Policy;
 use crate::operations::snapshots::copies::GuestVolumes;
-use crate::operations::volumes::disks::{disk, disks, no_disk, no_volume};
+use crate::operations::volumes::disks::{Disk, disk, disks, no_disk, no_volume};
 use crate::operations::volumes::download::Dataset;
 use crate::operations::volumes::{template_copy, volume_name};
 use crate::{Client, ClusterView, Code, Result};
@@ -243,7 +245,7 @@ impl Source {
     }
 }
 
-/// All templates. Members are cloned from them, and a restored site shares them again.
+/// All templates but the server's. Members are cloned from them, and a restored site shares them again.
 fn templates(client: &mut Client, view: &ClusterView, site: &Site) -> Result<Vec<Source>> {
     let disks = disks(client, view, &[])?;
     let options = site
@@ -253,7 +255,8 @@ fn templates(client: &mut Client, view: &ClusterView, site: &Site) -> Result<Vec
     let present = disks
         .iter()
         .flat_map(|it| &it.1.templates)
-        .map(|it| it.name.as_str());
+        .map(|it| it.name.as_str())
+        .filter(|it| !is_server_image(&disks, it));
     // One that is incomplete or differs between boards holds up the site's backup only if a group needs it.
     let is_usable =
         |name: &&str| volume_name(name).is_ok_and(|it| template_copy::find(&disks, &it).is_ok());
@@ -269,6 +272,14 @@ fn templates(client: &mut Client, view: &ClusterView, site: &Site) -> Result<Vec
         Ok(source)
     };
     names.into_iter().map(source).collect()
+}
+
+/// True if only the server guest has clones of a template. It is installed again from its archive.
+fn is_server_image(disks: &[(BoardId, Disk)], template: &str) -> bool {
+    let volumes = disks.iter().flat_map(|it| &it.1.volumes);
+    let clones = Vec::from_iter(volumes.filter(|it| is_clone_of(&it.name, template)));
+    let mut owners = clones.iter().map(|it| data_volume_of(&it.name));
+    !clones.is_empty() && owners.all(|it| it.is_some_and(is_key_volume))
 }
 
 /// The configuration and its lock, as far as they can be read. They are for people: a restore does not need them.
