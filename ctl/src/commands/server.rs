@@ -10,6 +10,7 @@ use hearth_client::{Client, Plan as _, Result};
 use hearth_common::report::EXIT_CODES;
 
 use super::confirm::{lines, show};
+use super::create::mib;
 use super::execute::{accepts_losses, confirm_and_run, declined, run_plan};
 use super::{Output, Target};
 use crate::always_waits::AlwaysWaits;
@@ -25,11 +26,11 @@ The page, scheduled backups and alerts then need no other machine. Its log and t
   hearth guest exec server -- hearth token create anna --role admin";
 
 const INSTALL: &str = "\
-The guest takes 512 MiB, and fails over like any other. It holds the cluster's key, so the cluster needs \
+The guest fails over like any other. It holds the cluster's key, so the cluster needs \
 `encrypt = true`. Backups need a repository on another machine.
 
-Repeat this command to continue after an interruption, to repair the server, to change its address or image, or to \
-send it secret files that have changed. Its tokens and history stay, and so does every setting that you leave out.";
+Repeat this command to continue after an interruption, to repair the server, to change its address, memory or image, \
+or to send it secret files that have changed. Its tokens and history stay, and so does what you leave out.";
 
 /// Run the server as a guest of its own cluster.
 #[derive(clap::Args)]
@@ -77,6 +78,9 @@ struct Install {
     /// Its name servers; by default the configuration's, or else the router.
     #[arg(long, value_name = "ADDRESS,...", value_delimiter = ',')]
     dns: Vec<Ipv4Addr>,
+    /// Its memory; by default 512M. restic needs more for a very large repository.
+    #[arg(long, value_name = "SIZE", value_parser = mib)]
+    memory: Option<u32>,
     /// The server's image; by default hearth-server.tar beside this program, or in its share/hearth.
     #[arg(long, value_name = "FILE", env = "HEARTH_SERVER_ARCHIVE")]
     archive: Option<PathBuf>,
@@ -86,7 +90,7 @@ struct Install {
     /// Only show what would happen.
     #[arg(long)]
     dry_run: bool,
-    /// Do not ask before the server is restarted.
+    /// Do not ask. The plan is printed all the same.
     #[arg(long, short)]
     yes: bool,
     #[command(flatten)]
@@ -116,13 +120,14 @@ impl Install {
         request.address = self.address.clone();
         request.gateway = self.gateway;
         request.dns = self.dns.clone();
+        request.memory_mib = self.memory;
         request.archive = find_archive(self.archive.as_deref());
         request.name = self.name.clone();
         let plan = server_guest::plan_install(client, &request)?;
         if self.dry_run || plan.preview().destroys.is_empty() {
             show(&lines(plan.preview()));
         }
-        if self.dry_run || !accepts_losses(&plan, "Restart the server?", self.yes)? {
+        if self.dry_run || !accepts_losses(&plan, "Change the server?", self.yes)? {
             return Ok(declined());
         }
         Ok(Output::of(&run_plan(client, plan)?))

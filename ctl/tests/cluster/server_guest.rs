@@ -74,7 +74,7 @@ fn assert_has_current_keys(site: &RealBoards) {
 #[test]
 fn the_server_follows_a_change_of_the_key() {
     let site = &start();
-    let install = "server install --address 10.7.0.30 --archive server.tar";
+    let install = "server install --address 10.7.0.30 --memory 128 --archive server.tar";
     assert_says(site, &format!("{install} --dry-run"), 0, "10.7.0.30/24");
     assert_says(site, "server link", 3, "no server guest");
     assert_says(site, install, 0, "AB:CD");

@@ -11,8 +11,7 @@ use system::server_guest::{ServerGuest, build_image};
 use system::{Cluster, Package, json, paths, saw};
 
 const TEST: &str = "server_guest";
-/// Several periods of the backups' schedule.
-const TIMEOUT: Duration = Duration::from_mins(20);
+const TIMEOUT: Duration = Duration::from_mins(10);
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const CONFIGURATION: &str = "
 cluster = { name = 'home', encrypt = true, gateway = '10.7.0.254', ntp = '10.7.0.254' }
@@ -53,7 +52,7 @@ impl Site {
         cluster.uses_repository(
             &outside.repository(),
             "",
-            "schedule = 'every 5m'\ntrial = 'never'",
+            "trial = 'never'\nschedule = '03:00'",
         );
         cluster.with_restic("head -c 4194304 /dev/urandom > data.img");
         cluster.good(&["up", "--folder=lab"]);
@@ -101,6 +100,17 @@ impl Site {
         saw!(TEST, "{what} after {:.0?}", time.now() - start);
     }
 
+    /// Moves the daily backup to the minute after next, by the server's clock and time zone.
+    fn schedule_backup(&self) {
+        let (cluster, script) = (&self.cluster, "date -d @$(($(date +%s) + 120)) +%H:%M");
+        let time = cluster.good(&["guest", "exec", "server", "--", "sh", "-c", script]);
+        let path = cluster.folder().join("cluster.toml");
+        let text = fs::read_to_string(&path).unwrap();
+        let (rest, _) = text.rsplit_once("schedule =").unwrap();
+        fs::write(path, format!("{rest}schedule = '{}'\n", time.trim())).unwrap();
+        cluster.good(&["apply"]);
+    }
+
     /// No tool talks to the cluster from the `failure` until the next scheduled backup is complete.
     fn outlives(&self, alert: &str, failure: impl FnOnce()) {
         let cluster = &self.cluster;
@@ -108,6 +118,7 @@ impl Site {
             cluster.run(&["status", "--check"]).status.success()
         });
         assert_eq!(self.alerts(alert), 0, "{:#?}", self.outside.alerts());
+        self.schedule_backup();
         failure();
         let earlier = self.backups();
         self.wait_for("the page", || {

@@ -19,6 +19,7 @@ use super::entry::{GuestEntry, Purpose, check_new_name, spec_of};
 use super::image_table::{ImageGuestRequest, TableBuilder};
 use super::images::upload_images;
 use super::{Created, check_guest, volumes_for};
+use crate::cluster::key_guard::holds_key;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::listed;
@@ -340,6 +341,10 @@ impl Prepared {
         let (name, path) = (&self.files.guest.name, path.display());
         let mut images = view.state.images_of(guest);
         let is_durable = images.all(|it| is_durable(&view, it));
+        // The server guest does not belong in the file.
+        if is_durable && holds_key(&view.state, guest) {
+            return Ok(());
+        }
         client.note(match self.save {
             true if is_durable => format!("{name} is added to {path}"),
             false if is_durable => format!("{name} is not in {path} (--save adds a new guest)"),

@@ -24,10 +24,10 @@ use crate::workflows::edit::{Edit, EditRequest, Settings, plan_edit};
 use crate::workflows::in_cluster::{self, SignIn};
 use crate::workflows::kept_config;
 use crate::workflows::update::UpdateRequest;
-use crate::{Client, ClusterView, Code, Plan as _, Planned, Result, Wait};
+use crate::{Client, ClusterView, Code, Loss, LossKind, Plan as _, Planned, Result, Wait};
 
 const DEFAULT_NAME: &str = "server";
-const MEMORY_MIB: u32 = 512;
+const DEFAULT_MEMORY_MIB: u32 = 512;
 /// The volume is thin. A backup stages 1 GiB on it, and uploads and pulled images need the rest.
 const VOLUME_MIB: u32 = 16 << 10;
 /// How long its tasks may take to clean up.
@@ -46,6 +46,8 @@ pub struct InstallRequest {
     pub gateway: Option<Ipv4Addr>,
     /// Its name servers. The default is the configuration's, or else the router.
     pub dns: Vec<Ipv4Addr>,
+    /// Its memory in MiB. The default is 512.
+    pub memory_mib: Option<u32>,
     /// Its image, as `scripts/package server` makes it.
     pub archive: Option<PathBuf>,
     /// The name of a new guest. The default is `server`.
@@ -81,7 +83,7 @@ struct Install {
 struct Changes {
     creation: Option<Planned<ContainerGuestRequest>>,
     update: Option<Planned<UpdateRequest>>,
-    new_address: Option<EditRequest>,
+    edit: Option<EditRequest>,
 }
 
 /// Plans to install the server, or to repair it.
@@ -130,7 +132,7 @@ impl Request for Install {
             plan.execute(client)?;
         }
         // This is planned again, since an update has restarted the guest.
-        if let Some(request) = changes.new_address {
+        if let Some(request) = changes.edit {
             plan_edit(client, &request)?.execute(client)?;
         }
         start(client).map_err(|error| {
@@ -157,10 +159,11 @@ impl Install {
                 format!("another guest is called {name}. Choose a name for the server with --name");
             return Err(refusal(Code::AlreadyExists, why));
         }
+        let memory_mib = self.request.memory_mib.unwrap_or(DEFAULT_MEMORY_MIB);
         let network = Settings::for_nic(nic);
         let variables = in_cluster::variables(Path::new(in_cluster::FOLDER));
         let request = ContainerGuestRequest {
-            memory_mib: Some(MEMORY_MIB),
+            memory_mib: Some(memory_mib),
             size_mib: Some(VOLUME_MIB),
             // It has to report that others do not fit.
             priority: Some(u8::MAX),
@@ -178,7 +181,7 @@ impl Install {
         };
         let plan = client.with_key_volume(|client| plan_from_container(client, &request))?;
         let step = format!(
-            "guest {name} is created from {}, with {MEMORY_MIB} MiB, at {}",
+            "guest {name} is created from {}, with {memory_mib} MiB, at {}",
             archive.display(),
             address_text(nic)
         );
@@ -205,6 +208,14 @@ impl Install {
             return Err(refusal(Code::AlreadyExists, why));
         }
         let (mut steps, mut losses, mut changes) = (Vec::new(), Vec::new(), Changes::default());
+        if view.state.granted_guest != Some(guest) {
+            // As a loss, this needs a confirmation.
+            let text = format!(
+                "the existing guest {name} gets the cluster's key. Unless it is from an installation of yours, run \
+                 `hearth server remove` first"
+            );
+            losses.push(Loss::new(LossKind::Guest, &name, text));
+        }
         if let Some(archive) = &self.request.archive
             && let Some(plan) = image_update(client, &name, archive)?
         {
@@ -212,11 +223,18 @@ impl Install {
             losses.extend(plan.destroys.clone());
             changes.update = Some(plan);
         }
-        if view.state.nic_address(guest, 0) != Some(nic) {
+        let memory_mib = self
+            .request
+            .memory_mib
+            .filter(|it| *it != view.ram_mib(guest));
+        if memory_mib.is_some() || view.state.nic_address(guest, 0) != Some(nic) {
             let request = EditRequest {
                 guest: name,
                 edit: Edit::Set {
-                    settings: Settings::for_nic(nic),
+                    settings: Settings {
+                        memory_mib,
+                        ..Settings::for_nic(nic)
+                    },
                     kernel: None,
                     initrd: None,
                     env_file: None,
@@ -226,7 +244,7 @@ impl Install {
             let plan = plan_edit(client, &request)?;
             steps.extend(plan.steps);
             losses.extend(plan.destroys);
-            changes.new_address = Some(plan.request);
+            changes.edit = Some(plan.request);
         }
         Ok((Effects::steps(steps).losing_in(view, losses), changes))
     }

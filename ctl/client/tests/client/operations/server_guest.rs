@@ -6,13 +6,14 @@ use std::process::Command;
 use std::{env, fs, thread};
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{Operation, Wanted};
+use cluster_proto::state::types::Operation;
 use hearth_client::boards::drain::plan_drain;
 use hearth_client::boards::key;
-use hearth_client::guests::lifecycle::plan_delete;
+use hearth_client::guests::lifecycle::{plan_delete, plan_power};
 use hearth_client::guests::shutdown::plan_shutdown;
 use hearth_client::renumber::renumber_guests;
 use hearth_client::server_guest::{self, InstallPlan, Installed, plan_install, plan_remove};
+use hearth_client::submit::submit;
 use hearth_client::upgrade::plan_upgrade;
 use hearth_client::{Client, Code, Plan as _, Result, containers, in_cluster, snapshots};
 use hearth_pack::address_text;
@@ -108,6 +109,14 @@ fn assert_has_same_keys(rig: &Rig<RealBoards>) {
     }
 }
 
+fn stop(client: &mut Client) {
+    let request = request!("guest": "server", "action": "stop", "wait": "unlimited");
+    plan_power(client, request)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+}
+
 fn network(client: &mut Client) -> String {
     address_text(client.view().unwrap().state.nic_address(SERVER, 0).unwrap())
 }
@@ -179,7 +188,7 @@ fn installing_again_repairs_a_server_on_a_single_board() {
         install(client).unwrap();
         assert_has_same_keys(rig);
 
-        rig.submit(Operation::GrantAccess { guest: None });
+        submit(client, Operation::GrantAccess { guest: None }).unwrap();
         assert!(
             server_guest::status(client)
                 .unwrap()
@@ -187,7 +196,7 @@ fn installing_again_repairs_a_server_on_a_single_board() {
                 .unwrap()
                 .contains("no access")
         );
-        rig.want(SERVER, Wanted::Stopped);
+        stop(client);
         key::renew(client.config()).unwrap();
         assert!(
             server_guest::refresh(client)
@@ -202,7 +211,7 @@ fn installing_again_repairs_a_server_on_a_single_board() {
         assert_eq!(server_guest::status(client).unwrap().trouble, None);
 
         let outdated = plan_remove(client).unwrap();
-        rig.want(SERVER, Wanted::Stopped);
+        stop(client);
         plan_delete(client, "server")
             .unwrap()
             .execute(client)
@@ -217,6 +226,23 @@ fn installing_again_repairs_a_server_on_a_single_board() {
         assert_fails(outdated.execute(client), Code::StalePlan);
         plan_remove(client).unwrap().execute(client).unwrap();
         assert_eq!(rig.volumes(), [""; 0]);
+    });
+}
+
+#[test]
+fn a_guest_with_the_mark_but_without_the_grant_is_sent_no_key() {
+    with_tiny_runtime(|| {
+        let (rig, client) = &mut start(1);
+        install(client).unwrap();
+        client
+            .propose(Operation::GrantAccess { guest: None })
+            .unwrap();
+        let key = rig.path("inside/cluster.key");
+        fs::remove_file(&key).unwrap();
+        assert!(server_guest::refresh(client).unwrap().contains("granted"));
+        assert!(!key.exists());
+        let asked = plan(client, json!({})).unwrap().preview().destroys;
+        assert!(asked[0].contains("existing guest server"), "{asked:?}");
     });
 }
 
