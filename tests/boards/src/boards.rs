@@ -36,6 +36,10 @@ pub struct Boards {
     pub drops_streams: bool,
     /// While this is set, the tool sends and receives by way of the guest that runs [`crate::TOOL_KERNEL`].
     pub is_tool_in_guest: bool,
+    /// How long a datagram takes to reach the tool.
+    pub latency: Duration,
+    /// The frames that are on their way, each with the time of its arrival.
+    in_flight: VecDeque<(Duration, Vec<u8>)>,
     /// How container guests behave.
     pub init: FakeInit,
     pub(crate) containers: Containers,
@@ -63,6 +67,8 @@ impl Boards {
             sent: BTreeMap::new(),
             drops_streams: false,
             is_tool_in_guest: false,
+            latency: Duration::ZERO,
+            in_flight: VecDeque::new(),
             init: FakeInit::default(),
             containers: Containers::new(),
         }
@@ -99,7 +105,11 @@ impl Boards {
         while let Some(board) = self.cluster.boards.iter().position(|it| it.has_reset()) {
             self.turn_on(board);
         }
-        while let Some(frame) = self.cluster.to_tool.pop_front() {
+        let now = self.now();
+        let sent = self.cluster.to_tool.drain(..);
+        self.in_flight
+            .extend(sent.map(|it| (now + self.latency, it)));
+        while let Some((_, frame)) = self.in_flight.pop_front_if(|it| it.0 <= now) {
             let socket = datagram::port_of(&frame).and_then(|it| self.sockets.get_mut(&it));
             if let Some(socket) = socket {
                 let word = |at: usize| u16::from_be_bytes([frame[at], frame[at + 1]]);

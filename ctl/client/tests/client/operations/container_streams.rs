@@ -140,3 +140,15 @@ fn a_restart_loop_is_explained_and_is_not_well() {
     assert!(!explanation(client).contains("no database"));
     assert_fails(read_log(client, &LogRequest::new("app")), Code::Forbidden);
 }
+
+#[test]
+fn an_image_is_imported_although_every_request_is_answered_twice() {
+    let rig = Rig::real("");
+    let mut client = rig.connect();
+    Image::tiny("v1").write_archive(&rig.path("app.tar"));
+    rig.append(&format!("[[guest]]\n{MACHINE}"));
+    // The tool repeats a request after 50 ms.
+    rig.boards(|it| it.latency = Duration::from_millis(80));
+    apply(&mut client, false).unwrap();
+    assert!(client.view().unwrap().state.is_container(APP));
+}

@@ -30,6 +30,8 @@ const ATTEMPTS: u32 = 3;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a board may take to notice that the tool of an earlier import is gone.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
+/// For how long after its stream a board's answer may still be one from before.
+const LATE_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An image, and what it is to become.
 pub struct Import<'a> {
@@ -262,6 +264,10 @@ fn finish(
                     .error("cancelled at the very end: `hearth volume list` shows the result"));
             }
             JobStatus::Running { .. } => {}
+            // This may be the second answer to a request that was repeated before the stream began.
+            JobStatus::Receiving { .. } if started.elapsed() < LATE_ANSWER_TIMEOUT => {
+                client.sleep(status_interval(&started));
+            }
             // A board that has restarted takes the request for a new job.
             JobStatus::Receiving { .. }
             | JobStatus::Failed {
