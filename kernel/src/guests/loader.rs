@@ -27,8 +27,10 @@ use crate::random;
 
 /// How much is cleared in advance at the bottom and the top of RAM, which an operating system uses first. The rest
 /// is cleared on first touch.
-const PRECLEAR_LOW_BYTES: u64 = 192 << 20;
-const PRECLEAR_HIGH_BYTES: u64 = 64 << 20;
+const PRECLEAR_LOW_BYTES: u64 = if IS_BOARD { 192 << 20 } else { 16 << 20 };
+const PRECLEAR_HIGH_BYTES: u64 = if IS_BOARD { 64 << 20 } else { 16 << 20 };
+/// On the host, clearing takes none of the model's time, and its page faults would silence all boards for seconds.
+const IS_BOARD: bool = cfg!(target_os = "none");
 /// How much one step clears or copies. All other work of the core waits for that long.
 const STEP_BYTES: u64 = 256 << 10;
 
