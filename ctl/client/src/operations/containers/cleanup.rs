@@ -40,7 +40,11 @@ fn try_remove(client: &mut Client, before: &FullClusterState) -> Result<()> {
         return Ok(());
     }
     let disks = disks(client, &view, &[])?;
-    let (former, attached) = (volume_names(before), volume_names(&view.state));
+    // Another guest's volume holds data, even if it is named like an image's.
+    let former = before.volumes.iter().flatten();
+    let former = former.filter(|it| before.is_container(it.guest));
+    let former = Vec::from_iter(former.map(|it| it.name.as_str()));
+    let attached = volume_names(&view.state);
     let volumes = || disks.iter().flat_map(|it| &it.1.volumes);
     let is_attached = |it: &VolumeInfo| attached.contains(&it.name.as_str());
     let snapshots = volumes()
