@@ -228,6 +228,13 @@ mod tests {
     }
 
     #[test]
+    fn a_double_hyphen_precedes_a_guests_file_or_a_containers_command() {
+        assert!(parses("hearth guest create -- web.toml"));
+        assert!(parses("hearth guest create a --container b -- sh -c true"));
+        assert!(!parses("hearth guest create web.toml -- sh"));
+    }
+
+    #[test]
     fn a_command_in_the_wrong_place_is_pointed_to_the_right_one() {
         for (line, tip) in [
             ("hearth start web", "'hearth guest start'"),

@@ -38,7 +38,7 @@ enum Command {
 /// Merge the changes made on the page into this configuration, or get a lost one back.
 ///
 /// Without a name, it brings the configuration up to date and keeps your edits. Where both have changed a key, yours
-/// stays, and the exit code is 1.
+/// stays, and the exit code is 1. In a cluster without its own server, it replaces the file and saves a copy of yours.
 ///
 /// With a name and --from, it needs only the key. It writes the configuration that was applied last, its lock, and the
 /// kernels and images that it names. No file is replaced. Files that were outside the configuration's folder go into a

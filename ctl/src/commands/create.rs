@@ -55,6 +55,8 @@ no virtio console, and only writable disks.";
 #[command(group = ArgGroup::new("described").args(["name", "image", "iso", "container"]).multiple(true))]
 #[command(mut_group("PolicyOptions", |it| it.requires("described")))]
 #[command(mut_group("ContainerOptions", |it| it.requires("container").conflicts_with_all(["name", "image", "iso"])))]
+// Otherwise `guest create -- FILE` would take the file for a container's command.
+#[command(mut_arg("command", |it| it.last(false)))]
 pub struct Arguments {
     /// With --image, --iso or --container, the guest's name; otherwise a file with its table.
     #[arg(value_name = "NAME|FILE", required_unless_present = "name", conflicts_with_all = ["name", "kernel"])]
