@@ -83,6 +83,7 @@ enum Command {
     Report(commands::bug_report::Arguments),
     Scale(commands::scale::Arguments),
     Serve(commands::serve::Serve),
+    Server(commands::server::Arguments),
     Service(commands::service::Arguments),
     Show(show::Arguments),
     Shutdown(commands::shutdown::Arguments),
@@ -176,6 +177,7 @@ pub fn main() -> ExitCode {
         Command::Renumber(command) => commands::renumber::run(command),
         Command::Report(command) => commands::bug_report::run(command),
         Command::Serve(command) => commands::serve::serve(command, json),
+        Command::Server(command) => commands::server::run(command),
         Command::Token(command) => commands::token::run(command),
         Command::Web(command) => commands::serve::web(command, json),
         Command::Service(command) => commands::service::run(command),
@@ -223,6 +225,13 @@ mod tests {
 
     fn parses(line: &str) -> bool {
         super::Arguments::try_parse_from(line.split(' ')).is_ok()
+    }
+
+    #[test]
+    fn a_double_hyphen_precedes_a_guests_file_or_a_containers_command() {
+        assert!(parses("hearth guest create -- web.toml"));
+        assert!(parses("hearth guest create a --container b -- sh -c true"));
+        assert!(!parses("hearth guest create web.toml -- sh"));
     }
 
     #[test]

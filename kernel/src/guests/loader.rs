@@ -4,9 +4,11 @@
 //! EL2 runs with interrupts masked, so the work is split into short steps. A guest starts with its caches off, so
 //! every write is cleaned to the point of coherency.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
+use cluster_proto::manifest;
 use cluster_proto::package::{EntryName, Fault};
 use el2_hyp::addr::{BLOCK_2M, Ipa};
 use el2_hyp::arch::maintenance;
@@ -25,8 +27,10 @@ use crate::random;
 
 /// How much is cleared in advance at the bottom and the top of RAM, which an operating system uses first. The rest
 /// is cleared on first touch.
-const PRECLEAR_LOW_BYTES: u64 = 192 << 20;
-const PRECLEAR_HIGH_BYTES: u64 = 64 << 20;
+const PRECLEAR_LOW_BYTES: u64 = if IS_BOARD { 192 << 20 } else { 16 << 20 };
+const PRECLEAR_HIGH_BYTES: u64 = if IS_BOARD { 64 << 20 } else { 16 << 20 };
+/// On the host, clearing takes none of the model's time, and its page faults would silence all boards for seconds.
+const IS_BOARD: bool = cfg!(target_os = "none");
 /// How much one step clears or copies. All other work of the core waits for that long.
 const STEP_BYTES: u64 = 256 << 10;
 
@@ -67,6 +71,15 @@ impl fmt::Display for LoadError {
 impl From<OutOfRange> for LoadError {
     fn from(_: OutOfRange) -> Self {
         Self::OutOfRange
+    }
+}
+
+/// A container guest is also told its name, because clones and a group's members share its settings disk.
+fn command_line(guest: &manifest::Guest) -> String {
+    let configured = guest.command_line.as_str();
+    match guest.is_container() {
+        true => ["hostname=", guest.name.as_str(), " ", configured].concat(),
+        false => configured.into(),
     }
 }
 
@@ -113,7 +126,7 @@ impl Loader {
                 Version::V2 => fdt::GuestGic::V2,
                 Version::V3 => fdt::GuestGic::V3,
             },
-            command_line: source.guest.command_line.as_str(),
+            command_line: &command_line(&source.guest),
             initrd: layout.as_ref().and_then(|it| it.initrd),
             virtio: &Vec::from_iter(devices.iter().map(|device| device.slot)),
             timer_errata: &Vec::from_iter(timer_errata.iter().copied().flatten()),

@@ -81,6 +81,15 @@ const fn kvm(mut figure: Figure, kvm: f64) -> Figure {
     figure
 }
 
+/// The figures of `bench containers`.
+pub const CONTAINERS: &[Figure] = &[
+    figure("start_ratio", 1.3, 2),
+    figure("init_mib", 4.0, 1),
+    figure("pull_peak_mib", 300.0, 0),
+    figure("second_guest_bytes", 8_388_608.0, 0),
+    figure("server_guest_mib", 512.0, 0),
+];
+
 /// The figures of `bench outages`.
 pub const OUTAGES: [Figure; 4] = [
     figure("needless_reboots", 0.0, 0),

@@ -12,6 +12,7 @@ use nix::sys::signal::Signal;
 use serde_json::json;
 
 use super::backups::{backed_up, cluster, site_with_repository};
+use super::containers::{prepare_image, print, site_for_containers};
 use super::notify::Hook;
 use super::rig::{CLUSTER, Site};
 use crate::NAMES;
@@ -164,6 +165,24 @@ fn backups_and_notifications_are_set_up_and_what_a_guest_has_left_is_cleared_awa
 fn a_guest_is_changed_renamed_and_deleted_with_its_volumes() {
     let mut site = Site::start();
     drive(&mut site, "change-guest.js");
+}
+
+#[test]
+fn a_container_is_created_and_updated_and_the_server_guest_offers_less() {
+    let site = site_for_containers();
+    browse(&site.link(), "containers.js", |order| {
+        match *order {
+            ["archive", version] => return prepare_image(&site, version),
+            ["operator"] => return site.user("otto", &["--role=operator"]).secret,
+            ["print", ref words @ ..] => print(&site, &words.join(" ")),
+            ["exit"] => site
+                .boards
+                .boards
+                .with(|it| it.init.commands[0].has_input_ended = true),
+            _ => panic!("unknown order {order:?}"),
+        }
+        "done".into()
+    });
 }
 
 #[test]
