@@ -26,7 +26,9 @@ name = 'db'
 memory = 16
 kernel = 'web.bin'
 wanted = 'stopped'
-disk = [{ image = 'data.img', volume = 'data', copies = 3 }]
+# A guest that has never run needs all its copies for a backup, so none is on the server's board.
+board = 'beta'
+disk = [{ image = 'data.img', volume = 'data', copies = 2 }]
 [[notify]]
 kind = 'json'
 url_file = 'alerts.url'
@@ -133,7 +135,20 @@ impl Site {
 
     fn restores_newest_backup(&self) {
         let cluster = &self.cluster;
-        cluster.good(&["backup", "restore", "db", "--as=copy", "--stopped"]);
+        // The server may still be pruning.
+        self.wait_for("the restore", || {
+            let restore = [
+                "backup",
+                "restore",
+                "db",
+                "--as=copy",
+                "--stopped",
+                "--json",
+            ];
+            let answer: Value = json::parse(cluster.run(&restore).stdout);
+            assert!(answer["ok"] == true || answer["code"] == "busy", "{answer}");
+            answer["ok"] == true
+        });
         cluster.good(&["volume", "export", "copy-data", "copy.img", "--force"]);
         cluster.with_restic("cmp data.img copy.img");
     }
@@ -150,6 +165,7 @@ fn page_alerts_and_backups_outlive_the_servers_board_and_a_power_cut() {
         cluster.with_restic("test $(du -sm repository | cut -f1) -lt 10");
 
         let owner = cluster.owner("server");
+        assert_eq!(owner, "alpha");
         site.outlives("board_lost", || lab("kill", owner));
         cluster.restic_restores("db", "data", &cluster.folder().join("data.img"));
         lab("restart", owner);

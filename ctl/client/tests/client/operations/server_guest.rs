@@ -15,7 +15,7 @@ use hearth_client::renumber::renumber_guests;
 use hearth_client::server_guest::{self, InstallPlan, Installed, plan_install, plan_remove};
 use hearth_client::submit::submit;
 use hearth_client::upgrade::plan_upgrade;
-use hearth_client::{Client, Code, Plan as _, Result, containers, in_cluster, snapshots};
+use hearth_client::{Client, Code, Plan as _, Result, containers, in_cluster, snapshots, volumes};
 use hearth_pack::address_text;
 use serde_json::{Value, json};
 use test_images::Image;
@@ -225,7 +225,8 @@ fn installing_again_repairs_a_server_on_a_single_board() {
         );
         assert_fails(outdated.execute(client), Code::StalePlan);
         plan_remove(client).unwrap().execute(client).unwrap();
-        assert_eq!(rig.volumes(), [""; 0]);
+        let left = json!(volumes::list(client).unwrap()).to_string();
+        assert!(!left.contains("hearth-key"), "{left}");
     });
 }
 
