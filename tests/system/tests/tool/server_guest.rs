@@ -111,6 +111,9 @@ impl Site {
         let (rest, _) = text.rsplit_once("schedule =").unwrap();
         fs::write(path, format!("{rest}schedule = '{}'\n", time.trim())).unwrap();
         cluster.good(&["apply"]);
+        // A power cut right after `apply` can lose the configuration, which the boards have not yet stored then.
+        let read = ["guest", "exec", "server", "--", "cat", "/data/cluster.toml"];
+        self.wait_for("the schedule", || cluster.good(&read).contains(time.trim()));
     }
 
     /// No tool talks to the cluster from the `failure` until the next scheduled backup is complete.
