@@ -42,8 +42,8 @@ enum Command {
 ///
 /// With a name and --from, it needs only the key. It writes the configuration that was applied last, its lock, and the
 /// kernels and images that it names. No file is replaced. Files that were outside the configuration's folder go into a
-/// subfolder, and their paths are changed to match. The cluster has passwords and webhooks' URLs only if it runs its own
-/// server, and never the images that volumes were made from.
+/// subfolder, and their paths are changed to match. The cluster has passwords and webhooks' URLs only if it runs its
+/// own server, and never the images that volumes were made from.
 #[derive(clap::Args)]
 struct Pull {
     /// The cluster's name, if its configuration is lost.

@@ -1,4 +1,4 @@
-//! What the tool and the server guest say to each other through `exec`. `docs/internals/server-guest.md` has the design.
+//! What the tool and the server guest say to each other through `exec` (`docs/internals/server-guest.md`).
 
 use std::fs;
 use std::path::Path;

@@ -3,8 +3,8 @@
 //! It is one small image, which the boards copy and archive like firmware. `keep` uploads it, and `pull` writes it
 //! back with the files that it names. `references` finds those in the text.
 //!
-//! With a server guest, several folders share it. Each `folder` then knows its ancestor, `incoming` and `merge` work out
-//! what it lacks, `ancestry` keeps it from undoing that, and `follow` is the server's side.
+//! With a server guest, several folders share it. Each `folder` then knows its ancestor, `incoming` and `merge` work
+//! out what it lacks, `ancestry` keeps it from undoing that, and `follow` is the server's side.
 
 mod ancestry;
 mod folder;
