@@ -3,8 +3,7 @@
 //! A [`Session`] does no I/O and reads no clock. Tools repeat a [`Request`] until its [`Status`] is final. Each command
 //! is preceded by `guest-sync-delimited` with a new number, so a late answer is never taken for the current one.
 //!
-//! A thaw is owed from the moment that the freeze command is queued until the agent has confirmed one. It is sent
-//! whenever it is owed and no tool holds the freeze.
+//! `freeze` freezes and thaws the guest's file systems.
 //!
 //! A ping is a synchronisation without a command. Any byte from the agent answers it, so it holds up no request.
 //!
@@ -15,6 +14,7 @@
 mod clock;
 #[cfg(test)]
 mod clock_tests;
+mod freeze;
 mod health;
 #[cfg(test)]
 mod init_tests;
@@ -30,6 +30,8 @@ use core::fmt::Write as _;
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 use clock::ClockCheck;
 pub use clock::{CLOCK_ATTEMPTS, CLOCK_TOLERANCE_MS, ClockOutcome, RealTime};
+use freeze::Freeze;
+pub use freeze::{FREEZE_LEASE_MS, THAW_ATTEMPTS, THAW_RETRY_MS};
 use health::Health;
 pub(crate) use stream::BUFFER_BYTES as MAX_ANSWER_BYTES;
 use stream::Relay;
@@ -47,12 +49,6 @@ const MAX_COMMAND_BYTES: usize = 80;
 pub const ANSWER_TIMEOUT_MS: u64 = 2_000;
 /// The least time between two pings.
 pub const PING_INTERVAL_MS: u64 = 4_000;
-/// A freeze ends this long after its tool last asked for it.
-pub const FREEZE_LEASE_MS: u64 = 15_000;
-/// An unanswered thaw is sent again after this time, without end.
-pub const THAW_RETRY_MS: u64 = 30_000;
-/// How often an agent may answer the thaw with an error. It also does so after a successful thaw whose hook has failed.
-pub const THAW_ATTEMPTS: u8 = 5;
 /// For how long the list of interfaces, or the lack of an answer, is reused.
 pub const INTERFACES_LIFETIME_MS: u64 = 10_000;
 
@@ -148,20 +144,6 @@ impl Phase {
 
 type Line = heapless::Vec<u8, MAX_LINE_BYTES>;
 
-/// The newest freeze.
-struct Freeze {
-    token: u64,
-    status: Status,
-    expires_ms: u64,
-    answer: Line,
-}
-
-impl Freeze {
-    fn is_held(&self) -> bool {
-        matches!(self.status, Status::Pending | Status::Done)
-    }
-}
-
 /// The outcome of the newest request for the interfaces.
 struct Listing {
     status: Status,
@@ -222,13 +204,7 @@ impl Session {
     pub fn poll(&mut self, now_ms: u64) -> bool {
         self.now_ms = now_ms;
         self.listing.take_if(|it| it.expires_ms <= now_ms);
-        if self
-            .freeze
-            .as_ref()
-            .is_some_and(|it| it.expires_ms <= now_ms)
-        {
-            self.end_freeze(Status::Lost);
-        }
+        self.expire_freeze();
         match self.phase {
             _ if !self.has_waited(ANSWER_TIMEOUT_MS) => {}
             Phase::Idle | Phase::Executing(Command::Freeze) => {}
@@ -276,11 +252,6 @@ impl Session {
             _ if self.pings.has_answered => Status::Done,
             _ => Status::Pending,
         }
-    }
-
-    /// Whether the guest's file systems may be frozen.
-    pub fn owes_thaw(&self) -> bool {
-        self.thaw_attempts > 0
     }
 
     /// Reports that a program in the guest has opened or closed the port. Either way, bytes in flight are lost.
@@ -399,65 +370,6 @@ impl Session {
         self.become_idle();
     }
 
-    fn hold_freeze(&mut self, token: u64) -> Reply<'_> {
-        if !self.is_newest_freeze(token) {
-            if let Some(status) = self.obstacle() {
-                return status.into();
-            }
-            // That may take the agent a second, which must not count against the freeze's synchronisation.
-            if self.phase == Phase::Executing(Command::SetClock) {
-                return Status::Busy.into();
-            }
-            self.freeze = None;
-            self.begin(Command::Freeze);
-        }
-        let freeze = self.freeze.get_or_insert_with(|| Freeze {
-            token,
-            status: Status::Pending,
-            expires_ms: 0,
-            answer: Line::new(),
-        });
-        freeze.expires_ms = self.now_ms + FREEZE_LEASE_MS;
-        Reply {
-            text: &freeze.answer,
-            ..freeze.status.into()
-        }
-    }
-
-    fn release_freeze(&mut self, token: u64) -> Status {
-        if let Some(freeze) = self.freeze.as_ref().filter(|it| it.token == token) {
-            if freeze.status == Status::Done {
-                self.completed = Some(token);
-            }
-            self.end_freeze(Status::Lost);
-            self.thaw_if_due();
-        }
-        if self.completed != Some(token) {
-            Status::Lost
-        } else if self.is_newest_freeze(token) && self.owes_thaw() {
-            Status::Pending
-        } else {
-            Status::Done
-        }
-    }
-
-    /// Takes the freeze from its tool, if that holds it.
-    fn end_freeze(&mut self, status: Status) {
-        if let Some(freeze) = self.freeze.as_mut().filter(|it| it.is_held()) {
-            freeze.status = status;
-            self.become_idle();
-        }
-    }
-
-    fn is_newest_freeze(&self, token: u64) -> bool {
-        self.freeze.as_ref().is_some_and(|it| it.token == token)
-    }
-
-    /// Whether a tool keeps the guest's file systems frozen.
-    pub fn is_freeze_held(&self) -> bool {
-        self.freeze.as_ref().is_some_and(Freeze::is_held)
-    }
-
     fn has_waited(&self, duration_ms: u64) -> bool {
         self.now_ms >= self.began_ms + duration_ms
     }
@@ -472,16 +384,6 @@ impl Session {
             Some(Status::Silent)
         } else {
             self.owes_thaw().then_some(Status::Busy)
-        }
-    }
-
-    fn thaw_if_due(&mut self) {
-        if self.owes_thaw()
-            && self.is_connected
-            && self.phase == Phase::Idle
-            && !self.is_freeze_held()
-        {
-            self.begin(Command::Thaw);
         }
     }
 
@@ -551,41 +453,20 @@ impl Session {
             .and_then(returned_number);
         let returned = returned_number(&self.line);
         let is_success = returned.is_some();
-        match (self.phase, &mut self.freeze) {
-            (Phase::Syncing(command), _) if synced == Some(self.serial.into()) => {
+        match self.phase {
+            Phase::Syncing(command) if synced == Some(self.serial.into()) => {
                 self.execute(command);
             }
-            (Phase::Executing(Command::ReadClock), _) => {
+            Phase::Executing(Command::ReadClock) => {
                 if let Some(check) = &mut self.clock {
                     check.record_reading(returned);
                 }
                 self.become_idle();
             }
-            (Phase::Executing(Command::Health), _) => {
-                self.finish_health(health::verdict(&self.line))
-            }
-            (Phase::Executing(Command::SetClock), _) => self.become_idle(),
-            (Phase::Executing(Command::Freeze), Some(freeze)) => {
-                freeze.answer.clone_from(&self.line);
-                freeze.status = Status::Done;
-                if !is_success {
-                    // An agent undoes a failed freeze by itself, and one that may not freeze may not thaw either.
-                    (freeze.status, self.thaw_attempts) = (Status::Refused, 1);
-                }
-                self.become_idle();
-                self.thaw_if_due();
-            }
-            (Phase::Executing(Command::Thaw), _) => {
-                self.thaw_attempts = if is_success {
-                    0
-                } else {
-                    self.thaw_attempts - 1
-                };
-                match self.owes_thaw() {
-                    true => self.enter(Phase::BackingOff, &[]),
-                    false => self.become_idle(),
-                }
-            }
+            Phase::Executing(Command::Health) => self.finish_health(health::verdict(&self.line)),
+            Phase::Executing(Command::SetClock) => self.become_idle(),
+            Phase::Executing(Command::Freeze) => self.finish_freeze(is_success),
+            Phase::Executing(Command::Thaw) => self.finish_thaw(is_success),
             _ => {}
         }
         self.line.clear();
