@@ -127,6 +127,25 @@ fn a_missing_or_oversized_image_replaces_no_configuration() {
 }
 
 #[test]
+fn the_second_of_two_concurrent_configurations_is_refused() {
+    let mut scene = Scene::new();
+    for (new, expected, kept) in [
+        (1, None, 1),
+        (2, None, 1),
+        (2, Some(1), 2),
+        (2, Some(1), 2),
+        (3, Some(1), 2),
+    ] {
+        let (digest, expected) = ([new; 32], expected.map(|it| [it; 32]));
+        hold(&mut scene, digest, 100, SOURCE);
+        let outcome = scene.order(Operation::ReplaceConfiguration { digest, expected });
+        assert_eq!(outcome == refused(Denied::Superseded), new != kept);
+        assert_eq!(scene.0.configuration(), Some(&[kept; 32]));
+    }
+    assert!(scene.0.is_version_8());
+}
+
+#[test]
 fn damage_and_homes_keep_their_encoding_and_need_version_8() {
     let mut buffer = [0; 16];
     let mut to = Writer::new(&mut buffer);

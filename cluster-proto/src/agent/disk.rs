@@ -35,6 +35,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     &mut buffer,
                 ),
             },
+            ServiceMessage::AskArchived { digest } => ServiceMessage::Archived {
+                digest,
+                is_stored: host.can_load_image(&digest),
+            },
             ServiceMessage::AskPool {} => ServiceMessage::Pool {
                 report: encode_optional(Some(&host.pool_report()), &mut buffer),
             },

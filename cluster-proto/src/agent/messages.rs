@@ -59,6 +59,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(
                 request @ (ServiceMessage::AskDisk {}
                 | ServiceMessage::AskPool {}
+                | ServiceMessage::AskArchived { .. }
                 | ServiceMessage::AskDatasets { .. }
                 | ServiceMessage::AskMedia { .. }
                 | ServiceMessage::Job { .. }
@@ -268,6 +269,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::VolumeIs { .. }
                 | ServiceMessage::Disk { .. }
                 | ServiceMessage::Pool { .. }
+                | ServiceMessage::Archived { .. }
                 | ServiceMessage::Datasets { .. }
                 | ServiceMessage::JobIs { .. }
                 | ServiceMessage::Renewals { .. }

@@ -383,6 +383,15 @@ impl<'a> ServiceMessage<'a> {
                 epoch.put(to)?;
                 to.put(bytes)
             }
+            Self::AskArchived { digest } => {
+                105u8.put(to)?;
+                digest.put(to)
+            }
+            Self::Archived { digest, is_stored } => {
+                106u8.put(to)?;
+                digest.put(to)?;
+                is_stored.put(to)
+            }
             Self::AskDisk {} => 80u8.put(to),
             Self::Disk { report } => {
                 81u8.put(to)?;
@@ -718,6 +727,13 @@ impl<'a> ServiceMessage<'a> {
                 offset: Wire::get(from)?,
                 epoch: Wire::get(from)?,
                 bytes: limited(from, CONSOLE_BYTES)?,
+            },
+            105 => Self::AskArchived {
+                digest: Wire::get(from)?,
+            },
+            106 => Self::Archived {
+                digest: Wire::get(from)?,
+                is_stored: Wire::get(from)?,
             },
             80 => Self::AskDisk {},
             81 => Self::Disk {

@@ -687,6 +687,18 @@ pub enum ServiceMessage<'a> {
         /// Fewer than [`CONSOLE_BYTES`] at the end.
         bytes: &'a [u8],
     },
+    /// From a tool: would this image outlast a power cut of the board? Boards before version 8 stay silent.
+    AskArchived {
+        /// The image.
+        digest: Digest,
+    },
+    /// Answers [`AskArchived`](Self::AskArchived).
+    Archived {
+        /// As in the request.
+        digest: Digest,
+        /// The board's pool has the whole image, and has flushed it.
+        is_stored: bool,
+    },
 }
 
 /// How many pieces an image of so many bytes has.

@@ -115,6 +115,11 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         ServiceMessage::Full { disks: &[0, 0] },
         ServiceMessage::AskDisk {},
         ServiceMessage::Disk { report: &[1] },
+        ServiceMessage::AskArchived { digest: [7; 32] },
+        ServiceMessage::Archived {
+            digest: [7; 32],
+            is_stored: true
+        },
         ServiceMessage::AskPool {},
         ServiceMessage::Pool { report: &[1] },
         ServiceMessage::AskDatasets { from: 300 },

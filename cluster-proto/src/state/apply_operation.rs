@@ -33,6 +33,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.request_shutdown(*guest, *then, *timeout_s, *force),
             Operation::RecordBackup { guest, record } => self.record_backup(*guest, record),
             Operation::KeepConfiguration { digest } => self.keep_configuration(digest),
+            Operation::ReplaceConfiguration { digest, expected } => {
+                self.replace_configuration(digest, expected.as_ref())
+            }
             Operation::StartAfter { guest, after } => self.change_dependencies(*guest, *after),
             Operation::ShutDownCluster {
                 force_after_s,

@@ -94,4 +94,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.configuration = Some(*digest);
         Ok(NO_NUMBER)
     }
+
+    /// # Errors
+    /// `Superseded` if the configuration is neither `expected` nor `digest`, and those of `keep_configuration`.
+    pub(super) fn replace_configuration(
+        &mut self,
+        digest: &Digest,
+        expected: Option<&Digest>,
+    ) -> Result<u16, Denied> {
+        if ![expected, Some(digest)].contains(&self.configuration()) {
+            return Err(Denied::Superseded);
+        }
+        self.keep_configuration(digest)
+    }
 }

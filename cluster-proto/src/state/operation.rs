@@ -434,6 +434,13 @@ tagged! {
             /// The guest, or `None` to end the grant.
             guest: Option<GuestId>,
         },
+        /// Does what `KeepConfiguration` does, unless somebody else has changed the configuration meanwhile.
+        58 => ReplaceConfiguration {
+            /// The new image.
+            digest: Digest,
+            /// The image that the sender expects the cluster to keep now.
+            expected: Option<Digest>,
+        },
     }
 }
 
@@ -511,6 +518,7 @@ impl Operation {
             | Self::RecordMove { .. }
             | Self::Evacuate { .. }
             | Self::GrantAccess { .. }
+            | Self::ReplaceConfiguration { .. }
             | Self::DescribeHome { .. } => VERSION_8,
             _ => VERSION,
         }

@@ -421,7 +421,7 @@ choice! {
         NoMemory = 22,
         /// The whole cluster is shutting down.
         ShuttingDown = 23,
-        /// A later placement generation has been recorded.
+        /// A later placement generation, or another configuration, has been recorded.
         Superseded = 24,
         /// The guest is moving between sites, and may be running at the other.
         Held = 25,

@@ -36,7 +36,7 @@ const MEMORY_PER_RESERVE: usize = 2;
 
 /// What the rest of the board has to know about the archive.
 pub struct ArchiveSummary {
-    /// The images that the pool can supply, as far as is known.
+    /// The images that the pool can supply, as far as is known. Tools take them for durable.
     pub loadable: Vec<Digest>,
     /// The size of those that it should keep, and has no room for.
     pub unkept_bytes: u64,
@@ -227,8 +227,15 @@ impl ImageArchive {
     fn summary(&self) -> ArchiveSummary {
         let entries = || self.entries.iter().flatten();
         let unkept = entries().filter(|it| it.lacks_room());
+        let deletion = self
+            .transfer
+            .as_ref()
+            .filter(|it| it.action == Action::Delete);
+        let loadable = entries().filter(|it| it.is_loadable()).map(|it| it.digest);
         ArchiveSummary {
-            loadable: Vec::from_iter(entries().filter(|it| it.is_loadable()).map(|it| it.digest)),
+            loadable: Vec::from_iter(
+                loadable.filter(|digest| deletion.is_none_or(|it| it.digest != *digest)),
+            ),
             unkept_bytes: unkept.map(|it| u64::from(it.length)).sum(),
         }
     }

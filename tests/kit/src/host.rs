@@ -517,6 +517,12 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         self.image_length(digest).is_some()
     }
 
+    fn can_load_image(&self, digest: &Digest) -> bool {
+        let disk = self.board.disk.as_ref();
+        self.has_image(digest)
+            && disk.is_some_and(|it| it.pool.is_some() && it.pool_report.unkept_image_bytes == 0)
+    }
+
     fn image_length(&self, digest: &Digest) -> Option<u32> {
         let image = self.board.images.get(digest)?;
         image.is_complete.then_some(image.bytes.len() as u32)
