@@ -1,8 +1,13 @@
 //! Datagram transport to boards, over this machine's network or a lab's.
 
-use std::io::{self, ErrorKind};
-use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, UdpSocket};
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, IoSliceMut};
+use std::net::{Ipv4Addr, SocketAddrV4, UdpSocket};
+use std::os::fd::{AsFd as _, AsRawFd as _};
 use std::time::Duration;
+
+use nix::poll::{PollFd, PollFlags, ppoll};
+use nix::sys::socket::{MsgFlags, MultiHeaders, SockaddrIn, recvmmsg, setsockopt, sockopt};
 
 /// The UDP port on which boards and witnesses listen for each other and for tools.
 pub const PORT: u16 = 7266;
@@ -14,8 +19,12 @@ pub const LINK_PORT: u16 = PORT + 2;
 pub const GROUP: Ipv4Addr = Ipv4Addr::new(239, 72, 69, 65);
 /// The longest datagram that is received whole; a frame of the protocol is shorter.
 const MAX_DATAGRAM: usize = 2_048;
-/// A socket's timeout cannot be zero.
-const MIN_TIMEOUT: Duration = Duration::from_micros(100);
+/// The datagrams that one system call receives.
+const BATCH_DATAGRAMS: usize = 32;
+/// Linux's default is too small for a stream's window. It grants at least twice that default without privileges.
+const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
+/// A longer wait could overflow the system's time.
+const MAX_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 
 /// Carries datagrams to and from boards. They may be lost, duplicated or delayed.
 pub trait Wire {
@@ -36,6 +45,9 @@ pub trait Wire {
 #[derive(Debug)]
 pub struct UdpWire {
     socket: UdpSocket,
+    buffers: Vec<[u8; MAX_DATAGRAM]>,
+    /// The rest of the last batch.
+    received: VecDeque<(SocketAddrV4, Vec<u8>)>,
 }
 
 impl UdpWire {
@@ -53,7 +65,12 @@ impl UdpWire {
     /// The socket call has failed.
     pub fn bound(at: SocketAddrV4) -> io::Result<Self> {
         let socket = UdpSocket::bind(at)?;
-        Ok(Self { socket })
+        setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BUFFER_BYTES)?;
+        Ok(Self {
+            socket,
+            buffers: vec![[0; MAX_DATAGRAM]; BATCH_DATAGRAMS],
+            received: VecDeque::new(),
+        })
     }
 
     /// Joins a multicast group on the interface with that address.
@@ -64,6 +81,23 @@ impl UdpWire {
         self.socket.join_multicast_v4(&group, &interface)?;
         // A node ignores its own frames.
         self.socket.set_multicast_loop_v4(false)
+    }
+
+    fn receive_batch(&mut self, timeout: Duration) -> io::Result<()> {
+        // The socket's own timeout would be rounded up to the kernel's tick, which is up to 10 ms.
+        let mut watched = [PollFd::new(self.socket.as_fd(), PollFlags::POLLIN)];
+        if ppoll(&mut watched, Some(timeout.min(MAX_TIMEOUT).into()), None)? == 0 {
+            return Ok(());
+        }
+        let mut headers = MultiHeaders::<SockaddrIn>::preallocate(BATCH_DATAGRAMS, None);
+        let mut slices = Vec::from_iter(self.buffers.iter_mut().map(|it| [IoSliceMut::new(it)]));
+        let (socket, flags) = (self.socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
+        for message in recvmmsg(socket, &mut headers, &mut slices, flags, None)? {
+            let bytes = message.iovs().next().unwrap_or_default();
+            self.received
+                .extend(message.address.map(|it| (it.into(), bytes.into())));
+        }
+        Ok(())
     }
 }
 
@@ -90,17 +124,40 @@ impl Wire for UdpWire {
     }
 
     fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
-        self.socket
-            .set_read_timeout(Some(timeout.max(MIN_TIMEOUT)))?;
-        let mut buffer = vec![0; MAX_DATAGRAM];
-        match self.socket.recv_from(&mut buffer) {
-            Ok((length, SocketAddr::V4(from))) => {
-                buffer.truncate(length);
-                Ok(Some((from, buffer)))
-            }
-            Ok((_, SocketAddr::V6(_))) => Ok(None),
-            Err(error) if is_loss(&error) || error.kind() == ErrorKind::TimedOut => Ok(None),
-            Err(error) => Err(error),
+        if self.received.is_empty()
+            && let Err(error) = self.receive_batch(timeout)
+            && !is_loss(&error)
+        {
+            return Err(error);
         }
+        Ok(self.received.pop_front())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A stream's window of 88 frames, and half of them sent again.
+    const BURST_DATAGRAMS: u8 = 132;
+
+    #[test]
+    fn a_busy_receiver_loses_nothing_of_a_burst() {
+        let loopback = |port| SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
+        let [mut sender, mut receiver] = [0; 2].map(|it| UdpWire::bound(loopback(it)).unwrap());
+        let [from, to] =
+            [&sender, &receiver].map(|it| loopback(it.socket.local_addr().unwrap().port()));
+        let mut burst = vec![Vec::new()];
+        burst.extend((0..BURST_DATAGRAMS).map(|it| vec![it; 1_472]));
+        for bytes in &burst {
+            sender.send(to, bytes).unwrap();
+        }
+        for bytes in burst {
+            assert_eq!(
+                receiver.receive(Duration::from_secs(10)).unwrap(),
+                Some((from, bytes))
+            );
+        }
+        assert_eq!(receiver.receive(Duration::ZERO).unwrap(), None);
     }
 }
