@@ -110,14 +110,21 @@ pub struct Manifest {
 }
 
 impl IndexOrManifest {
+    /// True for the manifest of a signature, an attestation or anything else that is no image.
+    pub fn is_artifact(&self) -> bool {
+        let config = self.config.as_ref();
+        config.is_some_and(|it| !CONFIG_TYPES.contains(&&*it.media_type))
+    }
+
     pub fn into_manifest(self) -> Result<Manifest> {
+        let is_artifact = self.is_artifact();
         let (Some(config), None) = (self.config, self.manifests) else {
             return Err(refused(
                 "has no manifest in the OCI's format or in Docker's schema 2",
                 "use a newer build of the image",
             ));
         };
-        if !CONFIG_TYPES.contains(&&*config.media_type) {
+        if is_artifact {
             return Err(refused(
                 format!(
                     "is an artifact of the type {}",
@@ -176,17 +183,25 @@ struct RootFs {
     diff_ids: Option<Vec<Digest>>,
 }
 
+/// Docker ignores the case of keys. The aliases are how people spell them where they write these by hand, as with Nix.
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Settings {
+    #[serde(alias = "entrypoint", alias = "EntryPoint")]
     entrypoint: Option<Vec<String>>,
+    #[serde(alias = "cmd")]
     cmd: Option<Vec<String>>,
+    #[serde(alias = "env")]
     env: Option<Vec<String>>,
+    #[serde(alias = "workingDir", alias = "workingdir")]
     working_dir: Option<String>,
+    #[serde(alias = "user")]
     user: Option<String>,
+    #[serde(alias = "volumes")]
     volumes: Option<BTreeMap<String, IgnoredAny>>,
     stop_signal: Option<String>,
     shell: Option<Vec<String>>,
+    #[serde(alias = "HealthCheck")]
     healthcheck: Option<Health>,
 }
 

@@ -6,6 +6,7 @@ use super::Digest;
 use super::documents::{Configuration, Descriptor, IndexOrManifest, Manifest, Platform};
 use super::error::{Result, check_count, lacks_arm64, printable, refused};
 use super::limits::MAX_MANIFESTS;
+use crate::formats::image_store::ImageError;
 
 /// Supplies an image's documents, verified against their digests.
 pub trait Source {
@@ -22,6 +23,8 @@ pub struct Selection {
     found: Vec<Digest>,
     other_platforms: BTreeSet<String>,
     manifests_read: usize,
+    /// Why an entry was passed over. Archives can list signatures and attestations beside the image.
+    artifact_error: Option<ImageError>,
 }
 
 impl Selection {
@@ -65,7 +68,11 @@ impl Selection {
             _ => {
                 self.manifests_read += 1;
                 check_count(self.manifests_read, MAX_MANIFESTS, "manifests")?;
-                self.add_document(source, &entry.digest, source.manifest(&entry.digest)?)?;
+                let document = source.manifest(&entry.digest)?;
+                match document.is_artifact() {
+                    true => self.artifact_error = document.into_manifest().err(),
+                    false => self.add_document(source, &entry.digest, document)?,
+                }
             }
         }
         Ok(())
@@ -75,7 +82,10 @@ impl Selection {
         // An archive lists an image once for each of its tags.
         self.found.dedup();
         match &self.found[..] {
-            [] => Err(lacks_arm64(&Vec::from_iter(self.other_platforms))),
+            [] => Err(match self.artifact_error {
+                Some(error) if self.other_platforms.is_empty() => error,
+                _ => lacks_arm64(&Vec::from_iter(self.other_platforms)),
+            }),
             [digest] => Ok(digest.clone()),
             _ => Err(refused(
                 "holds several images for linux/arm64",

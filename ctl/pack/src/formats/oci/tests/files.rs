@@ -109,6 +109,14 @@ fn the_baseline_arm64_image_is_chosen_among_those_present() {
 }
 
 #[test]
+fn an_artifact_beside_the_image_is_ignored() {
+    let (image, mut signature) = (Image::tiny("1"), Image::tiny("2"));
+    signature.manifest["config"]["mediaType"] = "application/vnd.oci.empty.v1+json".into();
+    let layout = Layout::of(&[&signature, &image]);
+    assert_eq!(resolve(&file(layout.path())).unwrap(), image.digest());
+}
+
+#[test]
 fn replaced_truncated_and_foreign_files_are_refused() {
     let archive = NamedTempFile::new().unwrap();
     let reference = file(archive.path());
@@ -197,6 +205,11 @@ fn settings_get_dockers_defaults() {
         }),
     };
     assert_eq!(config(full), expected);
+    let by_hand = config(json!({"user": "app:app", "EntryPoint": ["/init"]}));
+    assert_eq!(
+        (by_hand.user, by_hand.entrypoint),
+        (expected.user, expected.entrypoint)
+    );
     for (form, command) in [("CMD", "check"), ("CMD-SHELL", "bash -ec check")] {
         let settings = json!({"Shell": ["bash", "-ec"], "Healthcheck": {"Test": [form, "check"]}});
         assert_eq!(
