@@ -19,10 +19,7 @@ const ARCHIVE_VARIABLE: &str = "HEARTH_SERVER_ARCHIVE";
 pub fn build_image() {
     if env::var_os(ARCHIVE_VARIABLE).is_none() {
         let output = Command::new("sh")
-            .args([
-                "-c",
-                "scripts/setup server-image && scripts/package server --quick",
-            ])
+            .args(["-c", "scripts/setup server-image && scripts/package server"])
             .current_dir(paths::project())
             .output()
             .expect("a shell");
@@ -46,7 +43,7 @@ impl ServerGuest {
     /// # Panics
     /// If that fails.
     pub fn install(cluster: &Cluster, role: &str) -> Self {
-        let built = paths::project().join("target/package/hearth-server-quick.tar");
+        let built = paths::project().join("target/package/hearth-server.tar");
         let archive = env::var(ARCHIVE_VARIABLE).unwrap_or(built.display().to_string());
         let installed: Installed = cluster.query(&[
             "server",
