@@ -128,6 +128,10 @@ fn add_services<const B: usize, const G: usize, const D: usize>(
         let set = state.set_policy(GuestId(u16::from(at)), &policy);
         set.map_err(|denied| InitialStateError::Guest(at, denied))?;
     }
+    // Before that version a container gets no orderly stop.
+    if state.guests().any(|it| state.is_container(it.0)) {
+        state.require_version_8();
+    }
     let set = state.set_rejoin_grace(manifest.rejoin_grace_ms());
     debug_assert!(set.is_ok(), "the manifest's parser has checked the range");
     for (at, group) in (0..).zip(manifest.groups()) {

@@ -14,7 +14,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// Keeps boards of version 7 out from here on: they would lose what is about to be recorded.
-    pub(super) fn require_version_8(&mut self) {
+    pub(crate) fn require_version_8(&mut self) {
         self.terms.version = self.terms.version.max(VERSION_8);
     }
 }

@@ -6,10 +6,11 @@ use super::Group;
 use super::plan::Step;
 use crate::checksum::fnv1a;
 use crate::ids::{GroupId, GuestId, GuestSet};
-use crate::limits::GROUP_SIZE_MAX;
+use crate::limits::{GROUP_SIZE_MAX, SHUTDOWN_GRACE_S};
 use crate::state::ClusterState;
 use crate::state::addresses::NicAddress;
 use crate::state::events::EventKind;
+use crate::state::machine_options::PowerOffAction;
 use crate::state::options::{GuestOptions, Manager};
 use crate::state::records::{Guest, Name, Reason, Volume, Wanted};
 
@@ -73,6 +74,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.group_mut(id)?.retiring.set(member, true);
                 self.record_member_event(EventKind::MemberRetiring, member);
                 self.reconcile_backends();
+            }
+            Step::ShutDown(member) => {
+                self.request_shutdown(member, PowerOffAction::Stop, SHUTDOWN_GRACE_S, true)
+                    .ok()?;
             }
             Step::Stop(member) => {
                 self.guest_mut(member)?.wanted = Wanted::Stopped;

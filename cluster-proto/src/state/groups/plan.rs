@@ -31,6 +31,7 @@ pub enum GroupObstacle {
 pub(super) enum Step {
     Add,
     Retire(GuestId),
+    ShutDown(GuestId),
     Stop(GuestId),
     Remove(GuestId),
     Delete,
@@ -183,9 +184,22 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Some(Phase::Leaving) => None,
             Some(Phase::Starting | Phase::Running) => {
                 let is_draining = self.services().any(|it| it.1.draining.has(member));
-                (!is_draining).then_some(Step::Stop(member))
+                match self.retires_by_button(member) {
+                    _ if is_draining => None,
+                    true if self.forced_shutdown(member).is_some() => None,
+                    true => Some(Step::ShutDown(member)),
+                    false => Some(Step::Stop(member)),
+                }
             }
         }
+    }
+
+    /// A container gets its stop signal. Boards of version 7 pull the plug of any other member, so all have to.
+    fn retires_by_button(&self, member: GuestId) -> bool {
+        self.is_version_8()
+            && self.is_container(member)
+            && !self.awaits_board(member)
+            && !self.is_shutting_down()
     }
 
     fn growth_step(&self, group: &Group) -> Step {
