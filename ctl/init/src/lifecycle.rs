@@ -15,7 +15,7 @@ use crate::container::{Container, health, process};
 use crate::log::Log;
 use crate::log::mask::Masker;
 use crate::storage::data::DataVolume;
-use crate::storage::root::Root;
+use crate::storage::root::{REPLACED_VOLUMES, Root, has_replaced_volumes};
 use crate::support::{background, print_line, say, warn_on_error};
 use crate::{machine, network, storage};
 
@@ -113,6 +113,12 @@ impl Guest {
     fn run_container(&self) -> io::Result<Option<u8>> {
         let spec = Spec::new(storage::mount_image()?, &self.settings)?;
         let root = Root::assemble(&spec.digest, &spec.volumes)?;
+        if has_replaced_volumes() {
+            self.log.note(&format!(
+                "a path became a volume again, and kept its newer files. The older ones are in {REPLACED_VOLUMES} \
+                 until you delete them"
+            ));
+        }
         let first_event = self.events.recv_timeout(DHCP_TIMEOUT).inspect_err(|_| {
             let text =
                 "no DHCP server has answered yet, so the container starts without an address";

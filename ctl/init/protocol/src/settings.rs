@@ -16,6 +16,9 @@ pub struct Settings {
     pub reference: String,
     /// The digest to which that is pinned, as `sha256:…`.
     pub digest: String,
+    /// The image before the last update, which going back returns to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub previous: Option<PreviousImage>,
     /// Replaces ENTRYPOINT, and then CMD does not apply.
     pub entrypoint: Option<Vec<String>>,
     /// Replaces CMD.
@@ -32,6 +35,15 @@ pub struct Settings {
     pub stop_timeout_ms: Option<u64>,
     /// Random text if there are `secrets`, so that they cannot be guessed from the disk's digest.
     pub salt: String,
+}
+
+/// An image that an update has replaced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PreviousImage {
+    /// Its former [`Settings::reference`].
+    pub reference: String,
+    /// Its former [`Settings::digest`].
+    pub digest: String,
 }
 
 /// Variables whose values are never shown.

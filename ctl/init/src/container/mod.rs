@@ -13,7 +13,7 @@ use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{chroot, fchown};
 use std::process::{Child, Command};
 use std::sync::{Arc, mpsc};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use std::{env, fs, io};
 
 use hearth_init_protocol::stream;
@@ -45,6 +45,9 @@ const CAPABILITIES: CapabilitySet = CapabilitySet::AUDIT_WRITE
     .union(CapabilitySet::SETPCAP)
     .union(CapabilitySet::SETUID)
     .union(CapabilitySet::SYS_CHROOT);
+
+/// How long a container that is ending may take to report its exit code.
+const ENDING_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A container that has started.
 pub struct Container {
@@ -91,14 +94,29 @@ impl Container {
     /// Starts a further process, without blocking.
     pub fn exec(&self, command: stream::Command, streams: Streams) -> io::Result<Arc<Process>> {
         let (program, pidfd) = (self.spec.program_for(command), self.pidfd.try_clone()?);
+        let entrypoint = self.entrypoint.clone();
         Process::start(streams, move |streams| {
             sys::unshare(UnshareFlags::empty())?;
             let namespaces = ThreadNameSpaceType::MOUNT | ThreadNameSpaceType::PROCESS_ID;
             move_into_thread_name_spaces(pidfd.as_fd(), namespaces)
-                .context("enter the container")?;
-            launch(&program, streams, false)
+                .context("enter the container")
+                .and_then(|()| launch(&program, streams, false))
+                .map_err(|error| explain_failure(error, &entrypoint))
         })
     }
+}
+
+/// Linux reports a lack of memory for a new process in a namespace whose PID 1 is ending.
+fn explain_failure(error: io::Error, entrypoint: &Process) -> io::Error {
+    let exit_code = match error.kind() {
+        io::ErrorKind::OutOfMemory => entrypoint.wait(ENDING_TIMEOUT),
+        _ => entrypoint.exit_code(),
+    };
+    exit_code.map_or(error, |code| {
+        io::Error::other(format!(
+            "the container has exited with code {code}. `hearth why` shows its last lines"
+        ))
+    })
 }
 
 fn create_namespaces() -> io::Result<()> {

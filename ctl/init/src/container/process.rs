@@ -73,9 +73,9 @@ impl Process {
                     let is_missing = error.kind() == io::ErrorKind::NotFound;
                     *lock(&process.state) =
                         State::Ended(if is_missing { NOT_FOUND } else { CANNOT_RUN });
+                    process.has_ended.notify_all();
                 }
             }
-            process.has_ended.notify_all();
             Ok(())
         })?;
         Ok(handle)
@@ -105,6 +105,7 @@ impl Process {
             .and_then(|it| it.code().or_else(|| Some(SIGNAL_BASE + it.signal()?)));
         let code = code.map_or(u8::MAX, |it| it as u8);
         *state = State::Ended(code);
+        self.has_ended.notify_all();
         code
     }
 
@@ -132,7 +133,7 @@ impl Process {
         }
     }
 
-    /// The exit code of a process from [`Process::start`], if it ends in time.
+    /// Its exit code, if it ends in time.
     pub fn wait(&self, timeout: Duration) -> Option<u8> {
         drop(
             self.has_ended

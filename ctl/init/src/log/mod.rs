@@ -52,7 +52,9 @@ impl Buffer {
                 self.bytes.drain(..SEGMENT_BYTES as usize);
                 self.start += SEGMENT_BYTES;
             }
-            self.bytes.extend(part);
+            // In a segment, a NUL byte marks what a crash has lost.
+            self.bytes
+                .extend(part.iter().map(|it| if *it == 0 { b' ' } else { *it }));
         }
     }
 
@@ -92,10 +94,8 @@ impl Log {
             last_read: None,
         };
         for (offset, path) in segments(folder) {
-            let mut bytes = Vec::new();
-            // After a crash the newest files are empty, since ext4 writes names sooner than contents.
-            if let Ok(1..) =
-                File::open(path).and_then(|it| it.take(SEGMENT_BYTES).read_to_end(&mut bytes))
+            if let Ok(bytes) = recover_segment(&path)
+                && !bytes.is_empty()
             {
                 if offset != buffer.end() {
                     buffer.bytes.clear();
@@ -202,6 +202,18 @@ impl Log {
         }
         file.write_all_at(&page.bytes, position)
     }
+}
+
+/// Reads a segment, and cuts off what a crash has lost: ext4 can store a file's name and size before its contents.
+fn recover_segment(path: &Path) -> io::Result<Vec<u8>> {
+    let file = File::options().read(true).write(true).open(path)?;
+    let mut bytes = Vec::new();
+    (&file).take(SEGMENT_BYTES).read_to_end(&mut bytes)?;
+    if let Some(length) = bytes.iter().position(|it| *it == 0) {
+        bytes.truncate(length);
+        file.set_len(length as u64)?;
+    }
+    Ok(bytes)
 }
 
 /// The offsets and paths of the segments in `folder`, oldest first.

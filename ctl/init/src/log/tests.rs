@@ -10,7 +10,7 @@ fn log_is_bounded_and_its_offsets_continue_across_boots() {
     let mut written = Vec::new();
     for length in [5, 700_000, 700_000, 3_000_000, 1] {
         let log = Log::load(folder.path());
-        let bytes: Vec<_> = (0..length).map(|it| (it % 251) as u8).collect();
+        let bytes: Vec<_> = (0..length).map(|it| (1 + it % 251) as u8).collect();
         log.append(&bytes);
         log.save().unwrap();
         written.extend(bytes);
@@ -40,6 +40,16 @@ fn segment_that_a_crash_has_left_empty_drops_nothing() {
     fs::write(folder.path().join("9"), "kept").unwrap();
     fs::write(folder.path().join("10"), "").unwrap();
     assert_eq!(Log::load(folder.path()).last_lines(0, 1), "kept");
+}
+
+#[test]
+fn zeros_that_a_power_cut_has_left_are_cut_off() {
+    let folder = tempfile::tempdir().unwrap();
+    fs::write(folder.path().join("0"), "kept\n\0\0a later block").unwrap();
+    let log = Log::load(folder.path());
+    log.append(b"a\0b");
+    log.save().unwrap();
+    assert_eq!(Log::load(folder.path()).last_lines(0, 9), "kept\na b");
 }
 
 #[test]

@@ -11,7 +11,7 @@ use rustix::fs::{CWD, FileType, Mode, makedev, mknodat};
 use rustix::mount::{MountFlags, UnmountFlags, mount_bind, unmount};
 
 use super::tree::{self, if_present, resolve};
-use super::volumes::Volumes;
+use super::volumes::{REPLACED, Volumes};
 use super::{DATA, IMAGE, ROOT};
 use crate::machine::mount;
 use crate::network;
@@ -25,6 +25,9 @@ const WORK: &str = "/data/layer/work";
 const LAYER_DIGEST: &str = "/data/layer/digest";
 /// With these features a layer could not be read over another image.
 const OVERLAY_OPTIONS: &str = "index=off,metacopy=off,redirect_dir=off,xino=off";
+
+/// Where the container sees the volumes that newer files have replaced, while there are any.
+pub const REPLACED_VOLUMES: &str = "/replaced-volumes";
 
 /// Names, major and minor numbers.
 const DEVICES: [(&str, u32, u32); 7] = [
@@ -68,7 +71,8 @@ impl Root {
         if layer_digest.is_none() {
             replace_layer(&image, digest)?;
         }
-        if !volumes.all_exist() {
+        let discards_layer = layer_digest.is_some_and(|it| it != Path::new(digest));
+        if !volumes.wanted.is_empty() {
             mount(
                 "overlay",
                 root,
@@ -76,14 +80,14 @@ impl Root {
                 MountFlags::RDONLY,
                 &format!("lowerdir={UPPER}:{image},{OVERLAY_OPTIONS}"),
             )?;
-            let copied = volumes.create_missing(root, UPPER.as_ref())?;
-            unmount(root, UnmountFlags::empty())?;
-            copied
-                .iter()
-                .filter(|it| it.is_dir())
-                .try_for_each(|it| tree::remove(it))?;
+            if !discards_layer {
+                volumes.set_aside_outdated(root, UPPER.as_ref())?;
+            }
+            volumes.create(root, UPPER.as_ref(), || {
+                Ok(unmount(root, UnmountFlags::empty())?)
+            })?;
         }
-        if layer_digest.is_some_and(|it| it != Path::new(digest)) {
+        if discards_layer {
             replace_layer(&image, digest)?;
         }
         let options = format!("lowerdir={image},upperdir={UPPER},workdir={WORK},{OVERLAY_OPTIONS}");
@@ -93,6 +97,9 @@ impl Root {
         mount_kernel_file_systems(root)?;
         for volume in volumes {
             bind(&volume.folder, root, &volume.path)?;
+        }
+        if has_replaced_volumes() {
+            bind(&Path::new(DATA).join(REPLACED), root, REPLACED_VOLUMES)?;
         }
         for file in network::FILES {
             bind(file.as_ref(), root, file)?;
@@ -126,6 +133,10 @@ impl Root {
         })?;
         Ok(changes)
     }
+}
+
+pub fn has_replaced_volumes() -> bool {
+    fs::read_dir(Path::new(DATA).join(REPLACED)).is_ok_and(|mut it| it.next().is_some())
 }
 
 /// The journal keeps these steps in order, so they need no flush.

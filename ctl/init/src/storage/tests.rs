@@ -38,7 +38,9 @@ impl Disk {
             data: self.0.path(),
             wanted: &wanted,
         };
-        volumes.create_missing(&self.path("view"), &self.path("upper"))?;
+        let (view, upper) = (self.path("view"), self.path("upper"));
+        volumes.set_aside_outdated(&view, &upper)?;
+        volumes.create(&view, &upper, || Ok(()))?;
         let contents = |folder: &Path| fs::read_to_string(folder.join("file")).unwrap_or_default();
         let mounts = volumes.to_mount(&self.path("view"))?;
         Ok(mounts
@@ -101,6 +103,40 @@ fn written_files_win_over_a_former_outer_volume() {
     disk.write("view/a/b/file", "new");
     assert_eq!(disk.boot(&["/a/b"]).unwrap(), ["a/b=new"]);
     assert!(disk.path("volumes/%2Fa/b/file").exists());
+}
+
+#[test]
+fn a_returning_volume_keeps_newer_files_and_sets_the_older_ones_aside() {
+    let disk = Disk::new();
+    disk.write("volumes/%2Fa%2Fb/file", "first");
+    fs::create_dir_all(disk.path("upper/a/b/mount-point")).unwrap();
+    assert_eq!(disk.boot(&["/a/b"]).unwrap(), ["a/b=first"]);
+    for (text, path, mounted) in [("second", "/a/b", "a/b=second"), ("third", "/a", "a=")] {
+        disk.write("upper/a/b/file", text);
+        disk.write("view/a/b/file", text);
+        for _ in 0..2 {
+            assert_eq!(disk.boot(&[path]).unwrap(), [mounted]);
+        }
+    }
+    let read = |folder| fs::read_to_string(disk.path(folder).join("file")).unwrap();
+    assert_eq!(
+        ["replaced/a-b.1", "replaced/a-b.2", "volumes/%2Fa/b"].map(read),
+        ["first", "second", "third"]
+    );
+    assert_eq!(fs::read_dir(disk.path("replaced")).unwrap().count(), 2);
+}
+
+#[test]
+fn a_volume_that_cannot_be_created_causes_no_second_copy_of_another() {
+    let disk = Disk::new();
+    for path in ["upper/a/file", "view/a/file", "view/b"] {
+        disk.write(path, "data");
+    }
+    for _ in 0..2 {
+        disk.boot(&["/a", "/b"]).unwrap_err();
+    }
+    assert_eq!(disk.boot(&["/a"]).unwrap(), ["a=data"]);
+    assert!(!disk.path("replaced").exists());
 }
 
 #[test]

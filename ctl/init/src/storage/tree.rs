@@ -68,6 +68,18 @@ pub fn walk(
     Ok(())
 }
 
+/// Whether `folder` is one, and has a file or a symbolic link anywhere below it.
+pub fn has_files(folder: &Path) -> io::Result<bool> {
+    let mut found = false;
+    if folder.is_dir() {
+        walk(folder, |_, it| {
+            found |= it.is_file() || it.is_symlink();
+            Ok(())
+        })?;
+    }
+    Ok(found)
+}
+
 /// Turns the error for a missing file into `None`.
 pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {

@@ -10,6 +10,10 @@ use super::tree::{self, if_present, resolve};
 use crate::support::Context as _;
 
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'/').add(b'%');
+/// Holds a folder while it is filled or removed.
+const STAGING: &str = "staging";
+/// The folder on the data volume for volumes that newer files have replaced.
+pub const REPLACED: &str = "replaced";
 
 pub struct Volume {
     /// The path as the image or the operator has written it.
@@ -29,15 +33,46 @@ pub struct Volumes<'a> {
 }
 
 impl Volumes<'_> {
-    pub fn all_exist(&self) -> bool {
-        self.wanted.iter().all(|it| self.folder_of(it).is_dir())
+    /// Creates the missing volumes, and moves the files at their paths out of the layer `upper`. `view` shows that layer
+    /// over the image until `unmount` is called.
+    pub fn create(
+        &self,
+        view: &Path,
+        upper: &Path,
+        unmount: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let mut copied = Vec::new();
+        let created = self.create_missing(view, upper, &mut copied);
+        unmount()?;
+        // After a failure too, or the next boot would take these files for newer ones, and copy them again.
+        self.remove_copied(&copied).and(created)
     }
 
-    /// Creates the missing volumes with what the container last saw at their paths. `view` shows the layer `upper` over
-    /// the image. Returns the folders of that layer that have been copied.
-    pub fn create_missing(&self, view: &Path, upper: &Path) -> io::Result<Vec<PathBuf>> {
+    /// Moves a former volume to [`REPLACED`] if it would hide files that the container has written to the layer `upper`
+    /// meanwhile. Merging the two could mix the files of two databases.
+    pub fn set_aside_outdated(&self, view: &Path, upper: &Path) -> io::Result<()> {
+        let replaced = self.data.join(REPLACED);
+        for volume in self.within_wanted(view)? {
+            if tree::has_files(&upper.join(&volume.target))? {
+                let name = volume.target.to_string_lossy().replace('/', "-");
+                let mut paths = (1..=u32::MAX).map(|it| replaced.join(format!("{name}.{it}")));
+                let free = paths.find(|it| it.symlink_metadata().is_err());
+                fs::create_dir_all(&replaced)?;
+                fs::rename(&volume.folder, free.ok_or(io::ErrorKind::StorageFull)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// A new volume gets what the container last saw at its path. `copied` gets those folders of `upper`.
+    fn create_missing(
+        &self,
+        view: &Path,
+        upper: &Path,
+        copied: &mut Vec<PathBuf>,
+    ) -> io::Result<()> {
         fs::create_dir_all(self.data.join("volumes"))?;
-        let mut copied = Vec::new();
+        tree::remove(&self.data.join(STAGING))?;
         for volume in self.locate(view, self.wanted)? {
             let stored = self.stored(view)?;
             // It may exist under another name, which a symbolic link leads from.
@@ -46,8 +81,8 @@ impl Volumes<'_> {
             }
             let written = upper.join(&volume.target);
             // A former volume's files are older than any that the container has written there since.
-            let is_current =
-                |outer: &Volume| self.wanted.contains(&outer.path) || !written.exists();
+            let has_written = tree::has_files(&written)?;
+            let is_current = |outer: &Volume| self.wanted.contains(&outer.path) || !has_written;
             let within_outer = stored
                 .iter()
                 .rev()
@@ -55,18 +90,33 @@ impl Volumes<'_> {
                 .find_map(|it| it.subfolder(&volume.target));
             match within_outer {
                 Some(folder) => fs::rename(folder, &volume.folder),
-                None => {
-                    copied.push(written);
-                    self.seed(&view.join(&volume.target), &volume.folder)
-                }
+                None => self
+                    .seed(&view.join(&volume.target), &volume.folder)
+                    .map(|()| copied.push(written)),
             }
             .context(format_args!("create the volume {}", volume.path))?;
         }
-        Ok(copied)
+        Ok(())
+    }
+
+    /// Removes the `copied` folders, each in one step: what a crash left of one would count as newer than its volume.
+    fn remove_copied(&self, copied: &[PathBuf]) -> io::Result<()> {
+        let staging = self.data.join(STAGING);
+        for folder in copied.iter().filter(|it| it.is_dir()) {
+            fs::rename(folder, &staging)?;
+            tree::remove(&staging)?;
+        }
+        Ok(())
     }
 
     /// What to mount in `root`, outer volumes first. A former volume inside a wanted one is a part of that.
     pub fn to_mount(&self, root: &Path) -> io::Result<Vec<Volume>> {
+        let mut volumes = self.within_wanted(root)?;
+        volumes.dedup_by(|a, b| a.target == b.target);
+        Ok(volumes)
+    }
+
+    fn within_wanted(&self, root: &Path) -> io::Result<Vec<Volume>> {
         let wanted = self.locate(root, self.wanted)?;
         let mut volumes = self.stored(root)?;
         volumes.retain(|volume| {
@@ -74,14 +124,12 @@ impl Volumes<'_> {
                 .iter()
                 .any(|it| volume.target.starts_with(&it.target))
         });
-        volumes.dedup_by(|a, b| a.target == b.target);
         Ok(volumes)
     }
 
     /// After a crash the `folder` is either complete or absent.
     fn seed(&self, source: &Path, folder: &Path) -> io::Result<()> {
-        let staging = self.data.join("staging");
-        tree::remove(&staging)?;
+        let staging = self.data.join(STAGING);
         fs::create_dir(&staging)?;
         if source.try_exists()? {
             // Half a copy must not keep the data volume full.
