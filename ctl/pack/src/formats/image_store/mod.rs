@@ -58,6 +58,7 @@ pub struct ImageStore {
 struct Done {
     verified: HashMap<Download, PathBuf>,
     unpacked: HashMap<FileVersion, PreparedImage>,
+    intact: HashMap<PathBuf, FileVersion>,
 }
 
 /// Identifies a file's contents without reading them.
@@ -121,6 +122,19 @@ impl ImageStore {
             folder: Some(folder.into()),
             ..Self::default()
         }
+    }
+
+    /// Whether a file exists and passes `verify`. That is not asked again while a file that has passed is unchanged.
+    pub fn is_intact(&self, path: &Path, verify: impl FnOnce() -> bool) -> bool {
+        let Ok(version) = File::open(path).and_then(|it| FileVersion::of(&it)) else {
+            return false;
+        };
+        let is_known = self.done().intact.get(path) == Some(&version);
+        let is_intact = is_known || verify();
+        if is_intact {
+            self.done().intact.insert(path.into(), version);
+        }
+        is_intact
     }
 
     /// Opens an image to fill a volume. Unpacking stops as soon as the disk is known to exceed `max_bytes`. A file that

@@ -24,8 +24,10 @@ const DEFAULT_COPIES: u8 = 2;
 /// A template of zeros for the data of a group's members. Boards create their volumes only as clones.
 pub const EMPTY_TEMPLATE: &str = "container-data";
 
-const DATA_SERIAL: &str = "hearth-data";
-const IMAGE_SERIAL: &str = "hearth-image";
+/// The serial of the disk with the data.
+pub const DATA_SERIAL: &str = "hearth-data";
+/// The serial of the disk with the image.
+pub const IMAGE_SERIAL: &str = "hearth-image";
 
 const TEMPLATE_PREFIX: &str = "oci-";
 /// A template is trusted by its name, so it must be infeasible to make another image with the same one.
@@ -120,6 +122,10 @@ pub(super) fn read_data(
         keys,
         &named.unwrap_or(Located::new(usual.as_deref().unwrap_or_default(), span)),
     )?;
+    if is_image_volume(name.value.as_str()) {
+        let why = "this is the name of an image's volume, which is deleted with its guest";
+        return Err(keys.problem(name.span, why, "name another `volume`"));
+    }
     let replicas = (copies.value > 1).then(|| Located::new(copies.value.into(), copies.span));
     let mut backing = read_volume(keys, owner, volumes, name.clone(), (false, replicas))?;
     if let Backing::Replicated { rules, .. } = &mut backing {

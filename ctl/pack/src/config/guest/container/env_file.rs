@@ -24,9 +24,14 @@ pub fn parse_env_file(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> 
     let text = decode(bytes)
         .filter(|it| !it.contains('\0'))
         .ok_or("the text is not valid UTF-8: save it as UTF-8")?;
-    let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
+    let text = text.replace("\r\n", "\n");
+    // Files that were joined have a byte order mark in the middle.
+    let is_blank = |it: char| it.is_whitespace() || it == '\u{feff}';
     let mut variables = BTreeMap::new();
-    for (number, line) in (1..).zip(text.split(['\n', '\r']).map(str::trim_start)) {
+    for (number, line) in (1..).zip(
+        text.split(['\n', '\r'])
+            .map(|it| it.trim_start_matches(is_blank)),
+    ) {
         match line.split_once('=') {
             _ if line.is_empty() || line.starts_with('#') => {}
             Some((name, value)) if is_variable_name(name) => {
@@ -45,6 +50,20 @@ pub fn parse_env_file(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> 
         }
     }
     Ok(variables)
+}
+
+/// Names the variables of a `file` that a shell or Docker Compose would read differently.
+pub fn env_file_warning(file: &str, variables: &BTreeMap<String, String>) -> Option<String> {
+    let is_ambiguous = |value: &str| {
+        value.starts_with(['"', '\'']) || value.contains(" #") || value.trim() != value
+    };
+    let ambiguous = variables.iter().filter(|it| is_ambiguous(it.1));
+    let names = Vec::from_iter(ambiguous.map(|it| it.0.as_str())).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "as with `docker run`, quotes, outer spaces and comments are part of a value. Check {names} in {file}"
+        )
+    })
 }
 
 pub(super) fn is_variable_name(name: &str) -> bool {
@@ -81,10 +100,18 @@ mod tests {
             FILE.replace('\n', "\r").into(),
             windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            windows.into(),
+            windows.repeat(2).into(),
         ] {
             assert_eq!(parse_env_file(&bytes).unwrap(), expected);
         }
+    }
+
+    #[test]
+    fn values_that_a_shell_would_read_differently_are_named() {
+        let warning = |text: &[u8]| env_file_warning("db.env", &parse_env_file(text).unwrap());
+        assert_eq!(warning(b"A=it's a#b\r\nB="), None);
+        let text = warning(b"A='x'\nB=\"x\"\nC=x \nD= x\nE=x # y\nF=x").unwrap();
+        assert!(text.ends_with("Check A, B, C, D, E in db.env"), "{text}");
     }
 
     #[test]

@@ -26,10 +26,10 @@ use crate::config::syntax::reported::Checked;
 use crate::formats::container_runtime;
 
 pub use disks::{
-    DEFAULT_DATA_MIB, EMPTY_TEMPLATE, data_volume_of, is_clone_of, is_container_template,
-    is_image_volume, template_name,
+    DATA_SERIAL, DEFAULT_DATA_MIB, EMPTY_TEMPLATE, IMAGE_SERIAL, data_volume_of, is_clone_of,
+    is_container_template, is_image_volume, template_name,
 };
-pub use env_file::{parse_env_file, read_env_file};
+pub use env_file::{env_file_warning, parse_env_file, read_env_file};
 pub use pin::{ContainerPin, KnownContainer, RuntimePin};
 pub use settings::SETTINGS_NAME;
 pub(crate) use settings::settings_image;

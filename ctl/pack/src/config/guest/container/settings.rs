@@ -11,7 +11,7 @@ use hearth_init_protocol::settings::{MAX_SETTINGS_BYTES, Secrets, Settings};
 use toml::de::DeValue;
 
 use super::Container;
-use super::env_file::{is_variable_name, read_env_file};
+use super::env_file::{env_file_warning, is_variable_name, read_env_file};
 use crate::config::guest::disks::{Owner, PlannedDisk};
 use crate::config::images::{FoundImage, Images, digest};
 use crate::config::pins::random_salt;
@@ -46,6 +46,7 @@ impl Container<'_> {
         );
         let volumes = keys.parsed_list("volumes", "volumes = [\"/srv\"]", parse_path);
         let mut settings = Settings {
+            previous: self.earlier.as_ref().and_then(|it| it.previous.clone()),
             entrypoint: read_arguments(keys, "entrypoint"),
             command: read_arguments(keys, "command"),
             user: keys
@@ -96,16 +97,10 @@ impl Container<'_> {
             return Some(earlier);
         }
         let secrets = keys.checked(file.span, read_env_file(&path))?;
-        let is_quoted = |value: &str| {
-            ['"', '\'']
-                .iter()
-                .any(|it| value.starts_with(*it) && value.ends_with(*it))
-        };
-        if secrets != earlier && secrets.values().any(|it| is_quoted(it)) {
-            images.note(&format!(
-                "{} has a value in quotes. As with `docker run`, they are part of it",
-                file.value
-            ));
+        if secrets != earlier
+            && let Some(warning) = env_file_warning(file.value, &secrets)
+        {
+            images.note(&warning);
         }
         Some(secrets)
     }
