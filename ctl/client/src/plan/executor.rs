@@ -5,6 +5,7 @@ use std::fmt;
 use super::identity::Identity;
 use super::loss::Loss;
 use super::planned::Planned;
+use crate::cluster::pools::wait_for_uploads;
 use crate::{Client, ClusterView, Code, Environment, Error, Result};
 
 /// Something that a caller can ask of the cluster.
@@ -139,7 +140,9 @@ fn execute_with<R: Request>(
         return request.cancelled(client, found);
     }
     approved.cover(client, &actual)?;
-    request.run(client, found, &approved)
+    request
+        .run(client, found, &approved)
+        .inspect(|_| wait_for_uploads(client))
 }
 
 /// Repeats the check in the middle of an execution.

@@ -15,7 +15,7 @@ mod search;
 mod time_of_day;
 mod view;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddrV4;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex};
@@ -28,7 +28,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId, Micros};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
-use cluster_proto::state::types::{DeviceSpec, Operation, Outcome};
+use cluster_proto::state::types::{DeviceSpec, Digest, Operation, Outcome};
 use cluster_proto::wire::auth::{Authenticator as _, ClusterKey};
 use cluster_proto::wire::codec::{Reader, Wire as _, Writer};
 use cluster_proto::wire::frame::MAX_BODY;
@@ -99,6 +99,8 @@ pub struct Client {
     /// The same for frames of bulk streams.
     bulk: VecDeque<Vec<u8>>,
     pub(crate) images: hearth_pack::ImageStore,
+    /// The uploads that are not yet known to be in a pool. A plan waits for them before it returns.
+    pub(crate) unconfirmed_images: BTreeSet<Digest>,
     pub(super) guard: KeyGuard,
     key: FrameKey,
 }
@@ -172,6 +174,7 @@ impl Client {
             messages: VecDeque::new(),
             bulk: VecDeque::new(),
             images: Default::default(),
+            unconfirmed_images: BTreeSet::new(),
             guard: KeyGuard::default(),
             key,
         })
@@ -412,8 +415,13 @@ impl Client {
     pub fn propose(&mut self, operation: Operation) -> Result<Outcome> {
         self.guard_operation(&operation)?;
         tracing::debug!(?operation, "proposing");
-        match self.ask(Question::Order(operation), TIMEOUT)? {
-            Some(Response::Outcome(outcome)) => Ok(outcome),
+        match self.ask(Question::Order(operation.clone()), TIMEOUT)? {
+            Some(Response::Outcome(outcome)) => {
+                if let Outcome::Done { .. } = outcome {
+                    self.guard.count_own_entry(&operation);
+                }
+                Ok(outcome)
+            }
             _ => Err(self.unanswered_order()),
         }
     }

@@ -335,7 +335,7 @@ impl Client {
             match gather(&mut state, &head, &page) {
                 Some(next) => from = next,
                 None => {
-                    self.guard.observe(board, &state);
+                    self.guard.observe(board, head.era, &state);
                     return Ok((head.era, state));
                 }
             }

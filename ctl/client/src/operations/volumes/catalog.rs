@@ -3,11 +3,12 @@
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::datasets::{
-    DatasetEntry, DatasetKind, DatasetPage, DiskReport, GROWTH_SINCE, POOLS_SINCE, PoolReport,
+    DatasetEntry, DatasetKind, DatasetPage, DiskReport, GROWTH_SINCE, POOLS_SINCE,
 };
 use cluster_proto::wire::codec::whole;
 
 use super::inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
+pub use crate::cluster::pools::pool_report;
 use crate::{Client, ClusterView, Code, Result};
 
 /// How often the listing of a catalog that keeps changing starts over.
@@ -24,22 +25,6 @@ pub fn disk_report(
     }
     client.query_reliably(board, &ServiceMessage::AskDisk {}, |reply| match reply {
         ServiceMessage::Disk { report } => whole(report).ok(),
-        _ => None,
-    })
-}
-
-/// Asks whether a board's pool can grow, and has room for its images. Returns `None` if the board is silent, and at
-/// once if it predates that report.
-pub fn pool_report(
-    client: &mut Client,
-    view: &ClusterView,
-    board: BoardId,
-) -> Result<Option<PoolReport>> {
-    if !view.supports(board, GROWTH_SINCE) {
-        return Ok(None);
-    }
-    client.query_reliably(board, &ServiceMessage::AskPool {}, |reply| match reply {
-        ServiceMessage::Pool { report } => whole(report).ok(),
         _ => None,
     })
 }

@@ -155,6 +155,7 @@ impl<'a> Request for &'a ApplyPlan {
     }
 
     fn run(&self, client: &mut Client, prepared: Prepared<'a>, _: &Effects) -> Result<Applied> {
-        prepared.run(client).inspect(|_| kept_config::keep(client))
+        let applied = prepared.run(client)?;
+        kept_config::keep_for_server(client).map(|()| applied)
     }
 }

@@ -31,6 +31,7 @@ pub fn upload_images(
         if was_sent || !is_recorded(view, &found.image, board) {
             wait_recorded(client, &found.image, board)?;
         }
+        client.unconfirmed_images.insert(found.image.digest.0);
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::folder::Folder;
 use super::incoming::{Incoming, Merged, Owner};
-use super::keep::store;
+use super::keep::{encode, store};
 use super::pull::{fetch, fetch_missing};
 use super::{Kept, kept_digest};
 use crate::cluster::key_guard::server_guest;
@@ -65,8 +65,10 @@ pub(super) fn fetch_unseen(client: &mut Client, view: &ClusterView) -> Result<Op
         return Ok(None);
     }
     let lacks_only_copy = folder.ancestor_digest()? == digest;
+    // A power cut may have come after this folder had submitted it, and before its lock was written.
+    let is_own = |client: &Client| encode(client, None, true).ok().map(|it| it.digest) == digest;
     match fetch(client, view) {
-        Err(error) if error.code == Code::NotFound && lacks_only_copy => Ok(None),
+        Err(error) if error.code == Code::NotFound && (lacks_only_copy || is_own(client)) => Ok(None),
         Err(error) if error.code == Code::NotFound => Err(Code::NotFound.error(
             "the cluster's configuration has changed, and no board that answers has it. Bring the missing boards \
              back, or replace it by yours with `hearth config push`",

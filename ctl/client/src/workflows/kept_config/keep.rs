@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster_proto::limits::CONFIGURATION_BYTES;
 use cluster_proto::manifest::Backing;
-use cluster_proto::state::types::{GuestSpec, Operation};
+use cluster_proto::state::types::{Digest, GuestSpec, Operation};
 use hearth_common::source::Source;
 use hearth_pack::{FoundImage, Size};
 
@@ -15,6 +15,7 @@ use super::references::{self, Role};
 use super::{Bundle, Kept, KeptFile, follow, parse};
 use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::server_guest;
+use crate::cluster::pools::wait_until_stored;
 use crate::cluster::submit::submit;
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_held;
@@ -26,18 +27,38 @@ use crate::{Client, ClusterView, Code, Result};
 
 /// Has the cluster keep the client's configuration. The cluster works without that, so a failure is only a note.
 pub fn keep(client: &mut Client) {
-    let kept = match client.is_inside_cluster() {
+    if let Err(error) = keep_for_server(client) {
+        client.note(error.message);
+    }
+}
+
+/// Like [`keep`], but fails if a server guest depends on it for its backups and notifications.
+pub fn keep_for_server(client: &mut Client) -> Result<()> {
+    let attempt = |client: &mut Client| match client.is_inside_cluster() {
         true => follow(client).map(drop),
         false => try_keep(client, None),
     };
+    let kept = attempt(client).or_else(|error| match error.code {
+        // The second attempt merges or names the change that came first.
+        Code::StalePlan => attempt(client),
+        _ => Err(error),
+    });
     match kept {
         // An upgrade is in flight, and says enough.
         Err(error) if error.code == Code::Unsupported => {}
+        Err(error) if Folder(&client.config().path).ancestor_digest()?.is_some() => {
+            return Err(error.map_message(|why| {
+                format!(
+                    "the changes were made, but the cluster has not stored the configuration: {why}"
+                )
+            }));
+        }
         Err(error) => client.note(format!(
             "the cluster has no copy of this configuration for `hearth config pull`: {error}"
         )),
         Ok(()) => {}
     }
+    Ok(())
 }
 
 /// Has the cluster keep the client's configuration with its secret files, for a server guest to follow.
@@ -109,8 +130,21 @@ pub(super) fn store(
     is_shared: bool,
 ) -> Result<()> {
     require_services(view, "copies of the configuration")?;
-    let path = client.config().path.clone();
-    let folder = Folder(&path);
+    let kept = encode(client, unseen, is_shared)?;
+    let digest = upload(client, view, &kept, is_shared)?;
+    let folder = Folder(&client.config().path);
+    if is_shared || folder.ancestor_digest()?.is_some() {
+        folder.commit(
+            kept.bundle.lock.as_deref().unwrap_or_default(),
+            is_shared.then_some(&kept),
+        )?;
+    }
+    wait_until_stored(client, &[digest])
+}
+
+/// What [`store`] gives the cluster.
+pub(super) fn encode(client: &Client, unseen: Option<Kept>, is_shared: bool) -> Result<Kept> {
+    let folder = Folder(&client.config().path);
     let mut bundle = folder.read()?;
     // The page names no new image files, and the server may lack one that only another machine has.
     if !client.is_inside_cluster() {
@@ -125,12 +159,7 @@ pub(super) fn store(
     // Without encryption, the boards would copy the secrets to each other in the clear.
     let secrets = bundle.secrets.take().filter(|_| client.outline.encrypt);
     bundle.secrets = is_shared.then(|| secrets.unwrap_or_default());
-    let kept = Kept::decode(serde_json::to_vec(&bundle).expect("it has only strings"))?;
-    upload(client, view, &kept)?;
-    if is_shared || folder.ancestor_digest()?.is_some() {
-        folder.commit(&bundle.lock.unwrap_or_default(), is_shared.then_some(&kept))?;
-    }
-    Ok(())
+    Kept::decode(serde_json::to_vec(&bundle).expect("it has only strings"))
 }
 
 /// A machine that lacks a file, as a clone from version control lacks the secrets, must not take it from the others.
@@ -158,7 +187,7 @@ fn inherit_missing(bundle: &mut Bundle, earlier: Bundle) -> Result<()> {
     Ok(())
 }
 
-fn upload(client: &mut Client, view: &ClusterView, kept: &Kept) -> Result<()> {
+fn upload(client: &mut Client, view: &ClusterView, kept: &Kept, is_shared: bool) -> Result<Digest> {
     let most = Size(CONFIGURATION_BYTES.into());
     if kept.bytes.len() > CONFIGURATION_BYTES as usize {
         return Err(Code::NoSpace.error(format!(
@@ -168,18 +197,25 @@ fn upload(client: &mut Client, view: &ClusterView, kept: &Kept) -> Result<()> {
     let image = FoundImage::made("the configuration", kept.bytes.clone());
     let digest = image.image.digest.0;
     if view.state.configuration() == Some(&digest) && is_held(&view.state, &digest) {
-        return Ok(());
+        return Ok(digest);
     }
     let anywhere = GuestSpec::new(Default::default(), 0);
     upload_images(client, view, &anywhere, &[&image]).map_err(|error| match error.code {
         Code::NoSpace => Code::NoSpace.error("no board has memory to spare for it"),
         _ => error,
     })?;
-    if client.view()?.state.configuration() != view.state.configuration() {
-        return Err(Code::Conflict
-            .error("somebody else has just changed the configuration: repeat this command"));
-    }
-    submit(client, Operation::KeepConfiguration { digest }).map(drop)
+    let expected = view.state.configuration().copied();
+    // Without a server guest the last `apply` counts, and must not lock boards of version 7 out.
+    let operation = match is_shared {
+        true => Operation::ReplaceConfiguration { digest, expected },
+        false => Operation::KeepConfiguration { digest },
+    };
+    submit(client, operation).map_err(|error| match error.code {
+        Code::StalePlan => Code::StalePlan
+            .error("somebody else has just changed the configuration: repeat this command"),
+        _ => error,
+    })?;
+    Ok(digest)
 }
 
 fn image_digests(client: &Client) -> Result<BTreeMap<String, KeptFile>> {

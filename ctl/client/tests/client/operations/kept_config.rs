@@ -1,6 +1,7 @@
 //! A configuration that is pulled from its cluster.
 
 use std::fs;
+use std::time::Duration;
 
 use hearth_client::kept_config::{PullRequest, pull};
 use hearth_client::{Client, ClusterConfig, Code, ConfigSource};
@@ -52,4 +53,22 @@ fn with_the_key_alone_apply_finds_nothing_to_change() {
     let config = ClusterConfig::load(&ConfigSource::new(&request.to)).unwrap();
     let pulled = &mut Client::connect(config, rig.environment()).unwrap();
     assert_eq!(apply(pulled, false).unwrap().changes, []);
+}
+
+#[test]
+fn what_a_command_has_uploaded_outlasts_an_immediate_power_cut_and_one_board() {
+    let rig = Rig::real("");
+    rig.connect();
+    fs::write(rig.path("large.bin"), vec![7; MIB]).unwrap();
+    rig.append("[[guest]]\nname = 'db'\nmemory = 16\nkernel = 'large.bin'\nwanted = 'stopped'\n");
+    apply(&mut rig.client(), false).unwrap();
+    rig.boards(|it| (ALPHA..=GAMMA).for_each(|board| it.turn_off(board)));
+    rig.boards(|it| (ALPHA..GAMMA).for_each(|board| it.turn_on(board)));
+    rig.fake.sleep(Duration::from_secs(12));
+    let state = rig.client().view().unwrap().state;
+    let held = state
+        .images
+        .iter()
+        .filter(|it| it.holders().iter().any(|it| it.at() != GAMMA));
+    assert_eq!(held.count(), 2, "the kernel and the configuration");
 }

@@ -50,7 +50,7 @@ impl Site {
     /// The laptop names a kernel by its absolute path, and has backups with the default password file.
     fn new() -> Self {
         let rig = Rig::with_pools();
-        rig.edit("patience", "encrypt = true, patience");
+        rig.edit("'home'", "'home', encrypt = true");
         rig.edit(
             "'count.elf'\nnic",
             &format!("'{}'\nnic", rig.path("count.elf").display()),
@@ -160,6 +160,90 @@ fn a_change_that_a_crash_kept_from_the_cluster_is_merged_with_the_laptops() {
     assert_eq!(
         pull_changes(&mut site.rig.client()).unwrap().taken,
         ["backup.keep_last"]
+    );
+}
+
+#[test]
+fn of_two_concurrent_changes_neither_is_lost() {
+    let site = Site::new();
+    let edit =
+        |key, value: &str| Edit::Set(Section::Backup, vec![(key, Setting::Text(value.into()))]);
+    let during_upload = |mut client: Client, edit: Edit| {
+        site.rig.at("the configuration", move |_| {
+            drop(edit.write(&mut client).unwrap())
+        });
+    };
+    during_upload(site.rig.client(), edit("schedule", "04:00"));
+    site.set_on_page("trial", "daily");
+    assert!(read(site.path("cluster.toml")).contains("04:00"));
+    assert_eq!(
+        pull_changes(&mut site.rig.client()).unwrap().taken,
+        ["backup.trial"]
+    );
+
+    during_upload(site.server(), edit("trial", "never"));
+    site.rig.append("keep_last = 9\n");
+    assert_fails(site.apply(), Code::Conflict);
+    pull_changes(&mut site.rig.client()).unwrap();
+    site.apply().unwrap();
+    assert_eq!(site.follow(), ["backup.keep_last"]);
+}
+
+#[test]
+fn apply_fails_while_no_pool_has_the_configuration() {
+    let site = Site::new();
+    site.rig.append("keep_last = 9\n");
+    for (unkept_bytes, code) in [(5_000, Some(Code::NoSpace)), (0, None)] {
+        for board in [ALPHA, BETA, GAMMA] {
+            site.rig
+                .disk(board, |it| it.pool_report.unkept_image_bytes = unkept_bytes);
+        }
+        assert_eq!(site.apply().err().map(|it| it.code), code);
+    }
+}
+
+#[test]
+fn apply_waits_for_pools_that_lack_space_only_for_a_larger_image() {
+    let site = Site::new();
+    site.rig.append("keep_last = 9\n");
+    let cluster = site.rig.fake.cluster.clone();
+    let set_unkept = move |bytes| {
+        for board in &mut cluster.lock().boards {
+            board.disk.as_mut().unwrap().pool_report.unkept_image_bytes = bytes;
+        }
+    };
+    set_unkept(5_000);
+    site.rig
+        .at("waiting for the boards", move |_| set_unkept(0));
+    site.apply().unwrap();
+}
+
+#[test]
+fn the_server_uploads_again_what_a_power_cut_lost_before_its_lock_was_written() {
+    let site = Site::new();
+    site.rig.settle();
+    let folder = fs::read_dir(site.path("cluster.secrets"))
+        .unwrap()
+        .flatten();
+    let paths = folder
+        .map(|it| it.path())
+        .chain([site.path("cluster.lock")]);
+    let earlier = Vec::from_iter(paths.map(|it| (it.clone(), read(it))));
+    site.set_on_page("trial", "daily");
+    earlier
+        .iter()
+        .for_each(|(path, text)| fs::write(path, text).unwrap());
+    let digest = site.server().view().unwrap().state.configuration.unwrap();
+    for board in [ALPHA, BETA, GAMMA] {
+        site.rig.fake.cluster.lock().boards[board]
+            .images
+            .remove(&digest);
+    }
+    site.rig.settle();
+    site.follow();
+    assert_eq!(
+        pull_changes(&mut site.rig.client()).unwrap().taken,
+        ["backup.trial"]
     );
 }
 

@@ -1,0 +1,164 @@
+//! Waits until uploaded images are in the boards' pools. Until then they are only in RAM, and a power cut loses them.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::limits::IMAGE_COPIES;
+use cluster_proto::placement::free_mib;
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::datasets::{GROWTH_SINCE, PoolReport};
+use cluster_proto::state::types::{Digest, Image};
+use cluster_proto::wire::codec::whole;
+
+use super::wait::DISK_WAIT;
+use crate::{Client, ClusterView, Code, Result};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A wait that takes longer is shown as a step.
+const QUIET_WAIT: Duration = Duration::from_secs(1);
+/// The slowest rate at which a board is expected to fetch and store images.
+const MIN_BYTES_PER_SECOND: u64 = 256 << 10;
+
+/// Asks whether a board's pool can grow, and has room for its images. Returns `None` if the board is silent, and at
+/// once if it predates that report.
+pub fn pool_report(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+) -> Result<Option<PoolReport>> {
+    if !view.supports(board, GROWTH_SINCE) {
+        return Ok(None);
+    }
+    client.query_reliably(board, &ServiceMessage::AskPool {}, |reply| match reply {
+        ServiceMessage::Pool { report } => whole(report).ok(),
+        _ => None,
+    })
+}
+
+/// Waits for the client's uploads that guests have come to use. Those guests exist, so a failure is only a note.
+pub fn wait_for_uploads(client: &mut Client) {
+    if !client.unconfirmed_images.is_empty()
+        && let Err(error) = try_wait_for_uploads(client)
+    {
+        client.note(format!(
+            "a power cut could still lose the uploaded images: {error}"
+        ));
+    }
+}
+
+fn try_wait_for_uploads(client: &mut Client) -> Result<()> {
+    let view = client.view()?;
+    let images = &mut client.unconfirmed_images;
+    let used = Vec::from_iter(images.extract_if(.., |it| view.state.names_image(it)));
+    // A later step of the same operation may yet use the others.
+    images.retain(|it| find(&view, it).is_some());
+    wait_until_stored(client, &used)
+}
+
+/// Waits until these images are in [`IMAGE_COPIES`] pools, or in as many as can take them and confirm that.
+///
+/// # Errors
+/// An image is in no pool, because the pools are full, the time has run out, or the wait was cancelled.
+pub fn wait_until_stored(client: &mut Client, digests: &[Digest]) -> Result<()> {
+    client.unconfirmed_images.retain(|it| !digests.contains(it));
+    let (started, mut view, mut is_shown) = (client.stopwatch(), client.view()?, false);
+    // A board stores one image at a time, so any other may come first.
+    let bytes: u64 = view.state.images.iter().map(|it| it.size).sum();
+    let timeout = DISK_WAIT + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND);
+    for digest in digests {
+        loop {
+            let Copies {
+                stored,
+                pending,
+                full,
+            } = count_copies(client, &view, digest)?;
+            let error = if stored >= IMAGE_COPIES || pending + full == 0 {
+                break;
+            } else if pending == 0 && (stored > 0 || started.elapsed() >= DISK_WAIT) {
+                Code::NoSpace.error("the boards' pools are full: delete a snapshot or a volume")
+            } else if started.elapsed() >= timeout {
+                Code::Timeout
+                    .error("no board has finished writing to its pool: see `hearth status`")
+            } else if client.pause(POLL_INTERVAL) {
+                Code::Cancelled.error("cancelled while the boards were writing to their pools")
+            } else {
+                if started.elapsed() >= QUIET_WAIT && !std::mem::replace(&mut is_shown, true) {
+                    client.step("waiting for the boards to write the uploads to their pools");
+                }
+                view = client.view()?;
+                continue;
+            };
+            if stored == 0 {
+                return Err(error);
+            }
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// How many pools have an image, have yet to store it, and lack the space for some image. The last may still take a
+/// small one.
+#[derive(Default)]
+struct Copies {
+    stored: usize,
+    pending: usize,
+    full: usize,
+}
+
+fn count_copies(client: &mut Client, view: &ClusterView, digest: &Digest) -> Result<Copies> {
+    let mut copies = Copies::default();
+    if !view.state.names_image(digest) {
+        return Ok(copies);
+    }
+    let image = find(view, digest).filter(|it| !it.holders().is_empty());
+    let image = image.ok_or_else(|| {
+        Code::Unreachable.error("the board that took the upload has left the cluster")
+    })?;
+    let question = ServiceMessage::AskArchived { digest: *digest };
+    for board in expected_pools(view, image).iter() {
+        if view.report(board).is_none() {
+            // It will answer again, or be fenced.
+            copies.pending += 1;
+        } else if view.supports(board, GROWTH_SINCE) {
+            let is_stored = client.query(board, &question, |reply| match reply {
+                ServiceMessage::Archived {
+                    digest: of,
+                    is_stored,
+                } if of == *digest => Some(is_stored),
+                _ => None,
+            })?;
+            if is_stored == Some(true) {
+                copies.stored += 1;
+            } else if pool_report(client, view, board)?.is_some_and(|it| it.unkept_image_bytes > 0)
+            {
+                copies.full += 1;
+            } else {
+                copies.pending += 1;
+            }
+        }
+    }
+    Ok(copies)
+}
+
+/// The boards that are going to store an image. None has to if it is in a boot package.
+fn expected_pools(view: &ClusterView, image: &Image) -> BoardSet {
+    let (state, holders) = (&view.state, image.holders());
+    if holders.iter().any(|it| image.memory_mib(it) == 0) {
+        return BoardSet(0);
+    }
+    let is_wanted_by_all =
+        state.configuration() == Some(&image.digest) || (holders & state.disks.pools).is_empty();
+    let fetches = |board| match is_wanted_by_all {
+        true => state.tenure(board).0 != 0 && free_mib(state, board) >= image.memory_mib(board),
+        false => state.next_holder(&image.digest) == Some(board),
+    };
+    let pools = state.disks.pools.iter();
+    pools
+        .filter(|it| holders.has(*it) || fetches(*it))
+        .collect()
+}
+
+fn find<'a>(view: &'a ClusterView, digest: &Digest) -> Option<&'a Image> {
+    view.state.images.iter().find(|it| it.digest == *digest)
+}
