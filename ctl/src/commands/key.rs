@@ -3,6 +3,7 @@
 use hearth_client::boards::key;
 use hearth_client::{Done, Plan as _, Result, server_guest};
 
+use super::execute::{accepts_losses, declined};
 use super::{Output, Target};
 
 const ABOUT: &str = "\
@@ -12,7 +13,7 @@ Anyone who has the key controls the cluster. If it may have leaked, change it:
   hearth status                says who is still missing
   hearth key done              removes the former key
 Both keys count until the last board has the new one, so the cluster is never without protection, and never without a leader.
-A server guest gets the new key too. `hearth key done` deletes its snapshots, which hold the former one.";
+A server guest gets the new key too. `hearth key done` asks to delete its snapshots, which hold the former one.";
 
 /// Change the cluster's key while it runs.
 #[derive(clap::Args)]
@@ -34,6 +35,9 @@ enum Command {
         /// Remove it even if some do not answer under the new key; they are locked out until they are repacked.
         #[arg(long)]
         force: bool,
+        /// Do not ask before deleting a server guest's snapshots.
+        #[arg(long, short)]
+        yes: bool,
         #[command(flatten)]
         target: Target,
     },
@@ -47,14 +51,13 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         Command::Done { target, .. } if target.config()?.former_key.is_none() => {
             Done::new("there is no former key: nothing to do")
         }
-        Command::Done { force, target } => {
+        Command::Done { force, yes, target } => {
             let mut client = target.connect()?;
-            let plan = key::plan_finish(&client, *force)?;
-            // This comes first, since the command can be repeated only while the former key exists.
-            let mut remarks = server_guest::delete_snapshots(&mut client);
-            let done = plan.execute(&mut client)?;
-            remarks.extend(server_guest::refresh(&mut client));
-            with_remarks(done, remarks)
+            let plan = server_guest::plan_rotation_end(&mut client, *force)?;
+            if plan.deletes_snapshots() && !accepts_losses(&plan, "Remove the former key?", *yes)? {
+                return Ok(declined());
+            }
+            plan.execute(&mut client)?
         }
     };
     Ok(Output::done(&done))
@@ -65,13 +68,8 @@ fn renew(target: &Target) -> Result<Done> {
     let config = target.config()?;
     let may_have_server = config.outline.encrypt;
     let client = may_have_server.then(|| target.connect().ok()).flatten();
-    let done = key::renew(&config)?;
+    let mut done = key::renew(&config)?;
     let remark = client.and_then(|mut it| server_guest::refresh(&mut it));
-    Ok(with_remarks(done, remark))
-}
-
-fn with_remarks(mut done: Done, remarks: impl IntoIterator<Item = String>) -> Done {
-    let lines = remarks.into_iter().map(|it| format!("\n{it}"));
-    done.done.extend(lines);
-    done
+    done.done.extend(remark.map(|it| format!("\n{it}")));
+    Ok(done)
 }

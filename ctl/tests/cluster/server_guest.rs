@@ -11,7 +11,7 @@ use test_kit::{CommandResult, FakeCommand};
 use crate::real_boards::RealBoards;
 
 const CLUSTER: &str = "\
-cluster = { name = 'home', patience = 1500, encrypt = true }
+cluster = { name = 'home', failover_timeout = '1500ms', encrypt = true }
 board = [
   { name = 'alpha', address = '10.7.0.1/24' },
   { name = 'beta', address = '10.7.0.2/24' },
@@ -83,6 +83,8 @@ fn the_server_follows_a_change_of_the_key() {
 
     assert_says(site, "key renew", 0, "server has the current key");
     assert_has_current_keys(site);
-    assert_says(site, "key done --force", 0, "deleted snapshot early");
+    assert_says(site, "key done --force", 3, "snapshot early");
+    assert_says(site, "key done --force --yes", 0, "snapshot early");
     assert_has_current_keys(site);
+    assert_says(site, "guest snapshot server --list", 0, "no snapshot");
 }

@@ -4,7 +4,7 @@ use hearth_client::apply::{Applied, ApplyRequest, plan_apply, plan_replace_board
 use hearth_client::boards::failover::plan_reform;
 use hearth_client::boards::key;
 use hearth_client::upgrade::{Converted, UpgradeRequest, Upgraded, plan_convert, plan_upgrade};
-use hearth_client::{Code, Done, lock};
+use hearth_client::{Code, Done, lock, server_guest};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -77,7 +77,7 @@ pub fn routes() -> Vec<Route> {
         route("finish_key", "POST /cluster/key/done")
             .task(Cluster(Admin), |job, FinishRotation { force }| {
                 refuse_inside(job, KEY_IS_OUTSIDE, "`hearth key done`")?;
-                let plan = key::plan_finish(&job.client, force)?;
+                let plan = server_guest::plan_rotation_end(&mut job.client, force)?;
                 job.run(plan)
             })
             .summary("Remove the former cluster key"),
@@ -154,5 +154,8 @@ fn renew_key(job: &mut Job, Nothing {}: Nothing) -> ApiResult<Done> {
     refuse_inside(job, KEY_IS_OUTSIDE, "`hearth key renew`")?;
     job.require_review();
     job.approve_step("write a new key on the server, and keep the former one; other machines need a copy of both")?;
-    Ok(key::renew(job.client.config())?)
+    let mut done = key::renew(job.client.config())?;
+    let remark = server_guest::refresh(&mut job.client);
+    done.done.extend(remark.map(|it| format!("\n{it}")));
+    Ok(done)
 }

@@ -6,9 +6,10 @@
 
 mod rules;
 
-use cluster_proto::ids::{BoardId, GuestId, GuestSet};
+use cluster_proto::ids::{BoardId, Era, GuestId, GuestSet, Index};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Digest, Operation, VolumeKind};
+use cluster_proto::wire::message::Role;
 use hearth_pack::{FullClusterState, secret};
 
 use crate::cluster::connection::{SUCCESSOR_SUFFIX, successor_name};
@@ -73,9 +74,17 @@ pub fn key_volume(state: &FullClusterState, guest: GuestId) -> Option<&str> {
         .find(|it| is_key_volume(it))
 }
 
-/// Whether a guest has the key's volume. The server's pending successor has it too.
+/// Whether a guest has the key's volume, or is about to get it. The server's pending successor has it too.
 pub fn holds_key(state: &FullClusterState, guest: GuestId) -> bool {
-    key_volume(state, guest).is_some()
+    key_volume(state, guest).is_some() || is_unfinished_server(state, guest)
+}
+
+/// Creating a guest takes several log entries. Until the last one, a server guest is named after its key's volume, so
+/// that it is marked from the first.
+pub(crate) fn is_unfinished_server(state: &FullClusterState, guest: GuestId) -> bool {
+    state
+        .guest(guest)
+        .is_some_and(|it| is_key_volume(&it.spec.name))
 }
 
 /// The server guest, whatever it is called now.
@@ -142,13 +151,27 @@ pub(crate) struct KeyGuard {
     /// Set during [`Client::with_key_volume`].
     is_unlocked: bool,
     marks: Marks,
-    /// The board that the marks were read from; `None` until then.
-    source: Option<BoardId>,
+    /// The board that the marks were read from, and the log position up to which they hold; `None` until then.
+    source: Option<(BoardId, Era, Index)>,
 }
 
 impl KeyGuard {
-    pub fn observe(&mut self, source: BoardId, state: &FullClusterState) {
-        (self.source, self.marks) = (Some(source), Marks::of(state));
+    pub fn observe(&mut self, board: BoardId, era: Era, state: &FullClusterState) {
+        (self.source, self.marks) = (Some((board, era, state.index)), Marks::of(state));
+    }
+
+    /// Counts the log entry of an operation that the cluster has accepted from this client. Only an admin can give
+    /// anything to the server guest, so the marks hold for as long as the log has nobody else's entries.
+    pub fn count_own_entry(&mut self, operation: &Operation) {
+        if let Some((.., index)) = &mut self.source
+            && self.authority < Authority::Admin
+            && !matches!(
+                operation,
+                Operation::KeepConfiguration { .. } | Operation::ReplaceConfiguration { .. }
+            )
+        {
+            *index = index.next();
+        }
     }
 
     /// The same rights for another client, which reads its own marks.
@@ -210,13 +233,24 @@ impl Client {
     pub(super) fn guard_operation(&mut self, operation: &Operation) -> Result<()> {
         // A task may have run for hours since its last view, and the server may have got its guest's number meanwhile.
         if self.guard.authority < Authority::Admin {
-            let source = self.guard.source;
-            match source {
-                Some(board) if self.peers(board)?.is_some() => drop(self.read_state(board)?),
-                _ => drop(self.view()?),
-            }
+            self.refresh_marks()?;
         }
         self.policy().operation(operation)
+    }
+
+    /// Asks the leader for its commit index, and reads the cluster state only if the marks do not hold up to that.
+    fn refresh_marks(&mut self) -> Result<()> {
+        // A board that no longer leads may be cut off, with a state that never changes.
+        if let Some((board, era, index)) = self.guard.source
+            && let Some(report) = self.peers(board)?
+            && report.status.role == Role::Leader
+        {
+            if (report.status.era, report.status.commit) != (era, index) {
+                self.read_state(board)?;
+            }
+            return Ok(());
+        }
+        self.view().map(drop)
     }
 
     pub(super) fn guard_message(&mut self, message: &ServiceMessage<'_>) -> Result<()> {
@@ -285,6 +319,15 @@ impl Policy<'_> {
         match self.marks.has_volume(name) {
             true => self.volume(name, Use::Reach),
             false => self.volume(name, Use::Copy),
+        }
+    }
+
+    fn guest_name(&self, name: &str) -> Result<()> {
+        match is_key_volume(name) && !self.client.guard.is_unlocked {
+            true => Err(Code::Refused.error(format!(
+                "the name {name} is reserved for the server guest: choose another"
+            ))),
+            false => Ok(()),
         }
     }
 

@@ -29,6 +29,7 @@ pub(super) fn is_harmless(message: &Message<'_>) -> bool {
             | Message::AskCards { .. }
             | Message::AskCheckpoints {}
             | Message::AskContents { .. }
+            | Message::AskArchived { .. }
             | Message::AskCounts { .. }
             | Message::AskCourses {}
             | Message::AskDamage { .. }
@@ -90,7 +91,6 @@ impl Policy<'_> {
             | Shutdown { guest, .. }
             | Restart { guest }
             | Scale { guest, .. }
-            | Revise { guest, .. }
             | Equip { guest, .. }
             | Limit { guest, .. }
             | Force { guest, .. }
@@ -108,6 +108,9 @@ impl Policy<'_> {
             | StartAfter { guest, .. }
             | SetPolicy { guest, .. }
             | DescribeHome { guest, .. } => self.guest(guest, Use::Reach),
+            Revise {
+                guest, ref name, ..
+            } => self.guest(guest, Use::Reach).and(self.guest_name(name)),
             Replace { guest, by, .. } => self.reach([guest, by]),
             SetAddresses {
                 guest, replaces, ..
@@ -117,6 +120,7 @@ impl Policy<'_> {
                 Backends::Group { .. } => Ok(()),
             },
             CreateGuest { ref spec } | CreateMachine { ref spec, .. } => {
+                self.guest_name(&spec.name)?;
                 self.image(&spec.kernel).and(self.image(&spec.initrd))
             }
             CreateVolume { ref volume } => {
@@ -139,6 +143,7 @@ impl Policy<'_> {
             | RollGroup { .. }
             | DeleteGroup { .. }
             | KeepConfiguration { .. }
+            | ReplaceConfiguration { .. }
             | RecordPlacement { .. }
             | RecordMove { .. }
             | RecordBackupDamage { .. } => Ok(()),

@@ -12,6 +12,7 @@ use cluster_proto::state::types::{
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_name};
 
 use crate::cluster::connection::successor_name;
+use crate::cluster::key_guard::is_key_volume;
 use crate::cluster::submit::{rehearse, submit};
 use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Result};
@@ -145,6 +146,13 @@ impl<'a> GuestEntry<'a> {
         spec.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))
     }
 
+    fn key_volume(&self) -> Option<Name> {
+        let volume = |disk| guest_volume(self.guest, disk, GuestId(0), &|it| self.digest(it));
+        let volumes = self.guest.disks.iter().filter_map(volume);
+        let stored = volumes.filter(|it| it.kind != types::VolumeKind::Ephemeral);
+        stored.map(|it| it.name).find(|it| is_key_volume(it))
+    }
+
     /// Creates a guest and its volumes through `submit`. If any operation fails, the guest is deleted again.
     pub fn submit(
         &self,
@@ -160,13 +168,15 @@ impl<'a> GuestEntry<'a> {
         }
         // Volumes can be added only while the guest has no owner.
         spec.wanted = Wanted::Stopped;
-        // A controller that is killed here must find a whole guest under that name, or none.
-        let is_staged = self.manager == Manager::Kubernetes;
-        let is_revised = self.guest.stay || self.replica_boards.is_some() || is_staged;
+        let staged_name = match self.manager {
+            // A controller that is killed here must find a whole guest under that name, or none.
+            Manager::Kubernetes => Some(hidden_name),
+            // This name keeps operators away from a new server guest until it has its volume.
+            _ => self.key_volume().filter(|_| !stays_hidden),
+        };
+        let is_revised = self.guest.stay || self.replica_boards.is_some() || staged_name.is_some();
         let revised = is_revised.then(|| spec.clone());
-        if is_staged {
-            spec.name = hidden_name;
-        }
+        spec.name = staged_name.unwrap_or(spec.name);
         // The cluster puts replicas on allowed boards, so at first no others are allowed.
         spec.allowed = self.replica_boards.unwrap_or(spec.allowed);
         let guest = GuestId(submit(Operation::create_guest(spec, self.guest.machine))?);
@@ -236,7 +246,7 @@ impl<'a> GuestEntry<'a> {
             submit(Operation::PreferApart { guest, set })?;
         }
         // Even an empty policy raises the cluster to version 8, before which a container gets no orderly stop.
-        if (self.policy != GuestPolicy::NONE || self.guest.is_container()) && replaces.is_none() {
+        if self.guest.is_container() || (self.policy != GuestPolicy::NONE && replaces.is_none()) {
             let policy = self.policy.clone();
             submit(Operation::SetPolicy { guest, policy })?;
         }

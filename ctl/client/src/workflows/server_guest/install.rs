@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::upkeep::{image_update, reference};
 use super::{BUILD_ARCHIVE, find, network, remote, remove, status};
-use crate::cluster::key_guard::{new_key_volume, server_guest};
+use crate::cluster::key_guard::{is_unfinished_server, new_key_volume, server_guest};
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
 use crate::operations::containers::wait_started;
@@ -109,6 +109,10 @@ impl Request for Install {
         remote::require_encryption(client, &view).map_err(|it| refusal(it.code, it))?;
         kept_config::check_shareable(client)?;
         let guest = server_guest(&view.state);
+        if guest.is_some_and(|it| is_unfinished_server(&view.state, it)) {
+            let why = "an interrupted installation has left an incomplete guest. Run `hearth server remove` first";
+            return Err(refusal(Code::Conflict, why));
+        }
         let present = guest.and_then(|it| view.state.nic_address(it, 0));
         let nic = network::choose(&self.request, present, &client.outline)
             .map_err(|why| refusal(Code::InvalidRequest, why))?;
@@ -265,7 +269,7 @@ fn start(client: &mut Client) -> Result<Installed> {
     remote::probe(client)?;
 
     let mut advice = status::advice(client, &view, guest);
-    advice.extend(credential_advice(client, &name));
+    advice.extend(credential_advice(client));
     advice.extend(remove::leftovers(client, &view)?.iter().map(|it| {
         format!(
             "volume {it} is left from an earlier server. `hearth volume remove {it}` removes it"
@@ -296,19 +300,20 @@ fn wait_for_link(client: &mut Client, name: &str) -> Result<SignIn> {
 }
 
 /// The configuration does not name the files of ssh and sendmail, so they are not sent.
-fn credential_advice(client: &Client, name: &str) -> impl Iterator<Item = String> {
+fn credential_advice(client: &Client) -> impl Iterator<Item = String> {
     let repositories = client.outline.backup.repositories();
     let uses_ssh = repositories
         .iter()
         .any(|it| it.location.starts_with("sftp:"));
     let mut targets = client.outline.notify.targets.iter();
     let sends_mail = targets.any(|it| matches!(it.channel, Channel::Mail(_)));
-    let needs = [
-        uses_ssh
-            .then_some("an sftp: repository needs a key and known_hosts in the server's ~/.ssh"),
-        sends_mail.then_some("mail needs a relay in the server's ~/.msmtprc"),
+    let advice = [
+        uses_ssh.then_some(
+            "an sftp: repository must accept the server's SSH key, which the page shows under Data",
+        ),
+        sends_mail.then_some(
+            "mail needs an SMTP server. Enter it in the target's settings on the page, under Events, Notifications",
+        ),
     ];
-    let advise =
-        move |need| format!("{need}. `hearth guest exec {name} -- sh` opens a shell there");
-    needs.into_iter().flatten().map(advise)
+    advice.into_iter().flatten().map(String::from)
 }

@@ -1,12 +1,13 @@
 //! The server as a guest of its own cluster, seen from outside (`docs/internals/server-guest.md`).
 //!
 //! `install` creates or repairs it at the address that `network` has checked, and `remove` deletes it. `status` says
-//! whether it works. `upkeep` takes it along when the cluster changes, and `remote` runs commands in it.
+//! whether it works. `upkeep` and `rotation` take it along when the cluster changes, and `remote` runs commands in it.
 
 mod install;
 mod network;
 mod remote;
 mod remove;
+mod rotation;
 mod status;
 mod upkeep;
 
@@ -17,9 +18,10 @@ use crate::{ClusterView, Code, Result};
 
 pub use install::{InstallPlan, InstallRequest, Installed, plan_install};
 pub use remove::{RemoveServerPlan, plan_remove};
+pub use rotation::{RotationEndPlan, plan_rotation_end};
 pub use status::{ServerStatus, sign_in, status};
 pub(crate) use upkeep::refuse_unencrypted_upgrade;
-pub use upkeep::{delete_snapshots, plan_image_update, refresh};
+pub use upkeep::{plan_image_update, refresh};
 
 /// The remedy for most of what can be wrong with a server guest.
 const REPAIR: &str = "`hearth server install` repairs that";

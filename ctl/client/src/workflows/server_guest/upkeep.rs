@@ -7,11 +7,10 @@ use std::time::Duration;
 use super::{BUILD_ARCHIVE, remote};
 use crate::cluster::key_guard::server_guest;
 use crate::operations::containers::{templates, wait_started};
-use crate::operations::snapshots::{self, DeleteSnapshotRequest};
 use crate::plan::executor::refusal;
 use crate::workflows::edit::image::ImageVersion;
 use crate::workflows::update::{UpdateRequest, plan_update};
-use crate::{Client, ClusterView, Code, Error, Plan as _, Planned, Result};
+use crate::{Client, ClusterView, Code, Error, Planned, Result};
 
 /// How long a server that has just been restarted may take to boot.
 const BOOT_TIMEOUT: Duration = Duration::from_secs(90);
@@ -28,36 +27,6 @@ pub fn refresh(client: &mut Client) -> Option<String> {
     Some(format!(
         "guest {name} may lack the current key or addresses ({why}). `hearth server install` sends them"
     ))
-}
-
-/// Deletes the server guest's snapshots at the end of a key rotation, since they hold the former key. Returns a
-/// sentence about each, or what to do if that has failed.
-pub fn delete_snapshots(client: &mut Client) -> Vec<String> {
-    let Some(guest) = name(client) else {
-        return Vec::new();
-    };
-    let mut said = Vec::new();
-    let deleted = snapshots::list(client, &guest).and_then(|list| {
-        list.snapshots.into_iter().try_for_each(|it| {
-            let request = DeleteSnapshotRequest {
-                guest: guest.clone(),
-                snapshot: it.name.clone(),
-            };
-            snapshots::plan_delete(client, &request)?.execute(client)?;
-            said.push(format!(
-                "deleted snapshot {} of {guest}, which held the former key",
-                it.name
-            ));
-            Ok(())
-        })
-    });
-    said.extend(deleted.err().map(|why| {
-        format!(
-            "snapshots of {guest} may still hold the former key ({why}). `hearth guest snapshot {guest} --list` \
-             shows them"
-        )
-    }));
-    said
 }
 
 /// Plans to give the server guest the image in `archive`; `None` if it has that already, or if there is no such guest.
@@ -118,7 +87,7 @@ pub fn refuse_unencrypted_upgrade(client: &Client, view: &ClusterView) -> Result
 }
 
 /// The name of the server guest, if the cluster answers and has one.
-fn name(client: &mut Client) -> Option<String> {
+pub fn name(client: &mut Client) -> Option<String> {
     let view = client.view().ok()?;
     Some(view.guest_name(server_guest(&view.state)?))
 }

@@ -9,6 +9,8 @@ use hearth_client::guests::lifecycle::{plan_delete, plan_power};
 use hearth_client::key_guard::{
     Authority, is_key_volume, key_volume, new_key_volume, server_guest,
 };
+use hearth_client::server_guest::plan_remove;
+use hearth_client::submit::submit;
 use hearth_client::{
     Client, Code, Plan as _, Result, clone, create, groups, managed, save, volumes,
 };
@@ -195,4 +197,46 @@ fn an_operator_does_not_reach_a_server_that_takes_a_guests_name_and_number() {
         operator.propose(Operation::GrantAccess { guest: Some(DB) }),
         Code::Forbidden,
     );
+}
+
+#[test]
+fn a_new_server_is_marked_by_its_first_log_entry() {
+    let rig = Rig::with_pools();
+    let (admin, operator) = (&mut rig.connect(), &mut operator(&rig));
+    let mut spec = admin.view().unwrap().state.guest(DB).unwrap().spec.clone();
+    (spec.name, spec.wanted) = (KEY.try_into().unwrap(), Wanted::Stopped);
+    assert_fails(
+        operator.propose(Operation::revise(DB, spec.clone(), false)),
+        Code::Refused,
+    );
+    let creation = Operation::CreateGuest { spec };
+    assert_fails(operator.propose(creation.clone()), Code::Refused);
+    submit(operator, Operation::Balance { on: false }).unwrap();
+    let guest = GuestId(admin.with_key_volume(|it| submit(it, creation)).unwrap());
+    assert_fails(
+        operator.propose(Operation::DeleteGuest { guest }),
+        Code::Forbidden,
+    );
+    plan_remove(admin).unwrap().execute(admin).unwrap();
+    assert!(admin.view().unwrap().state.guest(guest).is_none());
+}
+
+#[test]
+fn the_guard_reads_the_cluster_state_only_after_somebody_elses_change() {
+    let rig = Rig::with_pools();
+    let (admin, operator) = (&mut rig.connect(), &mut operator(&rig));
+    let datagrams = |client: &mut Client| {
+        rig.fake.cluster.lock().network.capture = Some(Vec::new());
+        submit(client, Operation::Balance { on: false }).unwrap();
+        let network = &mut rig.fake.cluster.lock().network;
+        let sent = network.capture.take().unwrap();
+        sent.iter()
+            .filter(|it| !network.endpoints().contains(&it.from))
+            .count()
+    };
+    rig.settle();
+    datagrams(operator);
+    assert_eq!([datagrams(operator), datagrams(operator)], [2, 2]);
+    datagrams(admin);
+    assert!(datagrams(operator) > 2);
 }

@@ -70,7 +70,7 @@ fn answer(folder: &Path, call: &FakeCommand) -> CommandResult {
 
 fn start(boards: usize) -> (Rig<RealBoards>, Client) {
     let mut text =
-        "cluster = { name = 'home', patience = 1500, encrypt = true, standalone = false }\n"
+        "cluster = { name = 'home', failover_timeout = '1500ms', encrypt = true, standalone = false }\n"
             .to_owned();
     for (name, host) in BOARDS.iter().zip(1..=boards) {
         text += &format!("[[board]]\nname = '{name}'\naddress = '10.7.0.{host}/24'\n");
@@ -159,8 +159,6 @@ fn a_server_is_installed_changed_and_removed() {
             network(client),
             "10.7.0.31/24, gateway 10.7.0.254, DNS 10.7.0.254"
         );
-        assert_eq!(server_guest::delete_snapshots(client).len(), 1);
-        assert_eq!(snapshots::list(client, "server").unwrap().snapshots, []);
 
         assert_eq!(
             renumber_guests(client, request!("to": "10.8.0.0/24")).unwrap(),
@@ -269,7 +267,7 @@ fn a_server_needs_encryption_in_the_file_and_on_the_boards() {
     super::key_guard::install(client);
     let error = plan_upgrade(client, request!(), &Host::new(&rig, 0)).unwrap_err();
     assert!(error.message.contains("`hearth server remove`"), "{error}");
-    rig.edit("patience = 1500", "patience = 1500, encrypt = true");
+    rig.edit("'home'", "'home', encrypt = true");
     let error = install(&mut rig.client()).map(drop).unwrap_err();
     assert!(error.message.contains("not in effect on alpha"), "{error}");
 }
