@@ -1,7 +1,7 @@
 //! Everything that the library takes from its caller: time, network, a progress sink and cancellation.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
 use crate::base::clock::{Clock, Deadline, Stopwatch, SystemClock};
@@ -15,22 +15,34 @@ const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(25);
 ///
 /// Cancelling ends waits and transfers. It does not undo what the cluster has already accepted.
 #[derive(Clone, Debug, Default)]
-pub struct CancelToken(Arc<AtomicBool>);
+pub struct CancelToken(Arc<AtomicU8>);
 
 impl CancelToken {
+    const CANCELLED: u8 = 1;
+    const INTERRUPTED: u8 = 2;
+
     /// Requests cancellation.
     pub fn cancel(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.fetch_or(Self::CANCELLED, Ordering::Relaxed);
+    }
+
+    /// Cancels work that is still wanted, as when a server shuts down. A backup or trial then stays due.
+    pub fn interrupt(&self) {
+        self.0.fetch_or(Self::INTERRUPTED, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_interrupted(&self) -> bool {
+        self.0.load(Ordering::Relaxed) & Self::INTERRUPTED != 0
     }
 
     /// Whether cancellation was requested.
     pub fn is_cancelled(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.0.load(Ordering::Relaxed) != 0
     }
 
     /// Clears the request, so that clean-up or the next operation can run and be cancelled in turn.
     pub fn reset(&self) {
-        self.0.store(false, Ordering::Relaxed);
+        self.0.store(0, Ordering::Relaxed);
     }
 }
 

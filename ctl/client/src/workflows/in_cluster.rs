@@ -16,7 +16,7 @@ pub use super::backup::claim::receive_claim;
 
 /// The server's folder in its guest, on the data volume.
 pub const FOLDER: &str = "/data";
-/// The subfolder for temporary files, which the server empties when it starts.
+/// The subfolder for large temporary files, which the server empties when it starts.
 pub const SCRATCH: &str = "scratch";
 /// The subfolder for caches, and for the files of `ssh` and `sendmail`.
 pub const HOME: &str = "home";
@@ -32,12 +32,13 @@ pub fn variables(folder: &Path) -> Vec<(&'static str, String)> {
         (VARIABLE, "1".into()),
         ("HEARTH_CLUSTER", path("cluster.toml")),
         ("HOME", path(HOME)),
-        ("TMPDIR", path(SCRATCH)),
+        ("HEARTH_SCRATCH", path(SCRATCH)),
+        // All data of a backup passes through here twice, which would wear the boards' SD cards.
+        ("TMPDIR", "/dev/shm".into()),
         ("TZ", path(TIME_ZONE_FILE)),
-        // A backup and a listing have to fit beside the server. restic has buffers for each core that it uses.
+        // A backup and a listing have to fit beside the server.
         ("GOMEMLIMIT", "160MiB".into()),
         ("GOGC", "25".into()),
-        ("GOMAXPROCS", "2".into()),
     ]
 }
 

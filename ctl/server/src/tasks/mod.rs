@@ -214,9 +214,10 @@ impl Tasks {
     /// Admits no more tasks, cancels all, and waits until they have cleaned up.
     pub fn shut_down(&self) {
         *lock(&self.admission) = true;
-        lock(&self.entries)
-            .values_mut()
-            .for_each(|it| _ = it.cancel());
+        for entry in lock(&self.entries).values_mut() {
+            entry.cancel.interrupt();
+            entry.cancel();
+        }
         while self.unfinished(None) > 0 {
             std::thread::sleep(SHUTDOWN_POLL);
         }

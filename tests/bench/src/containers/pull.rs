@@ -11,6 +11,7 @@ use crate::{backup, memory};
 
 /// A layer has 100 MB: many small files, and a large one.
 const SMALL_FILES: usize = 5000;
+/// Their mean size. `mksquashfs` compares all files of one size with each other, so the sizes differ, as real ones do.
 const SMALL_FILE_BYTES: usize = 4000;
 const LARGE_FILE_BYTES: usize = 80_000_000;
 const LAYER_MB: usize = (SMALL_FILES * SMALL_FILE_BYTES + LARGE_FILE_BYTES) / 1_000_000;
@@ -64,8 +65,9 @@ fn image(megabytes: usize) -> Image {
     let mut random = fastrand::Rng::with_seed(megabytes as u64);
     let mut contents = |length| {
         let mut bytes = vec![b'x'; length];
-        for chunk in bytes.chunks_exact_mut(SMALL_FILE_BYTES) {
-            random.fill(&mut chunk[..SMALL_FILE_BYTES / 3]);
+        for chunk in bytes.chunks_mut(SMALL_FILE_BYTES) {
+            let third = chunk.len() / 3;
+            random.fill(&mut chunk[..third]);
         }
         bytes
     };
@@ -75,7 +77,7 @@ fn image(megabytes: usize) -> Image {
             Layer::new().file(&format!("{folder}/library.so"), contents(LARGE_FILE_BYTES));
         for file in 0..SMALL_FILES {
             let path = format!("{folder}/module-{}/source-{file}.py", file / 20);
-            layer = layer.file(&path, contents(SMALL_FILE_BYTES));
+            layer = layer.file(&path, contents(SMALL_FILE_BYTES - SMALL_FILES / 2 + file));
         }
         image.tar_layer(
             &layer.into_tar(),

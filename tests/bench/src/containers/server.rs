@@ -1,23 +1,27 @@
 //! The memory with which the server guest backs up a volume of 32 GiB.
 
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use hearth_pack::container_runtime::COMMAND_LINE;
 use serde_json::Value;
 use system::outside::{self, OutsideServer};
 use system::server_guest::{self, ServerGuest};
-use system::{Guest, Package, json};
+use system::{Cluster, Guest, Package, json};
 
 use super::new_cluster;
 use crate::backup;
-use crate::measure::{LIMIT, Measured, number};
+use crate::measure::{Measured, number};
 
 const KEY: &str = "server_guest_mib";
 /// What `hearth server install` gives the guest.
 const MEMORY_MIB: f64 = 512.0;
-/// The random data in the volume. An emulated server takes minutes for it.
-const DATA_MIB: u64 = 64;
+/// The random data in the volume, which is more than one pass. An emulated server would take a day for a full volume.
+const DATA_MIB: u64 = 96;
+/// The files that a full volume makes. restic cuts each into three or four blobs.
+const SEGMENTS: u32 = 8192;
+const BLOBS_PER_SEGMENT: u32 = 4;
+/// The most that the server may write to its own volume meanwhile: its history, its log and restic's cache.
+const MAX_WRITTEN_MIB: f64 = 16.0;
 /// The lab's own address, which is the gateway and the time server.
 const LAB_ADDRESS: &str = "10.7.0.254";
 const TIMEOUT: Duration = Duration::from_hours(1);
@@ -56,6 +60,7 @@ fn measure() -> f64 {
     );
     // The tests' key takes less memory to open than one that restic has made.
     cluster.with_restic("restic key passwd --new-password-file backup.key");
+    fill_index(&cluster);
     cluster.with_restic(&format!("head -c {DATA_MIB}M /dev/urandom >data.img"));
     cluster.good(&["volume", "init", "alpha.img", "--format=pool", "--size=64G"]);
     cluster.good(&[
@@ -69,19 +74,18 @@ fn measure() -> f64 {
     cluster.bring_up();
 
     let server = ServerGuest::install(&cluster, "operator");
-    // With KPTI, QEMU flushes its TLB at every system call, and the backup takes five times as long.
-    let command_line = format!("--command-line={COMMAND_LINE} kpti=off");
-    cluster.good(&["guest", "shutdown", "server"]);
-    cluster.good(&["guest", "set", "server", &command_line]);
-    cluster.good(&["guest", "start", "server", "--wait"]);
-    let is_up = || server.request("/api/v1/status", &[]).status.success();
-    assert!(cluster.until(LIMIT, is_up), "the server does not return");
     let shell = |script: &str| cluster.good(&["guest", "exec", "server", "--", "sh", "-c", script]);
     let call = |path: &str, options: &[&str]| -> Value {
         let output = server.request(&format!("/api/v1/{path}"), options);
         assert!(output.status.success(), "{path}: {output:?}");
         json::parse(output.stdout)
     };
+    // These take the memory of a full volume's placeholders.
+    shell(&format!(
+        "cd /dev/shm; n=0; while [ $((n += 1)) -le {SEGMENTS} ]; do : >placeholder-with-a-long-digest-$n; done"
+    ));
+    let counter = |name| number(&shell("sync; cat /proc/vmstat"), name);
+    let (written_kib, started) = (counter("pgpgout "), Instant::now());
     shell(SAMPLER);
     let mut task = call("guests/db/backups?timeout=0", &["--json", "{}"]);
     let is_over = cluster.time().limit(TIMEOUT);
@@ -94,8 +98,17 @@ fn measure() -> f64 {
         "the backup is incomplete: {task}"
     );
     assert!(
-        number(&shell("cat /proc/vmstat"), "oom_kill ") < 1.0,
+        counter("oom_kill ") < 1.0,
         "the server guest has run out of memory"
+    );
+    let written_mib = (counter("pgpgout ") - written_kib) / 1024.0;
+    eprintln!(
+        "the server's backup took {:.0?}, and wrote {written_mib:.0} MiB to its volume",
+        started.elapsed()
+    );
+    assert!(
+        written_mib <= MAX_WRITTEN_MIB,
+        "the server has staged the backup on its volume"
     );
     let samples = shell("cat /dev/shm/samples");
     let available_kib = samples
@@ -103,4 +116,14 @@ fn measure() -> f64 {
         .filter_map(|it| it.parse::<u32>().ok());
     backup::remove(cluster);
     MEMORY_MIB - f64::from(available_kib.min().expect("a sample")) / 1024.0
+}
+
+/// Stores as many blobs as a full volume makes. restic's memory depends on their number, and not on their size.
+fn fill_index(cluster: &Cluster) {
+    const PER_FOLDER: u32 = 256;
+    let folders = SEGMENTS * BLOBS_PER_SEGMENT / PER_FOLDER;
+    cluster.with_restic(&format!(
+        "for n in $(seq {folders}); do mkdir -p blobs/$n; seq -f $n-%g {PER_FOLDER} | split -l 1 - blobs/$n/; done
+         restic backup blobs"
+    ));
 }

@@ -26,8 +26,7 @@ name = 'db'
 memory = 16
 kernel = 'web.bin'
 wanted = 'stopped'
-# A guest that has never run needs all its copies for a backup, so none is on the server's board.
-board = 'beta'
+board = 'alpha'
 disk = [{ image = 'data.img', volume = 'data', copies = 2 }]
 [[notify]]
 kind = 'json'
@@ -111,9 +110,6 @@ impl Site {
         let (rest, _) = text.rsplit_once("schedule =").unwrap();
         fs::write(path, format!("{rest}schedule = '{}'\n", time.trim())).unwrap();
         cluster.good(&["apply"]);
-        // A power cut right after `apply` can lose the configuration, which the boards have not yet stored then.
-        let read = ["guest", "exec", "server", "--", "cat", "/data/cluster.toml"];
-        self.wait_for("the schedule", || cluster.good(&read).contains(time.trim()));
     }
 
     /// No tool talks to the cluster from the `failure` until the next scheduled backup is complete.
@@ -174,6 +170,7 @@ fn page_alerts_and_backups_outlive_the_servers_board_and_a_power_cut() {
         lab("restart", owner);
         site.wait_for("the all-clear", || site.alerts("well") > 0);
 
+        let resolved = site.alerts("resolved");
         site.outlives("cluster_restarted", || {
             for verb in ["kill", "restart"] {
                 BOARDS.into_iter().for_each(|it| lab(verb, it));
@@ -181,6 +178,12 @@ fn page_alerts_and_backups_outlive_the_servers_board_and_a_power_cut() {
         });
         site.restores_newest_backup();
         assert_eq!(site.alerts("board_lost"), 1, "{:#?}", site.outside.alerts());
+        assert_eq!(
+            site.alerts("resolved"),
+            resolved,
+            "{:#?}",
+            site.outside.alerts()
+        );
         let status: ServerStatus = cluster.query(&["server", "status"]);
         assert_eq!(status.fingerprint.as_ref(), Some(&site.server.fingerprint));
     });

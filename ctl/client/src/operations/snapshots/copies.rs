@@ -270,6 +270,28 @@ impl GuestVolumes {
         Ok(current)
     }
 
+    /// A copy that answers, if others do not and the guest has never run. The absent disks have the last word on that,
+    /// so this copy may be read, but must not be made the one that counts.
+    pub fn unused_copy(&self) -> Option<CurrentCopies> {
+        let set = self.view.state.replicas(self.guest)?;
+        let mut all = self.boards.iter().flat_map(|it| self.on(it));
+        let is_unused = set.generation == 0 && !set.forced && all.all(|it| it.replica == 0);
+        let is_complete =
+            |board: &BoardId| self.on(*board).filter(|it| it.ready).count() == self.volumes.len();
+        let primary = self
+            .boards
+            .iter()
+            .filter(is_complete)
+            .min_by_key(|it| *it != set.first)?;
+        (is_unused && !self.view.is_owned(self.guest) && !self.silent().is_empty()).then(|| {
+            CurrentCopies {
+                primary,
+                targets: BoardSet::of(primary),
+                unproven: self.boards - BoardSet::of(primary),
+            }
+        })
+    }
+
     /// The best of the boards that have the guest's current data.
     fn best_copy(&self, is_worse: impl Fn(BoardId) -> bool) -> Result<BoardId> {
         let mut boards = self.boards;

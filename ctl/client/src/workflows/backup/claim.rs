@@ -3,11 +3,11 @@
 //! The other machine has the guest write a claim that expires, and renews it for as long as it works. The claim is on
 //! the guest's volume, so it outlasts a failover.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+use std::{fs, iter};
 
 use hearth_pack::secret;
 use serde::{Deserialize, Serialize};
@@ -69,11 +69,13 @@ impl Claim {
             }
         }
         let (stop, stopped) = channel();
-        // A renewal that fails is followed by others in time, and a claim that is not released expires.
+        let operation = client.environment().clone();
         let renew = move || {
-            while stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let _ = send(&mut own, holder, false);
-            }
+            let is_due = || stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout);
+            interrupt_if_refused(
+                &operation,
+                iter::from_fn(|| is_due().then(|| send(&mut own, holder, false))),
+            );
             own
         };
         let renewer = thread::Builder::new().stack_size(STACK_BYTES).spawn(renew);
@@ -92,8 +94,24 @@ impl Drop for Claim {
         if self.stop.send(()).is_ok()
             && let Some(Ok(mut client)) = self.renewer.take().map(JoinHandle::join)
         {
+            // A claim that is not released expires.
             let _ = send(&mut client, self.holder, true);
         }
+    }
+}
+
+/// A renewal without an answer is followed by others in time. A refusal means that the claim has expired, as when a
+/// laptop has slept, and that somebody else is now removing this operation's snapshots and trials.
+fn interrupt_if_refused(
+    operation: &Environment,
+    mut renewals: impl Iterator<Item = Result<Option<Error>>>,
+) {
+    if renewals.any(|it| matches!(it, Ok(Some(_)))) {
+        operation.note(
+            "another backup, restore or trial began while this machine could not reach the server, so this command \
+             stops. Repeat it when that has ended",
+        );
+        operation.cancel.interrupt();
     }
 }
 
@@ -124,8 +142,11 @@ fn send(client: &mut Client, holder: u64, release: bool) -> Result<Option<Error>
 pub fn receive_claim(key_file: &Path, request: &[u8], unix_ms: u64) -> Result<()> {
     let Request { holder, release } = serde_json::from_slice(request)
         .map_err(|error| Code::InvalidRequest.error(error.to_string()))?;
-    let _exclusive = lock_key_file(key_file)?;
-    refuse_other_holder(key_file, Some(holder), unix_ms)?;
+    let exclusive = lock_key_file(key_file);
+    // Whoever has the lock during a claim is about to be refused, and must not make a renewal fail.
+    if !current_holder(key_file, unix_ms).map_or(exclusive.is_ok(), |it| it == holder) {
+        return Err(exclusive.err().unwrap_or_else(busy));
+    }
     let record = (!release).then_some(Record {
         holder,
         renewed_unix_ms: unix_ms,
@@ -134,14 +155,16 @@ pub fn receive_claim(key_file: &Path, request: &[u8], unix_ms: u64) -> Result<()
     kept_config::write(&record_path(key_file), &bytes, Access::Owner)
 }
 
-/// Fails if anybody but `holder` has a claim. One from far in the future was made by a wrong clock, and has expired.
-pub fn refuse_other_holder(key_file: &Path, holder: Option<u64>, unix_ms: u64) -> Result<()> {
-    let bytes = fs::read(record_path(key_file)).unwrap_or_default();
-    let age = |it: &Record| Duration::from_millis(unix_ms.abs_diff(it.renewed_unix_ms));
-    match serde_json::from_slice::<Record>(&bytes) {
-        Ok(record) if Some(record.holder) != holder && age(&record) < LIFETIME => Err(busy()),
-        _ => Ok(()),
-    }
+/// Fails if another machine has a claim.
+pub fn refuse_if_claimed(key_file: &Path, unix_ms: u64) -> Result<()> {
+    current_holder(key_file, unix_ms).map_or(Ok(()), |_| Err(busy()))
+}
+
+/// A claim from far in the future was made by a wrong clock, and has expired.
+fn current_holder(key_file: &Path, unix_ms: u64) -> Option<u64> {
+    let record: Record = serde_json::from_slice(&fs::read(record_path(key_file)).ok()?).ok()?;
+    let age = Duration::from_millis(unix_ms.abs_diff(record.renewed_unix_ms));
+    (age < LIFETIME).then_some(record.holder)
 }
 
 fn record_path(key_file: &Path) -> PathBuf {
@@ -173,8 +196,21 @@ mod tests {
         assert!(!ask(1, false, 10));
         drop(own_backup);
         assert!(ask(1, false, 10) && ask(1, false, 12) && !ask(2, false, 14) && !ask(2, true, 14));
-        let is_free = |minute: u64| refuse_other_holder(&key, None, minute * 60_000).is_ok();
+        let is_free = |minute: u64| refuse_if_claimed(&key, minute * 60_000).is_ok();
         assert_eq!([0, 14, 15].map(is_free), [true, false, true]);
+        let _servers_attempt = lock_key_file(&key).unwrap();
+        assert!(ask(1, false, 12) && !ask(1, false, 15));
         assert!(ask(1, true, 13) && is_free(13));
+    }
+
+    #[test]
+    fn only_a_refused_renewal_interrupts_the_operation() {
+        let (operation, silence) = (Environment::default(), || {
+            Err(Code::Timeout.error("no answer"))
+        });
+        interrupt_if_refused(&operation, [Ok(None), silence()].into_iter());
+        assert!(!operation.is_cancelled());
+        interrupt_if_refused(&operation, [silence(), Ok(Some(busy()))].into_iter());
+        assert!(operation.is_cancelled() && operation.cancel.is_interrupted());
     }
 }

@@ -15,7 +15,7 @@ use super::contents::{Contents, FORMAT, StoredVolume, image_path};
 use super::restic::Restic;
 use super::scratch::scratch_error;
 use super::site::Site;
-use super::stage::Stage;
+use super::stage::{Demand, Stage};
 use super::volume_reader::{Pace, VolumeReader};
 use crate::cluster::key_guard::is_key_volume;
 use crate::operations::firmware::download::download_to;
@@ -174,7 +174,14 @@ impl Job {
         restic: &Restic,
         parent: Option<(&Backup, &Contents)>,
     ) -> Result<Made> {
-        let mut stage = Stage::new(restic, self.backup.clone(), parent.map(|it| it.0))?;
+        let is_stored = |sha256: &String| parent.is_some_and(|it| it.1.images.contains_key(sha256));
+        let (stored, new): (Vec<_>, Vec<_>) = self.images.iter().partition(|it| is_stored(it.0));
+        let segments = self.volumes.iter().map(|it| it.volume.segment_count());
+        let demand = Demand {
+            segments: segments.map(u64::from).sum(),
+            image_bytes: new.iter().map(|it| u64::from(it.1.length)).sum(),
+        };
+        let mut stage = Stage::new(restic, self.backup.clone(), parent.map(|it| it.0), demand)?;
         let mut readers = Vec::new();
         for source in &self.volumes {
             let earlier = parent.and_then(|it| it.1.volume(&source.volume.name));
@@ -184,8 +191,6 @@ impl Job {
             reader.compare(client, &mut stage, base)?;
             readers.push(reader);
         }
-        let is_stored = |sha256: &String| parent.is_some_and(|it| it.1.images.contains_key(sha256));
-        let (stored, new): (Vec<_>, Vec<_>) = self.images.iter().partition(|it| is_stored(it.0));
         for (sha256, image) in stored {
             stage.reuse(&image_path(sha256), image.length.into())?;
         }

@@ -44,6 +44,7 @@ pub use prune::{PruneRequest, Pruned, check_may_prune, plan_prune};
 pub use record::{record_damage, record_removal};
 pub use repair::{RepairPlan, Repaired, plan_repair};
 pub use repository::GuestBackup;
+pub use restic::ssh::server_ssh_key;
 pub(crate) use restore::Arrival;
 pub use restore::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, RestoredGuest,

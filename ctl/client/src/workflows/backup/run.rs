@@ -104,6 +104,7 @@ pub(super) fn back_up(
         });
         match result {
             Ok(backup) => guests.push(backup),
+            Err(_) if client.cancel.is_interrupted() => {}
             Err(error) => {
                 let now = record::now(client);
                 // A cancelled backup counts too, or the schedule would start it again at once.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::claim::{Claim, refuse_other_holder};
+use super::claim::{Claim, refuse_if_claimed};
 use crate::{Client, Code, Error, Result};
 
 const PREFIX: &str = "hearth-backup-";
@@ -23,19 +23,23 @@ pub struct Scratch {
 impl Scratch {
     pub fn new() -> Result<Self> {
         let parent = hearth_pack::scratch_folder().unwrap_or_else(std::env::temp_dir);
-        remove_abandoned(&parent);
+        Self::inside(&parent)
+    }
+
+    pub fn inside(parent: &Path) -> Result<Self> {
+        remove_abandoned(parent);
         let create = || {
             let folder = tempfile::Builder::new()
                 .prefix(PREFIX)
                 .permissions(Permissions::from_mode(0o700))
-                .tempdir_in(&parent)?;
+                .tempdir_in(parent)?;
             let lock = File::open(folder.path())?;
             lock.lock().map(|()| Self {
                 folder,
                 _lock: lock,
             })
         };
-        create().map_err(|error| scratch_error(&parent, error))
+        create().map_err(|error| scratch_error(parent, error))
     }
 
     pub fn path(&self) -> &Path {
@@ -73,7 +77,7 @@ pub fn exclude_others(client: &mut Client) -> Result<(Option<Claim>, Exclusive)>
     let path = &client.config().key_file;
     let local = lock_key_file(path)?;
     match client.is_inside_cluster() {
-        true => refuse_other_holder(path, None, client.unix_ms()).map(|()| (None, local)),
+        true => refuse_if_claimed(path, client.unix_ms()).map(|()| (None, local)),
         false => Ok((Claim::take(client)?, local)),
     }
 }

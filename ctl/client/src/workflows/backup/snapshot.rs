@@ -67,7 +67,9 @@ pub fn take(client: &mut Client, name: &str) -> Result<Taken> {
     for (_, disk) in &guest.disks {
         disk.require_pool("backups")?;
     }
-    let current = guest.current(None)?;
+    let current = guest
+        .current(None)
+        .or_else(|error| guest.unused_copy().ok_or(error))?;
     guest.check_snapshot_count(current.primary)?;
     let name = guest.unused_name(BACKUP_PREFIX);
     let taken = take::take(client, &guest, current, &name, false)?;

@@ -5,6 +5,7 @@
 //! restic's own figures show that it took exactly the placeholders from the parent, and read exactly the other files.
 //!
 //! Large backups take several passes, each the parent of the next, which bounds the space that is needed here.
+//! The server guest makes small passes in memory, since its disk is a replicated volume on the boards' SD cards.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -20,15 +21,49 @@ use super::restic::{Restic, is_damaged};
 use super::scratch::{Scratch, scratch_error};
 use super::stored::Stored;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
-use crate::{Code, Error, Result};
+use crate::{Code, Environment, Error, Result};
 
 /// New data is handed to restic whenever there is this much.
 const PASS_BYTES: u64 = 1 << 30;
+/// A stage in memory takes this fraction of its tmpfs. restic's temporary packs can take as much again, and the guest
+/// needs the rest for its programs.
+const MEMORY_DIVISOR: u64 = 3;
 /// Up to this many segments of zeros in a row are one link.
 const ZERO_RUN_SEGMENTS: u32 = 16;
 const _: () = assert!(SEGMENTS_PER_FOLDER.is_multiple_of(ZERO_RUN_SEGMENTS));
 /// The time of all files that are named after their contents, in seconds since 1970.
 const FIXED_TIME: Duration = Duration::from_secs(1_000_000_000);
+
+/// What a backup needs of its stage, however small the passes are.
+#[derive(Clone, Copy, Default)]
+pub struct Demand {
+    /// Each can need a placeholder.
+    pub segments: u64,
+    /// The images that the parent lacks. They are added first, and cannot be split.
+    pub image_bytes: u64,
+}
+
+impl Demand {
+    /// The size of a pass in a tmpfs with these limits; `None` if the backup does not fit.
+    fn pass_bytes_within(self, bytes: u64, files: u64) -> Option<u64> {
+        let pass_bytes = PASS_BYTES.min(bytes / MEMORY_DIVISOR);
+        (self.image_bytes <= pass_bytes && self.segments <= files / MEMORY_DIVISOR)
+            .then_some(pass_bytes)
+    }
+
+    /// Returns the folder for the stage, and the size of a pass.
+    fn allocate(self, environment: &Environment) -> Result<(Scratch, u64)> {
+        let memory = std::env::temp_dir();
+        if environment.is_inside_cluster()
+            && let Ok(limits) = rustix::fs::statvfs(&memory)
+            && let Some(pass_bytes) =
+                self.pass_bytes_within(limits.f_blocks * limits.f_frsize, limits.f_files)
+        {
+            return Ok((Scratch::inside(&memory)?, pass_bytes));
+        }
+        Ok((Scratch::new()?, PASS_BYTES))
+    }
+}
 
 /// A backup that is being put together.
 pub struct Stage<'a> {
@@ -68,10 +103,16 @@ impl Summary {
 }
 
 impl<'a> Stage<'a> {
-    pub fn new(restic: &'a Restic, backup: Backup, parent: Option<&Backup>) -> Result<Self> {
+    pub fn new(
+        restic: &'a Restic,
+        backup: Backup,
+        parent: Option<&Backup>,
+        demand: Demand,
+    ) -> Result<Self> {
+        let (scratch, pass_bytes) = demand.allocate(&restic.environment)?;
         Ok(Self {
             restic,
-            scratch: Scratch::new()?,
+            scratch,
             backup,
             parent: parent.map(|it| it.id.clone()),
             placeholders: 0,
@@ -79,7 +120,7 @@ impl<'a> Stage<'a> {
             unread: Vec::new(),
             passes: Vec::new(),
             added_bytes: 0,
-            pass_bytes: PASS_BYTES,
+            pass_bytes,
         })
     }
 
@@ -308,6 +349,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_server_guest_of_512_mib_stages_a_full_volume_of_32_gib_in_memory() {
+        let pass_mib = |volume_gib: u64, image_mib: u64| {
+            let demand = Demand {
+                segments: (volume_gib << 30) / SEGMENT_BYTES,
+                image_bytes: image_mib << 20,
+            };
+            demand
+                .pass_bytes_within(232 << 20, 59_392)
+                .map(|it| it >> 20)
+        };
+        assert_eq!(pass_mib(32, 34), Some(77));
+        assert_eq!([pass_mib(320, 34), pass_mib(32, 200)], [None, None]);
+    }
+
+    #[test]
     fn a_backup_of_several_passes_is_one_snapshot_that_cat_restores() {
         let folder = tempfile::tempdir().unwrap();
         let path = |name: &str| folder.path().join(name);
@@ -329,7 +385,7 @@ mod tests {
             cluster: "home".into(),
             ..Backup::default()
         };
-        let mut stage = Stage::new(&restic, backup, None).unwrap();
+        let mut stage = Stage::new(&restic, backup, None, Demand::default()).unwrap();
         stage.pass_bytes = 2 * SEGMENT_BYTES;
         // It has a whole run of zeros, single segments of them, and a short one at its end.
         let mut disk = vec![0; (35 * SEGMENT_BYTES + (1 << 20)) as usize];

@@ -129,8 +129,12 @@ impl Request for TrialRequest {
             outcome
         });
         let is_shutting_down = client.view().is_ok_and(|it| it.state.is_shutting_down());
-        let was_cancelled = client.is_cancelled();
+        let (was_cancelled, was_interrupted) =
+            (client.is_cancelled(), client.cancel.is_interrupted());
         remove_trials(client);
+        if was_interrupted {
+            return Err(Code::Cancelled.error("interrupted: the trial is removed, and stays due"));
+        }
         let (result, reason) = match outcome {
             _ if was_cancelled => (TrialResult::Skipped, "it was cancelled".into()),
             Ok(ended @ (TrialResult::Passed, _)) => ended,

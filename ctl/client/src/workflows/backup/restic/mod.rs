@@ -4,6 +4,7 @@
 
 mod locks;
 mod runs;
+pub mod ssh;
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
@@ -25,6 +26,10 @@ use crate::{Code, Environment, Error, Progress, Result};
 
 /// restic is a process of this machine, so all waits here go by this machine's clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// A long wait polls less often, because restic may have to share one core with this program.
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The time that a command has run so far, divided by this, is the next pause.
+const POLL_DIVISOR: u32 = 32;
 /// How long restic may take to remove its lock after it was interrupted.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for another program's lock on the repository.
@@ -85,6 +90,9 @@ impl Restic {
     pub fn open(config: &RepositoryConfig, environment: &Environment) -> Result<Self> {
         if environment.is_inside_cluster() {
             require_remote(&config.location)?;
+            if config.location.starts_with("sftp:") {
+                ssh::prepare()?;
+            }
         }
         let password = &config.password_file;
         let has_password = fs::read(password).map(|it| !it.trim_ascii().is_empty());
@@ -191,7 +199,7 @@ impl Restic {
             });
             let resume_at = Instant::now() + LOCK_RETRY_INTERVAL;
             while Instant::now() < resume_at && !self.environment.is_cancelled() {
-                thread::sleep(POLL_INTERVAL);
+                thread::sleep(MAX_POLL_INTERVAL);
             }
             if let Err(error) = watch.remove_abandoned(self) {
                 let output = Err(error);
@@ -234,13 +242,15 @@ impl Restic {
 
     /// Waits for a command's end.
     pub fn finish(&self, mut running: Running) -> Result<()> {
+        let started = Instant::now();
         loop {
             let status = running.child.try_wait().map_err(cannot_run)?;
             if status.is_some_and(|it| it.success()) {
                 return Ok(());
             }
             // Ctrl-C reaches restic too, and must not look like its failure.
-            thread::sleep(POLL_INTERVAL);
+            let pause = started.elapsed() / POLL_DIVISOR;
+            thread::sleep(pause.clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
             if self.environment.is_cancelled() {
                 return Err(Code::Cancelled.error("cancelled"));
             }
@@ -300,6 +310,11 @@ impl Restic {
 
     fn failure(&self, errors: &mut File, status: ExitStatus) -> Error {
         let text = self.read_errors(errors);
+        if self.environment.is_inside_cluster()
+            && let Some(error) = ssh::explain(&self.config.location, &text, ssh::server_ssh_key)
+        {
+            return error;
+        }
         let (code, advice) = diagnose(&text);
         let advice = match code {
             Code::Damaged => format!("{advice}. {REPAIR_ADVICE}"),

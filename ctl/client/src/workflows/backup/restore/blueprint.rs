@@ -11,6 +11,7 @@ use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
 
 use crate::cluster::submit::rehearse;
+use crate::operations::containers;
 use crate::operations::policy::require_support;
 use crate::operations::volumes::disks::hosts;
 use crate::operations::volumes::volume_name;
@@ -108,6 +109,9 @@ impl Blueprint {
             Some(stored) => stored.applied_to(&GuestPolicy::NONE).code(Code::Damaged)?,
             None => GuestPolicy::NONE,
         };
+        if guest.is_container() {
+            containers::templates::require_support(view)?;
+        }
         // A guest without these settings is better than no guest.
         if policy != GuestPolicy::NONE
             && let Err(why) = require_support(view)

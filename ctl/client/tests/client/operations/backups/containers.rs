@@ -3,6 +3,8 @@
 use hearth_client::Planned;
 use hearth_client::backup::{TrialRequest, TrialResult};
 use hearth_client::edit::show;
+use hearth_client::update::plan_update;
+use test_images::Image;
 
 use super::*;
 use crate::operations::container_definitions::{create, new_container};
@@ -18,6 +20,18 @@ fn a_container_comes_back_on_a_new_cluster_without_its_image_or_secrets_at_hand(
     });
     let tried = trial.execute(&mut old.client).unwrap();
     assert_eq!(tried.result, TrialResult::Passed, "{tried:?}");
+    assert!(old.restore(request!("guest": "app")).unwrap().guests[0].running);
+
+    // A backup from before an update brings its own image back.
+    old.rig.settle();
+    Image::tiny("v2").write_archive(&old.rig.path("app.tar"));
+    old.rig
+        .append(&show(&mut old.client, "app").unwrap().table.replace(
+            "[[guest]]",
+            "[[guest]]\nkernel = 'count.elf'\ninitrd = 'seed.img'",
+        ));
+    let update = plan_update(&mut old.client, request!("guest": "app")).unwrap();
+    update.execute(&mut old.client).unwrap();
     assert!(old.restore(request!("guest": "app")).unwrap().guests[0].running);
 
     let new = &mut Site::attach(Rig::real(""), old.home.clone(), "");

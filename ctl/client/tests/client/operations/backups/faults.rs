@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use hearth_client::transport::{Transport, Wire};
-use hearth_client::{ClusterConfig, Code, ConfigSource, Environment};
+use hearth_client::{CancelToken, ClusterConfig, Code, ConfigSource, Environment};
 
 use super::*;
 
@@ -275,6 +275,16 @@ fn a_repository_that_has_lost_data_is_found_out_and_filled_again() {
 #[test]
 fn cancelling_leaves_no_snapshot_and_a_second_backup_waits_its_turn() {
     let site = &mut Site::new();
+    let has_failed = |site: &Site| {
+        site.rig
+            .boards(|it| it.state(|state| state.backup_record(DB).failed_at != 0))
+    };
+    site.rig.at("backing up db", CancelToken::interrupt);
+    assert_fails(site.run(&[]), Code::Cancelled);
+    site.client.cancel_token().reset();
+    site.rig.settle();
+    assert!(!has_failed(site), "an interrupted backup stays due");
+
     let mut other = site.rig.client();
     site.rig.at("reading db", move |cancel| {
         let second = plan_backup(&mut other, request!())
@@ -286,6 +296,7 @@ fn cancelling_leaves_no_snapshot_and_a_second_backup_waits_its_turn() {
     assert_fails(site.run(&[]), Code::Cancelled);
     site.client.cancel_token().reset();
     assert!(site.snapshots(ALPHA).is_empty() && site.backups("db").is_empty());
+    assert!(has_failed(site));
 }
 
 #[test]

@@ -161,3 +161,15 @@ fn init_makes_a_password_once_and_never_for_a_repository_that_exists() {
     );
     assert!(site.backups("db").is_empty());
 }
+
+#[test]
+fn a_guest_that_has_never_run_is_backed_up_while_its_first_copy_is_away() {
+    let site = &mut Site::empty("", "");
+    site.rig
+        .add_guest("db", "image = 'rows.img', volume = 'data', copies = 2");
+    site.rig.append("board = 'alpha'\nwanted = 'stopped'\n");
+    apply(&mut site.client, false).unwrap();
+    site.rig.power(ALPHA, false);
+    site.back_up("db");
+    site.shell("restic dump --tag guest=db latest / | grep -qa rows");
+}
