@@ -220,7 +220,7 @@ impl Arguments {
         (request.user, request.policy) = (common.user, self.policy.given());
         // The wait for its health includes its start.
         request.wait = Some(Wait::No);
-        self.container.add_to(&mut request);
+        self.container.add_to(&mut request)?;
         Ok(request)
     }
 

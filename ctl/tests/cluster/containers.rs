@@ -18,7 +18,7 @@ use super::console::until;
 use super::real_boards::RealBoards;
 
 const CLUSTER: &str = "\
-cluster = { name = 'home', patience = 1500 }
+cluster = { name = 'home', failover_timeout = '1500ms' }
 board = [
   { name = 'alpha', address = '10.7.0.1/24' },
   { name = 'beta', address = '10.7.0.2/24' },
@@ -73,6 +73,7 @@ impl Site {
 #[test]
 fn a_container_that_exits_at_once_is_reported_and_corrected() {
     let site = Site::start();
+    assert!(site.run(3, &format!("{CREATE} -v /data"))[1].contains("after --volume"));
     site.0.boards.with(|it| {
         it.init.log = b"starting\nreading\nMODE is missing\n".into();
         it.init.exits.insert("app".into(), 2);

@@ -9,9 +9,12 @@ use cluster_proto::state::types::{Digest, VolumeKind};
 use crate::cluster::wait::wait_asking;
 use crate::operations::boards::alerts::lost_disks;
 use crate::operations::guests::lost_images::is_held;
-use crate::operations::lock;
+use crate::operations::load::load_configuration;
 use crate::operations::protection::obstacles;
-use crate::operations::volumes::provision::create_initial;
+use crate::operations::volumes::provision::{
+    Configured, Growth, Scope, create_missing, place_replicas, survey,
+};
+use crate::operations::{containers, lock, templates};
 use crate::queries::status::{ClusterStatus, GuestStatus};
 use crate::workflows::apply::{ApplyPlan, ApplyRequest, plan_sparing, upload_lost};
 use crate::{Client, ClusterView, Result, Waited};
@@ -57,6 +60,38 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
         upload_lost(client)?;
         Ok(vec!["waiting for the guests' images".into()])
     })
+}
+
+/// Creates the volumes that the guests of a newly started cluster have never had. The cluster state says which.
+/// The configuration only supplies their images, since changing the guests is left to [`apply`](crate::apply).
+/// Returns true if a guest has to wait for a template.
+fn create_initial(client: &mut Client) -> Result<bool> {
+    let (plan, _) = load_configuration(client)?;
+    client.notes(plan.images.notes());
+    let view = client.view()?;
+    let mut configured = Vec::new();
+    for planned in &plan.guests {
+        if let Ok(id) = view.guest_named(planned.guest.name.as_str()) {
+            configured.extend(Configured::of(
+                &view.state,
+                id,
+                Some(id),
+                &planned.guest,
+                &planned.new_volumes,
+            ));
+        }
+    }
+    let mut volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
+    let (path, containers) = (client.config().path.clone(), plan.containers());
+    if !containers.is_empty() {
+        volumes.templates = templates::lacking_for_groups(client, &view.state)?;
+        containers::templates::provide(client, &path, &containers, &volumes)?;
+    }
+    client.notes(volumes.notes);
+    client.notes(volumes.small.iter().map(Growth::advice));
+    client.notes(volumes.founding.iter().map(|it| it.describe(&view)));
+    place_replicas(client, &volumes.founding)?;
+    create_missing(client, volumes.new).map(|()| volumes.awaits_template)
 }
 
 /// Waits until the boards of the configuration have joined the cluster on their disks. If that has no quorum without

@@ -34,13 +34,24 @@ pub struct ContainerOptions {
 }
 
 impl ContainerOptions {
-    pub fn add_to(&self, request: &mut ContainerGuestRequest) {
+    pub fn add_to(&self, request: &mut ContainerGuestRequest) -> Result<()> {
+        // The parser does not tell which words have followed `--`. Docker's `-v PATH` must not become the command.
+        let separated = std::env::args_os()
+            .skip_while(|it| it != "--")
+            .skip(1)
+            .count();
+        if let Some(words) = self.command.as_ref().filter(|it| it.len() > separated) {
+            return Err(Code::InvalidRequest.error(format!(
+                "unexpected argument {:?}: put a command after `--`, and a path to keep after --volume", words[0]
+            )));
+        }
         request.env = self.env.iter().cloned().collect();
         request.env_file = self.env_file.clone();
         request.volumes = self.volumes.clone();
         request.entrypoint = self.entrypoint();
         request.stop_timeout_s = self.stop_timeout;
         request.command = self.command.clone();
+        Ok(())
     }
 
     fn entrypoint(&self) -> Option<Vec<String>> {

@@ -16,20 +16,22 @@ use crate::commands::{Output, Target, applied};
 /// and this tool's kernel and init. If it exits or does not become healthy, or on Ctrl-C, it returns to its old image
 /// and data. Files outside its volumes are discarded, and the plan lists them. A stopped guest stays stopped.
 ///
-/// A group's members are replaced one at a time.
+/// A group's members are replaced one at a time, and lose all their files.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Arguments {
     /// The guest or group.
     guest: String,
+    /// Update the group of that name, although a guest has it too.
+    #[arg(long)]
+    group: bool,
     /// Another image, such as postgres:17.2, or an archive; by default the present tag is resolved again.
     #[arg(long, value_name = "IMAGE")]
     container: Option<String>,
     /// How long the new container gets to become healthy (90, or 20m); by default 5 minutes.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     timeout: Option<u64>,
-    /// Return to the image and the data from before the last update. If that changed the tag, name the old one with
-    /// --container.
+    /// Return to the image from before the last update, and to a guest's data.
     #[arg(long)]
     back: bool,
     /// Do not ask. The plan is printed all the same.
@@ -44,6 +46,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<Output> {
     let mut request = UpdateRequest::new(&arguments.guest);
     request.container = arguments.container.clone();
+    request.group = arguments.group;
     (request.timeout_s, request.back) = (arguments.timeout, arguments.back);
     let question = if request.back {
         "Go back?"
@@ -53,9 +56,10 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     let output = |it: &Updated| Answer::new(it.done.clone(), it).into();
     arguments.target.change(|client| {
         let plan = plan_update(client, &request)?;
+        let changes_file = plan.request.group || is_in_file(client, &request.guest)?;
         let run =
             |client: &mut Client| confirm_and_run(client, plan, question, arguments.yes, output);
-        match is_in_file(client, &request.guest)? {
+        match changes_file {
             true => applied::saving(client, run),
             false => run(client),
         }

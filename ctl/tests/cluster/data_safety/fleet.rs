@@ -134,10 +134,10 @@ impl Fleet {
             let all = names.into_iter().filter(is_listed).filter_map(|name| {
                 let start = boards.read(board, &name, WORD_BYTES).ok()?;
                 let bytes = boards.size(board, &name)?;
-                // The rest of that name is random.
-                let kept = name
-                    .find("@diverged-")
-                    .map(|at| format!("{}@diverged", &name[..at]));
+                // The rest of these names is random, or a digest.
+                let kept = ["@diverged", "@pre-update"]
+                    .iter()
+                    .find_map(|it| Some(name[..name.find(it)? + it.len()].to_string()));
                 Some((kept.unwrap_or(name), summary(&start, bytes)))
             });
             Some(all.collect())

@@ -43,6 +43,8 @@ pub enum Step {
     Scripted,
     /// Adds a template `base` that begins with that word.
     Template,
+    /// Writes the archive of a container image. Each name gives another image.
+    Archive(&'static str),
     /// A guest writes a word to the start of its disk.
     Writes(&'static str, &'static str),
     /// Gives a board a blank disk.

@@ -325,6 +325,7 @@ impl Rig {
                 fs::write(path("base.img"), volume_with("base")).unwrap();
                 self.run("image add base base.img", 0, "");
             }
+            Step::Archive(file) => test_images::Image::tiny(file).write_archive(&path(file)),
             Step::Writes(guest, word) => fleet.whole().with(move |it| {
                 it.write(guest, 0, format!("{word:\0<512}").as_bytes());
             }),

@@ -1,23 +1,40 @@
 //! Removes the volumes and templates of container images that guests have left.
 //!
-//! Only what a known guest has had is removed. Anything else may belong to a guest that is being created.
+//! Only what a known guest has had is removed at once. Anything else may belong to a guest that is being created.
 
 use cluster_proto::service::jobs::JobTask;
 use hearth_pack::FullClusterState;
-use hearth_pack::container::{data_volume_of, is_clone_of, is_container_template, is_image_volume};
+use hearth_pack::container::{
+    EMPTY_TEMPLATE, data_volume_of, is_clone_of, is_container_template, is_image_volume,
+    template_name,
+};
 
+use super::definition::settings_of;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{VolumeInfo, disks, volume_name};
+use crate::operations::volumes::inventory::TemplateInfo;
 use crate::operations::volumes::task::{run_task, wire_name};
-use crate::{Client, Code, Result};
+use crate::{Client, ClusterView, Code, Result};
+
+/// The age from which an image's template without users counts as left over by an interrupted command.
+const ABANDONED_AFTER_S: u64 = 24 * 3600;
 
 /// Removes the images that the guests of `before` no longer use. An image stays as long as its guest has a snapshot
 /// that was taken with it, so that going back needs no registry. A failure is reported as a note.
 pub(crate) fn remove_unused(client: &mut Client, before: &FullClusterState) {
-    if before.guests().any(|it| before.is_container(it.0))
-        && let Err(why) = client.uncancellable(|client| try_remove(client, before))
-    {
+    if before.guests().any(|it| before.is_container(it.0)) {
+        remove(client, Some(before), None);
+    }
+}
+
+/// Removes the template that a failed request has pulled, unless it has a user.
+pub(crate) fn remove_pulled(client: &mut Client, digest: &str) {
+    remove(client, None, Some(&template_name(digest)));
+}
+
+fn remove(client: &mut Client, before: Option<&FullClusterState>, pulled: Option<&str>) {
+    if let Err(why) = client.uncancellable(|client| try_remove(client, before, pulled)) {
         client.note(format!(
             "an unused container image may be left (see `hearth volume list`): {why}"
         ));
@@ -33,7 +50,18 @@ fn volume_names(state: &FullClusterState) -> Vec<&str> {
         .collect()
 }
 
-fn try_remove(client: &mut Client, before: &FullClusterState) -> Result<()> {
+/// The templates that going back needs. They have no user for a part of that, however long ago they were pulled.
+fn previous_templates(client: &mut Client, view: &ClusterView) -> Vec<String> {
+    let guests = view.state.guests();
+    let settings = guests.filter_map(|it| settings_of(client, view, it.0).ok()?);
+    Vec::from_iter(settings.filter_map(|it| Some(template_name(&it.previous?.digest))))
+}
+
+fn try_remove(
+    client: &mut Client,
+    before: Option<&FullClusterState>,
+    pulled: Option<&str>,
+) -> Result<()> {
     let view = client.view()?;
     // Without a leader, the state may lack guests that exist.
     if view.leader.is_none() {
@@ -41,8 +69,10 @@ fn try_remove(client: &mut Client, before: &FullClusterState) -> Result<()> {
     }
     let disks = disks(client, &view, &[])?;
     // Another guest's volume holds data, even if it is named like an image's.
-    let former = before.volumes.iter().flatten();
-    let former = former.filter(|it| before.is_container(it.guest));
+    let former = before.into_iter().flat_map(|state| {
+        let volumes = state.volumes.iter().flatten();
+        volumes.filter(|it| state.is_container(it.guest))
+    });
     let former = Vec::from_iter(former.map(|it| it.name.as_str()));
     let attached = volume_names(&view.state);
     let volumes = || disks.iter().flat_map(|it| &it.1.volumes);
@@ -61,7 +91,19 @@ fn try_remove(client: &mut Client, before: &FullClusterState) -> Result<()> {
             && !is_attached(volume)
             && !volume.snapshots.iter().any(|it| snapshots.contains(&it.id))
     };
-    let is_unused_template = |name: &str| {
+    let previous = previous_templates(client, &view);
+    let now_s = client.unix_ms() / 1000;
+    let is_unused_template = |template: &TemplateInfo| {
+        let name = template.name.as_str();
+        // An update that could not go back still needs the old image, so a failure removes only its own.
+        let is_abandoned = match pulled {
+            Some(pulled) => name == pulled,
+            None => {
+                name != EMPTY_TEMPLATE
+                    && !previous.iter().any(|it| it == name)
+                    && now_s.saturating_sub(template.time) > ABANDONED_AFTER_S
+            }
+        };
         let clones =
             || volumes().filter(|it| is_image_volume(&it.name) && is_clone_of(&it.name, name));
         let is_used = |state: &FullClusterState| {
@@ -69,7 +111,9 @@ fn try_remove(client: &mut Client, before: &FullClusterState) -> Result<()> {
                 || volume_names(state).iter().any(|it| is_clone_of(it, name))
         };
         is_container_template(name)
-            && (is_used(before) || clones().next().is_some())
+            && ((is_abandoned && template.ready)
+                || before.is_some_and(is_used)
+                || clones().next().is_some())
             && !is_used(&view.state)
             && clones().all(is_unused)
     };
@@ -81,11 +125,7 @@ fn try_remove(client: &mut Client, before: &FullClusterState) -> Result<()> {
                 removed => removed?,
             }
         }
-        for template in disk
-            .templates
-            .iter()
-            .filter(|it| is_unused_template(&it.name))
-        {
+        for template in disk.templates.iter().filter(|it| is_unused_template(it)) {
             let name = wire_name(&volume_name(&template.name)?);
             run_task(client, &view, &[*board], JobTask::DeleteTemplate { name })?;
         }

@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::ids::{Epoch, GuestId};
-use cluster_proto::limits::STEADY;
-use cluster_proto::state::types::{CheckProbe, CheckVerdict, Phase, Wanted};
-use hearth_common::plural::counted;
+use cluster_proto::state::types::{CheckProbe, Phase};
 use hearth_init_protocol::stream::{Health, LogStart, Reply, Request, State};
 
 use super::status::try_asking;
@@ -22,8 +20,6 @@ use crate::{Client, ClusterView, Code, Result, Waited};
 pub const DEFAULT_HEALTH_TIMEOUT_S: u64 = 300;
 /// A container without a HEALTHCHECK must stay up for this long.
 const SETTLING_S: u64 = 10;
-/// After so many failures in a row, passing its check does not clear a container.
-const LOOP_FAILURES: u8 = 3;
 /// The lines of the log that a timeout quotes.
 const QUOTED_LINES: u32 = 10;
 
@@ -54,7 +50,7 @@ pub fn wait_healthy(client: &mut Client, guest: &str, timeout: Duration) -> Resu
             None if state.uptime_ms < SETTLING_S * 1000 => {
                 format!("it has no HEALTHCHECK, so it has to stay up for {SETTLING_S} s")
             }
-            _ if has_check && !passes_check(view, id) => {
+            _ if has_check && !checks::passes_check(view, id) => {
                 checks::trouble(view, id).unwrap_or("its check has not passed yet".into())
             }
             _ => return None,
@@ -158,29 +154,4 @@ fn recent_output(client: &mut Client, id: GuestId) -> Option<String> {
             .map(|it| format!("\n  | {}", plain_line(it)))
             .collect(),
     )
-}
-
-fn passes_check(view: &ClusterView, id: GuestId) -> bool {
-    let status = view.state.check_status(id);
-    status.is_some_and(|it| matches!(it.verdict, CheckVerdict::Passing {}))
-}
-
-/// The trouble of a container that has failed, and not recovered. Its guest runs for most of a restart loop, so the
-/// phase alone would let the cluster seem well.
-pub(crate) fn restart_loop(view: &ClusterView, id: GuestId) -> Option<String> {
-    let guest = view
-        .state
-        .guest(id)
-        .filter(|it| it.wanted == Wanted::Running && view.state.is_container(id))?;
-    let caveat = match guest.failures {
-        0 => return None,
-        1..LOOP_FAILURES if passes_check(view, id) => return None,
-        1..LOOP_FAILURES => String::new(),
-        _ => format!(", and has to stay up for {} min", STEADY.0 / 60_000_000),
-    };
-    Some(format!(
-        "its container has had {} recently{caveat}. `hearth why {}` shows how it ended",
-        counted(guest.failures, "restart"),
-        guest.spec.name
-    ))
 }

@@ -10,7 +10,7 @@ pub(crate) mod cleanup;
 pub(crate) mod definition;
 mod end;
 mod exec;
-pub(crate) mod health;
+mod health;
 mod logs;
 pub(crate) mod pins;
 mod status;

@@ -7,10 +7,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
+use cluster_proto::manifest;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::fetch::{Fetch, State, Store};
 use cluster_proto::state::types::{Digest, Image};
+use hearth_pack::FirmwareStore;
 
+use crate::operations::partial_file::{Access, PartialFile};
 use crate::{Client, ClusterView, Code, Error, Result};
 
 /// The largest image that is read into memory. Firmware and seeds are smaller.
@@ -65,6 +68,41 @@ pub fn download_to(
     let fetched = from_any_board(client, view, image, &mut store);
     store.1.map_err(|error| Error::file("write", path, error))?;
     fetched
+}
+
+/// Copies an image to `cluster.firmware`, unless it is there and intact.
+pub fn fetch(client: &mut Client, view: &ClusterView, digest: &Digest) -> Result<()> {
+    let store = FirmwareStore::beside(&client.config().path);
+    let sha256 = manifest::Digest(*digest).to_string();
+    let path = store.path(&sha256);
+    if client.images.is_intact(&path, || store.has(&sha256)) {
+        return Ok(());
+    }
+    store
+        .create()
+        .map_err(|error| Error::file("create", &path, error))?;
+    let mut file = PartialFile::create(&path, Access::Owner)?;
+    download_to(client, view, digest, file.file()?)?;
+    file.finish()
+}
+
+/// Like [`fetch`], for those of the images that the boards still have.
+pub fn fetch_available(
+    client: &mut Client,
+    view: &ClusterView,
+    digests: impl IntoIterator<Item = Digest>,
+) -> Result<()> {
+    digests
+        .into_iter()
+        .try_for_each(|it| unless_lost(fetch(client, view, &it)).map(drop))
+}
+
+/// `apply` has to be able to give a guest other images than those that the boards have lost.
+pub fn unless_lost<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(error) if error.code == Code::NotFound => Ok(None),
+        other => other.map(Some),
+    }
 }
 
 fn find<'a>(view: &'a ClusterView, digest: &Digest, max_bytes: u64) -> Option<&'a Image> {

@@ -6,28 +6,19 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
 use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Lock, Pin, Uuid};
 
-use super::download::{download, download_to};
-use super::{FIRMWARE_NAME, digests, seed_of};
+use super::download::{fetch, fetch_available};
+use super::{digests, seed_of};
 use crate::cluster::standalone::{find_guest, is_standalone};
 use crate::operations::containers;
 use crate::operations::guests::lost_images::is_held;
 use crate::operations::lock;
-use crate::operations::partial_file::{Access, PartialFile};
-use crate::{Client, ClusterView, Code, Error, Result};
+use crate::{Client, ClusterView, Result};
 
 /// Records what the cluster has, so that a configuration which leaves it open asks for no change.
 pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
     containers::pins::record(client, view)?;
     let path = client.config().path.clone();
-    let store = FirmwareStore::beside(&path);
-    for digest in all_digests(&view.state).filter(|it| !store.has(&it.to_string())) {
-        match download(client, view, &digest.0) {
-            Ok(bytes) => store.keep(&FoundImage::made(FIRMWARE_NAME, bytes))?,
-            // `apply` has to be able to give such a guest another.
-            Err(error) if error.code == Code::NotFound => {}
-            Err(error) => return Err(error),
-        }
-    }
+    fetch_available(client, view, all_digests(&view.state).map(|it| it.0))?;
     let pins = pins_of(&view.state);
     if pins.is_empty() {
         // The lock may still have the seed of the last such guest.
@@ -71,24 +62,6 @@ pub fn fetch_named(client: &mut Client, view: &ClusterView, text: &str) -> Resul
     digests
         .filter(|it| text.contains(&format!(".firmware/{}", Digest(*it))))
         .try_for_each(|it| fetch(client, view, &it))
-}
-
-/// Copies an image of any size from the boards to the store, unless it is there and intact.
-pub fn fetch(client: &mut Client, view: &ClusterView, digest: &[u8; 32]) -> Result<()> {
-    let (store, sha256) = (
-        FirmwareStore::beside(&client.config().path),
-        Digest(*digest).to_string(),
-    );
-    if store.has(&sha256) {
-        return Ok(());
-    }
-    let path = store.path(&sha256);
-    store
-        .create()
-        .map_err(|error| Error::file("create", &path, error))?;
-    let mut file = PartialFile::create(&path, Access::Owner)?;
-    download_to(client, view, digest, file.file()?)?;
-    file.finish()
 }
 
 /// Records each guest's seed, and its successor's: asking for either must not look like a further change.

@@ -1,18 +1,46 @@
 //! What `status` and `why` say about a guest's check and its reboots.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::limits::QUICK_REBOOTS;
+use cluster_proto::limits::{QUICK_REBOOTS, STEADY};
 use cluster_proto::service::balancing::CheckFailure;
 use cluster_proto::state::types::{
-    CheckProbe, CheckStatus, CheckVerdict, EventKind, Reason, RestartObstacle,
+    CheckProbe, CheckStatus, CheckVerdict, EventKind, Reason, RestartObstacle, Wanted,
 };
+use hearth_common::plural::counted;
 
 use crate::ClusterView;
-use crate::operations::containers::health::restart_loop;
+
+/// After so many failures in a row, passing its check does not clear a container.
+const LOOP_FAILURES: u8 = 3;
 
 /// What is wrong with a guest that fails its check, or whose container keeps exiting.
 pub(crate) fn trouble(view: &ClusterView, id: GuestId) -> Option<String> {
     restart_loop(view, id).or_else(|| check_trouble(view, id))
+}
+
+pub(crate) fn passes_check(view: &ClusterView, id: GuestId) -> bool {
+    let status = view.state.check_status(id);
+    status.is_some_and(|it| matches!(it.verdict, CheckVerdict::Passing {}))
+}
+
+/// The trouble of a container that has failed, and not recovered. Its guest runs for most of a restart loop, so the
+/// phase alone would let the cluster seem well.
+fn restart_loop(view: &ClusterView, id: GuestId) -> Option<String> {
+    let guest = view
+        .state
+        .guest(id)
+        .filter(|it| it.wanted == Wanted::Running && view.state.is_container(id))?;
+    let caveat = match guest.failures {
+        0 => return None,
+        1..LOOP_FAILURES if passes_check(view, id) => return None,
+        1..LOOP_FAILURES => String::new(),
+        _ => format!(", and has to stay up for {} min", STEADY.0 / 60_000_000),
+    };
+    Some(format!(
+        "its container has had {} recently{caveat}. `hearth why {}` shows how it ended",
+        counted(guest.failures, "restart"),
+        guest.spec.name
+    ))
 }
 
 /// What is wrong with a guest that fails its check, or has yet to pass it after a restart.

@@ -288,7 +288,7 @@ impl Request for DeleteGuest {
 /// A clause that says where a deleted guest's volumes are.
 fn kept_volumes(view: &ClusterView, guest: GuestId) -> String {
     let mut volumes = Vec::from_iter(names_of(&view.state, guest).iter().map(ToString::to_string));
-    volumes.retain(|it| !is_image_volume(it));
+    volumes.retain(|it| !(view.state.is_container(guest) && is_image_volume(it)));
     let boards = board_names(view, boards_of(&view.state, guest));
     match &volumes[..] {
         [] => String::new(),

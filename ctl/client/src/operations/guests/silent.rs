@@ -4,6 +4,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::silent::SilentGuests;
 use cluster_proto::wire::codec::{Reader, Wire as _};
+use hearth_pack::container::MIN_MEMORY_MIB;
 
 use crate::cluster::connection::QUERIES_SINCE;
 use crate::{Client, ClusterView, Result};
@@ -69,8 +70,8 @@ pub fn notes(view: &ClusterView, id: GuestId, seconds: u32) -> [String; 2] {
              file must be a build for QEMU's arm64 `virt`, such as Debian's QEMU_EFI.fd".into()
         } else if view.state.is_container(id) {
             format!(
-                "a container's kernel needs at least 128 MiB: `hearth guest set {guest} --memory 256M --restart` \
-                 gives it more, and `hearth guest update {guest}` gives it this tool's kernel"
+                "a container's kernel needs at least {MIN_MEMORY_MIB} MiB: `hearth guest set {guest} --memory 256M \
+                 --restart` gives it more, and `hearth guest update {guest}` gives it this tool's kernel"
             )
         } else {
             format!(

@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::placement::{Choice, Verdict, choose, pinned_by_volume, verdict};
-use cluster_proto::state::types::{CheckVerdict, Guest, Origin, Phase, Wanted};
+use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
 
 use super::{checks, lost_images};
 use crate::ClusterView;
@@ -70,16 +70,6 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
             Some(text) => TroubleId::ReplicasDegraded.with(text),
             None if let Some(text) = obstacles::trouble(view, id) => {
                 TroubleId::Unprotected.with(text)
-            }
-            // Otherwise a container that keeps ending would look well during each boot.
-            None if guest.failures > 0
-                && view.state.is_container(id)
-                && view
-                    .state
-                    .check_status(id)
-                    .is_some_and(|it| it.verdict == CheckVerdict::Pending {}) =>
-            {
-                TroubleId::Starting.with(format!("its container is starting{failed}"))
             }
             None => TroubleId::CheckFailing.with(checks::trouble(view, id)?),
         },

@@ -4,6 +4,7 @@ use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::types::{Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
+use hearth_pack::container::is_image_volume;
 
 use crate::ClusterView;
 use crate::cluster::words::listed;
@@ -26,6 +27,11 @@ pub(crate) fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
 pub(crate) fn board_names(view: &ClusterView, boards: BoardSet) -> String {
     let names: Vec<_> = boards.iter().map(|it| view.board_name(it)).collect();
     listed(&names, "and")
+}
+
+/// Whether a volume holds a container's image, and so no data. Any other guest's volume may have such a name too.
+pub(crate) fn holds_image(state: &FullClusterState, volume: &Volume) -> bool {
+    state.is_container(volume.guest) && is_image_volume(&volume.name)
 }
 
 /// Whether a guest only reads a volume. Its disks are in the order of its volumes.

@@ -23,7 +23,7 @@ use crate::cluster::words::listed;
 use crate::operations::guests::silent::ask_owners;
 use crate::{Client, ClusterView, Code, Result, Waited};
 
-pub(crate) use lookup::{board_names, boards_of, is_read_only, names_of};
+pub(crate) use lookup::{board_names, boards_of, holds_image, is_read_only, names_of};
 pub(crate) use waiting::before_placement;
 
 const MINUTE: Span = Span::millis(60_000);

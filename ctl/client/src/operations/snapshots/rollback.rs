@@ -72,10 +72,10 @@ pub fn plan_rollback(
 }
 
 /// Describes what a rollback to the snapshot `id` does not undo.
-fn change_since(volume: &VolumeInfo, id: u64) -> Option<String> {
+fn change_since(volume: &VolumeInfo, id: u64, is_container: bool) -> Option<String> {
     let name = &volume.name;
     match volume.snapshot(id) {
-        None if is_image_volume(name) => Some(
+        None if is_container && is_image_volume(name) => Some(
             "that snapshot may be of an earlier image, and the guest keeps its present one".into(),
         ),
         None => Some(format!(
@@ -101,7 +101,8 @@ impl Request for RollbackRequest {
         let rollback = Rollback::check(client, self)?;
         let mut steps = vec![format!("roll {guest} back to snapshot {snapshot}")];
         let volumes = rollback.guest.on(rollback.current.primary);
-        steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id)));
+        let is_container = rollback.guest.view.state.is_container(rollback.guest.guest);
+        steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id, is_container)));
         if rollback.is_wanted_running() && !self.stopped {
             steps.push(format!("boot {guest} again afterwards"));
         }

@@ -196,6 +196,7 @@ mod tests {
             },
             name: "web".into(),
             text: String::new(),
+            advice: None,
         };
         let fits = check_capacity(&now.0, &goal.0.state, &[change], restart);
         fits.err().map(|error| error.message)

@@ -6,18 +6,23 @@ use cluster_proto::state::types::{
     DeviceSpec, GuestSpec, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, Volume,
     VolumeKind, VolumeOptionList, VolumeOptions,
 };
-use hearth_pack::container::is_image_volume;
+use hearth_pack::container::{DATA_SERIAL, IMAGE_SERIAL};
 use hearth_pack::{FullClusterState, MachineKeys, address_text, written};
 
 use crate::cluster::devices::{devices_of, ram_mib};
 use crate::cluster::standalone::find_guest;
 use crate::operations::firmware::{is_seed, seed_of};
 use crate::operations::power::order;
+use crate::operations::replicas::holds_image;
 use crate::plan::difference;
 use crate::{Code, Result};
 
-/// How a plan describes a container guest's new image.
-pub const IMAGE_CHANGE: &str = "another image, which discards the files outside its volumes";
+/// What other disks mean for a container that keeps its data volume.
+#[derive(PartialEq)]
+pub enum ContainerDifference {
+    Settings,
+    Image,
+}
 
 /// A guest in the cluster's state, or in the one that the configuration would begin with.
 pub struct Machine<'a> {
@@ -86,7 +91,7 @@ impl<'a> Machine<'a> {
         let mut all = Vec::new();
         // A clone or a restored guest may have its container's image without the template.
         let volumes = self.state.volumes_of(self.id).zip(options);
-        for (volume, new) in volumes.filter(|it| !is_image_volume(&it.0.name)) {
+        for (volume, new) in volumes.filter(|it| !holds_image(self.state, it.0)) {
             let old = options_of(self.state, volume);
             let differences = [
                 difference("template", template(&old), template(&new)),
@@ -151,9 +156,15 @@ impl<'a> Machine<'a> {
                 old_devices.rules != devices.rules && !nics,
                 "other rules for its NICs",
             ),
-            disks.then(|| {
-                self.container_difference(wanted, home)
-                    .unwrap_or(format!("other disks{serials}"))
+            disks.then(|| match self.container_difference(wanted, home) {
+                None => format!("other disks{serials}"),
+                Some(ContainerDifference::Settings) => "other container settings".into(),
+                Some(ContainerDifference::Image) if self.state.is_template(self.id) => {
+                    "another image".into()
+                }
+                Some(ContainerDifference::Image) => {
+                    "another image, which discards the files outside its volumes".into()
+                }
             }),
             another(
                 vacant(self) != vacant(wanted) && !nics && !disks,
@@ -171,25 +182,21 @@ impl<'a> Machine<'a> {
         differences.into_iter().chain(addresses).flatten().collect()
     }
 
-    /// Says what other disks mean for a container that keeps its data volume.
-    fn container_difference(
+    /// Returns `None` unless both are containers with the same data volume.
+    pub fn container_difference(
         &self,
         wanted: &Self,
         home: &dyn Fn(BoardId) -> BoardId,
-    ) -> Option<String> {
-        let (old, new) = (self.volumes(home), wanted.volumes(home));
-        if !self.state.is_container(self.id)
-            || !wanted.state.is_container(wanted.id)
-            || old.first() != new.first()
-        {
-            return None;
-        }
-        Some(if old.get(1) == new.get(1) {
-            "other container settings".into()
-        } else if self.state.is_template(self.id) {
-            "another image".into()
-        } else {
-            IMAGE_CHANGE.into()
+    ) -> Option<ContainerDifference> {
+        let volume = |machine: &Self, serial: &str| {
+            let mut disks = machine.device_spec.disks.iter().zip(machine.volumes(home));
+            disks.find(|it| it.0.serial == serial).map(|it| it.1)
+        };
+        let keeps = |serial| volume(self, serial) == volume(wanted, serial);
+        let are_containers = [self, wanted].iter().all(|it| it.state.is_container(it.id));
+        (are_containers && keeps(DATA_SERIAL)).then(|| match keeps(IMAGE_SERIAL) {
+            true => ContainerDifference::Settings,
+            false => ContainerDifference::Image,
         })
     }
 

@@ -14,7 +14,6 @@ use super::changes::{Goal, changes};
 use super::checks::{
     advise_two_steps, check_data, check_protection, check_removed_boards, check_volumes,
 };
-use super::machine::IMAGE_CHANGE;
 use super::managers::{may_take, unmanaged};
 use super::rehearsal::rehearsed;
 use super::report::{self, boards_where, manual_steps, misplaced, outdated_packages};
@@ -77,11 +76,8 @@ impl<'a> Prepared<'a> {
         }
         check_limits(&view, &wanted)?;
         let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
-        for Change { name, text, .. } in &mut changes {
-            let advised = format!(
-                "{IMAGE_CHANGE} (`hearth guest update {name}` also takes a snapshot, and can go back)"
-            );
-            *text = text.replace(IMAGE_CHANGE, &advised);
+        for Change { text, advice, .. } in &mut changes {
+            text.extend(advice.iter().map(|it| format!(" ({it})")));
         }
         let is_spared =
             |it: &mut Change| matches!(it.step, Step::Delete { .. }) && spared.contains(&it.name);
@@ -206,7 +202,10 @@ impl<'a> Prepared<'a> {
     pub fn losses(&self) -> Vec<Loss> {
         let mut losses = self.volumes.losses.clone();
         let mut stopped = Vec::from_iter(self.volumes.small.iter().filter_map(|it| it.stops()));
-        for Change { step, name, text } in &self.changes {
+        for Change {
+            step, name, text, ..
+        } in &self.changes
+        {
             let mut remove = |kind| losses.push(Loss::new(kind, name, text.clone()));
             match *step {
                 Step::Delete { guest } => {

@@ -107,8 +107,11 @@ impl VolumeClones {
                     templates.find(|it| it.ready && is_clone_of(source.as_str(), &it.name))?;
                 Label::new(&template.name)
             };
-            let image = image().filter(|_| origin.is_none());
-            if origin.is_none() && image.is_none() && is_image_volume(source.as_str()) {
+            let lacks_image = origin.is_none()
+                && original.view.state.is_container(original.guest)
+                && is_image_volume(source.as_str());
+            let image = image().filter(|_| lacks_image);
+            if lacks_image && image.is_none() {
                 let why = "that snapshot lacks the guest's image: clone a newer one";
                 return Err(Code::Conflict.error(why));
             }

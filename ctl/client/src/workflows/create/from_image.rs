@@ -286,9 +286,12 @@ impl Prepared {
         DefaultDelay::confirm(&approved.steps, self.delay_step.as_deref())?;
         client.notes(&self.volumes.notes);
         let mut begun = BegunVolumes::default();
-        let guest = self
-            .create(client, &mut begun)
-            .inspect_err(|_| begun.remove_unused(client))?;
+        let guest = self.create(client, &mut begun).inspect_err(|_| {
+            begun.remove_unused(client);
+            if let Some(container) = self.files.container() {
+                containers::cleanup::remove_pulled(client, &container.digest);
+            }
+        })?;
         let name = &self.files.guest.name;
         client
             .uncancellable(|client| self.finish(client, guest))

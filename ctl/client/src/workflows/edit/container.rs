@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use hearth_pack::container::{KnownContainer, read_env_file};
+use hearth_pack::container::{KnownContainer, env_file_warning, read_env_file};
 use toml_edit::{InlineTable, Item, Table, TableLike, value};
 
 use super::editor::Editor;
@@ -45,6 +45,11 @@ impl ContainerTable {
         set(&mut keys, "volume", self.known.pin.volume.as_ref());
         set(&mut keys, "size", self.size_mib.map(size_text));
         keys
+    }
+
+    /// A warning about the environment file that a request has read.
+    pub fn warning(&self) -> Option<String> {
+        env_file_warning(self.env_file.as_ref()?, &self.known.settings.secrets.0)
     }
 
     /// Changes the `container` in a file's table of a guest or group, as `before` differs from this.

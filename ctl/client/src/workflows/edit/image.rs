@@ -1,7 +1,8 @@
 //! Gives a container guest or a group another image, in a way that can be reversed.
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardId, GuestId};
 use hearth_common::source::Source;
+use hearth_init_protocol::settings::PreviousImage;
 use hearth_pack::container::{
     KnownContainer, RuntimePin, data_volume_of, is_clone_of, template_name,
 };
@@ -11,8 +12,10 @@ use toml_edit::{DocumentMut, TableLike};
 use super::container::ContainerTable;
 use super::request::{Edit, EditRequest, Settings};
 use crate::operations::containers::{definition, pins, templates};
+use crate::operations::firmware::download::fetch_available;
 use crate::operations::guests::lost_images::is_held;
 use crate::operations::load::{check_known, document_of, load_configuration};
+use crate::operations::replicas::boards_of;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disks, expected_boards, volume_name};
 use crate::plan::executor::{Request as _, refusal};
@@ -32,16 +35,18 @@ pub(crate) struct ImageVersion {
     pub digest: String,
     /// `None` for this tool's kernel and initrd.
     pub runtime: Option<RuntimePin>,
+    pub previous: Option<PreviousImage>,
 }
 
 impl ImageVersion {
     /// What a guest, or a group's template, has now.
     pub fn of(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Self> {
-        let pin = require_container(client, view, guest)?.pin;
+        let KnownContainer { pin, settings, .. } = require_container(client, view, guest)?;
         Ok(Self {
             reference: pin.image,
             digest: pin.digest,
             runtime: pin.runtime,
+            previous: settings.previous,
         })
     }
 
@@ -52,6 +57,7 @@ impl ImageVersion {
         }
         (known.pin.image, known.pin.digest) = (self.reference.clone(), self.digest.clone());
         known.settings.reference.clone_from(&self.reference);
+        known.settings.previous.clone_from(&self.previous);
         if !table.is_some_and(names_runtime) {
             known.pin.runtime.clone_from(&self.runtime);
         }
@@ -131,7 +137,7 @@ pub(crate) fn swap_image(client: &mut Client, guest: &str, version: &ImageVersio
     let id = view.guest_named(guest)?;
     let present = require_container(client, &view, id)?.pin;
     if present.digest != version.digest {
-        provide_image(client, &view, present.volume.as_deref(), version)?;
+        provide_image(client, &view, id, version)?;
     }
     if present.runtime != version.runtime {
         exchange_runtime(client, &view, id, version)?;
@@ -141,32 +147,65 @@ pub(crate) fn swap_image(client: &mut Client, guest: &str, version: &ImageVersio
     request.run(client, prepared, &effects).map(drop)
 }
 
-/// Makes sure that the guest with the volume `data` can get the image. If it has had that before, a new clone of the
-/// template is better than the old volume, whose copies would have to be compared. A restored guest has no template.
+/// What the pools have of an image that a guest is to get.
+pub(crate) struct StoredImage {
+    /// A restored guest's image has none.
+    has_template: bool,
+    /// The volumes from which the guest has run it before. Without a template, only those on its boards count.
+    former_volumes: Vec<(BoardId, String)>,
+}
+
+impl StoredImage {
+    pub fn find(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        digest: &str,
+    ) -> Result<Self> {
+        let data = require_container(client, view, guest)?.pin.volume;
+        let disks = disks(client, view, &[])?;
+        let template = volume_name(&template_name(digest))?;
+        let volumes = disks
+            .iter()
+            .flat_map(|(board, disk)| disk.volumes.iter().map(|it| (*board, it.name.clone())));
+        let former = volumes.filter(|(_, name)| {
+            data_volume_of(name) == data.as_deref()
+                && is_clone_of(name, template.as_str())
+                && expected_boards(&view.state, name).is_empty()
+        });
+        let has_template = disks.iter().any(|it| it.1.template(&template).is_some());
+        let boards = boards_of(&view.state, guest);
+        Ok(Self {
+            has_template,
+            former_volumes: former
+                .filter(|it| has_template || boards.has(it.0))
+                .collect(),
+        })
+    }
+
+    pub fn is_missing(&self) -> bool {
+        !self.has_template && self.former_volumes.is_empty()
+    }
+}
+
+/// Makes sure that a guest can get the image. If it has had that before, a new clone of the template is better than the
+/// old volume, whose copies would have to be compared.
 fn provide_image(
     client: &mut Client,
     view: &ClusterView,
-    data: Option<&str>,
+    guest: GuestId,
     version: &ImageVersion,
 ) -> Result<()> {
-    let (disks, template) = (
-        disks(client, view, &[])?,
-        volume_name(&template_name(&version.digest))?,
-    );
-    let volumes = disks
-        .iter()
-        .flat_map(|(board, disk)| disk.volumes.iter().map(|it| (*board, &it.name)));
-    let former = Vec::from_iter(volumes.filter(|(_, name)| {
-        data_volume_of(name) == data
-            && is_clone_of(name, template.as_str())
-            && expected_boards(&view.state, name).is_empty()
-    }));
-    if former.is_empty() {
-        return templates::ensure(client, &version.reference, &version.digest);
+    let stored = StoredImage::find(client, view, guest, &version.digest)?;
+    if stored.is_missing() {
+        // Only an image that a request names is pulled. An earlier one is named by a settings disk, which an operator
+        // can make point anywhere.
+        let why = format!("no board that answers has the image {}", version.digest);
+        return Err(Code::NotFound.error(why));
     }
-    if disks.iter().any(|it| it.1.template(&template).is_some()) {
-        for (board, name) in former {
-            remove_when_released(client, view, &volume_name(name)?, board)?;
+    if stored.has_template {
+        for (board, name) in &stored.former_volumes {
+            remove_when_released(client, view, &volume_name(name)?, *board)?;
         }
     }
     Ok(())
@@ -179,7 +218,7 @@ fn exchange_runtime(
     guest: GuestId,
     version: &ImageVersion,
 ) -> Result<()> {
-    pins::store_images(client, view, &[guest])?;
+    fetch_available(client, view, view.state.images_of(guest).copied())?;
     let store = FirmwareStore::beside(&client.config().path);
     let digests = version
         .runtime

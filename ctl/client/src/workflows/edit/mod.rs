@@ -332,7 +332,7 @@ fn advice(
     after: &GuestTable,
 ) -> Vec<String> {
     let (name, is_pending) = (&after.name, view.state.successor(guest).is_some());
-    let mut all = Vec::new();
+    let mut all = Vec::from_iter(after.container.as_ref().and_then(|it| it.warning()));
     if is_pending {
         all.push(format!(
             "`hearth guest reboot {name}` starts it with its pending changes, and \

@@ -10,7 +10,7 @@ use crate::cluster::submit::submit;
 use crate::operations::containers::{cleanup, status};
 use crate::operations::groups::{follow_roll, member_losses};
 use crate::operations::load::load_configuration;
-use crate::plan::executor::{Effects, refusal};
+use crate::plan::executor::Effects;
 use crate::workflows::apply::one_group::require_applied;
 use crate::workflows::edit::image::{ImageVersion, swap_group_image};
 use crate::workflows::kept_config;
@@ -20,6 +20,8 @@ pub(crate) struct GroupUpdate {
     name: String,
     group: GroupId,
     pub(super) images: ImageChange,
+    /// What a failed roll returns to.
+    fallback: ImageVersion,
     /// For the whole roll.
     timeout: Duration,
 }
@@ -32,13 +34,8 @@ impl GroupUpdate {
     ) -> Result<(Effects, Prepared)> {
         let name = request.guest.clone();
         let (id, group) = view.group_named(&name)?;
-        if request.back {
-            let why = format!(
-                "a group has no snapshot to return to. `hearth guest update {name} --container IMAGE` rolls it to an \
-                 earlier image"
-            );
-            return Err(refusal(Code::InvalidRequest, why));
-        }
+        kept_config::check_current(client, view)?;
+        require_applied(view, &load_configuration(client)?.0, &name)?;
         let images = ImageChange::resolve(
             client,
             view,
@@ -50,16 +47,22 @@ impl GroupUpdate {
         if images.old == images.new && (group.outdated & group.active()).is_empty() {
             return Ok(images.up_to_date(&name, ""));
         }
-        kept_config::check_current(client, view)?;
-        require_applied(view, &load_configuration(client)?.0, &name)?;
+        // After such an update, the template already has an image that has yet to prove itself.
+        let proven = group.outdated & view.state.ready_members(id);
+        let fallback = match proven.iter().find(|it| view.state.is_container(*it)) {
+            Some(member) => ImageVersion::of(client, view, member)?,
+            None => images.old.clone(),
+        };
         let timeout = request.timeout() * u32::from(group.size.max(1));
         let mut steps = images.steps();
         steps.push(format!(
-            "go back to the old image if a new member keeps failing, or not all are ready within {} s",
+            "go back to {} if a new member keeps failing, or not all are ready within {} s",
+            describe(&fallback),
             timeout.as_secs()
         ));
         let text = format!(
-            "the members of {name} are replaced one at a time, and the new ones start without their files"
+            "the members of {name} are replaced one at a time, and lose all their files, including those in VOLUMEs. \
+             Going back also replaces all members, and restores no file"
         );
         let mut losses = vec![Loss::new(LossKind::Group, &name, text)];
         losses.extend(member_losses(client, view, group.active())?);
@@ -67,6 +70,7 @@ impl GroupUpdate {
             name,
             group: id,
             images,
+            fallback,
             timeout,
         };
         Ok((
@@ -93,7 +97,9 @@ impl GroupUpdate {
     }
 
     fn roll_to(&self, client: &mut Client, image: &ImageVersion) -> Result<()> {
-        if self.images.old != self.images.new {
+        let view = client.view()?;
+        let template = view.group_named(&self.name)?.1.template;
+        if ImageVersion::of(client, &view, template)? != *image {
             swap_group_image(client, &self.name, image)?;
         }
         let roll = Operation::RollGroup {
@@ -106,7 +112,7 @@ impl GroupUpdate {
     }
 
     fn abort(&self, client: &mut Client, code: Code, why: &str) -> Error {
-        let (name, old) = (&self.name, &self.images.old);
+        let (name, old) = (&self.name, &self.fallback);
         let outcome = match client.uncancellable(|client| self.roll_to(client, old)) {
             Ok(()) => format!(
                 "{name} is rolling to {}: `hearth group {name}` shows how far it is",

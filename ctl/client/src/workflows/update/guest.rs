@@ -19,7 +19,7 @@ use crate::operations::guests::stopping::{longest_grace, stop_operation};
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::snapshots::{RollbackRequest, TakeSnapshotRequest, plan_rollback};
 use crate::plan::executor::{Effects, refusal, refuse_if_cancelled};
-use crate::workflows::edit::image::{check_swap, swap_image};
+use crate::workflows::edit::image::{StoredImage, check_swap, swap_image};
 use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Plan as _, Planned, Result};
 
 pub(crate) struct GuestUpdate {
@@ -78,10 +78,29 @@ impl GuestUpdate {
                 .up_to_date(name, &update.unfinished_work(view)));
         }
         view.refuse_if_waiting(guest)?;
+        update.require_old_image(client, view)?;
         check_swap(client, name, &update.images.new)?;
         let effects =
             Effects::steps(update.steps(view)).losing_in(view, update.losses(client, view)?);
         Ok((effects, Prepared::Guest(Box::new(update))))
+    }
+
+    /// Going back must not find the image missing once the data is rolled back.
+    fn require_old_image(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        let (name, image) = (&self.request.guest, &self.images.new);
+        if self.request.back
+            && self.request.container.is_none()
+            && image.digest != self.images.old.digest
+            && StoredImage::find(client, view, self.guest, &image.digest)?.is_missing()
+        {
+            let why = format!(
+                "no board that answers has the earlier image, {}. `hearth guest update {name} --back --container \
+                 IMAGE` pulls that digest again",
+                describe(image)
+            );
+            return Err(refusal(Code::NotFound, why));
+        }
+        Ok(())
     }
 
     /// What an interrupted update may have left to do.
@@ -101,12 +120,10 @@ impl GuestUpdate {
     }
 
     fn way_back(&self) -> String {
-        let (name, old) = (&self.request.guest, &self.images.old.reference);
-        let command = match *old == self.images.new.reference {
-            true => format!("`hearth guest update {name} --back`"),
-            false => format!("`hearth guest update {name} --back --container {old}`"),
-        };
-        format!("{command} returns to the image and the data from before the update")
+        let name = &self.request.guest;
+        format!(
+            "`hearth guest update {name} --back` returns to the image and the data from before the update"
+        )
     }
 
     fn steps(&self, view: &ClusterView) -> Vec<String> {
@@ -192,13 +209,12 @@ impl GuestUpdate {
 
     pub(super) fn run(&self, client: &mut Client) -> Result<Updated> {
         let before = client.view()?;
-        let result = match self.request.back {
-            true => self.run_back(client),
-            false => self.run_forward(client),
+        let (snapshot, remark) = match self.request.back {
+            true => self.run_back(client)?,
+            false => self.run_forward(client)?,
         };
-        client.uncancellable(|client| cleanup::remove_unused(client, &before.state));
+        cleanup::remove_unused(client, &before.state);
         let (name, image) = (&self.request.guest, describe(&self.images.new));
-        let (snapshot, remark) = result?;
         let done = match self.should_run {
             true => format!("{name} runs {image}, and is healthy\n{remark}"),
             false => format!(

@@ -48,7 +48,7 @@ pub(super) fn of_new_image(
         Some(present) => texts.extend(present.iter().filter(|it| !has_path(&kept, it)).map(|path| {
             format!(
                 "the new image has no VOLUME {}, so the container no longer sees those files, unless that path is \
-                 added with `hearth guest set {name} --volume PATH`",
+                 first added with `hearth guest set {name} --volume PATH`",
                 plain_line(path)
             )
         })),

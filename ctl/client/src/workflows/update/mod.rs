@@ -10,10 +10,11 @@ mod snapshots;
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
+use hearth_init_protocol::settings::PreviousImage;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::operations::containers::{DEFAULT_HEALTH_TIMEOUT_S, templates};
+use crate::operations::containers::{DEFAULT_HEALTH_TIMEOUT_S, cleanup, templates};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::edit::image::{ImageVersion, has_own_runtime, newest_runtime};
 use crate::{Client, ClusterView, Code, Planned, Result};
@@ -30,11 +31,15 @@ const MAX_TIMEOUT_S: u64 = 24 * 3600;
 pub struct UpdateRequest {
     /// The name of the guest or group.
     pub guest: String,
+    /// Take the name for a group's, even if a guest has it too. A plan for a group sets this.
+    #[serde(default)]
+    pub group: bool,
     /// Another image: a reference, or an archive on this machine. By default the present one is resolved again.
     pub container: Option<String>,
     /// How long each new container gets to become healthy: 300 seconds by default, and at most a day.
     pub timeout_s: Option<u64>,
-    /// Return to the image and the data from before the last update. `container` then only names that image.
+    /// Return to the image from before the last update, and to a guest's data. `container` then only says where that
+    /// image can be pulled, if the boards no longer have it.
     #[serde(default)]
     pub back: bool,
     /// The new image's digest. A plan sets it, so that a tag that moves meanwhile changes nothing.
@@ -87,6 +92,7 @@ impl Request for UpdateRequest {
         }
         let view = client.view()?;
         match view.guest_named(&self.guest) {
+            _ if self.group => GroupUpdate::check(client, &view, self),
             Ok(guest) => GuestUpdate::check(client, &view, guest, self),
             Err(_) if view.group_named(&self.guest).is_ok() => {
                 GroupUpdate::check(client, &view, self)
@@ -96,6 +102,7 @@ impl Request for UpdateRequest {
     }
 
     fn pin(&mut self, _: &Client, prepared: &Prepared) {
+        self.group |= matches!(prepared, Prepared::Group(_));
         self.digest = Some(match prepared {
             Prepared::Guest(update) => update.images.new.digest.clone(),
             Prepared::Group(update) => update.images.new.digest.clone(),
@@ -109,15 +116,20 @@ impl Request for UpdateRequest {
             Prepared::Group(update) => &update.images,
             Prepared::UpToDate(answer) => return Ok(answer.clone()),
         };
-        if !self.back && images.new.digest != images.old.digest {
+        let has_source = !self.back || self.container.is_some();
+        if has_source && images.new.digest != images.old.digest {
             templates::ensure(client, &images.new.reference, &images.new.digest)?;
         }
         // A pull can take long enough for the guest to be changed or replaced.
-        match executor::recheck(client, self, approved)? {
+        let result = executor::recheck(client, self, approved).and_then(|it| match it {
             Prepared::Guest(update) => update.run(client),
             Prepared::Group(update) => update.run(client),
             Prepared::UpToDate(answer) => Ok(answer),
+        });
+        if result.is_err() && !self.back {
+            cleanup::remove_pulled(client, &images.new.digest);
         }
+        result
     }
 }
 
@@ -142,7 +154,7 @@ struct ImageChange {
 }
 
 impl ImageChange {
-    /// Resolves the new image, unless its `digest` is known.
+    /// Resolves the new image, unless its `digest` is known. For going back, the default is the previous image.
     fn resolve(
         client: &mut Client,
         view: &ClusterView,
@@ -158,8 +170,17 @@ impl ImageChange {
             return Err(refusal(Code::Conflict, why));
         }
         let old = ImageVersion::of(client, view, guest)?;
+        let previous = old.previous.clone().filter(|previous| {
+            request.back && digest.as_ref().is_none_or(|it| *it == previous.digest)
+        });
+        let digest = digest.or(previous.as_ref().map(|it| it.digest.clone()));
+        if request.back && digest.is_none() {
+            let why = format!("{} has had no update to undo", request.guest);
+            return Err(refusal(Code::NotFound, why));
+        }
         let reference = match (&request.container, view.state.successor(guest)) {
             (Some(typed), _) => templates::reference_text(client, typed)?,
+            _ if let Some(previous) = previous => previous.reference,
             (None, Some(pending)) => ImageVersion::of(client, view, pending)?.reference,
             (None, None) => old.reference.clone(),
         };
@@ -168,14 +189,19 @@ impl ImageChange {
             || has_own_runtime(client, &request.guest)?
             || old.runtime == Some(newest_runtime(client)?);
         let runtime = old.runtime.clone().filter(|_| keeps_runtime);
-        Ok(Self {
-            old,
-            new: ImageVersion {
-                reference,
-                digest,
-                runtime,
-            },
-        })
+        let mut new = ImageVersion {
+            reference,
+            digest,
+            runtime,
+            previous: old.previous.clone(),
+        };
+        if new != old && !request.back {
+            new.previous = Some(PreviousImage {
+                reference: old.reference.clone(),
+                digest: old.digest.clone(),
+            });
+        }
+        Ok(Self { old, new })
     }
 
     fn steps(&self) -> Vec<String> {

@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use cluster_proto::state::types::{EventKind, Reason};
 use hearth_client::apply::plan_apply;
 use hearth_client::containers::ContainerSettings;
 use hearth_client::create::{ContainerGuestRequest, plan_from_container};
@@ -60,7 +61,7 @@ fn settings(client: &mut Client, guest: &str) -> ContainerSettings {
     shown.container.unwrap()
 }
 
-fn template_names(client: &mut Client) -> Vec<String> {
+pub fn template_names(client: &mut Client) -> Vec<String> {
     templates::list(client)
         .unwrap()
         .images
@@ -81,6 +82,14 @@ fn delete(client: &mut Client, guest: &str) {
         .unwrap()
         .execute(client)
         .unwrap();
+}
+
+/// The guests that have powered off after their button was pressed, in order.
+pub fn orderly_stops(client: &mut Client) -> Vec<String> {
+    let state = client.view().unwrap().state;
+    let events = state.events.iter();
+    let stops = events.filter(|it| (it.what, it.reason) == (EventKind::Left, Reason::ShutDown));
+    stops.map(|it| it.name.to_string()).collect()
 }
 
 /// Checks that the file describes the cluster.
@@ -264,7 +273,7 @@ fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
     let archive = folder.path().join("app.tar");
     Image::tiny("v1").write_archive(&archive);
     let keys = format!(
-        "{}container = {{ image = {archive:?}, size = 32 }}\n",
+        "{}check = 'none'\ncontainer = {{ image = {archive:?}, size = 32 }}\n",
         RUNTIME.replace("128", "16")
     );
     let rig = Rig::real(&format!(
@@ -273,10 +282,12 @@ fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
     let client = &mut rig.connect();
     assert_applied(client);
     assert_eq!(rig.volumes().len(), 3 * 2 * 2);
+    assert!(client.view().unwrap().state.is_version_8());
 
     let digest = publish(&rig, "next.tar", "v2");
     rig.edit(archive.to_str().unwrap(), "next.tar");
     apply(client, true).unwrap();
+    assert_eq!(orderly_stops(client), ["app", "web-2", "web-1"]);
     let state = client.view().unwrap().state;
     for (.., guest) in state.guests().filter(|it| !state.is_template(it.0)) {
         assert_eq!(settings(client, &guest.spec.name).digest, digest);
@@ -319,6 +330,10 @@ fn extents_and_mistakes_are_refused() {
             "cannot be a volume",
         ),
         (
+            format!("{cluster}{guest}container.volume = 'db-oci-0123456789ab'"),
+            "an image's volume",
+        ),
+        (
             format!("{cluster}{guest}disk = [{{ volume = 'more' }}]"),
             "cannot have `disk`",
         ),
@@ -350,5 +365,27 @@ fn a_first_container_without_a_check_is_still_shut_down_cleanly() {
     create(client, &request);
     let view = client.view().unwrap();
     let guest = view.guest_named("app").unwrap();
-    assert!(view.state.guest_check(guest).is_none() && view.state.shuts_down_cleanly(guest));
+    assert!(view.state.guest_check(guest).is_none());
+    fs::write(rig.path("app.env"), "PASSWORD='quoted'").unwrap();
+    let change = json!({ "set": { "settings": {}, "env_file": rig.path("app.env") } });
+    let plan = plan_edit(
+        client,
+        request!("guest": "app", "edit": change, "restart": true),
+    );
+    let done = plan.unwrap().execute(client).unwrap().done;
+    assert!(done.contains("Check PASSWORD in"), "{done}");
+    assert_eq!(orderly_stops(client), ["app"]);
+}
+
+#[test]
+fn a_cancelled_creation_leaves_no_template() {
+    let rig = Rig::real("");
+    let client = &mut rig.connect();
+    let plan = plan_from_container(client, &new_container(&rig, "app")).unwrap();
+    rig.cancel_at("app-data");
+    assert_fails(plan.execute(client), Code::Cancelled);
+    assert_eq!(
+        [template_names(&mut rig.client()), rig.volumes()].concat(),
+        [""; 0]
+    );
 }

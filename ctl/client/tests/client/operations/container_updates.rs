@@ -3,16 +3,23 @@
 use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
 
 use cluster_proto::state::types::Wanted;
+use hearth_client::clock::Clock;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
-use hearth_client::{Client, Code, Plan as _, Result, containers, groups, snapshots};
+use hearth_client::{
+    Client, Code, Plan as _, Result, containers, groups, snapshots, templates, volumes,
+};
 use hearth_init_protocol::stream::{Changes, Health};
+use hearth_pack::container::template_name;
 use serde_json::json;
 use test_boards::Io;
 use test_images::Image;
 
 use super::backups::boards::RealBoards;
+use super::container_definitions::{orderly_stops, template_names};
 use super::container_streams::{APP, MACHINE, MINUTE, start, start_with};
 use super::rig::*;
 
@@ -118,6 +125,100 @@ fn updates_keep_one_way_back_which_needs_no_registry() {
 }
 
 #[test]
+fn going_back_checks_for_the_image_first_and_restores_its_name() {
+    let (rig, client) = &mut start();
+    write(rig, "one");
+    let next = rig.path("next.tar");
+    Image::tiny("v2").write_archive(&next);
+    let change = |client: &mut Client, back: bool, image: &Path| {
+        stored(plan_update(
+            client,
+            request!("guest": "app", "back": back, "container": image),
+        ))
+        .execute(client)
+    };
+    change(client, false, &next).unwrap();
+    // Neither a failed update nor the loss of the local records forgets the name.
+    publish(rig, "v3", Health::Unhealthy);
+    rig.cancel_at("HEALTHCHECK fails");
+    assert_fails(change(client, false, &rig.path("app.tar")), Code::Cancelled);
+    client.cancel_token().reset();
+    fs::remove_dir_all(rig.path("cluster.firmware")).unwrap();
+    rig.settle();
+    write(rig, "two");
+
+    let old = publish(rig, "v1", Health::Healthy);
+    let volume = format!("app-data-oci-{}", &old[7..19]);
+    volumes::plan_remove(client, request!("name": volume))
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    let planned = stored(plan_update(client, request!("guest": "app", "back": true)));
+    assert!(planned.steps.concat().contains("new image: ./app.tar"));
+    stored(templates::plan_delete(
+        client,
+        request!("name": template_name(&old)),
+    ))
+    .execute(client)
+    .unwrap();
+    assert_fails(planned.execute(client), Code::NotFound);
+    change(client, true, &next).unwrap_err();
+    assert_runs(rig, client, "v2", "two");
+
+    change(client, true, &rig.path("app.tar")).unwrap();
+    assert_runs(rig, client, "v1", "one");
+    assert_eq!(apply(client, true).unwrap().changes, []);
+}
+
+/// A clock whose date is two days ahead.
+struct Later(Arc<dyn Clock>);
+
+impl Clock for Later {
+    fn monotonic(&self) -> Duration {
+        self.0.monotonic()
+    }
+
+    fn unix_time(&self) -> Duration {
+        self.0.unix_time() + Duration::from_hours(48)
+    }
+
+    fn sleep(&self, duration: Duration) {
+        self.0.sleep(duration);
+    }
+}
+
+#[test]
+fn cleanup_removes_an_abandoned_template_but_not_the_previous_image() {
+    let (rig, client) = &mut start();
+    publish(rig, "v2", Health::Healthy);
+    update(client).unwrap();
+    let [old, present] = ["v1", "v2"].map(|it| template_name(&Image::tiny(it).digest()));
+    // Going back removes this volume, and may then be interrupted.
+    let volume = format!("app-data-oci-{}", &Image::tiny("v1").digest()[7..19]);
+    stored(volumes::plan_remove(client, request!("name": volume)))
+        .execute(client)
+        .unwrap();
+    let abandoned = template_name(&Image::tiny("v3").digest());
+    fs::write(rig.path("left.img"), [1; 4096]).unwrap();
+    stored(templates::plan_add(
+        client,
+        request!("name": abandoned, "file": rig.path("left.img")),
+    ))
+    .execute(client)
+    .unwrap();
+
+    let mut environment = rig.environment();
+    environment.clock = Arc::new(Later(environment.clock));
+    let client = &mut Client::connect(client.config().clone(), environment).unwrap();
+    apply(client, false).unwrap();
+    let names = template_names(client);
+    assert_eq!(
+        [old, present, abandoned].map(|it| names.contains(&it)),
+        [true, true, false]
+    );
+}
+
+#[test]
 fn an_exit_a_timeout_and_cancelling_go_back_with_the_data() {
     let (rig, client) = &mut start();
     write(rig, "good");
@@ -214,12 +315,7 @@ fn a_stopped_guest_stays_stopped_and_a_restart_loop_is_cured() {
     rig.want(APP, Wanted::Running);
     assert_fails(plan.clone().execute(client), Code::StalePlan);
     rig.want(APP, Wanted::Stopped);
-    assert!(
-        plan.execute(client)
-            .unwrap()
-            .done
-            .contains("--back --container ./app.tar")
-    );
+    plan.execute(client).unwrap();
     rig.settle();
     assert!(!rig.runs(APP));
 
@@ -254,6 +350,7 @@ fn a_group_is_rolled_and_keeps_its_member_if_the_image_is_broken() {
         replace_in(&file, "[[group]]", "[[group]] # mine")
     });
     update(client).unwrap();
+    assert_eq!(orderly_stops(client), ["app-1"]);
     let text = fs::read_to_string(rig.path("cluster.toml")).unwrap();
     assert!(text.contains("# mine"), "{text}");
     let (digest, name) = member(client);
@@ -263,7 +360,15 @@ fn a_group_is_rolled_and_keeps_its_member_if_the_image_is_broken() {
 
     let broken = publish(rig, "v3", Health::Starting);
     rig.boards(|it| it.init.exits.insert(broken, 5));
+    rig.at("left to replace", |_| resume_unwind(Box::new("killed")));
+    assert!(catch_unwind(AssertUnwindSafe(|| update(client))).is_err());
+    *client = rig.client();
     let error = update(client).unwrap_err();
     assert!(error.message.contains("exited with code 5"), "{error}");
     assert_eq!(member(client).0, good);
+
+    let first = publish(rig, "v1", Health::Healthy);
+    go_back(client);
+    assert_eq!(member(client).0, first);
+    assert_eq!(apply(client, true).unwrap().changes, []);
 }

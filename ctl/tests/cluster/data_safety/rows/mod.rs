@@ -8,6 +8,7 @@
 
 mod cluster;
 mod commands;
+mod containers;
 mod disks;
 mod firmware;
 mod guests;
@@ -29,7 +30,7 @@ pub const NO_ROW: [&str; 6] = [
     // The server runs the same plans as the commands, and has tests of its own.
     "serve, token, web",
     // They have tests of their own: `advice`, and the client library's of backups, containers and `config pull`.
-    "backup, guest.backup, guest.container, group.container, guest update, config",
+    "backup, guest.backup, group.container, config",
     // They need QEMU or the real replication engine, so the system tests have them.
     "down, drill, lab, up, volume check",
 ];
@@ -59,6 +60,7 @@ pub fn all() -> impl Iterator<Item = &'static Row> {
         guests::ROWS,
         disks::ROWS,
         firmware::ROWS,
+        containers::ROWS,
         commands::ROWS,
         volumes::ROWS,
     ]

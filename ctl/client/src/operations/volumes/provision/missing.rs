@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::Operation;
 use el2_hyp::volume::Label;
-use hearth_pack::container::is_image_volume;
+use hearth_pack::container::is_clone_of;
 use hearth_pack::{ImageSource, Size, boot};
 
 use crate::cluster::submit::submit;
@@ -69,7 +69,7 @@ impl Missing {
             Origin::BootEntry(loader) => {
                 format!("volume {name}: new on {boards}, with a boot entry for {loader}")
             }
-            Origin::Template(_) if is_image_volume(name.as_str()) => {
+            Origin::Template(template) if is_clone_of(name.as_str(), template.as_str()) => {
                 format!("volume {name}: new on {boards}, with the container's image")
             }
             Origin::Template(template) => {

@@ -16,8 +16,6 @@ use cluster_proto::state::types::VolumeKind;
 
 use super::disks::disks;
 use crate::cluster::key_guard::Use;
-use crate::operations::load::load_configuration;
-use crate::operations::{containers, templates};
 use crate::{Client, ClusterView, Result};
 use survey::Survey;
 use types::volume_of;
@@ -78,39 +76,4 @@ pub fn survey(
     survey.check_total_space()?;
     survey.note_released();
     Ok(survey.found)
-}
-
-/// Creates the volumes that the guests of a newly started cluster have never had. The cluster state says which.
-/// The configuration only supplies their images, since changing the guests is left to [`apply`](crate::apply).
-/// Returns true if a guest has to wait for a template.
-///
-/// # Errors
-/// The configuration cannot be read, it is unclear which copy of a volume is meant, or a board cannot create one.
-pub fn create_initial(client: &mut Client) -> Result<bool> {
-    let (plan, _) = load_configuration(client)?;
-    client.notes(plan.images.notes());
-    let view = client.view()?;
-    let mut configured = Vec::new();
-    for planned in &plan.guests {
-        if let Ok(id) = view.guest_named(planned.guest.name.as_str()) {
-            configured.extend(Configured::of(
-                &view.state,
-                id,
-                Some(id),
-                &planned.guest,
-                &planned.new_volumes,
-            ));
-        }
-    }
-    let mut volumes = survey(client, &view, &configured, Scope::Listed, &[])?;
-    let (path, containers) = (client.config().path.clone(), plan.containers());
-    if !containers.is_empty() {
-        volumes.templates = templates::lacking_for_groups(client, &view.state)?;
-        containers::templates::provide(client, &path, &containers, &volumes)?;
-    }
-    client.notes(volumes.notes);
-    client.notes(volumes.small.iter().map(Growth::advice));
-    client.notes(volumes.founding.iter().map(|it| it.describe(&view)));
-    place_replicas(client, &volumes.founding)?;
-    create_missing(client, volumes.new).map(|()| volumes.awaits_template)
 }

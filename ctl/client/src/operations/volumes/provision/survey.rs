@@ -4,13 +4,12 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::limits::EVENTS;
 use cluster_proto::state::types::{EventKind, Manager, Volume, VolumeKind};
 use el2_hyp::volume::Label;
-use hearth_pack::container::is_image_volume;
 use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 
 use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::cluster::words::listed;
-use crate::operations::replicas::{board_names, restore_advice};
+use crate::operations::replicas::{board_names, holds_image, restore_advice};
 use crate::operations::volumes::disks::{Disk, disk_of};
 use crate::operations::volumes::grow::can_grow_online;
 use crate::operations::volumes::template_copy;
@@ -218,8 +217,8 @@ impl Survey<'_> {
         if present.is_some() && !missing.is_empty() && (holders.is_empty() || !is_in_use) {
             self.refuse_orphans(volume, boards)?;
         }
-        let is_lost = present.is_some_and(|it| may_have_run(state, it.guest))
-            && !is_image_volume(name.as_str());
+        let is_lost =
+            present.is_some_and(|it| may_have_run(state, it.guest) && !holds_image(state, it));
         let holder = holders.iter().next();
         let origin = match holder {
             Some(_) if is_in_use => Some(Origin::Owner),
@@ -451,7 +450,7 @@ impl Survey<'_> {
         let state = &self.view.state;
         for volume in state.volumes.iter().flatten() {
             // A container's image holds no data, and is removed.
-            let Some(name) = Label::new(&volume.name).filter(|it| !is_image_volume(it.as_str()))
+            let Some(name) = Label::new(&volume.name).filter(|_| !holds_image(state, volume))
             else {
                 continue;
             };
