@@ -70,9 +70,25 @@ await withPage(loginLink, async (page) => {
   assert.deepEqual(await tabs(), ["Summary", "Console", "Storage", "Settings"]);
   assert.deepEqual(await actions(), ["Migrate", "Reboot", "Force restart"]);
   const token = await order("operator");
+  const adminSession = await page.evaluate(() => localStorage.getItem("hearth.session"));
   await page.evaluate((secret) => localStorage.setItem("hearth.session", secret), token);
   await page.reload();
   await heading("hub").waitFor();
   assert.deepEqual([await tabs(), await actions()], [["Summary", "Storage"], []]);
   await inspect(page, "server-guest");
+
+  await order("group");
+  await section("Services");
+  await link("pool-1").waitFor();
+  assert.equal(await button("Update").count(), 0);
+  await page.evaluate((secret) => localStorage.setItem("hearth.session", secret), adminSession);
+  await page.reload();
+  await button("Update").click();
+  await upload("v2");
+  await answer("Show the plan");
+  await sees("including those in VOLUMEs");
+  await answer("Confirm");
+  await link("pool-1").waitFor({ state: "detached" });
+  await link("pool-2").click();
+  await sees("app-v2.tar", page.locator(".facts"));
 });

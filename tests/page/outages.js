@@ -5,7 +5,7 @@ import { finders, inspect, order, withPage } from "./browser.js";
 const [loginLink] = process.argv.slice(2);
 
 await withPage(loginLink, async (page) => {
-  const { button, link, heading, field, sees, section } = finders(page);
+  const { button, link, heading, field, sees, section, answer } = finders(page);
   await page.goto(loginLink);
   await heading("All is well").waitFor();
   for (const [name, text] of [
@@ -65,11 +65,28 @@ await withPage(loginLink, async (page) => {
   await order("start server");
   await heading("All is well").waitFor();
 
+  await link("Tokens").click();
+  await button("Revoke root").click();
+  await answer("Revoke");
+  await sees("There are no tokens");
+  await section("Overview");
+  await link("Create a token").click();
+  await button("New token").click();
+  await field("Name").fill("the wall");
+  await field("Role").selectOption("viewer");
+  await answer("Create");
+  await sees("letters, digits");
+  await field("Name").fill("wall");
+  await answer("Create");
+  const token = await page.locator(".password code").textContent();
+  await button("Revoke wall").waitFor();
+  await inspect(page, "tokens");
+
   await button("Sign out").click();
   await page.goto(loginLink);
   await sees("This link has been used");
   await inspect(page, "sign-in");
-  await field("Token").fill(await order("token create wall --role viewer"));
+  await field("Token").fill(token);
   await button("Sign in").click();
   await heading("All is well").waitFor();
   assert.equal(await link("New guest").count(), 0);

@@ -23,6 +23,7 @@ import { OverviewView } from "./views/overview.js";
 import { ServicesView } from "./views/services.js";
 import { SignInView } from "./views/sign-in.js";
 import { TasksView } from "./views/tasks.js";
+import { TokensView } from "./views/tokens.js";
 
 const THEME_KEY = "hearth.theme";
 const SYSTEM_IS_DARK = matchMedia("(prefers-color-scheme: dark)");
@@ -50,6 +51,7 @@ function View() {
   const { section, name, tab, query } = route();
   if (section === "events") return html`<${EventsView} key=${location.hash} query=${query} />`;
   if (section === "tasks") return html`<${TasksView} />`;
+  if (section === "tokens" && isAdmin()) return html`<${TokensView} />`;
   if (section === "notifications" && name === "setup" && isAdmin()) {
     return html`<${NotificationSetupView} key=${tab} name=${tab} />`;
   }
@@ -115,6 +117,9 @@ function Sidebar({ user }) {
     </nav>
     <div class="account">
       <span><strong>${user.name}</strong><small>${user.role}</small></span>
+      ${isAdmin() && html`<a class="button plain" href="#/tokens" aria-label="Tokens" title="Tokens">
+        <${Icon} name="key" />
+      </a>`}
       <button type="button" class="plain" aria-label="Dark theme" title="Dark theme" aria-pressed=${isDark}
         onClick=${() => chooseTheme(!isDark)}><${Icon} name="theme" /></button>
       <button type="button" class="plain" aria-label="Sign out" title="Sign out"

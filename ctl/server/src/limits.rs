@@ -16,6 +16,8 @@ pub const MAX_BODY_BYTES: usize = 64 << 10;
 pub const MAX_NAME_BYTES: usize = 80;
 /// A password, a token, or the URL of a webhook or a repository.
 pub const MAX_SECRET_BYTES: usize = 4_096;
+/// A host, user, path or password for SFTP or SMTP.
+pub const MAX_WORD_BYTES: usize = 255;
 /// An `Idempotency-Key`.
 pub const MAX_KEY_BYTES: usize = 128;
 
@@ -26,6 +28,8 @@ pub const LOGIN_WINDOW: Duration = Duration::from_secs(60);
 pub const MAX_THROTTLED_ADDRESSES: usize = 4_096;
 /// How long a browser stays signed in, unless its token ends sooner.
 pub const SESSION_LIFETIME: Duration = Duration::from_hours(7 * 24);
+/// With this many tokens, the API creates no more.
+pub const MAX_TOKENS: usize = 256;
 /// Sessions of one token. A further one ends the oldest.
 pub const MAX_SESSIONS_PER_TOKEN: u32 = 32;
 /// How long the link of `hearth web` is valid if nobody opens it.

@@ -21,9 +21,7 @@ const ARCHIVE_NAME: &str = "hearth-server.tar";
 const ARCHIVE_FOLDERS: [&str; 3] = ["", "package", "../share/hearth"];
 
 const ABOUT: &str = "\
-The page, scheduled backups and alerts then need no other machine. Its log and tokens are in the guest:
-  hearth guest logs server
-  hearth guest exec server -- hearth token create anna --role admin";
+The page, scheduled backups and alerts then need no other machine. `hearth guest logs server` shows its log.";
 
 const INSTALL: &str = "\
 The guest fails over like any other. It holds the cluster's key, so the cluster needs \
@@ -158,11 +156,9 @@ impl Render for Installed {
     fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "guest {} serves {}/", self.guest, self.sign_in.url)?;
         self.sign_in.render(f)?;
-        writeln!(f, "\nto sign in later without this tool, create a token:\n")?;
         writeln!(
             f,
-            "  hearth guest exec {} -- hearth token create NAME --role admin",
-            self.guest
+            "\nto sign in later without this tool, create a token on the page"
         )?;
         render_advice(&self.advice, f)
     }

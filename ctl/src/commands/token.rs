@@ -55,7 +55,7 @@ enum Command {
         #[command(flatten)]
         server: WhichServer,
     },
-    /// Delete a token, and end its sessions, streams and consoles.
+    /// Delete a token and those that were created with it, and end their sessions, streams and consoles.
     Revoke {
         /// The token's name; `local` ends the sessions that links of `hearth web` have begun.
         name: String,
@@ -158,8 +158,10 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             tokens: server.credentials()?.list()?,
         })),
         Command::Revoke { name, server } => {
-            server.credentials()?.revoke(name)?;
-            Ok(Output::message(format!("revoked {name}")))
+            let credentials = server.credentials()?;
+            let revoked = [vec![name.clone()], credentials.descendants(name)?].concat();
+            credentials.revoke(name)?;
+            Ok(Output::message(format!("revoked {}", revoked.join(", "))))
         }
     }
 }

@@ -1,7 +1,10 @@
-// The fields of a container, which the forms for a new guest, for settings and for an update share.
+// The fields of a container, which several forms share, and the update of a guest or group.
 import { useState } from "preact/hooks";
+import { perform } from "../actions.js";
+import { path } from "../api.js";
 import { html } from "../html.js";
-import { Field, Input, valueOf } from "./basics.js";
+import { Action, Field, Input, valueOf } from "./basics.js";
+import { Dialog } from "./dialog.js";
 import { DropZone, useUpload } from "./upload.js";
 
 /** @typedef {import("./dialog.js").Fields} Fields */
@@ -23,6 +26,35 @@ export function useContainerSource(placeholder) {
   const named = typed.trim() ? { container: typed.trim() } : undefined;
   const source = upload ? upload.image && { archive: upload.image.digest } : named;
   return { source, isPreparing: !!upload && !source && !upload.error, isRefused: !!upload?.error, picker };
+}
+
+/** @param {{ name: string, isGroup?: boolean }} props */
+export function UpdateButton({ name, isGroup = false }) {
+  const [isOpen, setOpen] = useState(false);
+  return html`<${Action} kind=${isGroup ? "small" : undefined} opensDialog onClick=${() => setOpen(true)}>Update<//>
+    ${isOpen && html`<${UpdateDialog} name=${name} isGroup=${isGroup} onClose=${() => setOpen(false)} />`}`;
+}
+
+/** @param {{ name: string, isGroup: boolean, onClose: () => void }} props */
+function UpdateDialog({ name, isGroup, onClose }) {
+  const { source, isPreparing, isRefused, picker } = useContainerSource("The newest image of its tag");
+  const submit = (/** @type {Fields} */ { back }) => {
+    onClose();
+    perform("POST", isGroup ? path`/groups/${name}/update` : path`/guests/${name}/update`, { ...source, back: !!back });
+  };
+  return html`<${Dialog} title="Update ${name}" verb="Show the plan" disabled=${isPreparing || isRefused}
+    onSubmit=${submit} onCancel=${onClose}>
+    <p>${isGroup
+      ? "Its members are replaced one at a time, and lose all their files."
+      : "It restarts with the new image, and goes back to a snapshot if that does not become healthy."}</p>
+    ${picker}
+    <label class="check">
+      <input type="checkbox" name="back" />
+      <span>Undo the last update instead
+        ${!isGroup && html`<small>Its data also returns to that moment.</small>`}
+      </span>
+    </label>
+  <//>`;
 }
 
 /** @param {{ present?: Api<"ContainerSettings"> }} props */

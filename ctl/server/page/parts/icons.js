@@ -17,6 +17,7 @@ const PATHS = {
   alert: "M12 4l9 16H3zM12 10v4M12 17v.01",
   unknown: `${CIRCLE}M9.5 9.5a2.5 2.5 0 1 1 3.5 2.3c-.7.4-1 .9-1 1.7M12 16.5v.01`,
   shield: "M12 3l7 3v6c0 4-3 7-7 9-4-2-7-5-7-9V6z",
+  key: "M8 12a4 4 0 1 0 0 8 4 4 0 0 0 0-8zM11 13l9-9M16 8l3 3",
   plug: "M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4",
   cable: "M3 12h4M17 12h4M7 9h3v6H7zM14 9h3v6h-3z",
   copy: "M9 9h11v11H9zM5 15H4V4h11v1",

@@ -8,6 +8,8 @@ import { submitted } from "./basics.js";
 /** The attributes of an input for a secret, which the browser must not fill with one of its own. */
 export const SECRET_INPUT = { type: "password", autocomplete: "new-password" };
 
+export const PORT_INPUT = { type: "number", min: 1, max: 65_535 };
+
 /**
  * The settings as they were when the view was opened. A later request that fails must not take the form away: a phone
  * may well lose its connection while its user is in the password manager.

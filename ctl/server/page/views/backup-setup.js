@@ -6,7 +6,7 @@ import { useState } from "preact/hooks";
 import { useTitle } from "../hooks.js";
 import { html } from "../html.js";
 import { Copyable, Heading, Input, NAME_INPUT, Problem, Select, Sentence, loaded, valueOf } from "../parts/basics.js";
-import { SECRET_INPUT, SettingsForm, useInitialSettings } from "../parts/settings.js";
+import { PORT_INPUT, SECRET_INPUT, SettingsForm, useInitialSettings } from "../parts/settings.js";
 import { hasDuties, isAdmin, state } from "../store.js";
 
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
@@ -23,6 +23,7 @@ const KEEP_IT = "This password is shown only now. Without it nobody can read the
 
 const PLACES = [
   ["folder", "A folder on this server"],
+  ["sftp", "A NAS or another host, by SFTP"],
   ["s3", "An S3 bucket"],
   ["rest", "A restic REST server"],
 ];
@@ -53,23 +54,24 @@ export function BackupSetupView() {
   const settings = useInitialSettings();
   return html`
     <${Heading} title="Set up backups" back=${["#/data", "Data"]} />
-    ${loaded(settings, ({ backup }) => html`<${BackupForm} present=${backup} />`)}`;
+    ${loaded(settings, ({ backup, ssh_key }) => html`<${BackupForm} present=${backup} sshKey=${ssh_key} />`)}`;
 }
 
-/** @param {{ present: Present }} props */
-function BackupForm({ present }) {
-  // A folder of a server in the cluster would be lost together with the guests.
+/** @param {{ present: Present, sshKey?: string }} props */
+function BackupForm({ present, sshKey }) {
+  // A folder of a server in the cluster would be lost together with the guests. Only that server has an SSH key.
   const isInside = !!state.overview?.is_inside;
-  const places = PLACES.filter(([it]) => !isInside || it !== "folder");
+  const places = PLACES.filter(([it]) => it !== (isInside ? "folder" : "sftp"));
   const elsewhere = isInside
-    ? "It has to be outside the cluster. For SFTP, edit cluster.toml on your own machine, and apply it."
+    ? "It has to be outside the cluster."
     : "For another folder or for SFTP, edit cluster.toml on the server.";
   const [chosen, setKind] = useState("");
   const kind = chosen || (present ? "" : places[0][0]);
   const values = present ?? DEFAULTS;
   const request = (/** @type {Fields} */ fields) => {
     const { name, url, access_key_id, secret_access_key, user, userPassword, password, schedule, trial } = fields;
-    const repository = { kind, name, url, access_key_id, secret_access_key, user, password: userPassword };
+    const sftp = { host: fields.host, port: fields.port && Number(fields.port), path: fields.path };
+    const repository = { kind, name, url, access_key_id, secret_access_key, user, password: userPassword, ...sftp };
     // The default schedule would make every guest overdue, since nothing here would keep it.
     const timing = present || hasDuties() ? { schedule, trial } : { schedule: "manual", trial: "never" };
     const retention = Object.fromEntries(RETENTION.map(([key]) => [key, Number(fields[key])]));
@@ -80,7 +82,7 @@ function BackupForm({ present }) {
     <${Select} label="Place" value=${kind} onChange=${(/** @type {Event} */ event) => setKind(valueOf(event))}
       options=${present ? [["", "The present repository"], ...places] : places}
       hint=${kind ? elsewhere : present?.repository} />
-    <${Place} key=${kind} kind=${kind} />
+    <${Place} key=${kind} kind=${kind} sshKey=${sshKey} />
     ${kind && html`<${Password} present=${present} />`}
     <h2>When</h2>
     ${hasDuties()
@@ -106,11 +108,24 @@ function TrialSelect({ initial }) {
     onChange=${(/** @type {Event} */ event) => setTrial(valueOf(event))} />`;
 }
 
-/** @param {{ kind: string }} props */
-function Place({ kind }) {
+/** @param {{ kind: string, sshKey?: string }} props */
+function Place({ kind, sshKey }) {
   if (kind === "folder") {
     return html`<${Input} label="Folder" name="name" defaultValue="main" ...${NAME_INPUT}
       hint="It is made in the backups folder beside the server's configuration, and needs space there." />`;
+  }
+  if (kind === "sftp") {
+    return html`
+      <div class="pair">
+        <${Input} label="Host" name="host" required spellcheck=${false} placeholder="192.168.1.10" />
+        <${Input} label="Port" name="port" placeholder="22" ...${PORT_INPUT} />
+        <${Input} label="User" name="user" required spellcheck=${false} />
+        <${Input} label="Folder" name="path" required spellcheck=${false} placeholder="/backups/home" />
+      </div>
+      <p>Before you save, add the server's key to that user's <code>~/.ssh/authorized_keys</code>:</p>
+      ${sshKey
+        ? html`<p><${Copyable} text=${sshKey} /></p>`
+        : html`<${Problem} text="The server has no SSH key. Its log says why." />`}`;
   }
   if (kind === "s3") {
     return html`

@@ -4,7 +4,7 @@ import { path } from "../api.js";
 import { byName, count, listed, size, time, usedSize } from "../format.js";
 import { taskRevision, useResource, useTitle } from "../hooks.js";
 import { html } from "../html.js";
-import { Action, Card, Empty, Facts, Heading, Problem, Select, Table, loaded } from "../parts/basics.js";
+import { Action, Card, Copyable, Empty, Facts, Heading, Problem, Select, Table, loaded } from "../parts/basics.js";
 import { Prompt } from "../parts/dialog.js";
 import { hasDuties, isAdmin } from "../store.js";
 import { Schedule, SetUpBackups } from "./backup-setup.js";
@@ -12,6 +12,8 @@ import { Schedule, SetUpBackups } from "./backup-setup.js";
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
 
 const VOLUMES_REFRESH_MS = 60_000;
+/** The name of a server guest's volume, which nobody can copy. */
+const KEY_VOLUME = /^hearth-key-[0-9a-f]{16}$/;
 
 /** @param {{ status: ClusterStatus }} props */
 export function DataView({ status }) {
@@ -33,9 +35,10 @@ function Repository() {
     <${Action} kind="small" onClick=${() => perform("POST", "/backups/prune")}>Prune now<//>
     <${Action} kind="small risky" onClick=${() => perform("DELETE", "/settings/backup")}>Turn off<//>`;
   return html`<${Card} title="Backups" tools=${tools}>
-    ${loaded(settings, ({ backup }) => backup
+    ${loaded(settings, ({ backup, ssh_key }) => backup
       ? html`<${Facts} rows=${[
         ["Repository", backup.repository],
+        ssh_key && backup.repository.startsWith("sftp:") && ["SSH key", html`<${Copyable} text=${ssh_key} />`],
         ["Password file", backup.password_file],
         ["Schedule", html`<${Schedule} text=${backup.schedule} />`],
         hasDuties() && ["Tried restores", backup.trial],
@@ -126,7 +129,9 @@ function volumeRow(name, copies) {
   const unused = copies.filter((it) => !it.used);
   const [{ bytes, ready, snapshots }] = unused;
   const boards = unused.map((it) => it.board);
+  const holdsKey = KEY_VOLUME.test(name);
   const remarks = [
+    holdsKey && "from an earlier server, with the cluster's key",
     !ready && "incomplete",
     snapshots.length > 0 && count(snapshots.length, "snapshot"),
     unused.length < copies.length && "a guest has one of this name on another board",
@@ -137,10 +142,10 @@ function volumeRow(name, copies) {
     <td>${usedSize(unused[0])}</td>
     <td>${boards.join(", ")}</td>
     <td>${isAdmin() && html`<div class="buttons">
-      <${Prompt} kind="small" label="Export" title="Export ${name}" disabled=${!ready}
+      ${!holdsKey && html`<${Prompt} kind="small" label="Export" title="Export ${name}" disabled=${!ready}
         onSubmit=${() => perform("POST", path`/volumes/${name}/export`, { boards })}>
         <p>This copies it to a file on the server. A new guest or a template can start from that, under Images.</p>
-      <//>
+      <//>`}
       <${Action} kind="small risky" label="Remove volume ${name}"
         onClick=${() => perform("DELETE", path`/volumes/${name}`, { boards })}>Remove<//>
     </div>`}</td>

@@ -4,9 +4,9 @@ import { perform } from "../actions.js";
 import { get, messageOf, path } from "../api.js";
 import { taskRevision, useResource } from "../hooks.js";
 import { html } from "../html.js";
-import { Action, Badge, Card, Facts, Problem, loaded } from "../parts/basics.js";
-import { ContainerFields, containerChange, useContainerSource } from "../parts/container.js";
-import { Dialog, Prompt } from "../parts/dialog.js";
+import { Badge, Card, Facts, Problem, loaded } from "../parts/basics.js";
+import { ContainerFields, UpdateButton, containerChange } from "../parts/container.js";
+import { Prompt } from "../parts/dialog.js";
 import { LogText } from "../parts/log.js";
 import { isAdmin, mayStop, operatesCluster } from "../store.js";
 
@@ -25,14 +25,13 @@ const HEALTH_TONES = { starting: "busy", healthy: "good", unhealthy: "bad" };
 
 /** @param {{ guest: Guest }} props */
 export function ContainerSummary({ guest }) {
-  const [isUpdating, setUpdating] = useState(false);
   /** @type {import("../hooks.js").Resource<Api<"ContainerStatus">>} */
   const status = useResource(path`/guests/${guest.name}/container`, {
     revision: [taskRevision(), guest.epoch, guest.phase_id].join(),
     everyMs: STATUS_REFRESH_MS,
   });
   const mayUpdate = mayStop(guest) && operatesCluster() && !guest.group && (guest.manager !== "file" || isAdmin());
-  const tools = mayUpdate && html`<${Action} opensDialog onClick=${() => setUpdating(true)}>Update<//>`;
+  const tools = mayUpdate && html`<${UpdateButton} name=${guest.name} />`;
   return html`<${Card} title="Container" tools=${tools}>
     ${loaded(status, ({ image, digest, health, health_output, volumes, ended }) => html`
       <${Facts} rows=${[
@@ -43,27 +42,6 @@ export function ContainerSummary({ guest }) {
         ended?.exit_code != null && ["Last exit code", ended.exit_code],
       ]} />
       ${health === "unhealthy" && health_output && html`<${LogText} label="Health check" text=${health_output} />`}`)}
-    ${isUpdating && html`<${Update} name=${guest.name} onClose=${() => setUpdating(false)} />`}
-  <//>`;
-}
-
-/** @param {{ name: string, onClose: () => void }} props */
-function Update({ name, onClose }) {
-  const { source, isPreparing, isRefused, picker } = useContainerSource("The newest image of its tag");
-  const submit = (/** @type {Fields} */ { back }) => {
-    onClose();
-    perform("POST", path`/guests/${name}/update`, { ...source, back: !!back });
-  };
-  return html`<${Dialog} title="Update ${name}" verb="Show the plan" disabled=${isPreparing || isRefused}
-    onSubmit=${submit} onCancel=${onClose}>
-    <p>It restarts with the new image, and goes back to a snapshot if that does not become healthy.</p>
-    ${picker}
-    <label class="check">
-      <input type="checkbox" name="back" />
-      <span>Undo the last update instead
-        <small>Its data also returns to that moment. If the earlier image had another name, enter that above.</small>
-      </span>
-    </label>
   <//>`;
 }
 

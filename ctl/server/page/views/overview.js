@@ -11,6 +11,7 @@ import { Icon } from "../parts/icons.js";
 import { isCurrent, state } from "../store.js";
 import { NewGuestButton } from "./guests.js";
 import { FailingTargets } from "./notifications.js";
+import { TokenReminder } from "./tokens.js";
 
 const MAX_TROUBLES = 5;
 const MOVE_MS = 700;
@@ -38,6 +39,7 @@ export function OverviewView({ status }) {
   const area = useMovingChips(guests.map((guest) => `${guest.name}@${guest.board}`).join());
   return html`
     <${Heading} title="Overview"><${NewGuestButton} /><//>
+    <${TokenReminder} />
     <${Health} status=${status} />
     <${FailingTargets} />
     <${Totals} status=${status} />

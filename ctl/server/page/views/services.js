@@ -7,8 +7,9 @@ import { html } from "../html.js";
 import {
   Action, Badge, Card, Copyable, Empty, Heading, Input, NAME_INPUT, Problem, Table, boardLink, guestLink,
 } from "../parts/basics.js";
+import { UpdateButton } from "../parts/container.js";
 import { Prompt } from "../parts/dialog.js";
-import { operatesCluster } from "../store.js";
+import { isAdmin, operatesCluster } from "../store.js";
 
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
 
@@ -43,7 +44,7 @@ export function ServicesView({ status }) {
       <//>
     </section>`}
     ${status.services.map((service) => html`<${ServiceCard} key=${service.name} service=${service} />`)}
-    ${status.groups.map((group) => html`<${GroupCard} key=${group.name} group=${group} />`)}`;
+    ${status.groups.map((group) => html`<${GroupCard} key=${group.name} group=${group} guests=${status.guests} />`)}`;
 }
 
 function NewService() {
@@ -92,13 +93,15 @@ function ServiceCard({ service }) {
   <//>`;
 }
 
-/** @param {{ group: Group }} props */
-function GroupCard({ group }) {
+/** @param {{ group: Group, guests: Guest[] }} props */
+function GroupCard({ group, guests }) {
   const { name, min, max } = group;
+  const hasContainers = guests.some((it) => it.group === name && it.container);
   const resize = (/** @type {Fields} */ fields) => {
     return perform("PUT", path`/groups/${name}`, { size: { min: Number(fields.min), max: Number(fields.max) } });
   };
   const tools = html`${stateBadge(group.state)}
+    ${hasContainers && isAdmin() && html`<${UpdateButton} name=${name} isGroup />`}
     ${operatesCluster() && html`<${Prompt} kind="small" label="Resize" title="Resize group ${name}" onSubmit=${resize}>
       <div class="pair">
         <${Input} label="At least" name="min" type="number" min="0" required defaultValue=${min} />

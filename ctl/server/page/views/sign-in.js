@@ -15,7 +15,7 @@ export function SignInView() {
       <img src="/icon.svg" alt="" width="48" height="48" />
       <h1>Sign in to Hearth</h1>
       <p class="muted">
-        Enter a token from <code>hearth token create</code>, or get a link that signs you in:
+        Enter a token, which an admin creates under Tokens. Or get a link that signs you in:
         run <code>hearth web</code> on the server, or <code>hearth server link</code> if the server runs in the cluster.
       </p>
       <${Input} label="Token" name="token" type="password" autocomplete="current-password" required />

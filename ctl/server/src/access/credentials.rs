@@ -2,12 +2,16 @@
 //!
 //! Each is 256 random bits, of which only the SHA-256 is stored; with that much entropy a slow hash would add nothing.
 //! Every request looks its secret up again, so `hearth token revoke` takes effect at once.
+//!
+//! The id of a token that another has created is its creator's, a slash, and a part of its own. So one statement revokes
+//! a token with all its descendants.
 
 use std::time::Duration;
 
 use hearth_client::connection::parse_name;
 use hearth_client::{Code, Result};
 use rusqlite::{Row, params};
+use schemars::JsonSchema;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 
@@ -15,7 +19,7 @@ use super::{Principal, Role};
 use crate::clock::now_ms;
 use crate::database::{Database, json_column};
 use crate::encoding::{hex, to_json};
-use crate::limits::{LINK_LIFETIME, MAX_SESSIONS_PER_TOKEN, SESSION_LIFETIME};
+use crate::limits::{LINK_LIFETIME, MAX_SESSIONS_PER_TOKEN, MAX_TOKENS, SESSION_LIFETIME};
 use crate::state::StateFolder;
 
 const SCHEMA: &str = "
@@ -31,6 +35,10 @@ CREATE TABLE credentials (
 );
 CREATE UNIQUE INDEX token_names ON credentials (name) WHERE kind = 'token';
 ";
+
+/// The condition for the rows that descend from the token whose name is the first parameter.
+const DESCENDS: &str =
+    "owner GLOB (SELECT owner || '/*' FROM credentials WHERE kind = 'token' AND name = ?1)";
 
 /// Lets secret scanners and people recognise a token.
 const PREFIX: &str = "hearth_";
@@ -55,7 +63,7 @@ pub struct NewToken {
 }
 
 /// A token, without its secret.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, JsonSchema)]
 pub struct TokenInfo {
     /// The name under which its changes are logged.
     pub name: String,
@@ -88,20 +96,57 @@ impl Credentials {
     /// # Errors
     /// A name is invalid or taken, or an admin's token is to be limited to guests.
     pub fn create(&self, token: &NewToken) -> Result<String> {
+        self.create_below("", token, None)
+    }
+
+    /// Makes a token that expires with its creator's at the latest, and is revoked with it. A link comes from somebody
+    /// who could run `hearth token create`, so its session makes independent tokens.
+    pub(crate) fn create_as(&self, creator: &Principal, token: &NewToken) -> Result<String> {
+        if self.list()?.len() >= MAX_TOKENS {
+            return Err(Code::NoSpace.error(format!(
+                "there are {MAX_TOKENS} tokens already: revoke some first"
+            )));
+        }
+        if creator.id == LOCAL_USER {
+            return self.create(token);
+        }
+        let creators_expiry = || {
+            let sql = "SELECT expires FROM credentials WHERE kind = ? AND owner = ?";
+            let found = self
+                .0
+                .value::<Option<i64>>(sql, params![TOKEN, creator.id])?;
+            found.ok_or_else(|| Code::Forbidden.error("your token was revoked"))
+        };
+        let secret = self.create_below(&format!("{}/", creator.id), token, creators_expiry()?)?;
+        // A revocation just before the insertion has missed the new token.
+        if let Err(error) = creators_expiry() {
+            self.delete(&secret, TOKEN)?;
+            return Err(error);
+        }
+        Ok(secret)
+    }
+
+    fn create_below(
+        &self,
+        id_prefix: &str,
+        token: &NewToken,
+        latest_expiry: Option<i64>,
+    ) -> Result<String> {
         check(token)?;
         if self.list()?.iter().any(|it| it.name == token.name) {
             return Err(Code::AlreadyExists.error(format!(
-                "there is a token {0} already: choose another name, or run `hearth token revoke {0}` first",
+                "there is a token {} already: choose another name, or revoke it first",
                 token.name
             )));
         }
         let who = Principal {
-            id: hex(&random::<16>()?),
+            id: format!("{id_prefix}{}", hex(&random::<16>()?)),
             name: token.name.clone(),
             role: token.role,
             guests: token.guests.clone(),
         };
-        self.insert(TOKEN, &who, token.lifetime.map(after))
+        let expiries = token.lifetime.map(after).into_iter().chain(latest_expiry);
+        self.insert(TOKEN, &who, expiries.min())
     }
 
     /// All tokens by name, also the expired ones.
@@ -123,13 +168,24 @@ impl Credentials {
         })
     }
 
-    /// Deletes a token and its sessions. The name `local` ends the sessions that links have begun.
+    /// The names of the tokens that were created with this one, or with those in turn.
+    ///
+    /// # Errors
+    /// The database cannot be read.
+    pub fn descendants(&self, name: &str) -> Result<Vec<String>> {
+        let sql = format!(
+            "SELECT name FROM credentials WHERE kind = 'token' AND {DESCENDS} ORDER BY name"
+        );
+        self.0.rows(&sql, [name], |row| row.get(0))
+    }
+
+    /// Deletes a token, its descendants and their sessions. The name `local` ends the sessions that links have begun.
     ///
     /// # Errors
     /// There is no such token.
     pub fn revoke(&self, name: &str) -> Result<()> {
-        let sql = "DELETE FROM credentials WHERE name = ?";
-        match self.0.execute(sql, [name])? {
+        let sql = format!("DELETE FROM credentials WHERE name = ?1 OR {DESCENDS}");
+        match self.0.execute(&sql, [name])? {
             0 if name != LOCAL_USER => Err(Code::NotFound.error(format!(
                 "there is no token {name}: `hearth token list` shows all"
             ))),
@@ -142,6 +198,9 @@ impl Credentials {
     /// # Errors
     /// The database cannot be written.
     pub fn login_link(&self, url: &str) -> Result<String> {
+        // Each `hearth server status` makes a link that nobody uses.
+        let sql = "DELETE FROM credentials WHERE kind = ? AND expires <= ?";
+        self.0.execute(sql, params![LINK, now_ms()])?;
         let who = Principal::built_in(LOCAL_USER);
         let secret = self.insert(LINK, &who, Some(after(LINK_LIFETIME)))?;
         // Browsers send a fragment to nobody, so it ends up in no proxy's log.
@@ -237,7 +296,7 @@ fn check(token: &NewToken) -> Result<()> {
     } else if name == LOCAL_USER {
         format!("the name {LOCAL_USER} stands for the links of `hearth web`: choose another")
     } else if token.role == Role::Admin && !token.guests.is_empty() {
-        "an admin reaches all guests: give --guest with the role operator or viewer".into()
+        "an admin reaches all guests: only an operator or a viewer can be limited to some".into()
     } else if let Some(guest) = token.guests.iter().find(|it| parse_name(it).is_err()) {
         format!("{guest:?} cannot be a guest's name")
     } else {

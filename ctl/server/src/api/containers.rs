@@ -6,14 +6,14 @@ use hearth_client::containers::{self, ContainerLog, LogRequest, SecretValues};
 use hearth_client::create::{ContainerGuestRequest, CreatedFromImage, plan_from_container};
 use hearth_client::policy::Policy;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
-use hearth_client::{Client, Code, Wait, edit};
+use hearth_client::{Client, Code, Plan as _, Wait, edit};
 use hearth_pack::oci::Reference;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::SHORT_WAIT;
 use super::create::run_creation;
-use super::edit::{check_file_access, run_on_guest};
+use super::edit::{check_file_access, execute_saving, run_on_guest};
 use crate::access::Access::{Cluster, Guest};
 use crate::access::Principal;
 use crate::access::Role::{Admin, Operator, Viewer};
@@ -94,10 +94,27 @@ struct UpdateContainer {
     container: Option<String>,
     /// Instead of `container`: an uploaded archive.
     archive: Option<ImageDigest>,
-    /// Return to the image and the data from before the last update. `container` then only names that image.
+    /// Return to the image and the data from before the last update. `container` or `archive` then only supplies that
+    /// image, if the boards no longer have it.
     #[serde(default)]
     back: bool,
     /// How many seconds the new container has to become healthy; 300 by default.
+    timeout_s: Option<u64>,
+}
+
+/// Asks to replace a group's members with ones of another image. The default is the newest image of its tag.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct UpdateContainerGroup {
+    name: String,
+    /// Another image in a registry.
+    container: Option<String>,
+    /// Instead of `container`: an uploaded archive.
+    archive: Option<ImageDigest>,
+    /// Return to the image from before the last update.
+    #[serde(default)]
+    back: bool,
+    /// How many seconds each new member has to become ready; 300 by default.
     timeout_s: Option<u64>,
 }
 
@@ -131,6 +148,10 @@ pub fn routes() -> Vec<Route> {
             .task(Cluster(Operator), update)
             .summary("Update the image of {guest}")
             .description("Unless the guest is up to date, its plan awaits confirmation."),
+        route("update_container_group", "POST /groups/{name}/update")
+            .task(Cluster(Admin), update_group)
+            .summary("Update the image of group {name}")
+            .description("It changes `cluster.toml`, and the members lose their files, so its plan awaits confirmation."),
     ]
 }
 
@@ -184,17 +205,37 @@ fn update(job: &mut Job, update: UpdateContainer) -> ApiResult<Updated> {
     let mut request = UpdateRequest::new(guest);
     (request.back, request.timeout_s) = (update.back, update.timeout_s);
     request.container = match chosen_image(job, update.container, update.archive)? {
-        // Going back needs no archive, since the pools have kept its template.
-        None if update.back && matches!(present.image.parse(), Ok(Reference::File(_))) => None,
+        // Going back pulls nothing unless the request names an image.
+        None if update.back => None,
         // An operator can give a guest any settings disk, so what that names is checked like a request.
         None => Some(registry_image(&job.who, present.image)?),
         chosen => chosen,
     };
     let plan = plan_update(&mut job.client, &request)?;
+    // If the guest has gone meanwhile, its name may stand for a group, which only an admin can update.
+    if plan.request.group {
+        return Err(Code::StalePlan
+            .error(format!("{guest} is no longer a guest"))
+            .into());
+    }
     if !plan.steps.is_empty() {
         job.require_review();
     }
     let mut updated = run_on_guest(job, plan, guest)?;
+    updated.done = job.app.images.hide_paths(&updated.done);
+    Ok(updated)
+}
+
+fn update_group(job: &mut Job, update: UpdateContainerGroup) -> ApiResult<Updated> {
+    let mut request = UpdateRequest::new(update.name);
+    (request.group, request.back, request.timeout_s) = (true, update.back, update.timeout_s);
+    request.container = chosen_image(job, update.container, update.archive)?;
+    let plan = plan_update(&mut job.client, &request)?;
+    if !plan.steps.is_empty() {
+        job.require_review();
+    }
+    job.approve(plan.preview())?;
+    let mut updated = execute_saving(job, plan, true)?;
     updated.done = job.app.images.hide_paths(&updated.done);
     Ok(updated)
 }

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Manager, Operation};
-use hearth_client::apply::configuration_digest;
 use hearth_client::clone::{CloneRequest, Cloned, plan_clone};
 use hearth_client::create::{
     self, CreateGuestRequest, Created, CreatedFromImage, ImageGuestRequest, ImageGuestWithPolicy,
@@ -18,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::SHORT_WAIT;
+use super::edit::execute_saving;
 use crate::access::Access::Cluster;
 use crate::access::Role::{Admin, Operator};
 use crate::error::{ApiError, ApiResult};
@@ -210,12 +210,7 @@ pub fn run_creation(
     save: bool,
 ) -> ApiResult<CreatedFromImage> {
     job.approve(plan.preview())?;
-    let lab = job.app.host.lab().filter(|_| save);
-    let before = lab.map(|_| configuration_digest(&job.client)).transpose()?;
-    let mut answer = plan.execute(&mut job.client)?;
-    if let Some((lab, before)) = lab.zip(before) {
-        lab.record_edit(&job.client, &before);
-    }
+    let mut answer = execute_saving(job, plan, save)?;
     if !save {
         mark_as_ours(job, &mut answer.created);
     }

@@ -228,7 +228,12 @@ pub fn run_on_guest<P: Plan>(job: &mut Job, plan: P, guest: &str) -> ApiResult<P
     job.approve(plan.preview())?;
     // The file may have got the guest while the plan awaited its confirmation.
     let is_in_file = check_file_access(job, guest)?;
-    let lab = job.app.host.lab().filter(|_| is_in_file);
+    execute_saving(job, plan, is_in_file)
+}
+
+/// Executes an approved plan. If it `saves` its change in the configuration, a lab records that as applied.
+pub fn execute_saving<P: Plan>(job: &mut Job, plan: P, saves: bool) -> ApiResult<P::Output> {
+    let lab = job.app.host.lab().filter(|_| saves);
     let before = lab.map(|_| configuration_digest(&job.client)).transpose()?;
     let answer = plan.execute(&mut job.client)?;
     if let Some((lab, before)) = lab.zip(before) {

@@ -20,6 +20,7 @@ mod settings;
 mod status;
 mod stream;
 mod tasks;
+mod tokens;
 mod volumes;
 
 use hearth_client::Wait;
@@ -41,6 +42,7 @@ struct Nothing {}
 pub fn routes() -> Vec<Route> {
     let subjects = [
         session::routes,
+        tokens::routes,
         status::routes,
         stream::routes,
         notifications::routes,

@@ -322,6 +322,9 @@ impl Reporter {
 
     fn report_news(&mut self, status: Option<&ClusterStatus>) -> Option<Message> {
         let is_widespread = self.news().any(|it| it.finding.kind.is_widespread());
+        let has_restarted = self
+            .news()
+            .any(|it| it.finding.kind == Kind::ClusterRestarted);
         let is_effect = |it: &Entry| {
             let is_open =
                 it.stage == Stage::InGrace && it.is_present() && it.finding.kind.is_unwell();
@@ -347,7 +350,9 @@ impl Reporter {
             } else {
                 Stage::Explained
             };
-            if !kind.is_momentary() {
+            // A board that has returned with the whole cluster had no alert of its own, so there is none to resolve.
+            let is_back = has_restarted && kind == Kind::BoardLost && !entry.is_present();
+            if !kind.is_momentary() && !is_back {
                 self.entries.insert(key, entry);
             }
         }

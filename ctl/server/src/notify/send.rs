@@ -191,6 +191,10 @@ fn send_mail(mail: &Mail, text: &str, timeout: Duration) -> Result<(), String> {
     let program = mail.sendmail.display();
     match run(&mut sendmail, text, timeout, true) {
         Ok(Some((exit, _))) if exit.success() => Ok(()),
+        Ok(Some((_, output))) if output.contains("account default not found") => Err(
+            "msmtp has no SMTP server: enter one in the target's settings on the page, or in /etc/msmtprc if the \
+             server runs outside the cluster".into(),
+        ),
         Ok(Some((exit, output))) => Err(format!("{program} has failed ({exit}): {output}")),
         Ok(None) => Err(format!("{program} has not ended within {timeout:?}")),
         Err(error) => Err(format!(

@@ -47,7 +47,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "apply upgrade convert_disks reform replace_board renew_key finish_key remove_volume import_volume force_copy \
          fetch_image restore_backup_as \
          prune_backups forget_backups get_settings set_up_backups turn_off_backups set_up_notifications \
-         remove_notifications test_notifications",
+         remove_notifications test_notifications list_tokens create_token revoke_token",
     ),
 ];
 
@@ -401,6 +401,52 @@ fn a_link_signs_in_once_and_revoking_ends_sessions() {
     );
     let namesake = site.user("anna", &["--role=operator"]);
     assert_eq!(namesake.get("/images")["images"], json!([]));
+}
+
+#[test]
+fn a_token_creates_none_that_outlives_it() {
+    let site = Site::start();
+    let session = |secret: &str| {
+        site.with_secret(
+            sign_in(&site, secret).expect(200)["session"]
+                .as_str()
+                .unwrap(),
+        )
+    };
+    let request = |user: &User<'_>, name: &str, days: Option<u32>| {
+        let body =
+            json!({ "name": name, "role": "admin", "lifetime_s": days.map(|it| it * 86_400) });
+        user.send("POST /tokens", &[], body.to_string().as_bytes())
+    };
+    let create = |user: &User<'_>, name, days| {
+        session(
+            request(user, name, days).expect(200)["token"]
+                .as_str()
+                .unwrap(),
+        )
+    };
+    let local = session(site.link().split_once("#login=").unwrap().1);
+    let anna = create(&local, "anna", Some(30));
+    let bert = create(&anna, "bert", None);
+    let cleo = create(&bert, "cleo", Some(90));
+    let dora = create(&local, "dora", None);
+    request(&anna, "dora", None).refused(409, "already");
+    request(&anna, "..", None).refused(400, "cannot be");
+
+    let tokens = &dora.get("/tokens")["tokens"];
+    let expiries = [0, 1, 2, 3].map(|at| tokens[at]["expires_unix_ms"].as_i64());
+    assert!(expiries[0].is_some());
+    assert_eq!(expiries[1..], [expiries[0], expiries[0], None]);
+    dora.send("DELETE /tokens/local", &[], b"").expect(200);
+    let answer = dora.send("DELETE /tokens/anna", &[], b"").expect(200);
+    assert_eq!(answer["revoked"], json!(["anna", "bert", "cleo"]));
+    for user in [local, anna, bert, cleo] {
+        assert_eq!(probe(&user, "GET /status", &[]), 401);
+    }
+    for record in [site.log(), dora.get("/events").to_string()] {
+        assert!(record.contains("bert created token cleo with the role admin"));
+        assert!(record.contains("dora revoked token cleo") && !record.contains("hearth_"));
+    }
 }
 
 #[test]

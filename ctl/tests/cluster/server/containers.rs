@@ -30,6 +30,21 @@ pub fn site_for_containers() -> Site<RealBoards> {
     site
 }
 
+/// Adds the group `pool` of one container to the configuration, and applies that.
+pub fn add_group(site: &Site<RealBoards>) {
+    let (file, image) = (
+        site.boards.folder().join("cluster.toml"),
+        prepare_image(site, "v1"),
+    );
+    let table = format!(
+        "[[group]]\nname = 'pool'\nsize = 1\nmemory = 18\nkernel = 'kernel'\ninitrd = 'kernel'\n\
+         container = {{ image = '{image}', size = 32 }}\n"
+    );
+    fs::write(&file, fs::read_to_string(&file).unwrap() + &table).unwrap();
+    let output = site.boards.command(&["apply", "--yes"]).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// Has every container print a line.
 pub fn print(site: &Site<RealBoards>, line: &str) {
     let line = format!("{line}\n");

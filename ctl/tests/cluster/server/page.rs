@@ -174,6 +174,7 @@ fn a_container_is_created_and_updated_and_the_server_guest_offers_less() {
         match *order {
             ["archive", version] => return prepare_image(&site, version),
             ["operator"] => return site.user("otto", &["--role=operator"]).secret,
+            ["group"] => super::containers::add_group(&site),
             ["print", ref words @ ..] => print(&site, &words.join(" ")),
             ["exit"] => site
                 .boards

@@ -103,8 +103,8 @@ fn no_setting_names_a_program_or_a_path() {
             "lower-case letters",
         ),
         (
-            json!({ "kind": "sftp", "url": "nas:/backups" }),
-            "unknown variant",
+            json!({ "kind": "sftp", "host": "127.0.0.1", "port": 1, "user": "anna", "path": "/backups" }),
+            "set it up in cluster.toml",
         ),
         (
             json!({ "kind": "rclone", "url": "remote:" }),

@@ -1,5 +1,6 @@
 //! Sets up `[backup]`.
 
+use std::num::NonZeroU16;
 use std::path::Path;
 
 use hearth_client::backup::Store;
@@ -10,8 +11,8 @@ use hearth_pack::backup::{BackupConfig, BackupPolicy, RepositoryConfig, Retentio
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::commit;
 use super::secrets::{Secret, SecretFiles, path_in};
+use super::{commit, require_word};
 use crate::api::Nothing;
 use crate::error::{ApiError, ApiResult};
 use crate::limits::{MAX_NAME_BYTES, MAX_SECRET_BYTES};
@@ -78,12 +79,21 @@ pub struct SetBackup {
     keep_monthly: Option<u32>,
 }
 
-/// The repositories that need no program besides restic, and none of the server's own credentials.
+/// The repositories that need none of the credentials of the server's machine.
 #[derive(Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case", deny_unknown_fields)]
 enum Repository {
     /// A folder in `cluster.backups/`, beside the server's configuration. A server in the cluster refuses it.
     Folder { name: String },
+    /// A folder on a host that accepts the server's `ssh_key`. Only a server in the cluster takes it.
+    Sftp {
+        host: String,
+        /// 22 by default.
+        port: Option<NonZeroU16>,
+        user: String,
+        /// A relative one starts in the user's home.
+        path: String,
+    },
     /// A bucket, as in `https://s3.example.com/bucket/home`.
     S3 {
         url: String,
@@ -128,6 +138,21 @@ impl Repository {
     fn keys(&self, configuration: &Path, files: &mut SecretFiles) -> ApiResult<Keys> {
         let (location, variables) = match self {
             Self::Folder { name } => (own_folder(configuration, name)?, Vec::new()),
+            Self::Sftp {
+                host,
+                port,
+                user,
+                path,
+            } => {
+                require_word("host", host, "._-")?;
+                require_word("user", user, "._-")?;
+                require_word("path", path, "._-/")?;
+                let location = match port {
+                    Some(port) => format!("sftp://{user}@{host}:{port}/{path}"),
+                    None => format!("sftp:{user}@{host}:{path}"),
+                };
+                (Setting::Text(location), Vec::new())
+            }
             Self::S3 {
                 url,
                 access_key_id,
@@ -220,10 +245,14 @@ pub fn set(job: &mut Job, request: SetBackup) -> ApiResult<Done> {
             "the repository needs a `password`: choose a long random one, and keep a copy in another place",
         ));
     }
-    if let Some(Repository::Folder { name }) = &request.repository
-        && job.client.is_inside_cluster()
-    {
-        require_remote(name)?;
+    match (&request.repository, job.client.is_inside_cluster()) {
+        (Some(Repository::Folder { name }), true) => require_remote(name)?,
+        (Some(Repository::Sftp { .. }), false) => {
+            return Err(ApiError::invalid(
+                "SFTP would use the SSH keys of this machine's user: set it up in cluster.toml",
+            ));
+        }
+        _ => {}
     }
     let mut files = SecretFiles::beside(&path);
     let edit = Edit::Set(Section::Backup, request.keys(&path, &mut files)?);

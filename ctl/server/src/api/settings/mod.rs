@@ -5,8 +5,10 @@
 
 mod backup;
 mod notify;
+mod relay;
 mod secrets;
 
+use hearth_client::backup::server_ssh_key;
 use hearth_client::settings::Edit;
 use hearth_pack::Outline;
 use schemars::JsonSchema;
@@ -14,8 +16,10 @@ use serde::Serialize;
 
 use crate::access::Access::Cluster;
 use crate::access::Role::Admin;
-use crate::error::ApiResult;
+use crate::app::App;
+use crate::error::{ApiError, ApiResult};
 use crate::http::{NoQuery, Route, route};
+use crate::limits::MAX_WORD_BYTES;
 use crate::tasks::Job;
 use backup::BackupSettings;
 use notify::TargetSettings;
@@ -27,13 +31,17 @@ struct Settings {
     backup: Option<BackupSettings>,
     /// Each `[[notify]]`.
     notifications: Vec<TargetSettings>,
+    /// The public key with which a server guest signs in to an SFTP repository.
+    ssh_key: Option<String>,
+    /// The SMTP server through which a server guest sends mail.
+    mail_relay: Option<String>,
 }
 
 pub fn routes() -> Vec<Route> {
     let routes = [
         route("get_settings", "GET /settings")
             .local(Cluster(Admin), |call, NoQuery {}| {
-                Ok(call.app.connector.outline(Settings::of))
+                Ok(Settings::of(&call.app))
             })
             .summary("Get the settings of backups and notifications"),
         route("set_up_backups", "PUT /settings/backup")
@@ -60,13 +68,38 @@ pub fn routes() -> Vec<Route> {
 }
 
 impl Settings {
-    fn of(outline: &Outline) -> Self {
-        let targets = outline.notify.targets.iter();
-        Self {
+    fn of(app: &App) -> Self {
+        let mut settings = app.connector.outline(|outline| Self {
             backup: outline.backup.default.as_ref().map(BackupSettings::of),
-            notifications: targets.map(TargetSettings::of).collect(),
+            notifications: outline
+                .notify
+                .targets
+                .iter()
+                .map(TargetSettings::of)
+                .collect(),
+            ssh_key: None,
+            mail_relay: None,
+        });
+        if app.connector.environment().is_inside_cluster() {
+            app.log_failure(server_ssh_key().map(|it| settings.ssh_key = Some(it)));
+            settings.mail_relay = relay::present_host();
         }
+        settings
     }
+}
+
+/// Refuses a text that ssh or msmtp could take for an option, or for more than one word.
+fn require_word(key: &str, text: &str, punctuation: &str) -> ApiResult<()> {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || punctuation.contains(it);
+    if (1..=MAX_WORD_BYTES).contains(&text.len())
+        && !text.starts_with('-')
+        && text.chars().all(is_plain)
+    {
+        return Ok(());
+    }
+    Err(ApiError::invalid(format!(
+        "`{key}` must have 1 to {MAX_WORD_BYTES} letters, digits or any of {punctuation}, and no hyphen first"
+    )))
 }
 
 /// Writes an edit, and has the server use it from now on.

@@ -10,6 +10,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::commit;
+use super::relay::{self, MailRelay};
 use super::secrets::{Secret, SecretFiles};
 use crate::error::{ApiError, ApiResult};
 use crate::notify::test_notifications;
@@ -66,6 +67,8 @@ pub struct SetTarget {
     to: Option<Vec<String>>,
     /// The sender of a mail.
     from: Option<String>,
+    /// Replaces the SMTP server of all mail targets, and needs `from`. Only a server in the cluster takes it.
+    relay: Option<MailRelay>,
 }
 
 /// Names a target of notifications.
@@ -111,6 +114,18 @@ impl SetTarget {
         Ok(keys)
     }
 
+    fn relay_settings(&self, is_inside: bool) -> ApiResult<Option<String>> {
+        let mistake = match (&self.relay, &self.from) {
+            (None, _) => return Ok(None),
+            _ if !is_inside => {
+                "only a server in the cluster takes a `relay`: set up this machine's sendmail"
+            }
+            (Some(relay), Some(from)) => return relay.settings(from).map(Some),
+            (Some(_), None) => "a `relay` needs a sender: add `from`",
+        };
+        Err(ApiError::invalid(mistake))
+    }
+
     fn check_secrets(&self, is_mail: bool, has_url: bool) -> ApiResult<()> {
         let secrets = || self.url.iter().chain(&self.token).map(Secret::reveal);
         let is_url = |it: &str| it.starts_with("https://") || it.starts_with("http://");
@@ -134,12 +149,14 @@ pub fn set(job: &mut Job, request: SetTarget) -> ApiResult<Done> {
     let mut targets = job.client.outline.notify.targets.iter();
     let has_url = targets.any(|it| it.name == name && endpoint(it).is_some());
     let mut files = SecretFiles::beside(&job.client.config().path);
+    let relay = request.relay_settings(job.client.is_inside_cluster())?;
     let keys = request.keys(has_url, &mut files)?;
     let edit = Edit::Set(Section::Notify(name.clone()), keys);
     edit.rehearse(&job.client)?;
     job.approve_step(format!("write the [[notify]] {name} in cluster.toml"))?;
     let after = commit(job, &edit)?;
     files.keep();
+    relay.as_deref().map(relay::store).transpose()?;
     delete_unused_secrets(job, &name, &after);
     Ok(Done::new(format!("{name} is set up")))
 }
@@ -175,6 +192,10 @@ fn delete_unused_secrets(job: &Job, name: &str, after: &Outline) {
     let former = targets.filter(|it| it.name == name).flat_map(secret_files);
     for path in former.filter(|it| !used.contains(it)) {
         job.app.log_failure(own.delete_if_own(path));
+    }
+    let sends_mail = |it: &Outline| it.notify.targets.iter().any(|it| endpoint(it).is_none());
+    if job.client.is_inside_cluster() && sends_mail(&job.client.outline) && !sends_mail(after) {
+        job.app.log_failure(relay::store(""));
     }
 }
 

@@ -494,3 +494,23 @@ fn a_shutdown_is_one_message_and_so_is_the_return_from_it() {
     site.heal();
     assert_eq!(site.one(HOUR).kind, Kind::Well);
 }
+
+#[test]
+fn a_power_cut_resolves_no_board_that_had_no_alert() {
+    let mut site = Site::new();
+    // After this, beta counts as flapping, and its next loss would end later than the others'.
+    site.lose_beta();
+    site.one(MINUTE);
+    site.heal();
+    site.one(MINUTE);
+    for board in ["alpha", "beta", "gamma"] {
+        site.event("fenced", ReasonId::Rebooted, board, None);
+    }
+    site.events.iter_mut().for_each(|it| it.seen = None);
+    site.restart();
+    assert_eq!(
+        site.titles(MINUTE),
+        ["the cluster has restarted", "the cluster is well again"]
+    );
+    site.none(HOUR);
+}

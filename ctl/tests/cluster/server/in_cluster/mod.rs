@@ -28,7 +28,7 @@ fn configuration(more: &str) -> String {
         .split_once("[[guest]]")
         .unwrap()
         .0
-        .replace("patience", "encrypt = true, patience");
+        .replace("'home'", "'home', encrypt = true");
     format!("{boards}[[guest]]\nname = 'db'\nmemory = 16\nkernel = 'kernel'\n{more}")
 }
 
@@ -142,7 +142,22 @@ fn the_page_and_the_laptop_both_change_the_configuration() {
     let mut guest = start("");
     guest.install();
     let folder = json!({"repository": {"kind": "folder", "name": "main"}, "password": "secret"});
+    let sftp = json!({"kind": "sftp", "host": "-V", "user": "anna", "path": "/backups"});
+    let mail = |user: &str| {
+        let relay = json!({"host": "127.0.0.1", "port": 1, "user": user, "password": "SECRET"});
+        json!({"kind": "mail", "to": ["anna@example.org"], "from": "hearth@example.org", "relay": relay})
+    };
     for (request, body, advice) in [
+        (
+            "PUT /settings/backup",
+            json!({"repository": sftp, "password": "secret"}),
+            "no hyphen first",
+        ),
+        (
+            "PUT /settings/notifications/mail",
+            mail("anna\ntls off"),
+            "`user` must have",
+        ),
         ("PUT /settings/backup", folder, "use an S3 bucket"),
         (
             "POST /cluster/upgrade",
@@ -184,6 +199,18 @@ fn the_page_and_the_laptop_both_change_the_configuration() {
     fs::remove_file(url_file).unwrap();
     heartbeat.next();
     guest.awaits("/settings", |it| it["notifications"][1]["name"] == "phone");
+
+    let ssh_key = guest.request("GET /settings", &Value::Null)["ssh_key"].take();
+    assert!(ssh_key.as_str().unwrap().starts_with("ssh-ed25519 "));
+    let task = guest.request("PUT /settings/notifications/mail", &mail("anna"));
+    let settings = guest.request("GET /settings", &Value::Null);
+    assert_eq!(settings["mail_relay"], "127.0.0.1", "{task:#}");
+    assert_eq!(settings["ssh_key"], ssh_key);
+    assert!(guest.read("home/.msmtprc").contains("password \"SECRET\""));
+    assert!(!format!("{task}{settings}").contains("SECRET"));
+    let task = guest.request("DELETE /settings/notifications/mail", &json!({}));
+    guest.request(&format!("POST /tasks/{}/confirm", task["id"]), &json!({}));
+    assert_eq!(guest.read("home/.msmtprc"), "");
     assert!(guest.log_lacks(&["SECRET"]));
 }
 

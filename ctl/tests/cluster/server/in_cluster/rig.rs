@@ -160,8 +160,8 @@ impl<B: Fleet> Guest<B> {
         command
             .current_dir("/")
             .env_remove("XDG_CACHE_HOME")
-            .env_remove("HEARTH_SCRATCH")
             .envs(variables)
+            .env("TMPDIR", self.path(in_cluster::SCRATCH))
     }
 }
 
