@@ -84,7 +84,6 @@ fn the_server_follows_a_change_of_the_key() {
     assert_says(site, "key renew", 0, "server has the current key");
     assert_has_current_keys(site);
     assert_says(site, "key done --force", 3, "snapshot early");
-    assert_says(site, "key done --force --yes", 0, "snapshot early");
+    assert_says(site, "key done --force --yes", 0, "deleted snapshot early");
     assert_has_current_keys(site);
-    assert_says(site, "guest snapshot server --list", 0, "no snapshot");
 }

@@ -47,7 +47,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "apply upgrade convert_disks reform replace_board renew_key finish_key remove_volume import_volume force_copy \
          fetch_image restore_backup_as \
          prune_backups forget_backups get_settings set_up_backups turn_off_backups set_up_notifications \
-         remove_notifications test_notifications list_tokens create_token revoke_token",
+         remove_notifications test_notifications list_tokens create_token revoke_token update_container_group",
     ),
 ];
 

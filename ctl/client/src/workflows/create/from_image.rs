@@ -31,7 +31,7 @@ use crate::operations::policy::{DefaultDelay, Policy};
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_name};
 use crate::operations::volumes::provision::Provision;
-use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::plan::executor::{self, Effects, Request, impl_plan, refusal, refuse_if_cancelled};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait, Waited};
 
@@ -314,6 +314,7 @@ impl Prepared {
         begun.create(client, std::mem::take(&mut self.volumes.new))?;
         let view = client.view()?;
         upload_images(client, &view, &spec_of(files)?, &files.all())?;
+        refuse_if_cancelled(client)?;
         let placements = &self.volumes.placements;
         let entry = GuestEntry {
             replica_boards: placements.get(files.guest.name.as_str()).copied(),

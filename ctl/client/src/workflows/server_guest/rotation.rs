@@ -39,6 +39,11 @@ fn plan_deletions(client: &mut Client) -> Result<Vec<Planned<DeleteSnapshotReque
         .collect()
 }
 
+fn describe(deletion: &Planned<DeleteSnapshotRequest>) -> String {
+    let DeleteSnapshotRequest { guest, snapshot } = &deletion.request;
+    format!("snapshot {snapshot} of {guest}, with its copy of the former key")
+}
+
 /// A rotation must not depend on the server guest, so this is no error.
 fn note_kept_snapshot(client: &Client, why: &Error) {
     client.note(format!(
@@ -58,10 +63,11 @@ impl Plan for RotationEndPlan {
 
     fn preview(&self) -> Preview {
         let mut preview = self.key.preview();
-        let step = "delete the server guest's snapshots, which hold the former key";
-        preview
-            .steps
-            .extend(self.deletes_snapshots().then(|| step.into()));
+        let steps = self
+            .snapshots
+            .iter()
+            .map(|it| format!("delete {}", describe(it)));
+        preview.steps.extend(steps);
         let losses = self.snapshots.iter().flat_map(|it| it.preview().destroys);
         preview.destroys.extend(losses);
         preview
@@ -69,14 +75,17 @@ impl Plan for RotationEndPlan {
 
     fn execute(self, client: &mut Client) -> Result<Done> {
         // This comes first, since the plan can be repeated only while the former key exists.
+        let mut remarks = Vec::new();
         for deletion in self.snapshots {
-            if let Err(why) = deletion.execute(client) {
-                note_kept_snapshot(client, &why);
+            let snapshot = describe(&deletion);
+            match deletion.execute(client) {
+                Ok(_) => remarks.push(format!("deleted {snapshot}")),
+                Err(why) => note_kept_snapshot(client, &why),
             }
         }
         let mut done = self.key.execute(client)?;
-        done.done
-            .extend(refresh(client).map(|it| format!("\n{it}")));
+        remarks.extend(refresh(client));
+        done.done.extend(remarks.iter().map(|it| format!("\n{it}")));
         Ok(done)
     }
 }

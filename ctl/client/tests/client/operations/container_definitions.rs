@@ -382,7 +382,7 @@ fn a_cancelled_creation_leaves_no_template() {
     let rig = Rig::real("");
     let client = &mut rig.connect();
     let plan = plan_from_container(client, &new_container(&rig, "app")).unwrap();
-    rig.cancel_at("app-data");
+    rig.cancel_at("count.elf");
     assert_fails(plan.execute(client), Code::Cancelled);
     assert_eq!(
         [template_names(&mut rig.client()), rig.volumes()].concat(),

@@ -11,7 +11,7 @@ pub const ROWS: &[Row] = &[
             Archive("v1.tar"),
             Archive("v2.tar"),
             Copy("cluster.toml", "good.toml"),
-            Edit("# end", "[[guest]]\nname = 'app'\nmemory = 18\nkernel = 'kernel'\ninitrd = 'kernel'\nboard = 'gamma'\n\
+            Edit("# end", "[[guest]]\nname = 'app'\nmemory = 128\nkernel = 'kernel'\ninitrd = 'kernel'\nboard = 'gamma'\n\
                            wanted = 'stopped'\ncontainer = { image = './v1.tar', size = 32, copies = 1 }"),
             Run("apply --yes", "guest app is new"),
             Put("gamma", "app-data", "orders"),
