@@ -7,8 +7,8 @@ use hearth_common::units::Unit;
 #[derive(clap::Args)]
 #[command(next_help_heading = "Failover and checks")]
 pub struct PolicyOptions {
-    /// How long it waits for its lost board before it restarts elsewhere. A new guest has 10s with --image or
-    /// --iso, otherwise 0. A bare number is seconds.
+    /// How long it waits for its lost board before it restarts elsewhere. A new guest has 10s with --image, --iso
+    /// or --container, otherwise 0. A bare number is seconds.
     #[arg(long, value_name = "TIME", value_parser = milliseconds)]
     failover_delay: Option<u32>,
     /// Restart it when this keeps failing: tcp:PORT, http:PORT/PATH, agent, container or none.

@@ -11,6 +11,9 @@ use crate::{Client, ClusterView, Code, Progress, Result};
 /// The pause between two polls.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(300);
 
+/// How often an item is reported again while only its progress changes.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
 /// How long a board may take for something that needs its disk, which may stall more than once.
 pub(crate) const DISK_WAIT: Duration = Duration::from_micros(STALLS_IN_A_ROW * DISK_TIMEOUT.0);
 
@@ -93,14 +96,15 @@ pub fn wait_for(
     pending: &mut dyn FnMut(&mut Client) -> Result<Vec<String>>,
 ) -> Result<Waited> {
     let deadline = client.deadline(timeout.unwrap_or(Duration::MAX));
-    let mut reported = Vec::new();
+    let mut reported = Reported::default();
+    let stopwatch = client.stopwatch();
     loop {
         let items = pending(client)?;
         if items.is_empty() {
             return Ok(Waited::Complete);
         }
-        for text in items.iter().filter(|it| !reported.contains(*it)) {
-            (client.progress)(Progress::Waiting { text: text.clone() });
+        for text in reported.update(&items, stopwatch.elapsed()) {
+            (client.progress)(Progress::Waiting { text });
         }
         if deadline.has_passed() {
             return Ok(Waited::TimedOut(items));
@@ -108,6 +112,48 @@ pub fn wait_for(
         if client.pause(POLL_INTERVAL) {
             return Ok(Waited::Cancelled(items));
         }
-        reported = items;
+    }
+}
+
+/// The pending items as they were last reported, and when.
+#[derive(Default)]
+struct Reported(Vec<(String, Duration)>);
+
+impl Reported {
+    /// Returns the items to report. One whose progress, in its closing parentheses, has changed is not new.
+    fn update(&mut self, items: &[String], now: Duration) -> Vec<String> {
+        fn subject(text: &str) -> &str {
+            let parts = text.strip_suffix(')').and_then(|it| it.rsplit_once(" ("));
+            parts.map_or(text, |it| it.0)
+        }
+        let (earlier, mut due) = (std::mem::take(&mut self.0), Vec::new());
+        for item in items {
+            let known = earlier.iter().find(|(text, at)| {
+                text == item || (subject(text) == subject(item) && now < *at + PROGRESS_INTERVAL)
+            });
+            due.extend(known.is_none().then(|| item.clone()));
+            self.0.push(known.cloned().unwrap_or((item.clone(), now)));
+        }
+        due
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changing_progress_is_reported_every_few_seconds_and_a_new_item_at_once() {
+        let mut reported = Reported::default();
+        for (second, item, is_due) in [
+            (0, "web is migrating (9 MB left)", true),
+            (1, "web is migrating (8 MB left)", false),
+            (5, "web is migrating (4 MB left)", true),
+            (6, "db is migrating (9 MB left)", true),
+            (60, "db is migrating (9 MB left)", false),
+        ] {
+            let due = reported.update(&[item.into()], Duration::from_secs(second));
+            assert_eq!(due.len(), usize::from(is_due), "{item} at {second} s");
+        }
     }
 }

@@ -134,7 +134,10 @@ impl Session {
         };
         self.input_offset += accepted as u64;
         let has_ended = transfer.input_ends && accepted == new.len();
-        if has_ended && (!self.has_terminal || stdin.write_all(&[END_OF_INPUT]).is_ok()) {
+        if has_ended && self.has_terminal {
+            // Each transfer repeats it: one only ends an unfinished line, or is lost when a shell sets the terminal up.
+            let _ = stdin.write(&[END_OF_INPUT]);
+        } else if has_ended {
             self.stdin = None;
         }
     }

@@ -79,7 +79,7 @@ fn terminal_has_its_size_and_its_input_can_end() {
     let output = run(
         Command {
             terminal,
-            ..shell("cat; stty size >&2")
+            ..shell("cat; cat; stty size >&2")
         },
         b"",
     );

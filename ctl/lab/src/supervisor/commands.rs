@@ -374,7 +374,10 @@ impl Supervisor<'_> {
         }
         let guest = self.plan.guests.iter().find(|guest| guest.name == who);
         let guest = guest.ok_or_else(|| {
-            format!("`{who}` is neither an IPv4 address nor a guest or service of this lab")
+            format!(
+                "`{who}` is neither an IPv4 address nor a guest or service that this lab has started with. For a newer \
+                 one, give the address that `hearth why {who}` shows"
+            )
         })?;
         let told = |mac: &[u8; 6]| self.ports.neighbour(Mac(*mac));
         guest.macs.iter().find_map(told).or(guest.address).ok_or_else(|| {

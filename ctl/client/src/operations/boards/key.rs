@@ -54,7 +54,8 @@ fn digest(key: Option<[u8; 32]>) -> Option<[u8; 32]> {
 pub fn plan_finish(client: &Client, force: bool) -> Result<FinishRotationPlan> {
     match client.without_new_key()? {
         Some(silent) if !silent.is_empty() && !force => Err(Code::Unreachable.error(format!(
-            "{}: no answer under the new key. Repack and restart them first; --force leaves them outside until then",
+            "{}: no answer under the new key. Run `hearth upgrade` first, which repacks and restarts boards; --force \
+             leaves them outside until then",
             silent.join(", ")
         ))),
         locked_out => {

@@ -194,9 +194,12 @@ impl DefaultDelay {
             .map_or(Ok(()), |step| Err(stale_plan(step)))
     }
 
-    pub fn of(view: &ClusterView, guest: &str) -> Self {
+    pub fn of(view: &ClusterView, guest: &str, is_container: bool) -> Self {
         let cost = match view.state.is_version_8() {
             true => "",
+            false if is_container => {
+                ". With a container, earlier releases can no longer join this cluster"
+            }
             false => {
                 ". Earlier releases can then no longer join this cluster; a delay of 0 avoids that"
             }
@@ -249,15 +252,21 @@ mod tests {
     fn the_default_delay_shuts_no_board_out() {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
-        assert_eq!(DefaultDelay::of(&scene.0, "nas").delay_ms, Some(10_000));
+        assert_eq!(
+            DefaultDelay::of(&scene.0, "nas", false).delay_ms,
+            Some(10_000)
+        );
         scene.0.state.terms.version = 7;
         scene.0.reports[BETA.at()].as_mut().unwrap().status.speaks = 7;
         for reason in ["beta runs an earlier release", "no answer from beta"] {
-            let DefaultDelay { delay_ms, step } = DefaultDelay::of(&scene.0, "nas");
+            let DefaultDelay { delay_ms, step } = DefaultDelay::of(&scene.0, "nas", false);
             assert!(delay_ms.is_none() && step.contains(reason), "{step}");
             scene.0.reports[BETA.at()] = None;
         }
         scene.0.state.terms.version = VERSION_8;
-        assert_eq!(DefaultDelay::of(&scene.0, "nas").delay_ms, Some(10_000));
+        assert_eq!(
+            DefaultDelay::of(&scene.0, "nas", false).delay_ms,
+            Some(10_000)
+        );
     }
 }

@@ -98,7 +98,7 @@ impl ReplicaSetStatus {
 /// Describes a guest whose replica on `board` has been forced.
 pub(crate) fn only_copy_note(guest: &str, board: &str) -> String {
     format!(
-        "{board} has the only valid copy of {guest} until that runs again, so start it soon. If {board} is lost, \
+        "{board} has the only valid copy of {guest} until that runs again. If {board} is lost before then, \
          choose another copy with `hearth volume force`, and then repeat any rollback or restore"
     )
 }

@@ -216,7 +216,7 @@ pub(super) fn key_rotation_note(client: &Client) -> Result<Option<String>> {
     let note = |silent: Vec<String>| match silent.is_empty() {
         true => "all boards have the new key: `hearth key done` removes the old one".into(),
         false => format!(
-            "{}: no answer under the new key; repack and restart them, one after another",
+            "{}: no answer under the new key. `hearth upgrade` repacks and restarts boards, one at a time",
             silent.join(", ")
         ),
     };

@@ -70,7 +70,8 @@ pub fn check_new_name(state: &FullClusterState, name: &str) -> Result<()> {
     check_name(state, name).map_err(|why| refusal(Code::AlreadyExists, why))?;
     if state.guests().any(|it| it.2.spec.name == name) {
         return Err(Code::AlreadyExists.error(format!(
-            "there is a guest {name} already: `hearth guest delete {name}` removes it"
+            "there is a guest {name} already: choose another name, or remove it with `hearth guest stop {name}` and \
+             `hearth guest delete {name}`"
         )));
     }
     Ok(())

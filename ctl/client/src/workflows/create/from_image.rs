@@ -212,7 +212,7 @@ impl Prepared {
         let disks = disks(client, &view, &[])?;
         let mut delay_step = None;
         if policy.failover_delay_ms.is_none() {
-            let default = DefaultDelay::of(&view, name);
+            let default = DefaultDelay::of(&view, name, container.is_some());
             (policy.failover_delay_ms, delay_step) = (default.delay_ms, Some(default.step));
         }
         let defaults = Defaults {

@@ -197,7 +197,7 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
     check_guest(client, &view, &files.guest, &policy)?;
     let mut delay_step = None;
     if files.guest.machine.has_firmware() && !names_delay(&request.table) {
-        let default = DefaultDelay::of(&view, files.guest.name.as_str());
+        let default = DefaultDelay::of(&view, files.guest.name.as_str(), false);
         policy.failover_delay_ms = default.delay_ms.unwrap_or(0);
         delay_step = Some(default.step);
     }

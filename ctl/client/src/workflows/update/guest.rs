@@ -50,7 +50,10 @@ impl GuestUpdate {
         let earlier = EarlierSnapshots::list(client, name)?;
         let digest = match request.back {
             true => Some(earlier.previous_digest().ok_or_else(|| {
-                let why = format!("{name} has no snapshot of an update, but `hearth backup restore {name}` may help");
+                let why = format!(
+                    "{name} has no update to undo: it has had none that succeeded, or that snapshot was deleted. If \
+                     you have backups, `hearth backup restore {name}` returns to one"
+                );
                 refusal(Code::NotFound, why)
             })?),
             false => request.digest.clone(),
