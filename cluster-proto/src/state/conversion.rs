@@ -70,22 +70,26 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         names(one).any(|name| names(other).any(|it| it == name))
     }
 
-    /// Whether a read-only volume may move with its guest: that has firmware, and no other guest reads the volume.
-    fn is_own_iso(&self, volume: &Volume) -> bool {
+    /// Whether a read-only volume may move with its guest: it is an ISO or a container's image, and no other guest
+    /// reads it.
+    fn is_own_image(&self, volume: &Volume) -> bool {
         let is_shared = |it: &Volume| {
             it.guest != volume.guest
                 && it.name == volume.name
                 && self.boards_of(it).has(volume.board)
         };
-        self.machine_options(volume.guest).has_firmware() && !self.volumes.all().any(is_shared)
+        // Boards of version 7 know no containers, and would refuse.
+        let is_container = self.is_version_8() && self.is_container(volume.guest);
+        (is_container || self.machine_options(volume.guest).has_firmware())
+            && !self.volumes.all().any(is_shared)
     }
 
     /// Has the local volumes of a guest that runs kept on another board, too. What its own board has counts, whatever
     /// the other one has.
     ///
     /// # Errors
-    /// `NotRunning`, `Invalid` unless it has local volumes and may write to all but its own ISOs, `NoBoard` for a board
-    /// that may not have them, `Capacity`.
+    /// `NotRunning`, `Invalid` unless it has local volumes and may write to all but its own images, `NoBoard` for a
+    /// board that may not have them, `Capacity`.
     pub(super) fn replicate(&mut self, id: GuestId, to: BoardId) -> Result<u16, Denied> {
         let owner = self.settled_owner(id)?;
         let is_local = |it: &&Volume| it.guest == id && it.kind == VolumeKind::Local;
@@ -95,7 +99,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let mut volumes = self.volumes_of(id);
         let is_only_read = disks.iter().any(|disk| {
             let volume = volumes.next();
-            disk.read_only && volume.is_none_or(|it| is_local(&it) && !self.is_own_iso(it))
+            disk.read_only && volume.is_none_or(|it| is_local(&it) && !self.is_own_image(it))
         });
         if pinned_by_volume(self, id) != Some(owner) || self.replicas(id).is_some() || is_only_read
         {

@@ -262,6 +262,7 @@ impl SecondCopy {
                 .iter()
                 .zip(&originals)
                 .find_map(|(name, original)| disk.check_copy(name, original).err())
+                .or_else(|| disk.check_suits(&view.state, guest).err())
                 .or_else(|| disk.check_total(originals.iter()).err());
             veto(board).or(clash.map(|it| it.message)).or_else(|| {
                 let why = would_accept(view, &Operation::Replicate { guest, to: board }).err()?;

@@ -1,9 +1,10 @@
 //! The contents of one board's disk, and the checks that need nothing else.
 
+use cluster_proto::ids::GuestId;
 use cluster_proto::service::volumes::DiskVolume;
 use el2_hyp::volume::Label;
 use el2_hyp::volume::table::MAX_VOLUMES;
-use hearth_pack::Size;
+use hearth_pack::{FullClusterState, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -141,6 +142,14 @@ impl Disk {
             "{what} need a pool, and the disk of {} has extents: see `hearth volume convert`",
             self.board
         )))
+    }
+
+    /// Checks that it can have the volumes of a guest. A container could not be updated on extents.
+    pub(crate) fn check_suits(&self, state: &FullClusterState, guest: GuestId) -> Result<()> {
+        match state.is_container(guest) {
+            true => self.require_pool("containers"),
+            false => Ok(()),
+        }
     }
 
     /// The complete template of that name.

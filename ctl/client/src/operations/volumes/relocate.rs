@@ -162,6 +162,7 @@ impl NewReplica {
             )));
         };
         let disk = disk_of(&disks, to).ok_or_else(|| no_disk(view, to))?;
+        disk.check_suits(&view.state, guest)?;
         let mut volumes = Vec::new();
         for (name, original) in originals {
             let mut existing = disk.volume(&name).cloned();

@@ -1,11 +1,11 @@
 //! Edits the boards of `cluster.toml`, and the keys of guests that depend on them. Comments stay.
 
 use hearth_common::source::Source;
-use toml_edit::{ArrayOfTables, DocumentMut, Item, Table, TableLike, Value, value};
+use toml_edit::{ArrayOfTables, DocumentMut, InlineTable, Item, Table, TableLike, Value, value};
 
 use crate::Result;
 use crate::operations::load::document_of;
-use crate::workflows::create::configuration::{has, put, tables, with_text};
+use crate::workflows::create::configuration::{has, put, replace, tables, with_text};
 
 /// The keys of a disk that need several copies.
 const REPLICA_KEYS: [&str; 4] = ["min_copies", "replica_timeout", "patience", "replace_after"];
@@ -82,12 +82,12 @@ impl ConfigurationFile {
             .collect()
     }
 
-    /// The largest `copies` of a guest's disks; zero if none has that key.
+    /// The largest `copies` of a guest's disks or container; zero if none has that key.
     pub fn copies(&mut self, guest: &str) -> usize {
         let guests = tables(self.document.get_mut("guest")).into_iter();
         let disks = guests
             .filter(|it| is_called(&**it, guest))
-            .flat_map(|it| tables(it.get_mut("disk")));
+            .flat_map(volume_tables);
         let copies = disks.filter_map(|it| it.get("copies")?.as_integer()?.try_into().ok());
         copies.max().unwrap_or(0)
     }
@@ -119,12 +119,23 @@ impl ConfigurationFile {
         if !is_default || guest.contains_key("board") {
             put(guest, "board", &value(home));
         }
-        for disk in tables(guest.get_mut("disk")) {
+        let is_container = guest.contains_key("container");
+        if let Some(image) = guest.get_mut("container").and_then(Item::as_value_mut)
+            && let Some(text) = image.as_str()
+        {
+            let table = InlineTable::from_iter([("image", text)]);
+            replace(image, table.into());
+        }
+        for disk in volume_tables(guest) {
             if copies == 1 {
-                for key in REPLICA_KEYS.into_iter().chain(["copies"]) {
+                for key in REPLICA_KEYS {
                     disk.remove(key);
                 }
-            } else if disk.contains_key("volume") || disk.contains_key("copies") {
+            }
+            // A container's default is not one copy, but what the lock has.
+            if copies == 1 && !is_container {
+                disk.remove("copies");
+            } else if is_container || disk.contains_key("volume") || disk.contains_key("copies") {
                 let copies = i64::from(copies);
                 put(disk, "copies", &value(copies));
                 if disk.get("min_copies").and_then(Item::as_integer) > Some(copies) {
@@ -132,6 +143,14 @@ impl ConfigurationFile {
                 }
             }
         }
+    }
+}
+
+/// The tables that can have `copies`: a guest's container, or else its disks.
+fn volume_tables(guest: &mut dyn TableLike) -> Vec<&mut dyn TableLike> {
+    match guest.contains_key("container") {
+        true => Vec::from_iter(guest.get_mut("container").and_then(Item::as_table_like_mut)),
+        false => tables(guest.get_mut("disk")),
     }
 }
 
@@ -189,6 +208,20 @@ image = \"tools.img\"
                 file.stay_cluster();
             });
             assert_eq!(again, one);
+        }
+    }
+
+    #[test]
+    fn a_containers_copies_follow_the_boards() {
+        for container in ["'app:1' # mine", "{ image = 'app:1', copies = 1 } # mine"] {
+            let one = format!("[[guest]]\nname = 'app'\ncontainer = {container}\n");
+            let two = edited(&one, |file| {
+                file.place_volumes("app", 2, "alpha");
+                assert_eq!(file.copies("app"), 2);
+            });
+            assert!(two.contains("copies = 2 } # mine"), "{two}");
+            let again = edited(&two, |file| file.place_volumes("app", 1, "alpha"));
+            assert_eq!(again, two.replace("copies = 2", "copies = 1"));
         }
     }
 

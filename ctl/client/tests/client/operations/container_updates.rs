@@ -10,7 +10,7 @@ use cluster_proto::state::types::Wanted;
 use hearth_client::clock::Clock;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
 use hearth_client::{
-    Client, Code, Plan as _, Result, containers, groups, snapshots, templates, volumes,
+    Client, Code, Plan as _, Result, containers, groups, migrate, snapshots, templates, volumes,
 };
 use hearth_init_protocol::stream::{Changes, Health};
 use hearth_pack::container::template_name;
@@ -168,6 +168,48 @@ fn going_back_checks_for_the_image_first_and_restores_its_name() {
     change(client, true, &rig.path("app.tar")).unwrap();
     assert_runs(rig, client, "v1", "one");
     assert_eq!(apply(client, true).unwrap().changes, []);
+}
+
+#[test]
+fn a_container_with_one_copy_gets_a_second_and_is_updated() {
+    let machine = MACHINE.replace("size = 32", "size = 32, copies = 1");
+    let (rig, client) = &mut start_with(&format!("[[guest]]\n{machine}"), &Image::tiny("v1"));
+    write(rig, "one");
+    stored(volumes::plan_copies(
+        client,
+        request!("name": "app-data", "copies": 2),
+    ))
+    .execute(client)
+    .unwrap();
+    rig.edit("copies = 1", "copies = 2");
+    assert_eq!(apply(client, false).unwrap().changes, []);
+    assert_eq!(rig.volumes().len(), 2 * 2);
+    publish(rig, "v2", Health::Healthy);
+    update(client).unwrap();
+    assert_runs(rig, client, "v2", "one");
+    go_back(client);
+    assert_runs(rig, client, "v1", "one");
+}
+
+#[test]
+fn a_container_with_one_copy_goes_back_and_is_updated_after_a_migration() {
+    let machine = MACHINE.replace("size = 32", "size = 32, copies = 1");
+    let (rig, client) = &mut start_with(&format!("[[guest]]\n{machine}"), &Image::tiny("v1"));
+    write(rig, "one");
+    publish(rig, "v2", Health::Healthy);
+    update(client).unwrap();
+    write(rig, "two");
+    stored(migrate::plan_migrate(
+        client,
+        request!("guest": "app", "to": "beta"),
+    ))
+    .execute(client)
+    .unwrap();
+    go_back(client);
+    assert_runs(rig, client, "v1", "one");
+    update(client).unwrap();
+    assert_runs(rig, client, "v2", "one");
+    assert_eq!(apply(client, false).unwrap().changes, []);
 }
 
 /// A clock whose date is two days ahead.

@@ -159,6 +159,10 @@ impl<'a> Survey<'a> {
     /// that is meant.
     pub(super) fn refuse_orphans(&self, volume: &Configured, boards: BoardSet) -> Result<()> {
         let name = &volume.name;
+        // A container's former image holds no data, and stays behind when its guest moves.
+        if volume.is_container && hearth_pack::container::is_image_volume(name.as_str()) {
+            return Ok(());
+        }
         for (board, disk) in self.disks.iter().filter(|it| !boards.has(it.0)) {
             let Some(found) = disk.volume(name) else {
                 continue;
