@@ -33,8 +33,8 @@ pub struct Volumes<'a> {
 }
 
 impl Volumes<'_> {
-    /// Creates the missing volumes, and moves the files at their paths out of the layer `upper`. `view` shows that layer
-    /// over the image until `unmount` is called.
+    /// Creates the missing volumes, and moves the files at their paths out of the layer `upper`. `view` shows that
+    /// layer over the image until `unmount` is called.
     pub fn create(
         &self,
         view: &Path,

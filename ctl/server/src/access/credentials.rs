@@ -3,8 +3,8 @@
 //! Each is 256 random bits, of which only the SHA-256 is stored; with that much entropy a slow hash would add nothing.
 //! Every request looks its secret up again, so `hearth token revoke` takes effect at once.
 //!
-//! The id of a token that another has created is its creator's, a slash, and a part of its own. So one statement revokes
-//! a token with all its descendants.
+//! The id of a token that another has created is its creator's, a slash, and a part of its own. So one statement
+//! revokes a token with all its descendants.
 
 use std::time::Duration;
 
