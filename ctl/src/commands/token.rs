@@ -158,9 +158,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             tokens: server.credentials()?.list()?,
         })),
         Command::Revoke { name, server } => {
-            let credentials = server.credentials()?;
-            let revoked = [vec![name.clone()], credentials.descendants(name)?].concat();
-            credentials.revoke(name)?;
+            let revoked = server.credentials()?.revoke_and_list(name)?;
             Ok(Output::message(format!("revoked {}", revoked.join(", "))))
         }
     }

@@ -169,10 +169,7 @@ impl Credentials {
     }
 
     /// The names of the tokens that were created with this one, or with those in turn.
-    ///
-    /// # Errors
-    /// The database cannot be read.
-    pub fn descendants(&self, name: &str) -> Result<Vec<String>> {
+    pub(crate) fn descendants(&self, name: &str) -> Result<Vec<String>> {
         let sql = format!(
             "SELECT name FROM credentials WHERE kind = 'token' AND {DESCENDS} ORDER BY name"
         );
@@ -184,12 +181,21 @@ impl Credentials {
     /// # Errors
     /// There is no such token.
     pub fn revoke(&self, name: &str) -> Result<()> {
+        self.revoke_and_list(name).map(drop)
+    }
+
+    /// Like [`Self::revoke`], and returns the names of the token and its descendants.
+    ///
+    /// # Errors
+    /// There is no such token.
+    pub fn revoke_and_list(&self, name: &str) -> Result<Vec<String>> {
+        let revoked = [vec![name.into()], self.descendants(name)?].concat();
         let sql = format!("DELETE FROM credentials WHERE name = ?1 OR {DESCENDS}");
         match self.0.execute(&sql, [name])? {
             0 if name != LOCAL_USER => Err(Code::NotFound.error(format!(
                 "there is no token {name}: `hearth token list` shows all"
             ))),
-            _ => Ok(()),
+            _ => Ok(revoked),
         }
     }
 

@@ -118,9 +118,7 @@ async fn create(call: Call, body: Body) -> ApiResult<Response> {
 }
 
 fn revoke(call: &Call, NoQuery {}: NoQuery) -> ApiResult<RevokedTokens> {
-    let (name, credentials) = (call.name("name"), &call.app.credentials);
-    let revoked = [vec![name.into()], credentials.descendants(name)?].concat();
-    credentials.revoke(name)?;
+    let revoked = call.app.credentials.revoke_and_list(call.name("name"))?;
     for name in &revoked {
         call.app
             .audit(&call.who, None, None, &format!("revoked token {name}"));

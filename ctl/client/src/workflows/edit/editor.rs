@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::{MAX_DISKS, MAX_NICS, Mac};
-use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::GuestPolicy;
 use hearth_pack::pci::{DISK_NUMBERS, NIC_NUMBERS};
 use hearth_pack::{ImageSource, MIN_EDK2_MEMORY_MIB, derived_serial};
@@ -266,9 +265,8 @@ impl Editor<'_> {
                      `hearth volume copies {volume} N` changes that"
                 )));
             }
-            // Local volumes may have moved from the board that the table names.
-            if let Some(home) = pinned_by_volume(state, self.guest).filter(|_| copies == 1) {
-                self.table.keys["board"] = value(self.view.board_name(home));
+            if copies == 1 {
+                self.table.follow_local_volumes(self.view, self.guest);
             }
             return Ok(copies);
         }

@@ -14,7 +14,6 @@ mod show;
 mod table;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{BackupRecord, Manager};
 use hearth_pack::Lock;
 use schemars::JsonSchema;
@@ -188,10 +187,7 @@ impl EditRequest {
         let mut after = editor.apply(&self.edit)?;
         if let Some((version, container)) = version.zip(after.container.as_mut()) {
             version.apply_to_guest(client, &mut container.known)?;
-            // The image's volume is new, and local volumes may have moved from the board that the table names.
-            if let Some(home) = pinned_by_volume(&view.state, guest) {
-                after.keys["board"] = toml_edit::value(view.board_name(home));
-            }
+            after.follow_local_volumes(&view, guest);
         }
         let plan = plan_of(client, &view, &before, &after)?;
         let changes = GuestChanges::of_edit(client, &view, plan, guest, self.restart)?;

@@ -73,6 +73,13 @@ pub struct GuestTable {
 }
 
 impl GuestTable {
+    /// Names the board to which the guest's local volumes have moved, so that a new volume is created beside them.
+    pub fn follow_local_volumes(&mut self, view: &ClusterView, guest: GuestId) {
+        if let Some(home) = pinned_by_volume(&view.state, guest) {
+            self.keys["board"] = value(view.board_name(home));
+        }
+    }
+
     /// The table of `guest` with the machine of `version`, which is the guest itself or its successor.
     pub fn of(
         client: &mut Client,
