@@ -355,7 +355,11 @@ fn read(
     let service_tables = cluster_tables(&mut keys, "service", SERVICES, is_standalone);
     // A cluster can get its guests later.
     if is_standalone && group_tables.is_empty() {
-        keys.require("guest", "[[guest]] and below it name, memory and kernel");
+        keys.require(
+            "guest",
+            "[[guest]] and below it name, memory and kernel. To create guests later with the tool, set \
+             `standalone = false` under [cluster] instead",
+        );
     }
     // How a lab runs these boards is nothing to a package.
     let lab_table = keys.table("lab", EXAMPLE_LAB);
