@@ -118,8 +118,8 @@ fn count_copies(client: &mut Client, view: &ClusterView, digest: &Digest) -> Res
     let question = ServiceMessage::AskArchived { digest: *digest };
     for board in expected_pools(view, image).iter() {
         if view.report(board).is_none() {
-            // It will answer again, or be fenced.
-            copies.pending += 1;
+            // It will answer again or be fenced, unless it is disarmed.
+            copies.pending += usize::from(!view.is_disarmed(board));
         } else if view.supports(board, GROWTH_SINCE) {
             let is_stored = client.query(board, &question, |reply| match reply {
                 ServiceMessage::Archived {

@@ -131,7 +131,9 @@ pub(super) fn store(
 ) -> Result<()> {
     require_services(view, "copies of the configuration")?;
     let kept = encode(client, unseen, is_shared)?;
-    let digest = upload(client, view, &kept, is_shared)?;
+    // The upload that ends the sharing must not overwrite a concurrent change either.
+    let must_compare = is_shared || self::is_shared(client, view)?;
+    let digest = upload(client, view, &kept, must_compare)?;
     let folder = Folder(&client.config().path);
     if is_shared || folder.ancestor_digest()?.is_some() {
         folder.commit(
@@ -187,7 +189,12 @@ fn inherit_missing(bundle: &mut Bundle, earlier: Bundle) -> Result<()> {
     Ok(())
 }
 
-fn upload(client: &mut Client, view: &ClusterView, kept: &Kept, is_shared: bool) -> Result<Digest> {
+fn upload(
+    client: &mut Client,
+    view: &ClusterView,
+    kept: &Kept,
+    must_compare: bool,
+) -> Result<Digest> {
     let most = Size(CONFIGURATION_BYTES.into());
     if kept.bytes.len() > CONFIGURATION_BYTES as usize {
         return Err(Code::NoSpace.error(format!(
@@ -206,7 +213,7 @@ fn upload(client: &mut Client, view: &ClusterView, kept: &Kept, is_shared: bool)
     })?;
     let expected = view.state.configuration().copied();
     // Without a server guest the last `apply` counts, and must not lock boards of version 7 out.
-    let operation = match is_shared {
+    let operation = match must_compare {
         true => Operation::ReplaceConfiguration { digest, expected },
         false => Operation::KeepConfiguration { digest },
     };

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use hearth_client::boards::failover::set_armed;
 use hearth_client::in_cluster::{Delivery, receive};
 use hearth_client::kept_config::{
     PullRequest, follow, is_followed, plan_push, pull, pull_changes, share, unshare,
@@ -186,6 +187,44 @@ fn of_two_concurrent_changes_neither_is_lost() {
     assert_fails(site.apply(), Code::Conflict);
     pull_changes(&mut site.rig.client()).unwrap();
     site.apply().unwrap();
+    assert_eq!(site.follow(), ["backup.keep_last"]);
+}
+
+#[test]
+fn the_end_of_the_sharing_overwrites_no_concurrent_change() {
+    let site = Site::new();
+    let mut server = site.server();
+    site.rig.at("the configuration", move |_| {
+        let settings = vec![("trial", Setting::Text("never".into()))];
+        drop(
+            Edit::Set(Section::Backup, settings)
+                .write(&mut server)
+                .unwrap(),
+        );
+    });
+    unshare(&mut site.rig.client());
+    assert_eq!(
+        pull_changes(&mut site.rig.client()).unwrap().taken,
+        ["backup.trial"]
+    );
+}
+
+#[test]
+fn an_upload_does_not_wait_for_a_disarmed_board_that_is_off() {
+    let site = Site::new();
+    set_armed(
+        &mut site.rig.client(),
+        request!("board": "gamma", "armed": false),
+    )
+    .unwrap();
+    site.rig.power(GAMMA, false);
+    site.rig
+        .disk(BETA, |it| it.pool_report.unkept_image_bytes = 5_000);
+    site.rig.append("keep_last = 9\n");
+    site.rig.at("waiting for the boards", |_| {
+        panic!("gamma will not be fenced")
+    });
+    share(&mut site.rig.client()).unwrap();
     assert_eq!(site.follow(), ["backup.keep_last"]);
 }
 
