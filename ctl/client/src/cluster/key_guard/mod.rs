@@ -230,6 +230,11 @@ impl Client {
         self.guard.authority > Authority::Viewer && self.permit(view, guest, Use::Reach).is_ok()
     }
 
+    /// Whether it may contact a registry or open a file that only a settings disk names. Operators can forge those.
+    pub(crate) fn may_follow_references(&self) -> bool {
+        self.guard.authority == Authority::Admin
+    }
+
     pub(super) fn guard_operation(&mut self, operation: &Operation) -> Result<()> {
         // A task may have run for hours since its last view, and the server may have got its guest's number meanwhile.
         if self.guard.authority < Authority::Admin {

@@ -2,6 +2,7 @@
 //!
 //! Only what a known guest has had is removed at once. Anything else may belong to a guest that is being created.
 
+use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::JobTask;
 use hearth_pack::FullClusterState;
 use hearth_pack::container::{
@@ -13,7 +14,7 @@ use super::definition::settings_of;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{VolumeInfo, disks, volume_name};
-use crate::operations::volumes::inventory::TemplateInfo;
+use crate::operations::volumes::inventory::{Disk, TemplateInfo};
 use crate::operations::volumes::task::{run_task, wire_name};
 use crate::{Client, ClusterView, Code, Result};
 
@@ -24,17 +25,30 @@ const ABANDONED_AFTER_S: u64 = 24 * 3600;
 /// that was taken with it, so that going back needs no registry. A failure is reported as a note.
 pub(crate) fn remove_unused(client: &mut Client, before: &FullClusterState) {
     if before.guests().any(|it| before.is_container(it.0)) {
-        remove(client, Some(before), None);
+        remove(client, Some(before), Abandoned::Stale);
     }
+}
+
+/// Like [`remove_unused`], but spares stale templates: an update deletes a snapshot just before it uses one.
+pub(crate) fn remove_after_snapshot(client: &mut Client, before: &FullClusterState) {
+    remove(client, Some(before), Abandoned::None);
 }
 
 /// Removes the template that a failed request has pulled, unless it has a user.
 pub(crate) fn remove_pulled(client: &mut Client, digest: &str) {
-    remove(client, None, Some(&template_name(digest)));
+    remove(client, None, Abandoned::Pulled(template_name(digest)));
 }
 
-fn remove(client: &mut Client, before: Option<&FullClusterState>, pulled: Option<&str>) {
-    if let Err(why) = client.uncancellable(|client| try_remove(client, before, pulled)) {
+/// The templates that are removed although no guest has had them.
+enum Abandoned {
+    None,
+    /// An update that could not go back still needs the old image, so a failure removes only its own.
+    Pulled(String),
+    Stale,
+}
+
+fn remove(client: &mut Client, before: Option<&FullClusterState>, abandoned: Abandoned) {
+    if let Err(why) = client.uncancellable(|client| try_remove(client, before, abandoned)) {
         client.note(format!(
             "an unused container image may be left (see `hearth volume list`): {why}"
         ));
@@ -50,17 +64,39 @@ fn volume_names(state: &FullClusterState) -> Vec<&str> {
         .collect()
 }
 
-/// The templates that going back needs. They have no user for a part of that, however long ago they were pulled.
-fn previous_templates(client: &mut Client, view: &ClusterView) -> Vec<String> {
-    let guests = view.state.guests();
-    let settings = guests.filter_map(|it| settings_of(client, view, it.0).ok()?);
-    Vec::from_iter(settings.filter_map(|it| Some(template_name(&it.previous?.digest))))
+/// The old templates that no guest needs for going back, during a part of which they have no user. The list is empty
+/// if a guest's settings cannot be read.
+fn stale_templates(
+    client: &mut Client,
+    view: &ClusterView,
+    disks: &[(BoardId, Disk)],
+) -> Vec<String> {
+    let now_s = client.unix_ms() / 1000;
+    let templates = disks.iter().flat_map(|it| &it.1.templates);
+    let old = templates.filter(|it| {
+        is_container_template(&it.name)
+            && it.name != EMPTY_TEMPLATE
+            && now_s.saturating_sub(it.time) > ABANDONED_AFTER_S
+    });
+    let mut stale = Vec::from_iter(old.map(|it| it.name.clone()));
+    for (guest, ..) in view.state.guests() {
+        if stale.is_empty() {
+            break;
+        }
+        let Ok(settings) = settings_of(client, view, guest) else {
+            return Vec::new();
+        };
+        if let Some(previous) = settings.and_then(|it| it.previous) {
+            stale.retain(|it| *it != template_name(&previous.digest));
+        }
+    }
+    stale
 }
 
 fn try_remove(
     client: &mut Client,
     before: Option<&FullClusterState>,
-    pulled: Option<&str>,
+    abandoned: Abandoned,
 ) -> Result<()> {
     let view = client.view()?;
     // Without a leader, the state may lack guests that exist.
@@ -91,19 +127,14 @@ fn try_remove(
             && !is_attached(volume)
             && !volume.snapshots.iter().any(|it| snapshots.contains(&it.id))
     };
-    let previous = previous_templates(client, &view);
-    let now_s = client.unix_ms() / 1000;
+    let abandoned = match abandoned {
+        Abandoned::None => Vec::new(),
+        Abandoned::Pulled(name) => vec![name],
+        Abandoned::Stale => stale_templates(client, &view, &disks),
+    };
     let is_unused_template = |template: &TemplateInfo| {
         let name = template.name.as_str();
-        // An update that could not go back still needs the old image, so a failure removes only its own.
-        let is_abandoned = match pulled {
-            Some(pulled) => name == pulled,
-            None => {
-                name != EMPTY_TEMPLATE
-                    && !previous.iter().any(|it| it == name)
-                    && now_s.saturating_sub(template.time) > ABANDONED_AFTER_S
-            }
-        };
+        let is_abandoned = abandoned.contains(&template.name);
         let clones =
             || volumes().filter(|it| is_image_volume(&it.name) && is_clone_of(&it.name, name));
         let is_used = |state: &FullClusterState| {

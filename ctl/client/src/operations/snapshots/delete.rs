@@ -9,7 +9,7 @@ use super::copies::GuestVolumes;
 use super::list::GuestSnapshot;
 use super::take::{SnapshotChanged, change_catalogs};
 use crate::cluster::words::listed;
-use crate::operations::containers::cleanup::remove_unused;
+use crate::operations::containers::cleanup::remove_after_snapshot;
 use crate::operations::volumes::disks::no_disk;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
@@ -66,7 +66,7 @@ impl Request for DeleteSnapshotRequest {
             change_catalogs(client, &guest.view, targets, &task)?;
         }
         if guest.view.state.is_container(guest.guest) {
-            remove_unused(client, &guest.view.state);
+            remove_after_snapshot(client, &guest.view.state);
         }
         let done_on = GuestVolumes::query(client, &guest.name).map_or(targets, |after| {
             snapshots

@@ -43,8 +43,12 @@ pub(super) fn of_new_image(
             .into_iter()
             .flat_map(|it| it.volumes),
     );
-    let present = ask_state(client, view, guest).map(|it| it.volumes);
-    match present.or_else(|| volumes_of(client, &images.old).ok()) {
+    let present = match ask_state(client, view, guest) {
+        Some(state) => Some(state.volumes),
+        None if client.may_follow_references() => volumes_of(client, &images.old).ok(),
+        None => None,
+    };
+    match present {
         Some(present) => texts.extend(present.iter().filter(|it| !has_path(&kept, it)).map(|path| {
             format!(
                 "the new image has no VOLUME {}, so the container no longer sees those files, unless that path is \

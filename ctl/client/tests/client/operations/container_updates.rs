@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use cluster_proto::state::types::Wanted;
 use hearth_client::clock::Clock;
+use hearth_client::key_guard::Authority;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
 use hearth_client::{
     Client, Code, Plan as _, Result, containers, groups, migrate, snapshots, templates, volumes,
@@ -252,6 +253,15 @@ fn cleanup_removes_an_abandoned_template_but_not_the_previous_image() {
     let mut environment = rig.environment();
     environment.clock = Arc::new(Later(environment.clock));
     let client = &mut Client::connect(client.config().clone(), environment).unwrap();
+    // A repeated update deletes a snapshot, and then needs the template that it pulled days ago.
+    super::snapshots::take(client, "app", "brief").unwrap();
+    stored(snapshots::plan_delete(
+        client,
+        request!("guest": "app", "snapshot": "brief"),
+    ))
+    .execute(client)
+    .unwrap();
+    assert!(template_names(client).contains(&abandoned));
     apply(client, false).unwrap();
     let names = template_names(client);
     assert_eq!(
@@ -371,6 +381,21 @@ fn a_stopped_guest_stays_stopped_and_a_restart_loop_is_cured() {
 }
 
 #[test]
+fn an_operators_plan_opens_nothing_that_only_the_settings_name() {
+    let old = Image::tiny("v1").config(json!({"Cmd": ["app"], "Volumes": {"/data": {}}}));
+    let (rig, client) = &mut start_with(&format!("[[guest]]\n{MACHINE}"), &old);
+    rig.want(APP, Wanted::Stopped);
+    Image::tiny("v2").write_archive(&rig.path("next.tar"));
+    client.restrict(Authority::Operator);
+    let request = request!("guest": "app", "container": rig.path("next.tar"));
+    let losses = stored(plan_update(client, request)).preview().destroys;
+    assert!(
+        losses.concat().contains("VOLUMEs cannot be listed"),
+        "{losses:?}"
+    );
+}
+
+#[test]
 fn a_group_is_rolled_and_keeps_its_member_if_the_image_is_broken() {
     let (rig, client) = &mut start_with(
         &format!("[[group]]\nsize = 1\n{MACHINE}"),
@@ -387,6 +412,9 @@ fn a_group_is_rolled_and_keeps_its_member_if_the_image_is_broken() {
         )
     };
     let good = publish(rig, "v2", Health::Healthy);
+    // The server relies on this to refuse an operator whose guest has just given way to a group.
+    let planned = stored(plan_update(client, &UpdateRequest::new("app")));
+    assert!(planned.request.group);
     let file = rig.path("cluster.toml");
     rig.at("another image", move |_| {
         replace_in(&file, "[[group]]", "[[group]] # mine")
