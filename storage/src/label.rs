@@ -2,7 +2,7 @@
 //!
 //! Two copies lie where a disk with extents has its volume table, dressed as a table of a later version, so that
 //! releases without pools refuse the disk. They share an erase block, so a third copy lies in the disk's last sector.
-//! That one counts only while the disk starts with neither a label nor a table. `docs/internals/formats.md` has the
+//! That one counts only while the disk starts with neither a label nor a table. `docs/reference/formats.md` has the
 //! bytes.
 
 use alloc::vec;

@@ -169,7 +169,7 @@ pub fn record_period(courses: &mut LoadHistories, load: &BoardLoad) {
 record! {
     /// Frames that were dropped for one reason.
     Dropped {
-        /// Which, by its number in the table of `docs/internals/messages.md`.
+        /// Which, by its number in the table of `docs/reference/messages.md`.
         reason: u8,
         /// How many.
         frames: u64,

@@ -1,4 +1,4 @@
-//! A NIC's connections as sections of its guest's record (`docs/internals/record.md`).
+//! A NIC's connections as sections of its guest's record (`docs/reference/record.md`).
 
 use super::backends::Backends;
 use super::connection::{Connection, State, Via};

@@ -1,6 +1,6 @@
 //! The record: a serialised guest. Live migrations, checkpoints and saved files all use this format.
 //!
-//! The format is explicit and versioned (docs/internals/record.md has it, byte for byte); no memory layout becomes
+//! The format is explicit and versioned (docs/reference/record.md has it, byte for byte); no memory layout becomes
 //! bytes. A record is a stream of [`section`]s, each of bounded length, so that writer and reader need room for one at
 //! a time and neither a heap nor the whole.
 //!

@@ -2,7 +2,7 @@
 //!
 //! A unit of zeros costs nothing but its number, and a run of them no more than one. Another may be compressed (LZ4,
 //! each unit by itself, so that a lost or refused one is no other's loss); it is where that saves an eighth or more,
-//! else the receiver would unpack for nothing. docs/internals/record.md has what was measured.
+//! else the receiver would unpack for nothing. docs/reference/record.md has what was measured.
 //!
 //! ```text
 //! entry:  number (4)  form (1)   0: zeros    count (2)

@@ -1,4 +1,4 @@
-//! The firmware, seed and UUID that follow the record of a guest with firmware (`docs/internals/record.md`).
+//! The firmware, seed and UUID that follow the record of a guest with firmware (`docs/reference/record.md`).
 
 use std::fs::File;
 use std::os::unix::fs::FileExt as _;

@@ -1,4 +1,4 @@
-//! What identifies the disks and NICs in a saved guest's record (`docs/internals/record.md`, "Devices").
+//! What identifies the disks and NICs in a saved guest's record (`docs/reference/record.md`, "Devices").
 //!
 //! A board takes a record only if these match the guest that it has built for it. The tool compares them first, and
 //! adapts the ones that follow from the guest's name or packaging and mean nothing to a running guest.

@@ -1,4 +1,4 @@
-//! The volumes that follow a guest's record in its file (`docs/internals/record.md`).
+//! The volumes that follow a guest's record in its file (`docs/reference/record.md`).
 
 use std::fs::File;
 use std::io;
