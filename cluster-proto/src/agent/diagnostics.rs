@@ -47,6 +47,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                         id,
                         state: CheckState::Restarted {},
                     }),
+                    Ok(Request::Version {}) => Some(Reply::Version {
+                        version: env!("CARGO_PKG_VERSION").try_into().unwrap_or_default(),
+                    }),
                     Ok(request) => host.diagnose(&request),
                     Err(_) => None,
                 };

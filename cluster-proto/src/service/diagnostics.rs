@@ -36,6 +36,8 @@ tagged! {
             /// The check.
             check: Check,
         },
+        /// Asks for Hearth's version. Witnesses answer this request, too.
+        3 => Version {},
     }
 }
 
@@ -60,6 +62,11 @@ tagged! {
             id: u64,
             /// Its progress or result.
             state: CheckState,
+        },
+        /// The release that the board or witness runs.
+        3 => Version {
+            /// Its number, such as `0.2.0`.
+            version: Text,
         },
     }
 }

@@ -105,7 +105,8 @@ function Sidebar({ user }) {
     <a class="brand" href="#/">
       <img src="/icon.svg" alt="" width="32" height="32" />
       <span>
-        <strong>Hearth</strong><small>${state.overview?.cluster}${state.overview?.status?.lab && " · lab"}</small>
+        <strong>Hearth ${state.overview?.status?.tool_version}</strong>
+        <small>${state.overview?.cluster}${state.overview?.status?.lab && " · lab"}</small>
       </span>
     </a>
     <nav aria-label="Sections">

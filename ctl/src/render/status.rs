@@ -1,5 +1,6 @@
 //! The screen of `hearth status`, and the table of `hearth guest list`.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::IpAddr;
 
@@ -41,6 +42,7 @@ impl Render for ClusterStatus {
         }
         let voters = counted(self.quorum.voters, "voter");
         writeln!(f, "; {present} of {voters} online, {needed} needed{margin}")?;
+        write_versions(f, self)?;
         writeln!(f)?;
         write_boards(f, self)?;
         write_links(f, self)?;
@@ -61,6 +63,20 @@ impl Render for ClusterStatus {
         write_protected(f, self)?;
         write_backups(f, self)
     }
+}
+
+/// Writes one line for each version that is in use.
+fn write_versions(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
+    let mut names = BTreeMap::from([(&status.tool_version, vec!["this tool"])]);
+    for board in &status.boards {
+        if let Some(version) = &board.version {
+            names.entry(version).or_default().push(&board.name);
+        }
+    }
+    for (version, names) in names {
+        writeln!(f, "version {version}: {}", names.join(", "))?;
+    }
+    Ok(())
 }
 
 fn write_boards(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {

@@ -536,7 +536,7 @@ impl<H: MemberHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     }
 
     fn diagnose(&mut self, request: &diagnostics::Request) -> Option<diagnostics::Reply> {
-        Some(self.answer_diagnostics(request))
+        self.answer_diagnostics(request)
     }
 
     fn answer_media(&mut self, request: media::Request) -> Option<media::Reply> {

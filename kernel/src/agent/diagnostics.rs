@@ -11,8 +11,8 @@ use crate::self_test::{CoreProbe, TestContext, text};
 
 impl<H: MemberHost> Turn<'_, H> {
     #[cold]
-    pub fn answer_diagnostics(&mut self, request: &Request) -> Reply {
-        match *request {
+    pub fn answer_diagnostics(&mut self, request: &Request) -> Option<Reply> {
+        Some(match *request {
             Request::Facts {} => Reply::Facts {
                 facts: self.facts(),
             },
@@ -25,7 +25,9 @@ impl<H: MemberHost> Turn<'_, H> {
                 id,
                 state: self.state.self_test.request(id, check),
             },
-        }
+            // The agent answers this request itself.
+            Request::Version {} => return None,
+        })
     }
 
     fn facts(&self) -> Facts {

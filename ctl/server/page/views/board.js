@@ -59,6 +59,7 @@ export function BoardView({ status, name }) {
           <${Facts} rows=${[
             ["Temperature", board.temperature_c == null ? "Not reported" : `${board.temperature_c} °C`],
             board.slowed_earlier_by.length > 0 && ["Throttled earlier", board.slowed_earlier_by.join("; ")],
+            ["Version", board.version ?? "Not reported"],
             ["Role", board.leads ? "Leader" : board.votes ? "Voter" : "No vote"],
             !board.witness && ["Failover", board.disarmed || status.disarmed ? "Off" : "On"],
           ]} />

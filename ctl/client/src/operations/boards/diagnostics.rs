@@ -1,4 +1,4 @@
-//! The diagnostic requests that a board's self-test and a bug report share.
+//! The diagnostic requests that the status, a board's self-test and a bug report share.
 
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The arm64 boot protocol's limit for a device tree.
 const MAX_TREE_BYTES: usize = 2 << 20;
 
-/// Repeats a request until `accept` takes a reply; `None` if the board stays silent.
-pub(super) fn ask<T>(
+/// Sends a request; `None` if `accept` takes no reply within the timeout of one query.
+pub(crate) fn query<T>(
     client: &mut Client,
     board: BoardId,
     request: &Request,
@@ -28,21 +28,31 @@ pub(super) fn ask<T>(
     let mut writer = Writer::new(&mut buffer);
     request.put(&mut writer).expect("every request fits");
     let request = writer.bytes();
+    client.query(
+        board,
+        &ServiceMessage::Diagnose { request },
+        |it| match it {
+            ServiceMessage::Diagnosis { incarnation, reply } => {
+                accept(incarnation, whole(reply).ok()?)
+            }
+            _ => None,
+        },
+    )
+}
+
+/// Repeats a request until `accept` takes a reply; `None` if the board stays silent.
+pub(super) fn ask<T>(
+    client: &mut Client,
+    board: BoardId,
+    request: &Request,
+    accept: impl Fn(Incarnation, Reply) -> Option<T>,
+) -> Result<Option<T>> {
     let deadline = client.deadline(SILENCE_TIMEOUT);
     while !deadline.has_passed() {
         if client.is_cancelled() {
             return Err(Code::Cancelled.error("cancelled: the board cleans up by itself"));
         }
-        let reply = client.query(
-            board,
-            &ServiceMessage::Diagnose { request },
-            |it| match it {
-                ServiceMessage::Diagnosis { incarnation, reply } => {
-                    accept(incarnation, whole(reply).ok()?)
-                }
-                _ => None,
-            },
-        )?;
+        let reply = query(client, board, request, &accept)?;
         if reply.is_some() {
             return Ok(reply);
         }

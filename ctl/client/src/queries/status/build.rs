@@ -50,6 +50,7 @@ impl ClusterStatus {
         let mut status = Self {
             cluster: cluster.to_string(),
             lab: None,
+            tool_version: env!("CARGO_PKG_VERSION").into(),
             well: true,
             trouble_ids: Vec::new(),
             troubles: Vec::new(),
@@ -100,6 +101,7 @@ fn board_status(view: &ClusterView, id: BoardId, board: &Board) -> BoardStatus {
         name: board.name.to_string(),
         witness: board.witness,
         answers: reported.is_some(),
+        version: None,
         state: match (board.witness, inside, votes) {
             (false, true, _) => BoardState::In,
             (true, _, true) => BoardState::Votes,

@@ -9,6 +9,7 @@ use hearth_pack::backup::BackupConfig;
 
 use super::troubles::clock_note;
 use super::types::{ClusterStatus, GuestStatus};
+use super::versions;
 use crate::base::ids::FormatId;
 use crate::cluster::connection::ClusterTime;
 use crate::operations::boards;
@@ -45,6 +46,7 @@ pub struct StatusDetails {
     unix_ms: u64,
     services: ServiceReports,
     loads: Vec<(BoardId, BoardLoad)>,
+    versions: Vec<(BoardId, String)>,
     alerts: Vec<Alert>,
     health: Vec<(BoardId, BoardHealth)>,
     damage: Vec<(BoardId, BoardDamage)>,
@@ -72,6 +74,7 @@ impl StatusDetails {
             unix_ms: client.unix_ms(),
             services: ServiceReports::ask(client, view)?,
             loads: load::ask_all(client, view)?,
+            versions: versions::ask_all(client, view)?,
             alerts: alerts::ask_all(client, view)?,
             health: ask_health(client, view)?,
             damage: damage::ask_all(client, view)?,
@@ -156,6 +159,9 @@ impl StatusDetails {
         status.notes.extend(clock_note(&status, view));
         for (board, load) in &self.loads {
             status.add_load(&view.board_name(*board), load);
+        }
+        for (board, version) in &self.versions {
+            status.add_version(&view.board_name(*board), version);
         }
         status.add_alerts(&self.alerts);
         status.add_symptoms(&self.symptoms);

@@ -14,6 +14,7 @@ mod slow_disks;
 mod top;
 pub(crate) mod troubles;
 mod types;
+mod versions;
 
 use crate::{Client, ClusterView, Result};
 

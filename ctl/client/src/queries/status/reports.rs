@@ -29,6 +29,12 @@ impl ClusterStatus {
         }
     }
 
+    pub(super) fn add_version(&mut self, name: &str, version: &str) {
+        if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
+            board.version = Some(version.into());
+        }
+    }
+
     /// Adds the alerts that last: failures as troubles, the others as notes.
     pub(super) fn add_alerts(&mut self, alerts: &[Alert]) {
         for alert in alerts.iter().filter(|it| it.cleared.is_none()) {

@@ -34,6 +34,9 @@ pub struct ClusterStatus {
     pub cluster: String,
     /// The name of its emulated network. Absent for real boards.
     pub lab: Option<String>,
+    /// The version of the tool or server that gives this answer.
+    #[serde(default)]
+    pub tool_version: String,
     /// Whether nothing is wrong.
     pub well: bool,
     /// What is wrong, the gravest first.
@@ -126,6 +129,8 @@ pub struct BoardStatus {
     pub witness: bool,
     /// Whether it answers this client.
     pub answers: bool,
+    /// The version of Hearth that it runs, if it answers.
+    pub version: Option<String>,
     /// `in`, `out`, or for a witness `votes` or `out`.
     pub state: BoardState,
     /// Whether it is being drained, or has been.
