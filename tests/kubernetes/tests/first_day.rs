@@ -121,9 +121,10 @@ fn the_guides_commands_upgrade_the_definitions_and_free_a_fleet_without_its_plac
     fleet.expect("guest db", "True Running");
     drop(running);
 
-    let guide = fs::read_to_string(project().join("docs/how-to/fleet.md")).unwrap();
+    let guide = fs::read_to_string(project().join("docs/how-to/kubernetes.md")).unwrap();
     let (_, section) = guide.split_once("## Upgrade, and remove").unwrap();
     for commands in section.split("```").skip(1).step_by(2) {
+        let commands = commands.strip_prefix("text\n").unwrap();
         let mut shell = fleet.api.command("bash");
         shell.current_dir(project());
         output(shell.args(["-eo", "pipefail", "-c", commands]), "").unwrap();

@@ -23,7 +23,7 @@ struct Block {
     seen: String,
 }
 
-/// The page's blocks, in their order, without those of [`INSTALL`].
+/// The page's blocks, in their order, without those of [`INSTALL`] and those marked `text`.
 fn blocks(page: &str) -> Vec<Block> {
     let mut blocks: Vec<Block> = Vec::new();
     let mut chapter = "";
@@ -38,7 +38,7 @@ fn blocks(page: &str) -> Vec<Block> {
         let inside = lines.by_ref().take_while(|line| *line != "```");
         let text: String = inside.flat_map(|line| [line, "\n"]).collect();
         match (chapter, kind) {
-            (INSTALL, _) => {}
+            (INSTALL, _) | (_, "text") => {}
             (_, "sh") => blocks.push(Block {
                 commands: text,
                 seen: String::new(),

@@ -33,7 +33,7 @@ fn the_curl_lines_of_the_manual_work() {
         "ssh-ed25519 AAAAC3 anna@laptop\n",
     )
     .unwrap();
-    let page = fs::read_to_string(paths::project().join("docs/how-to/api.md")).unwrap();
+    let page = fs::read_to_string(paths::project().join("docs/how-to/server.md")).unwrap();
     let blocks = page.split("```").filter_map(|it| it.strip_prefix("sh\n"));
     let script = blocks
         .collect::<String>()
