@@ -1,11 +1,11 @@
 //! `hearth`, the operator's tool. The binary only calls [`main`].
 //!
-//! Everything that is done to a running cluster is in [`hearth_client`]. Here, [`commands`] has its options, prompts
-//! and Ctrl-C, and [`render`] turns its answers into text. [`help`] groups the commands by task.
+//! Everything that is done to a running cluster is in [`hearth_client`]. Here, `commands` has its options, prompts
+//! and Ctrl-C, and `render` turns its answers into text. `help` groups the commands by task.
 //!
-//! The other commands work on this machine: [`pack`] makes a board's boot package and [`show`] lists one, [`flash`]
-//! writes an SD card with the board's [`image`], [`volume`] edits a board's disk, [`symbolize`] resolves a backtrace,
-//! and [`manual`] writes man pages and shell completions. [`witness`] votes in a cluster, [`lab`] runs boards under
+//! The other commands work on this machine: [`pack`] makes a board's boot package and `show` lists one, `flash`
+//! writes an SD card with the board's `image`, `volume` edits a board's disk, `symbolize` resolves a backtrace,
+//! and `manual` writes man pages and shell completions. `witness` votes in a cluster, [`lab`] runs boards under
 //! QEMU, and [`drill`] judges how they fail.
 
 #[cfg(test)]

@@ -9,9 +9,10 @@
 //! are released. What happened to them meanwhile is remembered: one that was woken is ready when it is released, one
 //! whose timer ran out too.
 //!
-//! A guest can be capped: its vCPUs together have so much of a core at most. - [`share`]: weights, caps and budgets as
-//! numbers. - [`limits`]: what they do in the queue.
-//! - [`contention`]: vCPUs that share a core and a lock.
+//! A guest can be capped: its vCPUs together have so much of a core at most.
+//! - `share`: weights, caps and budgets as numbers.
+//! - `limits`: what they do in the queue.
+//! - `contention`: vCPUs that share a core and a lock.
 
 mod contention;
 mod kicks;

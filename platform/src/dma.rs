@@ -6,7 +6,7 @@
 //! address.
 //!
 //! A device that does not see memory as the cores do (`dma-coherent`) needs its lines cleaned before it is told of a
-//! buffer, and invalidated before the buffer is read ([`cache`]): the traits of [`crate::nic`] and [`crate::disk`] hand
+//! buffer, and invalidated before the buffer is read (`cache`): the traits of [`crate::nic`] and [`crate::disk`] hand
 //! frames out in closures so that such a driver has both places.
 
 use core::cell::UnsafeCell;

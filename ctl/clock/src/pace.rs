@@ -19,7 +19,7 @@ pub enum Pace {
     Real,
     /// As fast as boards are served, and no faster than this part of this machine's.
     Served {
-        /// From 1 to [`WHOLE`], which is this machine's.
+        /// From 1 to `WHOLE`, which is this machine's.
         most: u16,
     },
 }

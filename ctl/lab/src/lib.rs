@@ -15,11 +15,11 @@
 //!
 //! All of them live by a clock that waits for boards that get no core ([`lab_clock`]).
 //!
-//! Read [`switch`] first, which is pure logic; then [`ports`], [`forward`] and [`station`], what lies behind its ports;
-//! [`background`], [`profile`], [`plan`], [`spawn`], [`scrollback`], [`starved`], [`sd_card`] and [`board`];
-//! [`supervisor`], which has them all;
-//! [`protocol`], [`client`], [`datagrams`] and [`frames`]; [`describe`], [`emulator`], [`disks`], [`mod@up`],
-//! [`misbehave`], [`attach`] and [`commands`], the operator's side. [`carried`] is what boards run unless told
+//! Read `switch` first, which is pure logic; then `ports`, `forward` and `station`, what lies behind its ports;
+//! `background`, `profile`, `plan`, `spawn`, `scrollback`, `starved`, `sd_card` and `board`;
+//! `supervisor`, which has them all;
+//! `protocol`, `client`, `datagrams` and `frames`; `configuration`, `emulator`, `disks`, `up`,
+//! `misbehave`, `attach` and `commands`, the operator's side. [`carried`] is what boards run unless told
 //! otherwise, and [`drill`] judges what a client of theirs saw.
 
 pub mod address;

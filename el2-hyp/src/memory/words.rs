@@ -1,7 +1,7 @@
 //! Which words of a page have changed. Of most pages that a guest writes between two checkpoints a few dozen have, here
 //! and there.
 //!
-//! [`copy_changes`] finds them, [`Packed::write`] puts them one behind another, and [`Packed::scatter`] back in their
+//! `copy_changes` finds them, [`Packed::write`] puts them one behind another, and `Packed::scatter` back in their
 //! places. These run for every page that a protected guest writes. They stay functions of their own: their callers are
 //! built to be small.
 

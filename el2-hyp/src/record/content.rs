@@ -129,7 +129,7 @@ fn write_units(
 /// Puts pages into `memory`. What is zero already is not written: fresh memory is.
 ///
 /// It cleans no caches, so it is not for memory that a guest may read with its caches off: see
-/// [`Receiver`](crate::migration::Receiver).
+/// `Receiver`.
 ///
 /// # Errors
 /// If packed bytes are none. Pages before them have been put.

@@ -1,6 +1,6 @@
 //! Stations behind a guest's card: containers, a bridge, an address that moves between machines.
 //!
-//! A card has [`NicPolicy`] from its guest's description. Where they let it send from more addresses than its own, each
+//! A card has `NicPolicy` from its guest's description. Where they let it send from more addresses than its own, each
 //! is learned from what it sends and is a station of this board until it is heard elsewhere. A card has at most
 //! [`MAX_BEHIND`] of them, so that no guest fills the tables of the switches outside; one that has been silent for
 //! [`AGE_SECONDS`] makes room for another.

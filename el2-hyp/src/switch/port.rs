@@ -79,7 +79,7 @@ pub trait Ports {
     /// Hands a frame to a guest's network card.
     fn guest(&self, to: PortId, frame: &Frame) -> Delivery;
 
-    /// Hands a guest's frame to the uplink: [`Uplink::send`], which asks for a permit.
+    /// Hands a guest's frame to the uplink: `Uplink::send`, which asks for a permit.
     fn uplink(&self, from: PortId, frame: &Frame) -> Delivery;
 
     /// Hands a frame from a service's MAC address to the uplink, under the announcer's permit. It takes slots on the
@@ -88,7 +88,7 @@ pub trait Ports {
         Delivery::Lost(Loss::Down)
     }
 
-    /// Hands a frame of the board itself to the uplink: [`Uplink::send_own`].
+    /// Hands a frame of the board itself to the uplink: `Uplink::send_own`.
     fn uplink_own(&self, frame: &OwnFrame) -> Delivery;
 
     /// Hands a frame to the board.

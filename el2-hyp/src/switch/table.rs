@@ -1,7 +1,7 @@
 //! Which station is where.
 //!
-//! Two tables, both of fixed size and read without a lock. [`LocalStations`] has the stations of this board, whose
-//! places are given: nothing that any frame says changes them. [`RemoteStations`] has those that were heard beyond the
+//! Two tables, both of fixed size and read without a lock. `LocalStations` has the stations of this board, whose
+//! places are given: nothing that any frame says changes them. `RemoteStations` has those that were heard beyond the
 //! uplink, learned from the source of each frame that comes from there, and forgotten when they have been silent for
 //! [`AGE_SECONDS`], or when others need the place.
 

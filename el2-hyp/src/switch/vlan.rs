@@ -5,8 +5,8 @@
 //! cards and trunks have to do with it. A frame is in the VLAN that its first tag names, but a second tag closes it,
 //! too, since switches outside may take the first one off.
 //!
-//! An untagged frame of an ordinary card never comes here, nor does it find cards that are in a VLAN: [`Switch::homes`]
-//! and [`Switch::open`] are without them.
+//! An untagged frame of an ordinary card never comes here, nor does it find cards that are in a VLAN: `Switch::homes`
+//! and `Switch::open` are without them.
 
 use core::sync::atomic::{AtomicU64, Ordering};
 

@@ -5,7 +5,7 @@
 //! module does not know the tasks, so that [`crate::migration`] and [`crate::protection`] can both build on it.
 //!
 //! In reading order:
-//! - `route`: [`StreamSender`] and [`StreamReceiver`], the two ends as a task uses them.
+//! - `route`: `StreamSender` and `StreamReceiver`, the two ends as a task uses them.
 //! - `inbox`: what a task shares with the network and the agent: received frames, requests and its result.
 //! - `frame_queue`: the ring of received frames in an inbox.
 //! - `pending`: first frames of streams that the agent has not accepted yet.

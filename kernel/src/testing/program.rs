@@ -29,7 +29,7 @@ pub const KEY_POWER_OFF: u8 = b'o';
 pub const KEY_RESET: u8 = b'r';
 /// Starts the watchdog, which the guest never refreshes.
 pub const KEY_WATCHDOG: u8 = b'w';
-/// Prints [`PANIC`], and spins for ever.
+/// Prints `PANIC`, and spins for ever.
 pub const KEY_PANIC: u8 = b'p';
 const PANIC: &[u8] = b"\n---[ end Kernel panic - not syncing: test ]---\n";
 /// The watchdog resets the guest after two of these.

@@ -8,10 +8,10 @@
 //!                     trace.jsonl ──► judge ──► verdict.json ──► page
 //! ```
 //!
-//! A drill itself is a script of this tool's commands (`scripts/drills`). Read [`trace`], then [`mod@judge`], which is
-//! pure logic; [`client`], [`view`] and [`mod@watch`], which make the trace; [`lane`], [`page`] and [`report`], the
-//! report; [`failover`] and [`mod@cost`], the figures. For a service with several back ends, [`connections`] takes the
-//! place of [`client`].
+//! A drill itself is a script of this tool's commands (`scripts/drills`). Read `trace`, then `judge`, which is
+//! pure logic; `client`, `view` and `watch`, which make the trace; `lane`, `page` and `report`, the
+//! report; `failover` and `cost`, the figures. For a service with several back ends, `connections` takes the
+//! place of `client`.
 
 mod board_client;
 mod client;

@@ -14,7 +14,7 @@ use crate::sd_card::SdCardKind;
 use crate::switch::faults::Faults;
 use crate::switch::pipe::Counters;
 
-/// The answer to [`Request::SdCard`]. The counts are since the lab's start.
+/// The answer to `Request::SdCard`. The counts are since the lab's start.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SdCardState {
     /// Its board.
@@ -186,7 +186,7 @@ pub struct ConsoleLog {
     pub at: u64,
 }
 
-/// The answer to [`Request::Events`].
+/// The answer to `Request::Events`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Journal {
     /// What happened, in the order in which it did.

@@ -216,7 +216,7 @@ pub enum Request {
     },
 }
 
-/// What [`Request::Datagrams`] asks for.
+/// What `Request::Datagrams` asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Ask {

@@ -1,6 +1,6 @@
 //! An SD card behind a host controller of the standard's own kind (SDHCI), as the Raspberry Pi 4 has it.
 //!
-//! [`open`] brings up the card ([`identify`](self::identify) says how); then requests are done one after the other,
+//! [`open`] brings up the card (`identify` says how); then requests are done one after the other,
 //! each by one or more commands of many blocks. What follows is decided when the controller's interrupt comes: nobody
 //! waits for the card. Only after an error, and to start an erase, are some short commands waited for. Where no
 //! interrupt says when to go on, [`SdCard::look_at`] does.
@@ -13,7 +13,7 @@
 //! which clock. A card that does not answer any more, or stays busy for [`STALL_TIMEOUT_US`], is gone until
 //! [`Disk::reconnect`] finds one. [`SdCard::take_error`] has what is worth telling.
 //!
-//! Read [`registers`] and [`controller`] first, then [`identify`], [`requests`], [`data`], [`retry`], [`steps`],
+//! Read `registers` and `controller` first, then `identify`, `requests`, `data`, `retry`, `steps`,
 //! `erase` and this file.
 //!
 //! Source: SD Specifications, Part A2, SD Host Controller Simplified Specification 3.00.

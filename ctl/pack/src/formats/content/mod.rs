@@ -1,8 +1,8 @@
 //! What a file holds for a guest: people have disks in QEMU's format and kernels that are compressed, and a board takes
 //! neither.
 //!
-//! A [`Content`] is read like a raw file of its length, whatever the file is: a [`qcow2`] image is read in place, and a
-//! [`kernel`] is unpacked, or made flat if it is an [`elf`] file. What cannot be read is refused by name, with the
+//! A [`Content`] is read like a raw file of its length, whatever the file is: a `qcow2` image is read in place, and a
+//! `kernel` is unpacked, or made flat if it is an `elf` file. What cannot be read is refused by name, with the
 //! command that helps. The file is a stranger's, so what it says of itself is checked where it is read, and no file
 //! makes this program hold much more than [`MAX_KERNEL_BYTES`].
 
