@@ -24,7 +24,7 @@ keeps their current contents as other volumes.
 
 The whole file is checked before anything is sent, and again by the board. Nothing runs until the board has all of \
 it; after a failure or Ctrl-C the guest stays stopped, and its volumes are put back. A file can be restored any \
-number of times; each time the guest is the same, down to the random numbers that its kernel will draw next.";
+number of times; the guest draws the same random numbers each time, unless its kernel uses the VM generation ID.";
 
 /// Resume a stopped guest from a file.
 #[derive(clap::Args)]

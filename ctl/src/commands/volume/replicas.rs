@@ -25,7 +25,8 @@ Moves one copy of a guest's replicated volumes to another board while the guest 
 gone for good, or because the guest is to migrate there. Until the new copy is in sync, one board fewer has all of \
 the guest's data; `hearth status` shows the progress, and --wait waits for it.
 
-The volumes on the former board stay there, unused: `hearth volume remove` frees their space.";
+The former board removes its copy once the others are in sync, unless it has snapshots or may hold newer data. \
+In that case, `hearth volume remove` frees the space.";
 
 const FORCE_ABOUT: &str = "\
 A guest with replicated volumes starts only on a board that has all of its data, and waits for one if necessary. If \
