@@ -5,6 +5,7 @@
 # A back end has to find its clients by ARP, which `answer` does not.
 describe alpha beta gamma | sed s/answer.bin/web.bin/ >"$HEARTH_CLUSTER"
 # Another release's drill names its commit, what `hearth balance` says of its clusters, and whether it has services.
+declare -A versions=([0dbbcd2]=0.1.0 [d9584c5]=0.1.1 [9d2b74e]=0.1.2)
 before=$(../lib/release "${1-0dbbcd2}")
 balances=${2-automatic balancing is off}
 has_services=${3-}
@@ -25,6 +26,7 @@ for board in alpha beta gamma; do
     else
         echo "$refusal"
     fi
+    hearth status | grep "^version ${versions[${1-0dbbcd2}]}: $board"
     hearth drain "$board" --wait --timeout 60
     hearth lab kill "$board"
     hearth drill until web --members 2 --running --not-owner "$board" --led
@@ -36,6 +38,7 @@ for board in alpha beta gamma; do
     hearth migrate web --to "$board" --wait --timeout 60
     hearth migrate web --to "$owner" --wait --timeout 60
 done
+hearth status | grep "^version .*: this tool, alpha, beta, gamma$"
 # The cluster is as it was founded.
 hearth balance | grep "$balances"
 hearth lab sleep 2s

@@ -78,6 +78,8 @@ await withPage(loginLink, async (page) => {
   await section("Overview");
   await link("gamma").click();
   await sees("58.4 °C");
+  const [, version] = (await page.locator(".brand").innerText()).match(/Hearth (\d\S+)/);
+  await sees(version, page.locator("main"));
   await sees("store");
   await inspect(page, "board");
   await button("Drain").click();

@@ -91,6 +91,9 @@ fn an_operator_looks_after_a_cluster() {
         "{text}"
     );
     assert!(text.contains("\nspare  stopped"), "{text}");
+    let version = env!("CARGO_PKG_VERSION");
+    let versions = format!("\nversion {version}: this tool, alpha, beta, gamma\n");
+    assert!(text.contains(&versions), "{text}");
 
     // Where web is, and out of there.
     let home = web["board"].as_str().unwrap().to_string();
