@@ -8,7 +8,20 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use system::{campaign, paths, saw, slots};
+use system::{campaign, paths, saw, slots, uefi};
+
+/// Boots a disk image and a container image. The tool has to find or fetch the firmware and the kernel for them.
+const RUN_GUESTS: &str = r#"
+    hearth guest create disk --image "$DISK_IMAGE" --memory 256M --size 64M
+    hearth lab wait "$(hearth drill owner disk)" --for 'init reached' --timeout 10m
+    hearth guest create www --container "$CONTAINER_IMAGE" --memory 128M --size 64M --address 10.7.0.21/24
+    hearth guest exec www -- wget -qO- http://127.0.0.1/ | grep 'Welcome to nginx'"#;
+/// Each systemd unit, with the program that it starts.
+const UNITS: [(&str, &str); 3] = [
+    ("hearth.service", "hearth"),
+    ("hearth-witness.service", "hearth"),
+    ("hearth-operator.service", "hearth-operator"),
+];
 
 /// Whether these tests run: they are part of `scripts/test long` alone.
 fn is_long(test: &str) -> bool {
@@ -48,18 +61,27 @@ impl Place {
         command
     }
 
-    /// Starts the cluster that `hearth` makes in an empty folder, and ends it again; gives the image that the boards
-    /// ran.
-    fn starts_a_cluster(&self, tool: &Path) -> Vec<u8> {
+    /// Starts the cluster that `hearth` makes in an empty folder, runs the shell script `then` there, and ends the
+    /// cluster again. Returns the image that the boards ran.
+    fn starts_a_cluster(&self, tool: &Path, then: &str) -> Vec<u8> {
         let _slots = slots::take(slots::HALF);
+        let folder = tool.parent().expect("a program's folder");
         let run = |words: &[&str]| {
-            let folder = tool.parent().expect("a program's folder");
             let output = self.command(tool, folder).args(words).output();
             output.expect("the installed tool starts")
         };
-        let lab = format!("install-{}", std::process::id());
+        let name = self.0.file_name().expect("a folder").to_string_lossy();
+        // Without nextest, all tests share one process.
+        let lab = format!("{name:.12}-{}", std::process::id());
         let up = run(&["up", "--name", &lab]);
         let status = run(&["status", "--lab", &lab]);
+        let script = self
+            .command("sh", folder)
+            .args(["-exc", then])
+            .env("HEARTH_LAB", &lab)
+            .env("DISK_IMAGE", uefi::small_disk())
+            .env("CONTAINER_IMAGE", paths::material("containers/nginx.tar"))
+            .output();
         let down = run(&["down", "--lab", &lab]);
         let said = good(up);
         assert!(said.contains("is up in lab"), "{said}");
@@ -67,6 +89,7 @@ impl Place {
             good(status).contains("3 of 3 voters"),
             "the cluster is not whole"
         );
+        good(script.expect("a shell"));
         good(down);
         let image = self
             .home()
@@ -106,13 +129,22 @@ fn files(folder: &Path) -> String {
     ]))
 }
 
-/// Checks that the systemd units below `prefix` start the tool at that path.
+/// Checks that the units unpacked below `prefix` start their programs from `bin`, and that systemd accepts them.
 #[track_caller]
-fn assert_units_start(prefix: &Path, tool: &str) {
-    for name in ["hearth.service", "hearth-witness.service"] {
+fn assert_units_start(place: &Place, prefix: &Path, bin: &str) {
+    for (name, program) in UNITS {
         let unit = fs::read_to_string(prefix.join("lib/systemd/system").join(name));
         let unit = unit.expect("a unit");
-        assert!(unit.contains(&format!("\nExecStart={tool} ")), "{unit}");
+        let start = format!("\nExecStart={bin}/{program} ");
+        assert!(unit.contains(&start), "{unit}");
+        // systemd checks that the program exists.
+        let unpacked = format!("\nExecStart={}/bin/{program} ", prefix.display());
+        let copy = place.0.join(name);
+        fs::write(&copy, unit.replace(&start, &unpacked)).expect("a copy of the unit");
+        // Without the last option, a warning such as an unknown key would not change the exit code.
+        run(Command::new("systemd-analyze")
+            .args(["verify", "--man=no", "--recursive-errors=no"])
+            .arg(copy));
     }
 }
 
@@ -123,6 +155,7 @@ fn packages_bring_all_that_a_cluster_needs() {
         return;
     }
     let project = paths::project();
+    run(Command::new(project.join("scripts/setup")).arg("systemd-analyze"));
     let made = run(&mut Command::new(project.join("scripts/package")));
     let made: Vec<PathBuf> = made.lines().map(|line| project.join(line)).collect();
     let [deb, archive] = &made[..] else {
@@ -149,6 +182,7 @@ fn packages_bring_all_that_a_cluster_needs() {
     let brought = files(&root);
     for file in [
         "usr/bin/hearth",
+        "usr/share/hearth/kubernetes/chart/Chart.yaml",
         "usr/share/man/man1/hearth-guest-create.1.gz",
         "usr/share/bash-completion/completions/hearth",
         "usr/share/zsh/vendor-completions/_hearth",
@@ -164,8 +198,8 @@ fn packages_bring_all_that_a_cluster_needs() {
             "no {file} in {brought}"
         );
     }
-    assert_units_start(&root.join("usr"), "/usr/bin/hearth");
-    let image = place.starts_a_cluster(&root.join("usr/bin/hearth"));
+    assert_units_start(&place, &root.join("usr"), "/usr/bin");
+    let image = place.starts_a_cluster(&root.join("usr/bin/hearth"), RUN_GUESTS);
     assert!(
         image == fs::read(paths::image()).expect("the image"),
         "the image inside is another"
@@ -180,8 +214,8 @@ fn packages_bring_all_that_a_cluster_needs() {
         .arg(archive)
         .arg("-C")
         .arg(&local));
-    assert_units_start(&local, "/usr/local/bin/hearth");
-    place.starts_a_cluster(&local.join("bin/hearth"));
+    assert_units_start(&place, &local, "/usr/local/bin");
+    place.starts_a_cluster(&local.join("bin/hearth"), "hearth-operator --version");
     saw!(NAME, "a cluster from {made:?}");
 }
 
@@ -233,7 +267,7 @@ fn cargo_installs_a_tool_with_the_same_image() {
         .arg(url)
         .arg("hearth"));
     let took = begun.elapsed();
-    let image = place.starts_a_cluster(&cargo_home.join("bin/hearth"));
+    let image = place.starts_a_cluster(&cargo_home.join("bin/hearth"), RUN_GUESTS);
     assert!(
         image == fs::read(paths::image()).expect("the image"),
         "another folder and home make another image"
