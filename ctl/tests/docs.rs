@@ -1,4 +1,4 @@
-//! Checks that references into and out of the documentation lead somewhere.
+//! Checks that references into and out of the documentation lead somewhere, and that the manual stays short.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,11 @@ const FOLDERS: [&str; 8] = [
 const GENERATED: [&str; 5] = ["target", "corpus", "artifacts", "node_modules", "generated"];
 /// A path in QEMU's documentation, which the qcow2 reader cites.
 const FOREIGN: &str = "docs/interop/";
+/// The most words that each part of the manual may have, as `wc -w` counts them.
+const WORD_LIMITS: [(&[&str], usize); 2] = [
+    (&["index.md", "tutorial.md", "how-to", "concepts"], 32_000),
+    (&["internals"], 48_000),
+];
 
 /// A text file of the project.
 struct File {
@@ -54,7 +59,13 @@ fn files_below(folder: &Path, extensions: &[&str]) -> Vec<File> {
 
 fn pages() -> Vec<File> {
     let mut pages = files_below(&root().join("docs"), &["md"]);
-    for name in ["README.md", "CONTRIBUTING.md", "tests/releases/README.md"] {
+    for name in [
+        "README.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "SECURITY.md",
+        "tests/releases/README.md",
+    ] {
         let path = root().join(name);
         let text = fs::read_to_string(&path).expect("a page");
         pages.push(File { path, text });
@@ -177,4 +188,47 @@ fn pages_named_in_code_and_scripts_exist() {
             .filter(|path| !path.starts_with(FOREIGN) && !resolves(&readme, path))
             .collect()
     });
+}
+
+#[test]
+fn the_table_of_contents_lists_every_page() {
+    let summary = root().join("docs/SUMMARY.md");
+    let contents = fs::read_to_string(&summary).unwrap();
+    for page in files_below(&root().join("docs"), &["md"]) {
+        let is_listed = links(&contents).any(|link| linked_file(&summary, link) == page.path);
+        assert!(
+            is_listed || page.path == summary,
+            "add {} to SUMMARY.md",
+            page.path.display()
+        );
+    }
+}
+
+/// The built manual has nothing but its own folder.
+#[test]
+fn links_stay_within_the_manual() {
+    let manual = root().join("docs").canonicalize().unwrap();
+    assert_none_broken(&files_below(&manual, &["md"]), |page| {
+        let target = |link| linked_file(&page.path, link).canonicalize();
+        links(&page.text)
+            .filter(|link| target(link).is_ok_and(|it| !it.starts_with(&manual)))
+            .collect()
+    });
+}
+
+#[test]
+fn the_manual_stays_within_its_word_limits() {
+    let (manual, pages) = (root().join("docs"), pages());
+    for (parts, limit) in WORD_LIMITS {
+        let words: usize = pages
+            .iter()
+            .filter(|page| {
+                parts
+                    .iter()
+                    .any(|it| page.path.starts_with(manual.join(it)))
+            })
+            .map(|page| page.text.split_whitespace().count())
+            .sum();
+        assert!(words <= limit, "{parts:?} have {words} words");
+    }
 }

@@ -1,6 +1,6 @@
 //! A slow line: guests wait for it, and nothing of what they say is lost.
 //!
-//! The boards' lines are as fast as 115,200 baud (`hearth.line`, docs/how-to/lab.md), by the board's own time.
+//! The boards' lines are as fast as 115,200 baud (`hearth.line`, docs/internals/testing.md), by the board's time.
 
 use std::time::Duration;
 

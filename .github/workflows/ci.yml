@@ -1,0 +1,77 @@
+# Each job calls one of the scripts that developers run, on Debian.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  run:
+    name: ${{ matrix.name }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - name: tests
+            runner: ubuntu-24.04
+            debian: 13
+            command: scripts/test
+            results: target/system-tests/*.log
+          - name: manual-and-licences
+            runner: ubuntu-24.04
+            debian: 13
+            command: scripts/test publishing
+            results: target/manual
+          # Packages need a glibc at least as new as the one they were built with, so these use the older Debian.
+          - name: packages-x86-64
+            runner: ubuntu-24.04
+            debian: 12
+            command: scripts/setup server-image && scripts/package server deb archive
+            results: target/package
+          - name: packages-arm64
+            runner: ubuntu-24.04-arm
+            debian: 12
+            command: scripts/setup server-image && scripts/package server deb archive
+            results: target/package
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    container:
+      image: debian:${{ matrix.debian }}
+      # Tests create network namespaces, and the labs that they end need an init that reaps them.
+      options: --init --privileged
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - name: Install git
+        run: |
+          apt-get update
+          apt-get install --yes --no-install-recommends ca-certificates curl git
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      - uses: actions/checkout@v5
+        with:
+          # Tests build earlier releases from their commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Install Rust
+        run: |
+          version=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+          curl --proto '=https' --silent --show-error --fail https://sh.rustup.rs |
+            sh -s -- -y --default-toolchain "$version"
+          echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
+      - run: ${{ matrix.command }}
+      - uses: actions/upload-artifact@v5
+        if: ${{ !cancelled() }}
+        with:
+          name: ${{ matrix.name }}
+          path: ${{ matrix.results }}
