@@ -116,8 +116,10 @@ fn count_copies(client: &mut Client, view: &ClusterView, digest: &Digest) -> Res
         Code::Unreachable.error("the board that took the upload has left the cluster")
     })?;
     let question = ServiceMessage::AskArchived { digest: *digest };
+    let mut silent = 0;
     for board in expected_pools(view, image).iter() {
         if view.report(board).is_none() {
+            silent += 1;
             // It will answer again or be fenced, unless it is disarmed.
             copies.pending += usize::from(!view.is_disarmed(board));
         } else if view.supports(board, GROWTH_SINCE) {
@@ -137,6 +139,10 @@ fn count_copies(client: &mut Client, view: &ClusterView, digest: &Digest) -> Res
                 copies.pending += 1;
             }
         }
+    }
+    // If no other pool can store the image, even a disarmed board has to be waited for.
+    if copies.stored + copies.pending + copies.full == 0 {
+        copies.pending = silent;
     }
     Ok(copies)
 }

@@ -34,14 +34,9 @@ pub fn keep(client: &mut Client) {
 
 /// Like [`keep`], but fails if a server guest depends on it for its backups and notifications.
 pub fn keep_for_server(client: &mut Client) -> Result<()> {
-    let attempt = |client: &mut Client| match client.is_inside_cluster() {
+    let kept = retry_if_stale(|| match client.is_inside_cluster() {
         true => follow(client).map(drop),
         false => try_keep(client, None),
-    };
-    let kept = attempt(client).or_else(|error| match error.code {
-        // The second attempt merges or names the change that came first.
-        Code::StalePlan => attempt(client),
-        _ => Err(error),
     });
     match kept {
         // An upgrade is in flight, and says enough.
@@ -75,7 +70,8 @@ pub fn share(client: &mut Client) -> Result<()> {
 ///
 /// The folder first gets what was changed on the page, since a password that was made there has no other copy.
 pub fn unshare(client: &mut Client) {
-    let unshared = super::pull_changes(client).and_then(|merged| {
+    let unshared = retry_if_stale(|| {
+        let merged = super::pull_changes(client)?;
         client.notes(
             merged
                 .taken
@@ -100,6 +96,14 @@ pub fn unshare(client: &mut Client) {
             "the cluster's copy of the configuration may still have its secret files: {error}"
         ));
     }
+}
+
+/// Repeats an upload once if another change came first. The second attempt merges or names that change.
+fn retry_if_stale(mut attempt: impl FnMut() -> Result<()>) -> Result<()> {
+    attempt().or_else(|error| match error.code {
+        Code::StalePlan => attempt(),
+        _ => Err(error),
+    })
 }
 
 /// `share` starts or ends the sharing with a server guest.

@@ -203,10 +203,8 @@ fn the_end_of_the_sharing_overwrites_no_concurrent_change() {
         );
     });
     unshare(&mut site.rig.client());
-    assert_eq!(
-        pull_changes(&mut site.rig.client()).unwrap().taken,
-        ["backup.trial"]
-    );
+    let text = fs::read_to_string(site.rig.path("cluster.toml")).unwrap();
+    assert!(text.contains("never"), "{text}");
 }
 
 #[test]
