@@ -16,6 +16,9 @@ use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::operations::backup_schedule::{is_overdue, is_scheduled};
 use crate::{ActionId, Advice, ClusterView};
 
+const RESTORE_FIRST: &str = "this cluster has made no backup yet. If it replaces a lost cluster or SD card, run \
+                             `hearth backup restore --all` before anything else";
+
 identifiers! {
     /// How a tried restore has ended.
     TrialId {
@@ -146,6 +149,12 @@ impl ClusterStatus {
                 }
             }
             last.time = last.time.filter(|it| *it > damage_at);
+        }
+        // The cluster cannot know what the repository holds, and a backup of an empty guest would become the newest.
+        let backups = || self.guests.iter().flat_map(|it| &it.last_backup);
+        if damage_at == 0 && backups().any(|it| it.overdue) && backups().all(|it| it.time.is_none())
+        {
+            self.notes.push(RESTORE_FIRST.into());
         }
         for (id, text) in troubles {
             self.add_trouble(id, text);

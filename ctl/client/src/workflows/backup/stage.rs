@@ -191,6 +191,7 @@ impl<'a> Stage<'a> {
         // restic reports success even if it could not write the tagged snapshot, which has another ID.
         let mut catalog = Catalog::default();
         catalog.read(self.restic)?;
+        catalog.retain_cluster(&self.backup.cluster);
         let is_own = |it: &Backup| {
             (&it.guest, it.number, it.source)
                 == (&self.backup.guest, self.backup.number, self.backup.source)

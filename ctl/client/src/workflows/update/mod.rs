@@ -184,7 +184,13 @@ impl ImageChange {
             (None, Some(pending)) => ImageVersion::of(client, view, pending)?.reference,
             (None, None) => old.reference.clone(),
         };
-        let digest = digest.map_or_else(|| templates::resolve(client, &reference), Ok)?;
+        let digest = digest.map_or_else(|| templates::resolve(client, &reference), Ok);
+        let digest = digest.map_err(|error| match request.container {
+            None if error.code != Code::Cancelled => error.map_message(|why| {
+                format!("{why}. If the image has moved, name it with --container")
+            }),
+            _ => error,
+        })?;
         let keeps_runtime = request.back
             || has_own_runtime(client, &request.guest)?
             || old.runtime == Some(newest_runtime(client)?);

@@ -383,7 +383,8 @@ impl Catalog {
             ),
             // A site's backup comes first in a run, and is made only after a change.
             None => format!(
-                "an earlier site has backups; unless it was restored here already, --before {} chooses them",
+                "an earlier site has backups, which are older. Choose them with --before {} only if they were never \
+                 restored, and the newer ones are of empty guests",
                 all().find(|it| it.number > earlier.number)?.timestamp()
             ),
         })

@@ -381,6 +381,26 @@ fn repeating_the_restore_from_another_cluster_rolls_nothing_back() {
 }
 
 #[test]
+fn a_new_cluster_advises_a_restore_and_records_only_its_own_backups() {
+    // Without a volume, no snapshot's ID tells the two clusters' backups apart.
+    const DISKLESS: &str = "[[guest]]\nname = 'web'\nmemory = 16\nkernel = 'count.elf'\n";
+    let old = &mut Site::empty("", DISKLESS);
+    old.back_up("web");
+    let new = &mut Site::attach(Rig::real_named("away", DISKLESS), old.home.clone(), "");
+    while new.client.unix_ms() < old.client.unix_ms() + 1_000 {
+        new.rig.settle();
+    }
+    let advice = "`hearth backup restore --all`";
+    assert!(new.status().notes.concat().contains(advice));
+
+    let started = new.client.unix_ms() / 1_000;
+    new.back_up("web");
+    let status = new.status();
+    assert!(status.guests[0].last_backup.as_ref().unwrap().time >= Some(started));
+    assert!(!status.notes.concat().contains(advice));
+}
+
+#[test]
 fn a_guest_that_the_site_no_longer_has_is_named() {
     let site = &mut Site::new();
     site.run(&[]).unwrap();
