@@ -359,6 +359,11 @@ fn diagnose(text: &str) -> (Code, &'static str) {
         )
     } else if has(&["already exists", "already initialized"]) {
         (Code::AlreadyExists, "")
+    } else if has(&["create repository at"]) && has(&["(401)", "(403)"]) {
+        (
+            Code::Failed,
+            ": check the user name and password for that server",
+        )
     } else if has(&[
         "Is there a repository at",
         "unable to open repo",
