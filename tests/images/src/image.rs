@@ -170,6 +170,10 @@ impl Layout {
                 for key in ["os", "architecture", "variant"] {
                     entry["platform"][key] = image.configuration[key].clone();
                 }
+                // Debian 13's skopeo would add this, and so could not push the index unchanged.
+                if image.manifest_text().contains("+zstd") {
+                    entry["annotations"]["io.github.containers.compression.zstd"] = "true".into();
+                }
                 entry
             });
             vec![layout.add_blob("index.v1+json", index(entries.collect()).as_bytes())]

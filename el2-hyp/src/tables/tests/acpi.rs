@@ -68,6 +68,14 @@ fn run(folder: &Path, program: &str, arguments: &[&str]) -> String {
     text
 }
 
+/// Debian 13's iasl knows only the newest SPCR and GICC, and calls a table that ends with an older one truncated. If
+/// that follows the last field of our revision, this returns the source before it, which cannot be recompiled.
+fn without_later_fields(source: &str) -> Option<&str> {
+    let (fields, _) = source.split_once("/**** ACPI table terminates")?;
+    let last = fields.lines().last()?;
+    (last.contains("Uart Clock Freq") || last.contains("SPE Overflow Interrupt")).then_some(fields)
+}
+
 /// Disassembles and recompiles each table. Returns all sources, without `//` comments and with single spaces.
 fn recompile(guest: &Description<'_>) -> String {
     let folder = tempfile::tempdir().unwrap();
@@ -76,15 +84,19 @@ fn recompile(guest: &Description<'_>) -> String {
         fs::write(folder.join("table.dat"), table).unwrap();
         let messages = run(folder, "iasl", &["-d", "table.dat"]);
         let source = fs::read_to_string(folder.join("table.dsl")).unwrap();
+        let older_revision = without_later_fields(&source);
+        let source = older_revision.unwrap_or(&source);
         for complaint in ["Warning", "Error", "Incorrect", "Invalid", "****"] {
             assert!(
                 !messages.contains(complaint) && !source.contains(complaint),
                 "{messages}{source}"
             );
         }
-        let messages = run(folder, "iasl", &["table.dsl"]);
-        assert!(messages.contains(" 0 Errors, 0 Warnings"), "{messages}");
-        sources += &source;
+        if older_revision.is_none() {
+            let messages = run(folder, "iasl", &["table.dsl"]);
+            assert!(messages.contains(" 0 Errors, 0 Warnings"), "{messages}");
+        }
+        sources += source;
     }
     let code = sources.lines().filter_map(|line| line.split("//").next());
     code.flat_map(str::split_whitespace)
