@@ -13,7 +13,7 @@ use system::{campaign, paths, saw, slots, uefi};
 /// Boots a disk image and a container image. The tool has to find or fetch the firmware and the kernel for them.
 const RUN_GUESTS: &str = r#"
     hearth guest create disk --image "$DISK_IMAGE" --memory 256M --size 64M
-    hearth lab wait "$(hearth drill owner disk)" --for 'init reached' --timeout 10m
+    hearth lab wait "$(hearth drill owner disk)" --for 'hearth-guest: root is' --timeout 10m
     hearth guest create www --container "$CONTAINER_IMAGE" --memory 128M --size 64M --address 10.7.0.21/24
     hearth guest exec www -- wget -qO- http://127.0.0.1/ | grep 'Welcome to nginx'"#;
 /// Each systemd unit, with the program that it starts.
