@@ -387,7 +387,8 @@ fn a_new_cluster_advises_a_restore_and_records_only_its_own_backups() {
     let old = &mut Site::empty("", DISKLESS);
     old.back_up("web");
     let new = &mut Site::attach(Rig::real_named("away", DISKLESS), old.home.clone(), "");
-    while new.client.unix_ms() < old.client.unix_ms() + 1_000 {
+    let next_second = old.client.unix_ms() + 1_000;
+    while new.client.unix_ms() < next_second {
         new.rig.settle();
     }
     let advice = "`hearth backup restore --all`";
