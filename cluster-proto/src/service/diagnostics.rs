@@ -74,8 +74,6 @@ tagged! {
 record! {
     /// What a board knows about itself without a test.
     Facts {
-        /// Hearth's version.
-        version: Text,
         /// The cores that have come up.
         cores: u8,
         /// The negotiated speed of the first NIC, if it reports one.

@@ -38,7 +38,6 @@ impl<H: MemberHost> Turn<'_, H> {
             spectre.store_bypass,
         ];
         Facts {
-            version: text(&env!("CARGO_PKG_VERSION")),
             cores: cores::online() as u8,
             nic_mbit_per_s: self.host.net().mbit_per_s(),
             spectre: text(&spectre),

@@ -10,6 +10,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ImportTarget, JobTask};
 use el2_hyp::volume::Label;
 use hearth_pack::boot::{self, Loader};
+use hearth_pack::container::is_container_template;
 use hearth_pack::{DiskImage, FullClusterState, ImageSource, NewVolume, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -244,7 +245,8 @@ pub(crate) fn lacking_for_groups(
 }
 
 /// A note for each template that some of these `pools` lack, or in which they differ.
-pub(crate) fn notes(pools: &[(BoardId, Disk)]) -> Vec<String> {
+pub(crate) fn notes(state: &FullClusterState, pools: &[(BoardId, Disk)]) -> Vec<String> {
+    let of_groups = of_groups(state);
     let ready = pools
         .iter()
         .flat_map(|it| &it.1.templates)
@@ -253,6 +255,10 @@ pub(crate) fn notes(pools: &[(BoardId, Disk)]) -> Vec<String> {
     let note = |name: Label| {
         if let Err(conflict) = template_copy::find(pools, &name) {
             return Some(conflict.message);
+        }
+        // The tool copies a container's templates when it needs them. Only a group's are needed without the tool.
+        if is_container_template(name.as_str()) && !of_groups.contains(&name) {
+            return None;
         }
         let lacking = pools.iter().filter(|it| it.1.template(&name).is_none());
         let lacking: Vec<_> = lacking.map(|it| it.1.board.clone()).collect();

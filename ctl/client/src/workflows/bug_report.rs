@@ -96,9 +96,14 @@ impl Contents {
             return Ok(false);
         };
         let protocol = report.status.speaks;
+        let version = status::versions::ask(client, board, protocol)
+            .ok()
+            .flatten();
+        let version = version.as_deref().unwrap_or("unknown");
         if client.outline.boards[board.at()].witness {
-            self.summary
-                .push(format!("{name}: a witness, protocol {protocol}"));
+            self.summary.push(format!(
+                "{name}: a witness, version {version}, protocol {protocol}"
+            ));
             return Ok(false);
         }
         let log = log::read(client, &name).map(|it| lines(&it.lines));
@@ -108,7 +113,6 @@ impl Contents {
         let image = image.map_or("unknown".into(), |it| format!("{:016x}", it.id));
         let tree = format!("{name}/device-tree.dtb");
         let facts = self.unless_missing(&tree, diagnostics::facts(client, board))?;
-        let version = facts.as_ref().map_or("unknown", |it| &it.1.version);
         self.summary.push(format!(
             "{name}: version {version}, image {image}, protocol {protocol}"
         ));

@@ -63,7 +63,7 @@ pub struct StatusDetails {
 }
 
 impl StatusDetails {
-    /// Asks for everything that the boards have at hand.
+    /// Asks for what changes often, and the boards have at hand.
     pub fn ask(client: &mut Client, view: &ClusterView) -> Result<Self> {
         Ok(Self {
             cluster: client.outline.cluster.to_string(),
@@ -74,7 +74,7 @@ impl StatusDetails {
             unix_ms: client.unix_ms(),
             services: ServiceReports::ask(client, view)?,
             loads: load::ask_all(client, view)?,
-            versions: versions::ask_all(client, view)?,
+            versions: Vec::new(),
             alerts: alerts::ask_all(client, view)?,
             health: ask_health(client, view)?,
             damage: damage::ask_all(client, view)?,
@@ -89,9 +89,10 @@ impl StatusDetails {
         })
     }
 
-    /// Adds what is expensive to ask for: guests' agents, the pools' listings, and the state of a key rotation.
+    /// Adds what is expensive or rarely changes: guests' agents, versions, the pools' listings, and a key rotation.
     pub fn ask_expensive(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
         self.ask_guest_agents(client, view)?;
+        self.ask_versions(client, view)?;
         self.ask_pools(client, view)?;
         self.notes.extend(key_rotation_note(client)?);
         Ok(())
@@ -100,7 +101,13 @@ impl StatusDetails {
     /// Adds the same from an earlier round instead.
     pub fn keep_expensive(&mut self, earlier: &Self) {
         self.agent_addresses.clone_from(&earlier.agent_addresses);
+        self.versions.clone_from(&earlier.versions);
         self.notes.clone_from(&earlier.notes);
+    }
+
+    pub(super) fn ask_versions(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        self.versions = versions::ask_all(client, view)?;
+        Ok(())
     }
 
     pub(super) fn ask_guest_agents(
@@ -125,7 +132,7 @@ impl StatusDetails {
         let guests = view.state.guests();
         let gaps = guests.flat_map(|it| listings.notes(view, it.0));
         self.notes
-            .extend(gaps.chain(templates::notes(&listings.disks)));
+            .extend(gaps.chain(templates::notes(&view.state, &listings.disks)));
         for (board, disk) in &listings.disks {
             // A board still lists the pool of a lost disk, but cannot remove anything from it.
             let is_lost = |it: &Alert| it.board == disk.board && it.is_disk_lost();

@@ -14,7 +14,7 @@ mod slow_disks;
 mod top;
 pub(crate) mod troubles;
 mod types;
-mod versions;
+pub(crate) mod versions;
 
 use crate::{Client, ClusterView, Result};
 
@@ -35,6 +35,7 @@ pub fn query(client: &mut Client) -> Result<ClusterStatus> {
     let view = client.view()?;
     let mut details = StatusDetails::ask(client, &view)?;
     details.ask_guest_agents(client, &view)?;
+    details.ask_versions(client, &view)?;
     details.ask_pools(client, &view)?;
     Ok(details.status(&view))
 }
@@ -62,7 +63,7 @@ pub fn guests(client: &mut Client) -> Result<GuestList> {
     })
 }
 
-/// Like [`query`] without listing the pools' snapshots or asking guests' agents. It also returns the underlying view.
+/// Like [`query`] without versions, the pools' snapshots or guests' agents. It also returns the underlying view.
 pub(crate) fn query_with_view(client: &mut Client) -> Result<(ClusterStatus, ClusterView)> {
     let view = client.view()?;
     Ok((StatusDetails::ask(client, &view)?.status(&view), view))

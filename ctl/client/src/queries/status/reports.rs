@@ -18,7 +18,7 @@ use crate::operations::guests::health::SymptomId;
 impl ClusterStatus {
     /// Adds a board's load, ignoring guests that have since moved to another board.
     pub fn add_load(&mut self, name: &str, load: &BoardLoad) {
-        if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
+        if let Some(board) = self.board_mut(name) {
             board.busy_percent = Some(percent(load.busy()));
         }
         let guests = self.guests.iter_mut();
@@ -30,7 +30,7 @@ impl ClusterStatus {
     }
 
     pub(super) fn add_version(&mut self, name: &str, version: &str) {
-        if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
+        if let Some(board) = self.board_mut(name) {
             board.version = Some(version.into());
         }
     }
@@ -42,7 +42,7 @@ impl ClusterStatus {
                 true => self.add_trouble(TroubleId::BoardAlert, alert.to_string()),
                 false => self.notes.push(alert.to_string()),
             }
-            if let Some(row) = self.boards.iter_mut().find(|it| it.name == alert.board) {
+            if let Some(row) = self.board_mut(&alert.board) {
                 row.alerts.push(alert.clone());
             }
         }
@@ -86,7 +86,7 @@ impl ClusterStatus {
 
     /// Adds a board's temperature and throttling.
     pub(super) fn add_health(&mut self, name: &str, health: &BoardHealth) {
-        if let Some(board) = self.boards.iter_mut().find(|it| it.name == name) {
+        if let Some(board) = self.board_mut(name) {
             board.temperature_c = Some(f64::from(health.temperature / 100) / 10.0);
             board.slowed_by = health.slowed_by().map(String::from).collect();
             board.slowed_by_ids = Throttle::from_bits(health.slowed);
@@ -117,7 +117,7 @@ impl ClusterStatus {
                     (row.trouble_id, row.trouble) = (Some(TroubleId::WaitsForSpace), Some(text));
                 }
             }
-            if let Some(row) = self.boards.iter_mut().find(|it| it.name == name) {
+            if let Some(row) = self.board_mut(&name) {
                 row.storage = Some(storage.clone());
             }
         }
@@ -146,7 +146,7 @@ impl ClusterStatus {
                     damage.repaired
                 ));
             }
-            if let Some(row) = self.boards.iter_mut().find(|it| it.name == name) {
+            if let Some(row) = self.board_mut(&name) {
                 row.damage = Some(damage.clone());
             }
         }

@@ -114,6 +114,11 @@ impl ClusterStatus {
             .collect()
     }
 
+    /// The row of the board or witness, if the cluster has it.
+    pub(super) fn board_mut(&mut self, name: &str) -> Option<&mut BoardStatus> {
+        self.boards.iter_mut().find(|row| row.name == name)
+    }
+
     /// The guest's row, if the cluster has it.
     pub(super) fn guest_mut(&mut self, guest: GuestId) -> Option<&mut GuestStatus> {
         self.guests.iter_mut().find(|row| row.number == guest.0)

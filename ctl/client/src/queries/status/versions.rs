@@ -14,26 +14,29 @@ pub(super) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<(Bo
         let Some(report) = view.report(board) else {
             continue;
         };
-        // Releases before 0.2.0 cannot be asked, but each has its own protocol version.
-        let version = match report.status.speaks {
-            ..VERSION_6 => Some("0.1.0".into()),
-            VERSION_6 => Some("0.1.1".into()),
-            SERVICES_SINCE => Some("0.1.2".into()),
-            VERSION_8.. => ask(client, board)?,
-        };
+        let version = ask(client, board, report.status.speaks)?;
         versions.extend(version.map(|it| (board, it)));
     }
     Ok(versions)
 }
 
-fn ask(client: &mut Client, board: BoardId) -> Result<Option<String>> {
-    diagnostics::query(
-        client,
-        board,
-        &Request::Version {},
-        |_, reply| match reply {
-            Reply::Version { version } => Some(version.escape_default().collect()),
-            _ => None,
-        },
-    )
+/// Returns the version of a board or witness that speaks this protocol version, or `None` if it does not answer.
+pub(crate) fn ask(client: &mut Client, board: BoardId, protocol: u8) -> Result<Option<String>> {
+    // Releases before 0.2.0 cannot be asked, but each has its own protocol version.
+    match protocol {
+        ..VERSION_6 => Ok(Some("0.1.0".into())),
+        VERSION_6 => Ok(Some("0.1.1".into())),
+        SERVICES_SINCE => Ok(Some("0.1.2".into())),
+        VERSION_8.. => {
+            diagnostics::query(
+                client,
+                board,
+                &Request::Version {},
+                |_, reply| match reply {
+                    Reply::Version { version } => Some(version.escape_default().collect()),
+                    _ => None,
+                },
+            )
+        }
+    }
 }

@@ -8,7 +8,7 @@ use hearth_client::containers::ContainerSettings;
 use hearth_client::create::{ContainerGuestRequest, plan_from_container};
 use hearth_client::edit::{plan_edit, show};
 use hearth_client::guests::lifecycle;
-use hearth_client::{Client, Code, Plan as _, Wait, clone, snapshots, templates, volumes};
+use hearth_client::{Client, Code, Plan as _, Wait, clone, snapshots, status, templates, volumes};
 use hearth_pack::container::{EMPTY_TEMPLATE, template_name};
 use hearth_pack::{FirmwareStore, Lock};
 use serde_json::json;
@@ -403,4 +403,19 @@ fn a_cancelled_creation_leaves_no_template() {
         [template_names(&mut rig.client()), rig.volumes()].concat(),
         [""; 0]
     );
+}
+
+#[test]
+fn status_does_not_ask_for_a_template_that_the_tool_copies_by_itself() {
+    let (rig, mut client) = with_saved_guest();
+    rig.power(GAMMA, false);
+    let request = new_container(&rig, "other");
+    publish(&rig, "app.tar", "v2");
+    create(&mut client, &request);
+    rig.power(GAMMA, true);
+    let client = &mut rig.connect();
+    let images = stored(templates::list(client)).images;
+    assert!(images.iter().any(|it| it.missing == ["gamma"]));
+    let notes = status::query(client).unwrap().notes.join("\n");
+    assert!(!notes.contains("is missing on"), "{notes}");
 }

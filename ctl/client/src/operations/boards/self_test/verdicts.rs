@@ -348,7 +348,6 @@ warn  disk         sequential: writes 20.0 MB/s, reads 22.0 MB/s
     fn a_slow_nic_and_an_open_spectre_variant_are_warnings() {
         let judge = |speed, is_vulnerable| {
             let facts = Facts {
-                version: Default::default(),
                 cores: 4,
                 nic_mbit_per_s: Some(speed),
                 spectre: Default::default(),
