@@ -185,8 +185,12 @@ impl ImageChange {
             (None, None) => old.reference.clone(),
         };
         let digest = digest.map_or_else(|| templates::resolve(client, &reference), Ok);
+        let is_missing_file = || {
+            templates::locate(client, &reference)
+                .is_ok_and(|it| it.path().is_some_and(|file| !file.exists()))
+        };
         let digest = digest.map_err(|error| match request.container {
-            None if error.code != Code::Cancelled => error.map_message(|why| {
+            None if is_missing_file() => error.map_message(|why| {
                 format!("{why}. If the image has moved, name it with --container")
             }),
             _ => error,

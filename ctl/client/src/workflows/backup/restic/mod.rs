@@ -344,7 +344,9 @@ impl Drop for Running {
 
 /// The code of a failure, and what to do about it. Only recent releases of restic have distinct exit codes.
 fn diagnose(text: &str) -> (Code, &'static str) {
+    const CHECK_CREDENTIALS: &str = ": check the user name and password for that server";
     let has = |parts: &[&str]| parts.iter().any(|it| text.contains(it));
+    let is_denied = has(&["(401)", "(403)"]);
     if has(&["repository is already locked"]) {
         (Code::Busy, ": try again when that program has ended")
     } else if has(&["wrong password"]) {
@@ -359,11 +361,10 @@ fn diagnose(text: &str) -> (Code, &'static str) {
         )
     } else if has(&["already exists", "already initialized"]) {
         (Code::AlreadyExists, "")
-    } else if has(&["create repository at"]) && has(&["(401)", "(403)"]) {
-        (
-            Code::Failed,
-            ": check the user name and password for that server",
-        )
+    } else if is_denied && has(&["create repository at"]) {
+        (Code::Failed, CHECK_CREDENTIALS)
+    } else if is_denied && has(&["unable to open config file"]) {
+        (Code::Unreachable, CHECK_CREDENTIALS)
     } else if has(&[
         "Is there a repository at",
         "unable to open repo",
@@ -528,5 +529,12 @@ mod tests {
             "no space left on device; Fatal: unable to save"
         );
         assert_eq!(diagnose(text).0, Code::NoSpace);
+    }
+
+    #[test]
+    fn a_server_that_rejects_the_credentials_is_not_taken_for_a_missing_repository() {
+        let text = "Fatal: unable to open config file: unexpected HTTP response (401): 401 Unauthorized\n\
+                    Is there a repository at the following location?\n";
+        assert!(diagnose(text).1.contains("user name and password"));
     }
 }
