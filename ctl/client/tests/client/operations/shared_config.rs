@@ -205,6 +205,8 @@ fn the_end_of_the_sharing_overwrites_no_concurrent_change() {
     unshare(&mut site.rig.client());
     let text = fs::read_to_string(site.rig.path("cluster.toml")).unwrap();
     assert!(text.contains("never"), "{text}");
+    let pulled = site.pull_into_new_folder();
+    assert!(!pulled.path().join("backup.key").exists());
 }
 
 #[test]
@@ -224,6 +226,19 @@ fn an_upload_does_not_wait_for_a_disarmed_board_that_is_off() {
     });
     share(&mut site.rig.client()).unwrap();
     assert_eq!(site.follow(), ["backup.keep_last"]);
+}
+
+#[test]
+fn an_upload_is_not_stored_while_the_only_pool_is_on_a_disarmed_board_that_is_off() {
+    let rig = Rig::start();
+    rig.disk(GAMMA, |it| it.pool = Some(Default::default()));
+    rig.edit("'home'", "'home', encrypt = true");
+    let client = &mut rig.connect();
+    share(client).unwrap();
+    set_armed(client, request!("board": "gamma", "armed": false)).unwrap();
+    rig.power(GAMMA, false);
+    rig.append("# changed\n");
+    assert_fails(share(&mut rig.client()), Code::Timeout);
 }
 
 #[test]
