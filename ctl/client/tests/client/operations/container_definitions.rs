@@ -406,10 +406,11 @@ fn a_cancelled_creation_leaves_no_template() {
 }
 
 #[test]
-fn status_does_not_ask_for_a_template_that_the_tool_copies_by_itself() {
+fn a_guest_is_created_while_the_next_board_is_off_and_status_asks_for_no_template_later() {
     let (rig, mut client) = with_saved_guest();
     rig.power(GAMMA, false);
-    let request = new_container(&rig, "other");
+    let mut request = new_container(&rig, "other");
+    (request.board, request.copies) = (Some("beta".into()), Some(2));
     publish(&rig, "app.tar", "v2");
     create(&mut client, &request);
     rig.power(GAMMA, true);

@@ -8,7 +8,7 @@ use el2_hyp::volume::Label;
 
 use super::missing::{Origin, Placement};
 use super::survey::{Survey, may_have_run};
-use super::types::Configured;
+use super::types::{Configured, Scope};
 use crate::Result;
 use crate::operations::volumes::disks::hosts;
 use crate::operations::volumes::template_copy;
@@ -160,7 +160,7 @@ impl Survey<'_> {
             return holders.iter().all(is_allowed).then_some(holders);
         }
         // A board that does not answer may have them, with all their data.
-        if !self.silent(volume.boards).is_empty() {
+        if self.scope != Scope::NewVolumes && !self.silent(volume.boards).is_empty() {
             return None;
         }
         let is_open =
