@@ -18,7 +18,7 @@ use crate::{Client, ClusterView, Code, Error, Result};
 
 /// The largest image that is read into memory. Firmware and seeds are smaller.
 const MAX_BYTES: u64 = 16 << 20;
-/// How often each board is tried. A download gives up sooner than a busy board may need.
+/// How often each board may fail to bring a download any further.
 const ATTEMPTS: usize = 3;
 
 struct Buffer(Vec<u8>);
@@ -124,9 +124,13 @@ fn from_any_board(
 ) -> Result<()> {
     let answers = |board: &BoardId| view.report(*board).is_some();
     let boards = Vec::from_iter(image.holders().iter().filter(answers));
+    let empty = Fetch::new(image.digest, image.size as u32, client.now());
+    let mut fetch = empty.clone();
     for board in boards.repeat(ATTEMPTS) {
-        if from_board(client, board, image, store)? {
-            return Ok(());
+        match from_board(client, board, image, &mut fetch, store)? {
+            State::Whole => return Ok(()),
+            State::Wrong => fetch = empty.clone(),
+            State::Going => {}
         }
     }
     Err(unavailable(match boards.is_empty() {
@@ -135,16 +139,26 @@ fn from_any_board(
     }))
 }
 
-/// Returns true if all of the image has arrived, and matches its digest.
+/// Continues a download until it has ended, or the board brings it no further.
 fn from_board(
     client: &mut Client,
     board: BoardId,
     image: &Image,
+    fetch: &mut Fetch,
     store: &mut impl Store,
-) -> Result<bool> {
-    let mut fetch = Fetch::new(image.digest, image.size as u32, client.now());
+) -> Result<State> {
+    fetch.switch_source(client.now());
+    let mut resumed_at = fetch.received();
     let meter = client.meter("reading an image from a board");
-    while !fetch.is_stuck(client.now()) {
+    loop {
+        if fetch.is_stuck(client.now()) {
+            if fetch.received() == resumed_at {
+                return Ok(State::Going);
+            }
+            // An SD card under the server guest, or a laptop's Wi-Fi, can stall many times during one download.
+            resumed_at = fetch.received();
+            fetch.switch_source(client.now());
+        }
         if client.is_cancelled() {
             return Err(Code::Cancelled.error("cancelled while reading an image from a board"));
         }
@@ -163,10 +177,8 @@ fn from_board(
         {
             match fetch.take(number, bytes, client.now(), store) {
                 State::Going => {}
-                State::Whole => return Ok(true),
-                State::Wrong => break,
+                ended => return Ok(ended),
             }
         }
     }
-    Ok(false)
 }

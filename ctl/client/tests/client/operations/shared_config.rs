@@ -1,8 +1,10 @@
 //! A configuration that an operator's folder shares with the server guest.
 
-use std::fs;
+use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
+use std::{fs, io};
 
 use hearth_client::boards::failover::set_armed;
 use hearth_client::in_cluster::{Delivery, receive};
@@ -164,6 +166,59 @@ fn a_change_that_a_crash_kept_from_the_cluster_is_merged_with_the_laptops() {
     );
 }
 
+/// A network that loses everything for two seconds after every 50 kB.
+struct Stalling(Environment);
+
+struct StallingWire {
+    environment: Environment,
+    wire: Box<dyn Wire + Send>,
+    received_bytes: usize,
+    deaf_until: Duration,
+}
+
+impl Transport for Stalling {
+    fn open(&self) -> Result<Box<dyn Wire + Send>> {
+        Ok(Box::new(StallingWire {
+            environment: self.0.clone(),
+            wire: self.0.transport.open()?,
+            received_bytes: 0,
+            deaf_until: Duration::ZERO,
+        }))
+    }
+}
+
+impl Wire for StallingWire {
+    fn send(&mut self, to: SocketAddrV4, bytes: &[u8]) -> io::Result<()> {
+        self.wire.send(to, bytes)
+    }
+
+    fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
+        let now = self.environment.clock.monotonic();
+        let datagram = self
+            .wire
+            .receive(timeout)?
+            .filter(|_| now >= self.deaf_until);
+        self.received_bytes += datagram.as_ref().map_or(0, |it| it.1.len());
+        if self.received_bytes > 50_000 {
+            (self.received_bytes, self.deaf_until) = (0, now + Duration::from_secs(2));
+        }
+        Ok(datagram)
+    }
+}
+
+#[test]
+fn the_server_downloads_a_kernel_through_many_stalls() {
+    let (site, kernel) = (Site::new(), vec![1; 600_000]);
+    fs::write(site.rig.path("count.elf"), &kernel).unwrap();
+    site.apply().unwrap();
+    let environment = Environment {
+        transport: Arc::new(Stalling(site.rig.environment())),
+        ..site.rig.environment()
+    };
+    follow(&mut inside(environment, &site.path("cluster.toml"))).unwrap();
+    assert!(fs::read(site.path("count.elf")).unwrap() == kernel);
+}
+
 #[test]
 fn of_two_concurrent_changes_neither_is_lost() {
     let site = Site::new();
@@ -230,14 +285,14 @@ fn an_upload_does_not_wait_for_a_disarmed_board_that_is_off() {
 
 #[test]
 fn an_upload_is_not_stored_while_the_only_pool_is_on_a_disarmed_board_that_is_off() {
-    let rig = Rig::start();
-    rig.disk(GAMMA, |it| it.pool = Some(Default::default()));
-    rig.edit("'home'", "'home', encrypt = true");
+    let Site { rig, .. } = Site::new();
+    for board in [ALPHA, BETA] {
+        rig.disk(board, |it| it.pool = None);
+    }
     let client = &mut rig.connect();
-    share(client).unwrap();
     set_armed(client, request!("board": "gamma", "armed": false)).unwrap();
     rig.power(GAMMA, false);
-    rig.append("# changed\n");
+    rig.append("keep_last = 9\n");
     assert_fails(share(&mut rig.client()), Code::Timeout);
 }
 
