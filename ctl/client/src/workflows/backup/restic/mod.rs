@@ -300,7 +300,7 @@ impl Restic {
         let _ = errors
             .rewind()
             .and_then(|()| errors.take(MAX_ERROR_BYTES).read_to_end(&mut bytes));
-        let mut text = String::from_utf8_lossy(&bytes).into_owned();
+        let mut text = unwrap_fatal_error(&String::from_utf8_lossy(&bytes));
         let secrets = self.variables.iter().map(|it| &it.1);
         for secret in secrets.filter(|it| it.len() >= MIN_SECRET_BYTES) {
             text = text.replace(secret, "***");
@@ -342,6 +342,18 @@ impl Drop for Running {
     }
 }
 
+/// Turns restic's fatal error back into text. Recent releases wrap it in JSON.
+fn unwrap_fatal_error(errors: &str) -> String {
+    let unwrap = |line: &str| {
+        let json: serde_json::Value = serde_json::from_str(line).unwrap_or_default();
+        match json["message"].as_str() {
+            Some(message) if json["message_type"] == "exit_error" => format!("{message}\n"),
+            _ => line.into(),
+        }
+    };
+    errors.split_inclusive('\n').map(unwrap).collect()
+}
+
 /// The code of a failure, and what to do about it. Only recent releases of restic have distinct exit codes.
 fn diagnose(text: &str) -> (Code, &'static str) {
     const CHECK_CREDENTIALS: &str = ": check the user name and password for that server";
@@ -365,11 +377,12 @@ fn diagnose(text: &str) -> (Code, &'static str) {
         (Code::Failed, CHECK_CREDENTIALS)
     } else if is_denied && has(&["unable to open config file"]) {
         (Code::Unreachable, CHECK_CREDENTIALS)
-    } else if has(&[
-        "Is there a repository at",
-        "unable to open repo",
-        "unable to start the sftp",
-    ]) {
+    } else if has(&["unable to start the sftp"]) {
+        (
+            Code::Unreachable,
+            ": log in to that host once with `ssh`, accept its host key, and check that no password is needed",
+        )
+    } else if has(&["Is there a repository at", "unable to open repo"]) {
         (
             Code::Unreachable,
             ": check that it is mounted or can be reached; `hearth backup init` creates a new one",
@@ -529,6 +542,17 @@ mod tests {
             "no space left on device; Fatal: unable to save"
         );
         assert_eq!(diagnose(text).0, Code::NoSpace);
+    }
+
+    #[test]
+    fn a_fatal_error_in_json_is_shown_as_text() {
+        let json = r#"{"message_type":"exit_error","code":1,"message":"Fatal: unable to start the sftp session"}"#;
+        let text = unwrap_fatal_error(&format!("a warning\n{json}\n"));
+        assert_eq!(
+            summarize(&text).unwrap(),
+            "a warning; Fatal: unable to start the sftp session"
+        );
+        assert!(diagnose(&text).1.contains("host key"));
     }
 
     #[test]
