@@ -7,6 +7,7 @@
 pub mod block;
 pub mod net;
 pub mod pci;
+pub mod power_key;
 
 use core::ptr::NonNull;
 use core::sync::atomic::{AtomicUsize, Ordering};

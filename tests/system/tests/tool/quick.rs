@@ -8,6 +8,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use hearth_client::power::ClusterShutdownReport;
 use system::client::LabTime;
 use system::{paths, saw, slots};
 
@@ -144,6 +145,9 @@ fn an_empty_folder_becomes_a_cluster() {
     newcomer.types("hearth down");
     let said = newcomer.types("hearth up");
     assert_ne!(boot(&newcomer.page(&said), ""), second);
+    let report = newcomer.types("hearth shutdown --yes --json");
+    let report: ClusterShutdownReport = serde_json::from_str(&report).expect("a report");
+    assert_eq!(report.unclean, [], "the guest has ignored its power button");
 }
 
 /// Clients as they come: those that want something else, talk nonsense or never stop, and those that say nothing.

@@ -6,7 +6,7 @@
 //! clock with it.
 //!
 //! Parameters: `ip=` (10.0.2.15/24), its IPv4 address; `gateway=`, through which it answers other networks; `name=`
-//! (web), what the page calls it. Output: `WEB ready BOOT`. It runs until it is stopped.
+//! (web), what the page calls it. Output: `WEB ready BOOT`. It powers off when its power button is pressed.
 #![no_std]
 #![no_main]
 
@@ -18,7 +18,8 @@ use core::str::FromStr as _;
 use guest::bell::Bell;
 use guest::port::Port;
 use guest::virtio::net::Card;
-use guest::{Machine, drill, println, report, timer};
+use guest::virtio::power_key::PowerKey;
+use guest::{Machine, drill, println, psci, report, timer};
 use smoltcp::iface::{Config, Interface, SocketHandle, SocketSet, SocketStorage};
 use smoltcp::socket::udp;
 use smoltcp::time::Instant;
@@ -30,7 +31,7 @@ use http::Facts;
 
 /// Its address unless told.
 const ADDRESS: Ipv4Cidr = Ipv4Cidr::new(Ipv4Address::new(10, 0, 2, 15), 24);
-/// Between looks at clients that say nothing, microseconds.
+/// Between looks at the power key and at clients that say nothing, microseconds.
 const LOOK_US: u64 = 1_000_000;
 /// Questions of drills that can wait, and the longest, bytes.
 const QUESTIONS: usize = 32;
@@ -51,8 +52,15 @@ fn main(machine: &'static Machine) {
         return report::fail("web", format_args!("no network card"));
     };
     let facts = Facts::new(machine.text("name").unwrap_or("web"), boot);
+    let power_key = PowerKey::open(machine);
     println!("WEB ready {boot:016x}");
-    serve(Port::new(card), address, machine.text("gateway"), facts)
+    serve(
+        Port::new(card),
+        address,
+        machine.text("gateway"),
+        facts,
+        power_key,
+    )
 }
 
 /// An address with its network, or that of a network of 256.
@@ -61,8 +69,14 @@ fn address(text: &str) -> Option<Ipv4Cidr> {
     Ipv4Cidr::from_str(text).ok().or_else(bare)
 }
 
-/// Answers for ever.
-fn serve(mut port: Port, address: Ipv4Cidr, gateway: Option<&str>, mut facts: Facts) -> ! {
+/// Answers until the power key is pressed.
+fn serve(
+    mut port: Port,
+    address: Ipv4Cidr,
+    gateway: Option<&str>,
+    mut facts: Facts,
+    power_key: Option<PowerKey>,
+) -> ! {
     let mac = EthernetAddress(port.card.mac());
     let mut config = Config::new(mac.into());
     config.random_seed = facts.boot;
@@ -87,6 +101,9 @@ fn serve(mut port: Port, address: Ipv4Cidr, gateway: Option<&str>, mut facts: Fa
     port.card.announce(address.address().octets());
     let bell = Bell::hang(&mut port.card);
     loop {
+        if power_key.as_ref().is_some_and(PowerKey::was_pressed) {
+            psci::system_off();
+        }
         port.card.interrupt(false);
         interface.poll(now(), &mut port, &mut sockets);
         clients.serve(&mut sockets, now(), &mut facts);
