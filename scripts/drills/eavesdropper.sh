@@ -85,10 +85,15 @@ hearth guest stop marks --timeout 60
 overhear MARK-ON-VOLUME hearth volume export data data.raw
 overhear MARK-ON-VOLUME hearth volume create copy --from data.raw --board gamma
 
-# An uploaded image and a command line, which goes through the log.
+# An uploaded image and a command line, which goes through the log. Only the tool's link must always hide the image:
+# boards copy it to each other in the clear unless they encrypt.
 { cat "$guests/marks.bin" && echo MARK-IN-UPLOAD; } >upload.bin
-overhear MARK-IN- hearth guest create --name late --memory 16 --kernel upload.bin \
+hearth lab capture tool.pcap --link lab
+overhear MARK-IN-COMMAND hearth guest create --name late --memory 16 --kernel upload.bin \
     --command-line MARK-IN-COMMAND --timeout 60
+hearth lab capture --end tool.pcap
+[ "$(wc -c <tool.pcap)" -gt "$(wc -c <upload.bin)" ]
+grep -qaF MARK-IN-UPLOAD tool.pcap && exit 1
 
 hearth lab log alpha >alpha.log
 grep -q 'COUNT 10' alpha.log
