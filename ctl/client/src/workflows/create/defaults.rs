@@ -42,7 +42,7 @@ impl Defaults<'_> {
         let named = optional_board(self.client, named)?;
         let all = hosts(self.view);
         let free = |board| free_mib(&self.view.state, board);
-        // Without pools, the second copy always goes to the next board.
+        // The second copy goes to the next board unless that one answers and a better one is found.
         let has_partner = |board| {
             let next = all.iter().find(|it| **it > board).or(all.first());
             self.usable().any(|it| Some(&it.0) == next)

@@ -30,7 +30,7 @@ use crate::operations::load::{check_known, load_guest};
 use crate::operations::policy::{DefaultDelay, Policy};
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_name};
-use crate::operations::volumes::provision::{Provision, Scope};
+use crate::operations::volumes::provision::Provision;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal, refuse_if_cancelled};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait, Waited};
@@ -235,7 +235,7 @@ impl Prepared {
             let lock = Lock::read(&path)?.unwrap_or_default();
             check_known(client, &extended, &lock, &view.state, container)?;
         }
-        let mut volumes = volumes_for(client, &view, &files, Scope::NewVolumes)?;
+        let mut volumes = volumes_for(client, &view, &files)?;
         if volumes.new.len() != files.new_volumes.len() || !volumes.effects.is_empty() {
             return Err(refusal(
                 Code::Unreachable,

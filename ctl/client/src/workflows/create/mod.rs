@@ -201,7 +201,7 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
         policy.failover_delay_ms = default.delay_ms.unwrap_or(0);
         delay_step = Some(default.step);
     }
-    let volumes = volumes_for(client, &view, &files, Scope::Listed)?;
+    let volumes = volumes_for(client, &view, &files)?;
     Ok(Prepared {
         view,
         files,
@@ -251,12 +251,7 @@ fn check_guest(
 }
 
 /// Creates the guest in a copy of the cluster state, which says where its volumes would be, and checks them there.
-fn volumes_for(
-    client: &mut Client,
-    view: &ClusterView,
-    files: &GuestFiles,
-    scope: Scope,
-) -> Result<Provision> {
+fn volumes_for(client: &mut Client, view: &ClusterView, files: &GuestFiles) -> Result<Provision> {
     if files.new_volumes.is_empty() {
         return Ok(Provision::default());
     }
@@ -264,7 +259,7 @@ fn volumes_for(
     upload_target(view, &spec_of(files)?, &files.all())?;
     let slot = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
     let configured = Configured::of(&goal, slot, None, &files.guest, &files.new_volumes);
-    survey(client, view, &configured, scope, &[])
+    survey(client, view, &configured, Scope::Listed, &[])
 }
 
 /// Explains where a new guest is, after waiting for an owner if it `starts`. The guest exists even if no board answers,

@@ -406,12 +406,17 @@ fn a_cancelled_creation_leaves_no_template() {
 }
 
 #[test]
-fn a_guest_is_created_while_the_next_board_is_off_and_status_asks_for_no_template_later() {
+fn a_board_that_is_off_prevents_a_second_copy_and_status_asks_for_no_template_later() {
     let (rig, mut client) = with_saved_guest();
     rig.power(GAMMA, false);
     let mut request = new_container(&rig, "other");
     (request.board, request.copies) = (Some("beta".into()), Some(2));
     publish(&rig, "app.tar", "v2");
+    assert_fails(
+        plan_from_container(&mut client, &request),
+        Code::Unreachable,
+    );
+    request.copies = Some(1);
     create(&mut client, &request);
     rig.power(GAMMA, true);
     let client = &mut rig.connect();

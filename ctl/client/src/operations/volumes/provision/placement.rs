@@ -8,7 +8,7 @@ use el2_hyp::volume::Label;
 
 use super::missing::{Origin, Placement};
 use super::survey::{Survey, may_have_run};
-use super::types::{Configured, Scope};
+use super::types::Configured;
 use crate::Result;
 use crate::operations::volumes::disks::hosts;
 use crate::operations::volumes::template_copy;
@@ -159,8 +159,9 @@ impl Survey<'_> {
         if !holders.is_empty() {
             return holders.iter().all(is_allowed).then_some(holders);
         }
-        // A board that does not answer may have them, with all their data.
-        if self.scope != Scope::NewVolumes && !self.silent(volume.boards).is_empty() {
+        // A board that does not answer may have them, with all their data. That matters even for a new guest: a
+        // cluster that is founded again chooses these boards, and could take a deleted guest's copy for the newest.
+        if !self.silent(volume.boards).is_empty() {
             return None;
         }
         let is_open =

@@ -112,8 +112,6 @@ pub enum Scope {
     AllBut(GuestSet),
     /// Only those listed. All others keep their volumes.
     Listed,
-    /// Only a new guest that is to get new volumes, so what a silent board may hold is of no concern.
-    NewVolumes,
 }
 
 /// What it takes to give the guests their volumes.
