@@ -41,7 +41,7 @@ pub(crate) fn query<T>(
 }
 
 /// Repeats a request until `accept` takes a reply; `None` if the board stays silent.
-pub(super) fn ask<T>(
+pub(crate) fn ask<T>(
     client: &mut Client,
     board: BoardId,
     request: &Request,
