@@ -6,6 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use crate::programs::outside_cargo;
 use crate::{paths, saw, slots};
 
 /// The chapter whose commands are not run here: who runs this test has done that.
@@ -88,7 +89,7 @@ impl Newcomer {
     }
 
     fn command(&self, program: &str) -> Command {
-        let mut command = Command::new(program);
+        let mut command = outside_cargo(program);
         command
             .current_dir(&self.home)
             .env("HOME", &self.home)

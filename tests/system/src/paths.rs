@@ -4,6 +4,8 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use crate::programs::script;
+
 /// The workspace's folder.
 pub fn project() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -114,8 +116,10 @@ fn made(path: &str) -> PathBuf {
 /// # Panics
 /// If it cannot be built.
 pub fn release_image(commit: &str) -> PathBuf {
-    let mut script = std::process::Command::new(project().join("scripts/lib/release"));
-    let built = script.arg(commit).output().expect("the script starts");
+    let built = script("lib/release")
+        .arg(commit)
+        .output()
+        .expect("the script starts");
     assert!(built.status.success(), "{built:?}");
     String::from_utf8_lossy(&built.stdout).trim().into()
 }

@@ -1,10 +1,29 @@
-//! Programs of this machine, for disks whose boards are off.
+//! Runs programs on the host: the project's scripts, and the tools for disks whose boards are off.
 
+use std::ffi::OsStr;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use crate::paths;
+
+/// A command without the variables that cargo has set for this test, for any program that may call cargo.
+///
+/// The build script of `ring` watches these variables, so the tool would be recompiled whenever the caller changes.
+pub fn outside_cargo(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        if name == "CARGO_MANIFEST_DIR" || name.to_string_lossy().starts_with("CARGO_PKG_") {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// A command for the file of this name in `scripts/`, run [`outside_cargo`].
+pub fn script(name: &str) -> Command {
+    outside_cargo(paths::project().join("scripts").join(name))
+}
 
 /// Runs a command of the operator's tool.
 ///

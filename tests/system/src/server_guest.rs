@@ -6,6 +6,7 @@ use std::process::{Command, Output};
 
 use hearth_client::server_guest::Installed;
 
+use crate::programs::outside_cargo;
 use crate::{Cluster, paths};
 
 const ADDRESS: &str = "10.7.0.30";
@@ -18,7 +19,7 @@ const ARCHIVE_VARIABLE: &str = "HEARTH_SERVER_ARCHIVE";
 /// If that fails.
 pub fn build_image() {
     if env::var_os(ARCHIVE_VARIABLE).is_none() {
-        let output = Command::new("sh")
+        let output = outside_cargo("sh")
             .args(["-c", "scripts/setup server-image && scripts/package server"])
             .current_dir(paths::project())
             .output()

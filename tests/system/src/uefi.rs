@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use crate::cluster::{BOARDS, Cluster};
+use crate::programs::script;
 use crate::{Package, paths};
 
 /// A disk with shim, GRUB, Linux and busybox (`scripts/lib/boot-disk`).
@@ -32,9 +32,7 @@ pub fn newest_firmware() -> PathBuf {
 /// # Panics
 /// If that fails.
 pub fn set_up(part: &str, file: &str) -> PathBuf {
-    let output = Command::new(paths::project().join("scripts/setup"))
-        .arg(part)
-        .output();
+    let output = script("setup").arg(part).output();
     let output = output.expect("the script starts");
     assert!(output.status.success(), "{output:?}");
     paths::material(file)

@@ -1,8 +1,7 @@
 //! Some of the drills, run and judged as an operator has them; `scripts/drill all` has the others, which take longer.
 
-use std::process::Command;
-
 use system::campaign::some;
+use system::programs::script;
 use system::{paths, saw, seed, slots};
 
 /// Losses that are over within half a minute: of the owner, with multicast and without, of the leader, of a link, of
@@ -99,7 +98,7 @@ fn the_drills_pass_on_the_links_and_sd_cards_of_a_pi() {
 fn all_pass(test: &str, drills: &[&str], options: &[&str]) {
     let _slots = slots::take(drills.len().min(2));
     let output = paths::results().join(test);
-    let run = Command::new(paths::project().join("scripts/drill"))
+    let run = script("drill")
         .args(drills)
         .args(options)
         .args(["--seed", &seed().to_string(), "--jobs", "2", "--output"])

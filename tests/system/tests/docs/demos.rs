@@ -6,13 +6,14 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use system::campaign::campaign;
+use system::programs::script;
 use system::{paths, saw, slots};
 
 /// The disk images that `scripts/setup` makes for demonstrations alone.
 const DISKS: [&str; 4] = ["nginx", "redis", "postgres", "empty"];
 
 fn demo(arguments: &[&str]) -> Command {
-    let mut command = Command::new(paths::project().join("scripts/demo"));
+    let mut command = script("demo");
     command.arg("--no-build").args(arguments);
     command.stdin(Stdio::null());
     command

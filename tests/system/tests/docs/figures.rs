@@ -1,10 +1,9 @@
 //! The figures that Hearth is held to, counted in instructions, so that they are the same on every machine.
 
-use std::process::Command;
-
 use system::cluster::BOARDS;
 use system::moves::{heartbeats_late, moves_on};
-use system::{Cluster, campaign, paths, saw};
+use system::programs::script;
+use system::{Cluster, campaign, saw};
 
 #[test]
 fn figures_stay_within_their_budgets() {
@@ -31,7 +30,7 @@ fn service_frames_stay_within_their_budgets() {
 
 /// Counts a subject of `scripts/bench` for a test, and fails if a budget is missed.
 fn holds(test: &str, subject: &str) {
-    let output = Command::new(paths::project().join("scripts/bench"))
+    let output = script("bench")
         .arg(subject)
         .output()
         .expect("scripts/bench started");

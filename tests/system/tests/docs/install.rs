@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use system::programs::script;
 use system::{campaign, paths, saw, slots, uefi};
 
 /// Boots a disk image and a container image. The tool has to find or fetch the firmware and the kernel for them.
@@ -155,8 +156,8 @@ fn packages_bring_all_that_a_cluster_needs() {
         return;
     }
     let project = paths::project();
-    run(Command::new(project.join("scripts/setup")).arg("systemd-analyze"));
-    let made = run(&mut Command::new(project.join("scripts/package")));
+    run(script("setup").arg("systemd-analyze"));
+    let made = run(&mut script("package"));
     let made: Vec<PathBuf> = made.lines().map(|line| project.join(line)).collect();
     let [deb, archive] = &made[..] else {
         panic!("scripts/package made {made:?}");

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use system::campaign::some;
 use system::card::SdCard;
 use system::client::{Connection, LabTime};
+use system::programs::{outside_cargo, script};
 use system::{paths, saw, slots};
 
 /// A board comes up, with the set-up and the build before it, within this; ten times what a quiet machine needs.
@@ -168,7 +169,7 @@ fn command(line: &str, files: &[(&str, &Path)]) -> Command {
         let words = part.split(move |c| c == ' ' && !whole);
         words.filter(|word| !word.is_empty())
     });
-    let mut command = Command::new(paths::project().join(words.next().expect("a program")));
+    let mut command = outside_cargo(paths::project().join(words.next().expect("a program")));
     command.current_dir(paths::project());
     command.env("HEARTH_LAB", lab());
     for word in words {
@@ -556,7 +557,7 @@ fn a_cluster_of_real_boards_gets_its_cards() {
 
 #[test]
 fn simulate_says_what_it_found() {
-    let run = Command::new(paths::project().join("scripts/simulate"))
+    let run = script("simulate")
         .args(["--steps", "20000", "--json"])
         .output()
         .expect("scripts/simulate started");

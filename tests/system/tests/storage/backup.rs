@@ -8,6 +8,7 @@ use std::{fs, thread};
 use system::cluster::BOARDS;
 use system::cluster_disks::{Disks, Format};
 use system::console::Console;
+use system::programs::script;
 use system::replicas::{GUEST, WHOLE};
 use system::{Cluster, Guest, Package, paths, saw, seed};
 
@@ -207,10 +208,7 @@ impl Drop for S3Server {
 
 #[test]
 fn a_backup_goes_to_s3_and_comes_back() {
-    let setup = Command::new(paths::project().join("scripts/setup"))
-        .arg("seaweedfs")
-        .output()
-        .expect("a shell");
+    let setup = script("setup").arg("seaweedfs").output().expect("a shell");
     if !setup.status.success() {
         return eprintln!(
             "skipped: there is no SeaweedFS: {}",
