@@ -10,7 +10,7 @@ const EVENT_BYTES: usize = 8;
 /// A press and a release are each followed by a synchronisation event.
 const EVENTS: usize = 4;
 
-/// An open power key.
+/// The keyboard's event queue, with buffers for one press and its release.
 pub struct PowerKey {
     /// Dropping the device would reset it.
     _device: Device,

@@ -406,17 +406,24 @@ fn a_cancelled_creation_leaves_no_template() {
 }
 
 #[test]
-fn a_board_that_is_off_prevents_a_second_copy_and_status_asks_for_no_template_later() {
+fn a_board_that_is_off_prevents_a_second_copy() {
     let (rig, mut client) = with_saved_guest();
     rig.power(GAMMA, false);
     let mut request = new_container(&rig, "other");
     (request.board, request.copies) = (Some("beta".into()), Some(2));
-    publish(&rig, "app.tar", "v2");
     assert_fails(
         plan_from_container(&mut client, &request),
         Code::Unreachable,
     );
-    request.copies = Some(1);
+}
+
+#[test]
+fn status_does_not_report_a_container_template_as_missing() {
+    let (rig, mut client) = with_saved_guest();
+    rig.power(GAMMA, false);
+    let mut request = new_container(&rig, "other");
+    (request.board, request.copies) = (Some("beta".into()), Some(1));
+    publish(&rig, "app.tar", "v2");
     create(&mut client, &request);
     rig.power(GAMMA, true);
     let client = &mut rig.connect();
