@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::client::{Client, Connection, LabTime};
 use crate::lab::{OWNER, UP};
 use crate::slots::{self, Slots};
-use crate::{Package, json, paths};
+use crate::{Package, disk, json, paths};
 
 /// What the boards are called, where it does not matter.
 pub const BOARDS: [&str; 3] = ["alpha", "beta", "gamma"];
@@ -296,6 +296,20 @@ impl Drop for Cluster {
         }
         // It may be down already, or never have come up.
         let _ = self.run(&["lab", "down"]);
+        // A long run would otherwise leave 25 GB of boot packages and copies of disks.
+        if !std::thread::panicking() {
+            remove_files(&self.folder, disk::BASELINE_EXTENSION);
+            remove_files(&self.folder.join("lab"), "cpio");
+        }
+    }
+}
+
+/// Removes a folder's files that have this extension. Errors are ignored, since a leftover only takes space.
+fn remove_files(folder: &Path, extension: &str) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.path().extension().is_some_and(|it| it == extension) {
+            let _ = fs::remove_file(entry.path());
+        }
     }
 }
 

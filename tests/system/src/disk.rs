@@ -14,6 +14,8 @@ use std::path::{Path, PathBuf};
 
 /// How often an owner tries to read a guest's block before it turns to another copy.
 pub const FAILED_READS: usize = 3;
+/// Marks the copy of a disk from when its board was started.
+pub(crate) const BASELINE_EXTENSION: &str = "before";
 const SECTOR: u64 = 512;
 /// The log's first eight bytes.
 const MAGIC: u64 = 0x6a_736677_736872;
@@ -49,7 +51,7 @@ impl Disk {
     /// That of the board of this name, whose files lie in `folder`.
     pub fn of(folder: &Path, board: &str) -> Self {
         let file = |kind| folder.join(board).with_extension(kind);
-        let [image, before, log] = ["img", "before", "log"].map(file);
+        let [image, before, log] = ["img", BASELINE_EXTENSION, "log"].map(file);
         Self { image, before, log }
     }
 
