@@ -10,8 +10,9 @@ use system::{Board, Guest, Machine, Package, campaign, paths, saw, seed};
 const SAMPLE: u64 = 20_000;
 /// The same for firmware, whose acts take dozens of exits each.
 const FIRMWARE_SAMPLE: u64 = 5_000;
-/// A quiet machine does a million acts in about a minute.
-const ATTACK: Duration = Duration::from_secs(900);
+/// The attacker reports its progress about once a minute or more often. The whole campaign has no time limit, since its
+/// length depends on the host's speed.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(600);
 /// The neighbour's tick is 100 ms of the board's time, which is the host's as long as instructions are not counted.
 const TICK: Duration = Duration::from_millis(100);
 /// Wall time between two of the neighbour's ticks that fails the test: it is far more than a loaded machine's own
@@ -37,17 +38,22 @@ fn survives(name: &str, machine: Machine, attacker: Guest, program: &str) {
     let passed = format!("[attack] PASS {program} ");
     let neighbour = Guest::bare_metal("count", 2);
     let package = Package::of([attacker, neighbour]).mitigated();
-    let mut board = Board::boot(name, machine, &package).allow(ATTACK);
+    let mut board = Board::boot(name, machine, &package).allow(Duration::MAX);
     board.expect("[count] COUNT 1\r", GAP);
     let (start, before) = (board.time(), ticks(&board));
     let mut worst = Duration::ZERO;
+    let (mut last_tick, mut last_progress) = (start, start);
     let verdict = loop {
-        let since = board.time();
-        let (which, line) = board.expect_any(&["[count] COUNT ", &passed], GAP);
-        worst = worst.max(board.time() - since);
-        if which == 1 {
-            break line;
+        let (which, line) = board.expect_any(&["[count] COUNT ", "[attack] ATTACK ", &passed], GAP);
+        let now = board.time();
+        worst = worst.max(now - last_tick);
+        match which {
+            0 => last_tick = now,
+            1 => last_progress = now,
+            _ => break line,
         }
+        assert!(now - last_tick < GAP, "the neighbour hangs");
+        assert!(now - last_progress < PROGRESS_TIMEOUT, "the attacker hangs");
     };
     board.expect(
         "hearth: guest attack has stopped: it turned itself off",
