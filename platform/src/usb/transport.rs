@@ -144,6 +144,7 @@ impl<H: Host> Transport<H> {
         for is_asked in [is_status_asked, false] {
             if !is_asked {
                 self.device.with_pipes(|pipes| {
+                    pipes.synchronize();
                     ask_for_status(pipes);
                     Ok(())
                 })?;

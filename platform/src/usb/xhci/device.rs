@@ -55,6 +55,11 @@ impl<H: Host> Pipes<'_, H> {
         self.registers.ring_doorbell(number, pipe.context_index());
     }
 
+    /// See [`Registers::synchronize`].
+    pub fn synchronize(&self) {
+        self.registers.synchronize();
+    }
+
     /// Asks for a [`FollowUp`] to the batch that has just been started.
     #[inline(always)]
     pub fn follow_up(&mut self, id: PipeId, bytes: u8) {

@@ -192,6 +192,15 @@ impl<H: Host> Registers<H> {
             == 0
     }
 
+    /// Waits until the controller has finished the work that posted its last event.
+    ///
+    /// QEMU looks at a ring again after posting an event, and its disk never answers a status request that is found
+    /// then. A register access waits for the lock under which QEMU does both.
+    #[inline(always)]
+    pub fn synchronize(&self) {
+        self.function.read(self.operational + STATUS);
+    }
+
     /// Stops the command ring. If it stops between the register's halves, it takes `pointer` for its position.
     pub fn abort_command(&self, pointer: u64) {
         self.set_command_ring(pointer | ABORT);

@@ -172,6 +172,7 @@ impl State {
                 && let FollowUp::Wanted(bytes) = pipe.follow_up
                 && !has_failed
             {
+                registers.synchronize();
                 pipe.receive(bytes.into());
                 pipe.publish(&registers.function.host, FollowUp::Started);
                 registers.ring_doorbell(event.slot(), event.endpoint());

@@ -65,6 +65,8 @@ struct State {
     registers: BTreeMap<usize, u32>,
     /// The 64-bit register whose high half must be written next.
     half_written: Option<usize>,
+    /// The slot and index of a bulk endpoint that has received data since the last register access.
+    just_received: Option<(u32, usize)>,
     context_array: u64,
     commands: Dequeue,
     are_commands_running: bool,
@@ -127,6 +129,7 @@ impl Xhci {
     }
 
     pub fn read(&mut self, offset: usize) -> u32 {
+        self.state.just_received = None;
         let (state, interrupter) = (&self.state, &self.state.interrupter);
         match offset {
             0x00 => 0x0100_0020,
@@ -168,6 +171,13 @@ impl Xhci {
             self.now >= self.state.ready_at,
             "the controller is not ready"
         );
+        if let Some((slot, index)) = self.state.just_received.take() {
+            assert_ne!(
+                (offset, value as usize),
+                (DOORBELLS + 4 * slot as usize, index),
+                "QEMU may lose a request that follows an event without a register access"
+            );
+        }
         if let Some(low) = self.state.half_written.take() {
             assert_eq!(offset, low + 4, "the high half must follow the low half");
             return self.write_pointer(low, join(self.get(low), value));

@@ -161,6 +161,7 @@ impl Xhci {
             .device(td.slot)?
             .bulk(now, td.index, &mut endpoint.sequence, &data)?;
         if td.index % 2 == 1 {
+            self.state.just_received = Some((td.slot, td.index));
             return self.deliver(td, moved);
         }
         self.complete(td, td.bytes);
