@@ -8,6 +8,7 @@ use serde_json::json;
 use system::cluster::BOARDS;
 use system::console::Console;
 use system::pages::follow;
+use system::programs::release_image;
 use system::uefi::{self, path_option};
 use system::{Cluster, Package, paths};
 
@@ -135,7 +136,7 @@ fn a_guest_from_a_disk_image_is_the_same_machine_at_its_new_site() {
 #[test]
 fn a_site_of_the_last_release_gets_its_guest_once_it_is_upgraded() {
     let mut fleet = Fleet::new("release", &[]);
-    let alta = LabSite::start(&mut fleet, "alta", &paths::release_image("d9584c5"), None);
+    let alta = LabSite::start(&mut fleet, "alta", &release_image("d9584c5"), None);
     let _placer = fleet.start_placer(&[]);
     fleet.expect(&site("alta"), "True Well");
     let kernel = fleet

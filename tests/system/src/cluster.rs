@@ -296,7 +296,7 @@ impl Drop for Cluster {
         }
         // It may be down already, or never have come up.
         let _ = self.run(&["lab", "down"]);
-        // A long run would otherwise leave 25 GB of boot packages and copies of disks.
+        // A long run would otherwise leave gigabytes of boot packages and copies of disks.
         if !std::thread::panicking() {
             remove_files(&self.folder, disk::BASELINE_EXTENSION);
             remove_files(&self.folder.join("lab"), "cpio");

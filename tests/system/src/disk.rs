@@ -11,6 +11,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 /// How often an owner tries to read a guest's block before it turns to another copy.
 pub const FAILED_READS: usize = 3;
@@ -116,8 +117,13 @@ impl Disk {
     /// # Panics
     /// If the image cannot be copied.
     pub fn is_ready(&self) {
-        let copied = fs::copy(&self.image, &self.before);
-        copied.and(File::create(&self.log)).expect("a copy");
+        // `fs::copy` would fill the image's holes.
+        let copied = Command::new("cp")
+            .arg("--sparse=always")
+            .args([&self.image, &self.before])
+            .status();
+        assert!(copied.expect("cp starts").success(), "cannot copy the disk");
+        File::create(&self.log).expect("an empty log");
     }
 
     /// Its board was killed, and with it the power went. How many sectors have again what they had before, and how many

@@ -4,8 +4,6 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use crate::programs::script;
-
 /// The workspace's folder.
 pub fn project() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -109,17 +107,4 @@ fn made(path: &str) -> PathBuf {
         path.display()
     );
     path
-}
-
-/// The image of a released commit, which is built if need be.
-///
-/// # Panics
-/// If it cannot be built.
-pub fn release_image(commit: &str) -> PathBuf {
-    let built = script("lib/release")
-        .arg(commit)
-        .output()
-        .expect("the script starts");
-    assert!(built.status.success(), "{built:?}");
-    String::from_utf8_lossy(&built.stdout).trim().into()
 }

@@ -4,4 +4,5 @@ mod demos;
 mod figures;
 mod install;
 mod readme;
+mod session;
 mod tutorial;

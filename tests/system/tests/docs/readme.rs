@@ -6,10 +6,9 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::process::{Command, Output, Stdio};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use system::campaign::some;
 use system::card::SdCard;
@@ -17,12 +16,8 @@ use system::client::{Connection, LabTime};
 use system::programs::{outside_cargo, script};
 use system::{paths, saw, slots};
 
-/// A board comes up, with the set-up and the build before it, within this; ten times what a quiet machine needs.
-const LIMIT: Duration = Duration::from_secs(240);
-/// After so long without a word it is looked whether a lab is up.
-const LOOK: Duration = Duration::from_secs(2);
-/// Turns the board off, at its console.
-const QUIT: &[u8] = b"\x1dq";
+use super::session::{LIMIT, Session, lab};
+
 /// What a Debian guest's shell says when it is there.
 const PROMPT: &str = "/ # ";
 
@@ -181,11 +176,6 @@ fn command(line: &str, files: &[(&str, &Path)]) -> Command {
     command
 }
 
-/// The name of the test's lab: other tests have labs, too.
-fn lab() -> String {
-    format!("readme-{}", std::process::id())
-}
-
 fn output(line: &str, files: &[(&str, &Path)]) -> Output {
     let output = command(line, files).stdin(Stdio::null()).output();
     let output = output.expect("the command started");
@@ -198,123 +188,9 @@ fn output(line: &str, files: &[(&str, &Path)]) -> Output {
     output
 }
 
-/// `scripts/run` with a pipe for a keyboard.
-struct Session {
-    child: Child,
-    said: Receiver<Vec<u8>>,
-    text: String,
-    _slots: Option<slots::Slots>,
-}
-
-impl Session {
-    /// On a board that keeps so many cores of this machine busy, or none that is not counted already.
-    fn start(line: &str, cores: usize, files: &[(&str, &Path)]) -> Self {
-        let slots = (cores > 0).then(|| slots::take(cores));
-        let mut child = command(line, files)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the command started");
-        let (sender, said) = mpsc::channel();
-        let mut stdout = child.stdout.take().expect("its output");
-        thread::spawn(move || {
-            let mut chunk = [0; 4096];
-            while let Ok(length @ 1..) = stdout.read(&mut chunk) {
-                if sender.send(chunk[..length].to_vec()).is_err() {
-                    return;
-                }
-            }
-        });
-        Self {
-            child,
-            said,
-            text: String::new(),
-            _slots: slots,
-        }
-    }
-
-    fn type_in(&mut self, keys: &[u8]) {
-        let input = self.child.stdin.as_mut().expect("its input");
-        input
-            .write_all(keys)
-            .and_then(|()| input.flush())
-            .expect("keys taken");
-    }
-
-    /// Waits until it has said `what`, behind what was waited for before.
-    fn expect(&mut self, what: &str) {
-        self.expect_any(&[what]);
-    }
-
-    /// Waits until it has said one of these, behind what was waited for before.
-    fn expect_any(&mut self, what: &[&str]) {
-        // The set-up, the build and a board without a lab have this machine's time, less what the board waits for a
-        // core.
-        let (begun, waited) = (Instant::now(), self.waited());
-        let mut lab_limit = None;
-        loop {
-            let found = what
-                .iter()
-                .filter_map(|what| Some((self.text.find(what)?, what.len())));
-            if let Some((place, length)) = found.min() {
-                self.text.drain(..place + length);
-                return;
-            }
-            match self.said.recv_timeout(LOOK) {
-                Ok(chunk) => self.text.push_str(&String::from_utf8_lossy(&chunk)),
-                Err(RecvTimeoutError::Disconnected) => {
-                    panic!("it ended before {what:?}:\n{}", self.text)
-                }
-                Err(RecvTimeoutError::Timeout) => {
-                    lab_limit = lab_limit.or_else(|| Some(LabTime::of(&lab())?.limit(LIMIT)));
-                }
-            }
-            let is_over = match &lab_limit {
-                Some(is_over) => is_over(),
-                None => begun.elapsed() > LIMIT + self.waited().saturating_sub(waited),
-            };
-            assert!(!is_over, "no {what:?} came:\n{}", self.text);
-        }
-    }
-
-    /// The longest that a thread of the command's children has waited for a core (Linux,
-    /// Documentation/scheduler/sched-stats.rst).
-    fn waited(&self) -> Duration {
-        let id = self.child.id();
-        let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children"));
-        let children = children.unwrap_or_default();
-        let threads = children
-            .split_whitespace()
-            .flat_map(|child| fs::read_dir(format!("/proc/{child}/task")));
-        let waits = threads.flatten().flatten().filter_map(|thread| {
-            let account = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-            account.split(' ').nth(1)?.parse().ok()
-        });
-        Duration::from_nanos(waits.max().unwrap_or(0))
-    }
-
-    /// Turns the board off; the command ends well.
-    fn leave(mut self) {
-        self.type_in(QUIT);
-        let status = self.child.wait().expect("its end");
-        assert!(status.success(), "it ended with {status}:\n{}", self.text);
-    }
-}
-
-impl Drop for Session {
-    fn drop(&mut self) {
-        // A failed test's; the script ends its board on a signal that it can catch.
-        let id = self.child.id().to_string();
-        if let Ok(None) = self.child.try_wait() {
-            let _ = Command::new("kill").arg(id).status();
-            let _ = self.child.wait();
-        }
-    }
-}
-
 /// Boots as told until the first guest's shell is there.
 fn boots(line: &str, cores: usize) {
-    let mut session = Session::start(line, cores, &[]);
+    let mut session = Session::start(command(line, &[]), cores);
     session.expect(PROMPT);
     session.leave();
 }
@@ -343,7 +219,7 @@ fn boot_of_the_page(not: &str) -> String {
 
 #[test]
 fn run_keeps_a_guest_alive() {
-    let mut session = Session::start("scripts/run", usize::MAX, &[]);
+    let mut session = Session::start(command("scripts/run", &[]), usize::MAX);
     session.expect("the guest is running on");
     let first = boot_of_the_page("");
     // Wherever the guest is, it is not on beta afterwards.
@@ -362,7 +238,7 @@ fn run_keeps_a_guest_alive() {
 #[test]
 fn run_gives_the_guests_consoles() {
     const NAME: &str = "run_gives_the_guests_consoles";
-    let mut session = Session::start("scripts/run --single", 2, &[]);
+    let mut session = Session::start(command("scripts/run --single", &[]), 2);
     session.expect("Ctrl-] 1 .. 9     the console of that guest");
     session.expect(PROMPT);
     session.type_in(b"nproc; cat /proc/meminfo | grep -c MemTotal; echo first-$((40 + 2))\r");
@@ -406,7 +282,7 @@ fn run_takes_a_description() {
     let own = paths::results().join("run_takes_a_description.toml");
     fs::write(&own, text).expect("a description written");
     let line = "scripts/run my-cluster.toml";
-    let mut session = Session::start(line, 2, &[("my-cluster.toml", &own)]);
+    let mut session = Session::start(command(line, &[("my-cluster.toml", &own)]), 2);
     session.expect("guest mine starts");
     session.leave();
 }
@@ -481,7 +357,7 @@ fn a_client_of_this_machine_reaches_redis() {
         NAME,
         "Redis answered through the forward, with faults and without"
     );
-    let mut console = Session::start("target/hearth lab console client", 0, &[]);
+    let mut console = Session::start(command("target/hearth lab console client", &[]), 0);
     console.expect("hearth-guest: root is ext4");
     // Its keys are a terminal's; without one it is there until it is ended.
     drop(console);

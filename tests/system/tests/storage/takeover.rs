@@ -4,6 +4,7 @@ use std::fs;
 
 use system::cluster::BOARDS;
 use system::cluster_disks::{Disks, Format};
+use system::programs::release_image;
 use system::replicas::{GUEST, WHOLE};
 use system::writer::Writer;
 use system::{Cluster, campaign, json, paths, saw, seed};
@@ -31,7 +32,7 @@ fn upgrades(writer: &Writer) {
 #[test]
 fn extents_become_pools_though_the_power_fails_half_way() {
     let name = "takeover";
-    let release = campaign(None, Some("d9584c5")).map(paths::release_image);
+    let release = campaign(None, Some("d9584c5")).map(release_image);
     let disks = Disks {
         release: release.as_deref(),
         ..Disks::holding(240, Format::Extents)
