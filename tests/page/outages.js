@@ -65,6 +65,20 @@ await withPage(loginLink, async (page) => {
   await order("start server");
   await heading("All is well").waitFor();
 
+  // A form outlives a server that returns before its boards.
+  await link("New guest").click();
+  await field("Name").fill("typed");
+  await order("stop server");
+  await sees("The server is out of reach");
+  await order("off all");
+  await order("start server");
+  await sees("The cluster is out of reach");
+  await order("on all");
+  await page.locator(".outage").waitFor({ state: "detached" });
+  assert.equal(await field("Name").inputValue(), "typed");
+  await section("Overview");
+  await heading("All is well").waitFor();
+
   await link("Tokens").click();
   await button("Revoke root").click();
   await answer("Revoke");

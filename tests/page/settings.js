@@ -12,6 +12,12 @@ await withPage(loginLink, async (page) => {
     await link("db").click();
     await link("Backups").click();
   };
+  const restartServer = async () => {
+    await order("stop server");
+    await sees("The server is out of reach");
+    await order("start server");
+    await page.locator(".view.stale").waitFor({ state: "detached" });
+  };
   await page.goto(loginLink);
   await heading("All is well").waitFor();
   await section("Data");
@@ -27,10 +33,8 @@ await withPage(loginLink, async (page) => {
   await page.getByLabel("I have stored the password elsewhere").check();
   await field("Try a restore").selectOption("never");
   await field("Schedule").fill("soon");
-  await order("stop server");
-  await sees("The server is out of reach");
-  await order("start server");
-  await page.locator(".outage").waitFor({ state: "detached" });
+  await restartServer();
+  assert.equal(await page.locator(".password code").textContent(), password);
   await button("Save").click();
   await sees("is not a schedule");
   await button("Hide: Set up backups").click();
@@ -57,6 +61,7 @@ await withPage(loginLink, async (page) => {
   await answer("Restore");
   await sees("No deleted guest has a backup");
   await button("Export", row("orphan")).click();
+  await restartServer();
   await answer("Export");
   await section("Images");
   await row("orphan.img").waitFor();

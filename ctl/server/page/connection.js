@@ -1,6 +1,6 @@
 // Signs in, and keeps the store up to date from the server's stream.
 import { ApiError, get, messageOf, messages, send, session } from "./api.js";
-import { state, update } from "./store.js";
+import { isCurrent, staleSince, state, update } from "./store.js";
 
 /** The server sends a ping every two seconds. After this long without anything, it counts as lost. */
 const SILENCE_MS = 7_000;
@@ -98,8 +98,8 @@ async function read(outer) {
     for await (const { event, data } of messages(response)) {
       clearTimeout(watchdog);
       watchdog = setTimeout(abort, SILENCE_MS);
-      state.heardAt = Date.now();
       receive(event, data);
+      if (isCurrent()) state.currentAt = Date.now();
     }
   } finally {
     clearTimeout(watchdog);
@@ -113,11 +113,27 @@ async function read(outer) {
  */
 function receive(kind, data) {
   if (kind === "overview") {
-    update({ overview: data, link: "live" });
+    receiveOverview(data);
   } else if (kind === "task") {
     update({ tasks: state.tasks.set(data.id, data) });
   } else if (kind === "event" && data.id > (state.events.at(-1)?.id ?? 0)) {
     update({ events: [...state.events, data].slice(-KEPT_EVENTS) });
+  }
+}
+
+/**
+ * A server that has just started has no status yet. The last one stays, since its views would otherwise be rebuilt:
+ * forms would lose what was typed, and that of the backups would show another password.
+ * @param {Overview} overview
+ */
+function receiveOverview(overview) {
+  if (overview.status || !state.overview?.status) {
+    update({ overview, link: "live" });
+  } else if (overview.unreachable) {
+    const unreachable = { ...overview.unreachable, since_unix_ms: staleSince() };
+    update({ overview: { ...state.overview, unreachable }, link: "live" });
+  } else {
+    update({ link: "connecting" });
   }
 }
 

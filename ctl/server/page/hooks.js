@@ -4,6 +4,8 @@ import { get, messageOf } from "./api.js";
 import { isFinished } from "./actions.js";
 import { state } from "./store.js";
 
+const RETRY_MS = 2_000;
+
 /**
  * An answer of the API: `data` once it has come, or `error` instead if the last attempt has failed.
  * @template T
@@ -29,11 +31,15 @@ export function useResource(address, { revision, everyMs } = {}) {
         (error) => ({ error: messageOf(error) }),
       );
       if (controller.signal.aborted) return;
-      setResult({ address, ...next });
-      if (everyMs) schedule();
+      // An error replaces the view, which would close its dialog and lose what was typed.
+      const keepsData = "error" in next && !!document.querySelector("dialog[open]");
+      setResult((last) => (keepsData && last.data && last.address === address ? last : { address, ...next }));
+      if (everyMs || keepsData) schedule();
     };
     // A hidden tab asks the boards nothing.
-    const schedule = () => void (timer = setTimeout(() => (document.hidden ? schedule() : load()), everyMs));
+    const schedule = () => {
+      timer = setTimeout(() => (document.hidden ? schedule() : load()), everyMs ?? RETRY_MS);
+    };
     load();
     return () => {
       controller.abort();

@@ -8,7 +8,7 @@ import { html } from "./html.js";
 import { Empty, Heading, Sentence } from "./parts/basics.js";
 import { Icon } from "./parts/icons.js";
 import { Tray } from "./parts/tasks.js";
-import { isAdmin, isCurrent, operatesCluster, seesCluster, state, subscribe, update } from "./store.js";
+import { isAdmin, isCurrent, operatesCluster, seesCluster, staleSince, state, subscribe, update } from "./store.js";
 import { BackupSetupView } from "./views/backup-setup.js";
 import { BoardView } from "./views/board.js";
 import { DataView } from "./views/data.js";
@@ -76,13 +76,12 @@ function View() {
 /** Says so when the server or the cluster is out of reach. */
 function Outage() {
   const outage = state.overview?.unreachable;
-  const since = (/** @type {number} */ unixMs) =>
-    (state.overview?.status ? `This is the state of ${time(unixMs)}. ` : "");
+  const since = state.overview?.status ? `This is the state of ${time(staleSince())}. ` : "";
   const [title, text] =
     state.link === "lost"
-      ? ["The server is out of reach.", `${since(state.heardAt)}Guests do not depend on it. Trying again…`]
+      ? ["The server is out of reach.", `${since}Guests do not depend on it. Trying again…`]
       : outage
-        ? ["The cluster is out of reach.", `${since(outage.since_unix_ms)}The server reports: ${outage.trouble}`]
+        ? ["The cluster is out of reach.", `${since}The server reports: ${outage.trouble}`]
         : [];
   return html`<div role="alert" class="outage-slot">
     ${text &&

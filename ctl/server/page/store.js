@@ -5,7 +5,7 @@
  * @property {User | null | undefined} user Undefined until it is known whether somebody is signed in.
  * @property {string} signInProblem
  * @property {"connecting" | "live" | "lost"} link The state of the stream from the server.
- * @property {number} heardAt When the server last sent something, in milliseconds since 1970.
+ * @property {number} currentAt When the status was last known to be current, in milliseconds since 1970.
  * @property {Overview | null} overview
  * @property {ClusterEvent[]} events The newest events, the oldest first.
  * @property {Map<number, Task>} tasks
@@ -18,7 +18,7 @@ export const state = {
   user: undefined,
   signInProblem: "",
   link: "connecting",
-  heardAt: 0,
+  currentAt: 0,
   overview: null,
   events: [],
   tasks: new Map(),
@@ -47,6 +47,11 @@ export function subscribe(listener) {
 /** Whether what the page shows is the cluster's present state. */
 export function isCurrent() {
   return state.link === "live" && !!state.overview?.status && !state.overview.unreachable;
+}
+
+/** The time of a status that is no longer current, in milliseconds since 1970. */
+export function staleSince() {
+  return state.overview?.unreachable?.since_unix_ms ?? state.currentAt;
 }
 
 /** Whether the user may operate the guests that the page shows. */
