@@ -364,7 +364,18 @@ impl User<'_> {
     /// The result of a change that must succeed without a confirmation.
     #[track_caller]
     pub fn does(&self, request: &str, body: Value) -> Value {
-        let task = self.change(request, body).expect(200);
+        let reply = self.change(request, body);
+        let is_running = |task: &Value| task["state"] == "running";
+        let status = if is_running(&reply.json) { 202 } else { 200 };
+        let mut task = reply.expect(status);
+        // A task has its own limits, by the boards' clock, which is slow on a busy machine.
+        while is_running(&task) {
+            task = self.get(&format!(
+                "/tasks/{}?timeout={}",
+                task["id"],
+                TIMEOUT.as_secs()
+            ));
+        }
         assert_eq!(task["state"], "succeeded", "{task:#}");
         task["result"].clone()
     }
