@@ -58,13 +58,33 @@ fn each_move_raises_the_count_and_ends_with_a_backup_that_has_it() {
 }
 
 #[test]
-fn a_move_that_is_called_off_changes_no_count() {
+fn a_move_that_is_called_off_counts_no_copy_that_has_not_arrived() {
     let mut world = at_a();
     world.cluster("b").fails = Some(|it| matches!(it, Action::Restore(_)));
     put(&mut world, json!({ "site": "b" }));
     put(&mut world, json!({ "site": "a" }));
     world.expect("db", "True Running", &["a"]);
-    assert_eq!(counts(&mut world), [1, 0, 0]);
+    assert_eq!(counts(&mut world), [2, 0, 0]);
+}
+
+#[test]
+fn a_copy_from_a_cancelled_move_does_not_start_once_the_newest_is_deleted() {
+    let mut world = at_a();
+    world.cluster("b").has_snapshots = true;
+    world.apply("db", json!({ "site": "b", "template": with_volume() }));
+    world.run_until("the copy at b", |it| it.volumes().len() == 2);
+    put(
+        &mut world,
+        json!({ "site": "a", "onDelete": "DeleteVolumes" }),
+    );
+    assert_eq!(counts(&mut world), [2, 1, 0]);
+    delete(&mut world);
+    put(&mut world, json!({ "siteSelector": {} }));
+    world.expect(
+        "db",
+        "False DataElsewhere: its copy at b is out of date",
+        &[],
+    );
 }
 
 #[test]

@@ -159,7 +159,14 @@ impl<'a> Pass<'a> {
                 return "it is called off as soon as the new site reports";
             }
         }
-        self.send(source.site, source.order(Intent::Run));
+        let order = source.order(Intent::Run);
+        let is_alone = self.with_intent(Intent::Run).is_empty();
+        // The destination may keep the volumes that it has received, which a higher count outdates.
+        if source.intent() == Intent::HandOver && is_alone && !source.state.is_lost() {
+            self.start(source.site, order);
+        } else {
+            self.send(source.site, order);
+        }
         let message = format!("the move is called off, and it stays at {}", source.site);
         self.announce("MoveCalledOff", false, message);
         "it is called off"
@@ -174,7 +181,7 @@ impl<'a> Pass<'a> {
         let is_source_done = source.placement.is_done();
         let arrival = |intent| PlacementSpec {
             backup: source.placement.status.backup.clone(),
-            moves: source.spec().moves,
+            moves: source.spec().moves.filter(|_| intent == Intent::Receive),
             adopt: false,
             ..self.workload.order(to, intent)
         };

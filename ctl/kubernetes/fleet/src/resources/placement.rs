@@ -50,7 +50,7 @@ pub struct PlacementSpec {
     pub intent: Intent,
     /// The digest of the template.
     pub revision: u32,
-    /// The move count of the copy at this site. The site records it with Run and BackUp.
+    /// The move count of the copy at this site. The site records it with Run and BackUp, and after a move.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moves: Option<u32>,
     /// The guest's template. Without one, the guest stays as it is.

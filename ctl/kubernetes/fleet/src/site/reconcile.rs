@@ -156,14 +156,27 @@ struct Context<'a> {
 impl Context<'_> {
     fn task(&self, action: Action, completes: bool) -> Decision {
         // Until the guest may run here, the volumes under its name can still be those of an earlier stay.
-        let may_run = self.order.stage == PlacementStage::Active;
+        let is_counted = self.order.stage == PlacementStage::Active || self.removes_moved_copy();
         Decision::Do(Box::new(Task {
             subject: self.placement.subject(),
             order: self.order,
-            moves: self.placement.spec.moves.filter(|_| may_run).unwrap_or(0),
+            moves: self
+                .placement
+                .spec
+                .moves
+                .filter(|_| is_counted)
+                .unwrap_or(0),
             action,
             completes,
         }))
+    }
+
+    /// True if the order removes a copy that a move has left here. Its volumes may stay, and then need their count.
+    fn removes_moved_copy(&self) -> bool {
+        let removal = self.placement.spec.removal.as_ref();
+        let guest = self.site.guests.get(self.placement.subject().name());
+        removal.is_some_and(|it| it.left_by_move)
+            && guest.is_some_and(|it| it.manager == ManagerId::Kubernetes)
     }
 
     /// A step after which the order is looked at again.
