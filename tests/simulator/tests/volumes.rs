@@ -95,6 +95,14 @@ fn a_deletion_on_a_failing_disk_is_not_reported_as_done() {
         .expect("no deleted snapshot returns");
 }
 
+#[test]
+fn a_read_of_old_zeros_does_not_complete_a_pending_discard() {
+    const SEED: u64 = 273_569;
+    run(SEED, &design(SEED), None)
+        .1
+        .expect("every read is allowed");
+}
+
 /// Something is lost, or differs, with a fault, where the worst happens to so many copies to which `scene` leads.
 /// Replicas that never come in step do not count: that alone could be slowness.
 fn demand_on(formats: Formats, mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {

@@ -35,8 +35,8 @@ enum Pending {
     Write(SectorRange),
     /// It covers the writes before this token.
     Flush(u32),
-    /// With the numbers that it may return for each sector.
-    Read(SectorRange, Vec<Vec<u64>>),
+    /// With the versions that it may return for each sector.
+    Read(SectorRange, Vec<History>),
 }
 
 /// The guest, and whoever relies on what it was told.
@@ -140,7 +140,7 @@ impl Guest {
                 let sectors = (read.first..)
                     .zip(allowed)
                     .filter(|it| written.contains(&it.0));
-                sectors.for_each(|(_, allowed)| allowed.push(value));
+                sectors.for_each(|(_, allowed)| allowed.push(version));
             }
         }
         token
@@ -157,8 +157,8 @@ impl Guest {
 
     /// Begins a read, and returns its token.
     pub fn read(&mut self, run: SectorRange) -> u32 {
-        let values = |history: &History| readable(history).iter().map(|it| it.value).collect();
-        let allowed = self.histories(&run).iter().map(values).collect();
+        let versions = |history: &History| readable(history).to_vec();
+        let allowed = self.histories(&run).iter().map(versions).collect();
         self.begin(Pending::Read(run, allowed))
     }
 
@@ -200,17 +200,18 @@ impl Guest {
             Some(Pending::Read(run, allowed)) if succeeded => {
                 for ((sector, allowed), found) in (run.first as usize..).zip(allowed).zip(data) {
                     let volume = usize::from(run.volume);
-                    match found.filter(|_| self.is_guarded(volume, sector)) {
-                        Some(found) if allowed.contains(&found) => {
-                            self.rely_on(volume, sector, found)
-                        }
-                        Some(found) => {
-                            let detail = format!(
-                                "sector {sector} of volume {volume} has {found}, not one of {allowed:?}"
-                            );
-                            return violation("what is read", detail);
-                        }
-                        None => {}
+                    let Some(found) = found.filter(|_| self.is_guarded(volume, sector)) else {
+                        continue;
+                    };
+                    let Some(oldest) = allowed.iter().find(|it| it.value == found) else {
+                        let detail = format!(
+                            "sector {sector} of volume {volume} has {found}, not one of {allowed:?}"
+                        );
+                        return violation("what is read", detail);
+                    };
+                    // Zeros that were overwritten during the read say nothing about a later discard.
+                    if oldest.token >= readable(&self.sectors[volume][sector])[0].token {
+                        self.rely_on(volume, sector, found);
                     }
                 }
             }
