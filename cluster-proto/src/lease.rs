@@ -160,8 +160,10 @@ impl Stamps {
 pub struct Lease {
     /// The promises given under the applied membership.
     applied: Stamps,
-    /// The promises given under the applied or the logged membership.
+    /// The promises given under the applied or the logged membership, by the applied one's slots.
     either: Stamps,
+    /// The same by the logged membership's slots, which a removal shifts.
+    either_logged: Stamps,
     /// The tenure (the period from a board's join to its fence) that the lease belongs to.
     tenure: Tenure,
     /// When this tenure began here. Earlier stamps were sent in another tenure, and do not count.
@@ -174,6 +176,7 @@ impl Lease {
     pub const NEW: Self = Self {
         applied: Stamps::NEW,
         either: Stamps::NEW,
+        either_logged: Stamps::NEW,
         tenure: Tenure(0),
         since: Micros(0),
         until: Micros(0),
@@ -216,13 +219,13 @@ impl Lease {
             self.applied.record(applied, promise);
         }
         self.either.record(applied, promise);
-        self.either.record(logged, promise);
+        self.either_logged.record(logged, promise);
         let mut newest = self.applied.majority_stamp(applied);
         if logged != applied {
             let both = self
                 .either
                 .majority_stamp(applied)
-                .min(self.either.majority_stamp(logged));
+                .min(self.either_logged.majority_stamp(logged));
             newest = newest.max(both);
         }
         let until = newest.after(lease);
@@ -248,5 +251,41 @@ impl Lease {
     #[must_use]
     pub fn holds(&self, now: Micros) -> bool {
         now < self.until
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_is_renewed_while_any_voter_is_being_removed() {
+        let voter = |at: u8| (BoardId(at), StorageId((at + 1).into()));
+        for (count, removed) in [(2, 0), (2, 1), (3, 0), (3, 1), (3, 2)] {
+            let mut applied = Membership::NONE;
+            for (board, storage_id) in (0..count).map(voter) {
+                applied.add(board);
+                applied = applied.with(board, storage_id);
+            }
+            let logged = applied.without(BoardId(removed));
+            let mut lease = Lease::NEW;
+            lease.begin_tenure(Tenure(1), Micros(0));
+            for voter in (0..count).map(voter) {
+                let promise = Promise {
+                    voter,
+                    stamp: Micros(10),
+                    under: PromiseBasis::Logged,
+                };
+                lease.on_promise(&promise, (&applied, &logged), Micros(20), Span(100));
+                assert!(
+                    voter.0 != BoardId(0) || !lease.holds(Micros(20)),
+                    "one promise is no majority"
+                );
+            }
+            assert!(
+                lease.holds(Micros(109)),
+                "without voter {removed} of {count}"
+            );
+        }
     }
 }

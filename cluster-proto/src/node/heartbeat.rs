@@ -145,7 +145,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// True if this node may promise to the sender of `status`: this node is a voter in good standing, and the sender
     /// is in its current tenure and is not about to be fenced.
     fn may_promise(&self, board: BoardId, incarnation: Incarnation, status: &Status) -> bool {
-        self.may_vote()
+        (self.may_vote() || self.is_outgoing_voter())
             && self.recovery.is_none()
             && self.bootstrap.reform.is_none()
             && status.era == self.era
@@ -155,6 +155,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && self.cluster_state.board(board).is_some_and(|entry| {
                 entry.tenure == status.tenure && entry.incarnation == incarnation
             })
+    }
+
+    /// For a node without a vote: true while a leader has yet to commit its removal. Until then leases need a majority
+    /// of the old membership, and a slow disk can delay the commit for longer than a lease lasts.
+    fn is_outgoing_voter(&self) -> bool {
+        !self.era.is_blank()
+            && self.cluster_state.seats.votes(self.board, self.storage_id)
+            && self.hears_leader()
     }
 
     /// A voter's own promise counts towards its lease, and binds it like any other.
