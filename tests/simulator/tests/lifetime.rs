@@ -262,8 +262,7 @@ fn with_old_card(seed: u64, mutation: Option<Mutation>, has_journal: bool) -> Pl
 
 #[test]
 fn an_old_card_that_runs_its_guests_beside_the_grown_cluster_is_seen() {
-    let (seeds, mut seen) = (campaign(SEEDS.0, SEEDS.1), 0);
-    for (seed, has_journal) in (1..=seeds).zip([true, false].repeat(1_000)) {
+    for (seed, has_journal) in (1..=campaign(SEEDS.0, SEEDS.1)).zip([true, false].repeat(1_000)) {
         let mut world = with_old_card(seed, None, has_journal).unwrap();
         world.boot(0);
         assert_eq!(
@@ -276,20 +275,21 @@ fn an_old_card_that_runs_its_guests_beside_the_grown_cluster_is_seen() {
         // Its first heartbeats are lost, as while a port comes up.
         for mutation in [None, Some(Mutation::SoleVoterHastens)] {
             let mut world = with_old_card(seed, mutation, has_journal).unwrap();
+            // A slow write could hold the hasty board back until it hears the others.
+            world.has_slow_writes = mutation.is_none();
             perform(&mut world, &Act::Isolate(0)).unwrap();
             world.boot(0);
             let played = world.run_to(world.now + 600_000).and_then(|()| {
                 world.cut = Default::default();
                 settle(&mut world)
             });
-            match mutation {
-                None => assert_eq!(played, Ok(()), "seed {seed}"),
-                Some(_) => seen += u64::from(played.is_err()),
-            }
+            assert_eq!(
+                played.is_err(),
+                mutation.is_some(),
+                "seed {seed}: {played:?}"
+            );
         }
     }
-    // Three writes in a hundred are slow, and one can hold the hasty board back until it hears the others.
-    assert!(seen * 100 >= seeds * 95, "seen in {seen} of {seeds} runs");
 }
 
 #[test]

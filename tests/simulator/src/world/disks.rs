@@ -26,7 +26,7 @@ impl World {
         } else {
             SLOW_WRITES
         };
-        let is_slow = self.dice.chance(slow);
+        let is_slow = self.has_slow_writes && self.dice.chance(slow);
         let (least, most) = if is_slow { SLOW } else { QUICK };
         let takes = self.dice.between(least, most);
         let now = self.now;

@@ -152,6 +152,8 @@ pub struct World {
     pub weather: NetworkConditions,
     /// How likely a write breaks its disk, per million.
     pub disk_fails: u32,
+    /// Whether some journal writes take far longer than the others.
+    pub has_slow_writes: bool,
     /// The end and the duration of each slow journal write so far.
     slow_writes: Vec<(u64, u64)>,
     /// How likely a power cut damages the last record of a journal, per million.
@@ -222,6 +224,7 @@ impl World {
             no_multicast: [[false; BOARDS]; BOARDS],
             weather: FAIR,
             disk_fails: disks::BREAKS,
+            has_slow_writes: true,
             slow_writes: Vec::new(),
             disk_damages: disks::DAMAGED,
             start_fails: 0,
