@@ -15,6 +15,10 @@ use test_kit::{Disk, Pool, Volume};
 use crate::NAMES;
 use crate::boards::{Boards, Migrations, TIMEOUT, hearth};
 
+/// The longest that the server waits for a task. A task's own limits go by the boards' clock, which is slow on a busy
+/// machine.
+const TASK_TIMEOUT: Duration = Duration::from_secs(300);
+
 pub const CLUSTER: &str = "\
 cluster = { name = 'home', patience = 1500 }
 board = [
@@ -325,7 +329,9 @@ impl User<'_> {
         });
         lines.extend(headers.iter().map(ToString::to_string));
         let mut connection = TcpStream::connect(self.address).unwrap();
-        connection.set_read_timeout(Some(2 * TIMEOUT)).unwrap();
+        connection
+            .set_read_timeout(Some(TASK_TIMEOUT + TIMEOUT))
+            .unwrap();
         let head = format!(
             "{method} /api/v1{path} HTTP/1.1\r\n{}\r\n\r\n",
             lines.join("\r\n")
@@ -357,25 +363,14 @@ impl User<'_> {
     /// Asks for a change, and waits until its task has ended or awaits confirmation.
     pub fn change(&self, request: &str, body: Value) -> Reply {
         let separator = if request.contains('?') { '&' } else { '?' };
-        let request = format!("{request}{separator}timeout={}", TIMEOUT.as_secs());
+        let request = format!("{request}{separator}timeout={}", TASK_TIMEOUT.as_secs());
         self.send(&request, &[], body.to_string().as_bytes())
     }
 
     /// The result of a change that must succeed without a confirmation.
     #[track_caller]
     pub fn does(&self, request: &str, body: Value) -> Value {
-        let reply = self.change(request, body);
-        let is_running = |task: &Value| task["state"] == "running";
-        let status = if is_running(&reply.json) { 202 } else { 200 };
-        let mut task = reply.expect(status);
-        // A task has its own limits, by the boards' clock, which is slow on a busy machine.
-        while is_running(&task) {
-            task = self.get(&format!(
-                "/tasks/{}?timeout={}",
-                task["id"],
-                TIMEOUT.as_secs()
-            ));
-        }
+        let task = self.change(request, body).expect(200);
         assert_eq!(task["state"], "succeeded", "{task:#}");
         task["result"].clone()
     }

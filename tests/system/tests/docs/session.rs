@@ -11,6 +11,8 @@ use system::slots;
 
 /// A board comes up within this, which is ten times what a quiet machine needs.
 pub const LIMIT: Duration = Duration::from_secs(240);
+/// For set-up and build, which print nothing here, and may wait for another test's Cargo.
+const BUILD_LIMIT: Duration = Duration::from_secs(3_600);
 /// After so long without a word it is looked whether a lab is up.
 const LOOK: Duration = Duration::from_secs(2);
 /// Turns the board off, at its console.
@@ -86,7 +88,9 @@ impl Session {
             }
             match self.said.recv_timeout(LOOK) {
                 Ok(chunk) => {
-                    self.has_output = true;
+                    if !self.has_output {
+                        (self.has_output, begun) = (true, Instant::now());
+                    }
                     self.text.push_str(&String::from_utf8_lossy(&chunk));
                 }
                 Err(RecvTimeoutError::Disconnected) => {
@@ -96,12 +100,9 @@ impl Session {
                     lab_limit = lab_limit.or_else(|| Some(LabTime::of(&lab())?.limit(LIMIT)));
                 }
             }
-            // Set-up and build print nothing here, and may wait for another test's Cargo. Only the runner limits them.
-            if !self.has_output {
-                begun = Instant::now();
-            }
             let is_over = match &lab_limit {
                 Some(is_over) => is_over(),
+                None if !self.has_output => begun.elapsed() > BUILD_LIMIT,
                 None => begun.elapsed() > LIMIT + self.waited().saturating_sub(waited),
             };
             assert!(!is_over, "no {what:?} came:\n{}", self.text);
