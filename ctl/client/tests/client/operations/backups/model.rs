@@ -4,6 +4,7 @@
 //! for space that a backup's snapshot holds. A long run has many histories, from `HEARTH_SEED` on.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use cluster_proto::state::types::Wanted;
 use hearth_client::backup::plan_prune;
@@ -19,7 +20,6 @@ use crate::operations::snapshots::take;
 const WRITE_BYTES: usize = 128 << 10;
 /// A write that takes longer is waiting for space.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-const LONG_HISTORIES: u64 = 8;
 
 type Step = (&'static str, fn(&mut Model));
 
@@ -328,11 +328,33 @@ fn run_history(seed: u64, rounds: usize) {
     }
 }
 
+/// Runs the long histories with these numbers, from 1. All in one test would take so long that it counted as hung.
+fn run_long_histories(numbers: RangeInclusive<u64>) {
+    let seed = std::env::var("HEARTH_SEED").map_or(1, |it| it.parse().unwrap());
+    numbers.for_each(|number| run_history(seed + number - 1, 2));
+}
+
 #[test]
 fn good_backups_restore_and_never_hold_up_a_guest() {
-    let seed = std::env::var("HEARTH_SEED").map_or(1, |it| it.parse().unwrap());
-    match std::env::var_os("HEARTH_LONG") {
-        Some(_) => (0..LONG_HISTORIES).for_each(|at| run_history(seed + at, 2)),
-        None => run_history(1, 1),
-    }
+    run_history(1, 1);
+}
+
+#[test]
+fn backups_hold_in_long_histories_1_and_2() {
+    run_long_histories(1..=2);
+}
+
+#[test]
+fn backups_hold_in_long_histories_3_and_4() {
+    run_long_histories(3..=4);
+}
+
+#[test]
+fn backups_hold_in_long_histories_5_and_6() {
+    run_long_histories(5..=6);
+}
+
+#[test]
+fn backups_hold_in_long_histories_7_and_8() {
+    run_long_histories(7..=8);
 }
