@@ -246,11 +246,15 @@ fn wait_until_well(mut connection: Connection) -> usize {
         if status["well"] == true {
             return body.len();
         }
-        assert!(
-            begun.elapsed() < START_TIMEOUT,
-            "not well: {}",
-            status["troubles"]
-        );
+        if begun.elapsed() > START_TIMEOUT {
+            let body = connection.get("/api/v1/overview", "Accept: application/json");
+            let body = body.expect("the server refuses the request for its overview");
+            let overview: serde_json::Value = serde_json::from_slice(&body).expect("JSON");
+            panic!(
+                "the cluster did not become well. Troubles: {}; unreachable: {}",
+                status["troubles"], overview["unreachable"]
+            );
+        }
         thread::sleep(Duration::from_millis(200));
     }
 }
