@@ -15,8 +15,7 @@ use test_kit::{Disk, Pool, Volume};
 use crate::NAMES;
 use crate::boards::{Boards, Migrations, TIMEOUT, hearth};
 
-/// The longest that the server waits for a task. A task's own limits go by the boards' clock, which is slow on a busy
-/// machine.
+/// How long a test waits for a task. A task's own limits go by the boards' clock, which is slow on a busy machine.
 const TASK_TIMEOUT: Duration = Duration::from_secs(300);
 
 pub const CLUSTER: &str = "\
@@ -329,9 +328,7 @@ impl User<'_> {
         });
         lines.extend(headers.iter().map(ToString::to_string));
         let mut connection = TcpStream::connect(self.address).unwrap();
-        connection
-            .set_read_timeout(Some(TASK_TIMEOUT + TIMEOUT))
-            .unwrap();
+        connection.set_read_timeout(Some(2 * TIMEOUT)).unwrap();
         let head = format!(
             "{method} /api/v1{path} HTTP/1.1\r\n{}\r\n\r\n",
             lines.join("\r\n")
@@ -341,7 +338,10 @@ impl User<'_> {
     }
 
     pub fn send(&self, request: &str, headers: &[&str], body: &[u8]) -> Reply {
-        let mut connection = self.open(request, headers, body.len());
+        Self::finish(self.open(request, headers, body.len()), body)
+    }
+
+    fn finish(mut connection: TcpStream, body: &[u8]) -> Reply {
         // The server may refuse before it has read the body.
         let _ = connection.write_all(body);
         Reply::read(connection)
@@ -364,7 +364,11 @@ impl User<'_> {
     pub fn change(&self, request: &str, body: Value) -> Reply {
         let separator = if request.contains('?') { '&' } else { '?' };
         let request = format!("{request}{separator}timeout={}", TASK_TIMEOUT.as_secs());
-        self.send(&request, &[], body.to_string().as_bytes())
+        let body = body.to_string();
+        let connection = self.open(&request, &[], body.len());
+        let timeout = Some(TASK_TIMEOUT + TIMEOUT);
+        connection.set_read_timeout(timeout).unwrap();
+        Self::finish(connection, body.as_bytes())
     }
 
     /// The result of a change that must succeed without a confirmation.
