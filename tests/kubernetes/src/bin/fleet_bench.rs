@@ -49,17 +49,18 @@ fn main() {
         .stack_size(STACK_BYTES)
         .spawn(measure);
     let [large, small] = runs.expect("a thread").join().expect("the measurement");
+    let round_to_tenths = |value: f64| (value * 10.0).round() / 10.0;
     let details = |run: &Run| {
         json!({
-            "create_s": run.create_s,
-            "converge_s": run.converge_s,
-            "writes_per_guest": run.writes_per_guest,
-            "placer_mib": run.placer_mib,
-            "api_server_mib": run.api_server_mib,
-            "api_server_cpu_s": run.converge_cpu_s[0],
-            "placer_cpu_s": run.converge_cpu_s[1],
-            "api_server_rest_percent": run.rest_cpu_percent[0],
-            "placer_rest_percent": run.rest_cpu_percent[1],
+            "create_s": round_to_tenths(run.create_s),
+            "converge_s": round_to_tenths(run.converge_s),
+            "writes_per_guest": round_to_tenths(run.writes_per_guest),
+            "placer_mib": round_to_tenths(run.placer_mib),
+            "api_server_mib": round_to_tenths(run.api_server_mib),
+            "api_server_cpu_s": round_to_tenths(run.converge_cpu_s[0]),
+            "placer_cpu_s": round_to_tenths(run.converge_cpu_s[1]),
+            "api_server_rest_percent": round_to_tenths(run.rest_cpu_percent[0]),
+            "placer_rest_percent": round_to_tenths(run.rest_cpu_percent[1]),
         })
     };
     let figures = json!({
