@@ -4,7 +4,7 @@
 //! a core, each other one has as much for its weight, or all that it can use. That says what each is sure of, whatever
 //! the others do, and whether a cap can be kept: it is the most that a guest has, and what it is promised.
 
-use crate::ids::{BoardId, GuestId};
+use crate::ids::{BoardId, GuestId, GuestSet};
 use crate::state::ClusterState;
 use crate::state::records::{Guest, Share};
 
@@ -69,7 +69,8 @@ pub fn keeps_caps<const B: usize, const G: usize, const D: usize>(
     board: BoardId,
 ) -> bool {
     let share = share_of(state, id);
-    let there = || claims(state, (id, share), board).map(|it| it.1);
+    let others = neighbours(state, id, board);
+    let there = || claims(state, (id, share), others).map(|it| it.1);
     let cores = cores(state, board);
     let mut capped = there().filter(|claim| claim.share.cap != 0);
     capped.all(|claim| claim.has(claim.max_percent(), cores, there()))
@@ -85,7 +86,8 @@ pub fn keeps_promises<const B: usize, const G: usize, const D: usize>(
     share: Share,
     board: BoardId,
 ) -> bool {
-    let there = || claims(state, (id, share), board);
+    let others = neighbours(state, id, board);
+    let there = || claims(state, (id, share), others);
     let is_there = state.guest(id).is_some_and(|it| it.owner == board);
     let cores = cores(state, board);
     there().all(|(guest, claim)| {
@@ -106,7 +108,8 @@ pub fn is_guaranteed<const B: usize, const G: usize, const D: usize>(
     share: Share,
     board: BoardId,
 ) -> bool {
-    let there = || claims(state, (id, share), board);
+    let others = neighbours(state, id, board);
+    let there = || claims(state, (id, share), others);
     let own = there().find(|it| it.0 == id);
     own.is_some_and(|(_, own)| {
         let all = there().map(|it| it.1);
@@ -131,17 +134,28 @@ fn cores<const B: usize, const G: usize, const D: usize>(
     state.board(board).map_or(0, |it| it.capacity.cores)
 }
 
-/// The claims on `board` with guest `id` among them, if that had this share.
+/// The guests other than `id` that are on `board` or migrating to it.
+fn neighbours<const B: usize, const G: usize, const D: usize>(
+    state: &ClusterState<B, G, D>,
+    id: GuestId,
+    board: BoardId,
+) -> GuestSet {
+    let there = state.bound_to(board).map(|it| it.0);
+    there.filter(|other| *other != id).collect()
+}
+
+/// The claims of `others`, and that of guest `id` if it had this share.
 fn claims<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     (id, share): (GuestId, Share),
-    board: BoardId,
+    others: GuestSet,
 ) -> impl Iterator<Item = (GuestId, Claim)> {
     let own = state.guest(id).map(|guest| Claim {
         share,
         ..Claim::from(guest)
     });
-    let others = state.bound_to(board).filter(move |other| other.0 != id);
-    let others = others.map(|other| (other.0, Claim::from(other.2)));
+    let others = others
+        .iter()
+        .filter_map(|other| Some((other, Claim::from(state.guest(other)?))));
     others.chain(own.map(|own| (id, own)))
 }

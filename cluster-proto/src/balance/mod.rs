@@ -281,6 +281,16 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
         if !self.is_calm(state) {
             return None;
         }
+        // A large cluster has thousands of candidates, so most must be ruled out without a look at all guests.
+        let mut bound = [GuestSet::EMPTY; B];
+        for (board, _) in state.boards() {
+            bound[board.at()] = state.bound_to(board).map(|it| it.0).collect();
+        }
+        let added_contention = |guest: GuestId, board: BoardId, average: usize| {
+            let others = bound[board.at()] - GuestSet::of(guest);
+            let with = self.contention(state, board, others.iter().chain([guest]), average);
+            i64::from(with) - i64::from(self.contention(state, board, others.iter(), average))
+        };
         let mut best: Option<(i64, Rebalancing)> = None;
         for (from, _) in state.boards() {
             let Some(lasted) = self.short_for(now, from) else {
@@ -290,10 +300,15 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
                 .owned_by(from)
                 .filter(|it| self.may_migrate(now, state, it.0))
             {
+                let here = [0, 1].map(|average| added_contention(guest, from, average));
                 for (to, _) in state.boards().filter(|other| other.0 != from) {
                     let relief = Rebalancing { guest, to };
-                    let pays = self.net_gain(now, state, &relief, (from, lasted));
-                    if let Some(pays) = pays.filter(|pays| best.is_none_or(|it| it.0 < *pays)) {
+                    let gain =
+                        |average: usize| here[average] - added_contention(guest, to, average);
+                    let pays = self.net_gain(now, state, guest, lasted, gain);
+                    if let Some(pays) = pays.filter(|pays| best.is_none_or(|it| it.0 < *pays))
+                        && self.is_allowed(now, state, relief)
+                    {
                         best = Some((pays, relief));
                     }
                 }
@@ -369,42 +384,41 @@ impl<const B: usize, const G: usize> Balancer<B, G> {
             .is_some_and(|heard| now.since(heard) <= MAX_REPORT_AGE || !self.obeys(Rule::Fresh))
     }
 
-    /// What a move saves beyond its cost, if it may be and pays: thousandths of a core for a second. Its board has been
-    /// short of cores for so long.
-    fn net_gain<const D: usize>(
+    /// True if the destination can take the guest without harm to it or to others.
+    fn is_allowed<const D: usize>(
         &self,
         now: Micros,
         state: &ClusterState<B, G, D>,
-        &Rebalancing { guest, to }: &Rebalancing,
-        (from, lasted): (BoardId, Span),
-    ) -> Option<i64> {
-        let fits = self.has_fresh_report(now, to)
+        Rebalancing { guest, to }: Rebalancing,
+    ) -> bool {
+        self.has_fresh_report(now, to)
             && matches!(verdict_live(state, guest, to), Verdict::Fits { .. })
             && !displaces_standby(state, guest, to)
             && !is_more_crowded(state, guest, to)
             && shares_cores(state, guest, to).is_none()
-            && (keeps_promises(state, guest, share_of(state, guest), to)
-                || !self.obeys(Rule::Caps));
-        if !fits {
-            return None;
-        }
-        let gain = |average: usize| {
-            let waits = |board: BoardId, with: bool| {
-                let there = state
-                    .bound_to(board)
-                    .map(|it| it.0)
-                    .filter(|it| *it != guest);
-                let there = there.chain(with.then_some(guest));
-                i64::from(self.contention(state, board, there, average))
-            };
-            waits(from, true) + waits(to, false) - waits(from, false) - waits(to, true)
-        };
-        let (gain, usual) = (gain(0), gain(1));
+            && (keeps_promises(state, guest, share_of(state, guest), to) || !self.obeys(Rule::Caps))
+    }
+
+    /// What a migration saves beyond its cost, in thousandths of a core for a second; `None` if it does not pay. The
+    /// shortage on the guest's board has `lasted` so long. `gain_by` is the drop in contention by one of [`AVERAGES`].
+    fn net_gain<const D: usize>(
+        &self,
+        now: Micros,
+        state: &ClusterState<B, G, D>,
+        guest: GuestId,
+        lasted: Span,
+        gain_by: impl Fn(usize) -> i64,
+    ) -> Option<i64> {
+        let gain = gain_by(0);
         if !self.obeys(Rule::Gain) {
             return Some(gain);
         }
+        if gain < MIN_GAIN {
+            return None;
+        }
+        let usual = gain_by(1);
         let today = self.guests.get(guest.at())?.migrations_today(now);
-        if gain < MIN_GAIN || (today > 0 && usual < REPEAT_MIN_GAIN) {
+        if today > 0 && usual < REPEAT_MIN_GAIN {
             return None;
         }
         // A span of microseconds in seconds is far below 2^63.

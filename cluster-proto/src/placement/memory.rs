@@ -3,6 +3,8 @@
 //! The images in a board's package lie outside its guest memory. Other images are fetched into it, and stay while a
 //! guest there needs them. A spare copy of an image can be evicted, so it counts only if it is the cluster's last.
 
+use core::cell::LazyCell;
+
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::{BASE_REPLICAS, REPLICA_MEMORY_MIB, SERVICE_MEMORY_MIB};
 use crate::state::ClusterState;
@@ -78,13 +80,20 @@ fn images_mib<const B: usize, const G: usize, const D: usize>(
     board: BoardId,
     guests: &Guests<G>,
 ) -> u32 {
-    let needed = |digest: &Digest| {
+    let digests = || {
         // G is a small capacity, far below 65,536.
-        let mut there = (0..state.guest_slots())
+        (0..state.guest_slots())
             .filter(|at| guests[*at])
-            .map(|at| GuestId(at as u16));
-        there.any(|guest| state.images_of(guest).any(|image| image == digest))
+            .flat_map(|at| state.images_of(GuestId(at as u16)))
     };
+    // Most of a large cluster's images are not needed here. A digest's first byte shows that without a search.
+    let first_bytes = LazyCell::new(|| {
+        let mut is_used = [false; 1 << u8::BITS];
+        digests().for_each(|digest| is_used[usize::from(digest[0])] = true);
+        is_used
+    });
+    let needed =
+        |digest: &Digest| first_bytes[usize::from(digest[0])] && digests().any(|it| it == digest);
     let is_last = |digest: &Digest| {
         state.copies(digest) == BoardSet(board.bit()) && state.names_image(digest)
     };

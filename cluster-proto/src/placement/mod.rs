@@ -347,6 +347,7 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
     }
     let verdicts = state
         .boards()
+        .filter(|(board, _)| !hints.away.has(*board))
         .map(|(board, _)| (board, verdict(state, id, board)));
     let failed = failed_board(state, id);
     if let Some(board) = best_board(state, id, verdicts, hints, failed, Accounting::All) {

@@ -63,21 +63,13 @@ fn victims<const B: usize, const G: usize, const D: usize>(
         count += 1;
         first = first.or(Some(other_id));
     }
-    for priority in 0..guest.spec.priority {
-        for (other_id, _, _) in
-            others().filter(|(_, _, other)| other.spec.priority == priority && !must(other))
-        {
-            if is_enough(&guests, count) {
-                break;
-            }
-            guests[other_id.at()] = false;
-            count += 1;
-            first = first.or(Some(other_id));
-        }
+    while !is_enough(&guests, count) {
+        let (victim, ..) = others()
+            .filter(|(other_id, _, other)| guests[other_id.at()] && lower(other))
+            .min_by_key(|(_, _, other)| other.spec.priority)?;
+        guests[victim.at()] = false;
+        count += 1;
+        first = first.or(Some(victim));
     }
-    if is_enough(&guests, count) {
-        first.map(|first| (count, first))
-    } else {
-        None
-    }
+    Some((count, first?))
 }

@@ -146,7 +146,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         // One that only waits for the board with its volumes is kept.
         let has_data = |member| has_disk_volumes(self, member) && !self.is_new_member(member);
         let mut outdated = (active & group.outdated).iter();
-        if let Some(member) = outdated.find(|it| self.fits_nowhere(*it) && !has_data(*it))
+        if let Some(member) = outdated.find(|it| !has_data(*it) && self.fits_nowhere(*it))
             && fits_somewhere(self, group.template)
         {
             return Step::Retire(member);
