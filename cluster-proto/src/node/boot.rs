@@ -12,6 +12,7 @@ use super::services::ServiceState;
 use super::stable::Stable;
 use super::start_order::StartOrder;
 use super::state::{BootstrapState, IncomingSnapshot, Peer, VoteTally};
+use super::sweep::{PlacementPass, Sweep};
 use super::{Counters, Node, Random, Setup, operators, state};
 use crate::ids::{BoardId, BoardSet, Era, Incarnation, Index, Micros, Span, StorageId, Term};
 use crate::lease::{Lease, Promises, promise_span};
@@ -132,6 +133,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             shutdown_timers: heapless::Vec::new(),
             halt_at: None,
             start_order: StartOrder::NEW,
+            placement_pass: PlacementPass::NEW,
+            evacuation_sweep: Sweep::NEW,
+            standby_sweep: Sweep::NEW,
+            spreading_sweep: Sweep::NEW,
             counters: Counters::NEW,
         }
     }
@@ -260,6 +265,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.election_at = self.now.after(self.quorum_timeout());
         self.halt_at = None;
         self.start_order.clear();
+        self.placement_pass = PlacementPass::NEW;
         self.backoff.fill(Backoff::NONE);
         self.migration_backoff.fill(Backoff::NONE);
         self.resets.fill(ResetStreak::NONE);

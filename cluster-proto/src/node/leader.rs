@@ -12,8 +12,9 @@
 use core::cmp::Reverse;
 
 use super::guest_copy::is_board_failure;
+use super::sweep::PlacementPass;
 use super::{Node, Sink};
-use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Incarnation, Micros};
+use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Incarnation, Micros, Span};
 use crate::limits::REPORT_GAP;
 use crate::placement::{
     Choice, PlacementHints, choose_except, choose_live_except, failed_board, fits_except,
@@ -21,6 +22,9 @@ use crate::placement::{
 use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{HandOver, JoinRequest, Report, Role};
+
+/// How soon a paused pass over the waiting guests continues.
+const PLACEMENT_PAUSE: Span = Span::millis(2);
 
 /// The order in which waiting guests are placed: by descending priority, then by ascending slot.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -199,8 +203,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             away: away | self.cut_off(),
             wants: &wants,
         };
-        let placement = self.next_placement(hints);
+        let mut pass = self.placement_pass.resume(self.cluster_state.index);
+        let passed_over = pass.unplaceable;
+        let placement = self.next_placement(&mut pass, hints);
+        if pass.sweep.is_paused() {
+            self.placement_pass = pass;
+            return self.poll_leader_soon();
+        }
         let urgent = placement.or_else(|| self.next_evacuation(away, hints));
+        let target = match urgent {
+            Some(Command::Place { board, .. } | Command::Send { to: board, .. }) => Some(board),
+            _ => None,
+        };
+        if target.is_some_and(|board| self.could_any_use(passed_over, board)) {
+            // The room has appeared since an earlier guest had its turn, so a new pass decides who gets it.
+            return self.poll_leader_soon();
+        }
         if let Some(command) = urgent.or_else(|| self.next_standby(hints.away)) {
             // `Send` starts a live migration, and `Back` assigns a standby.
             match &command {
@@ -213,11 +231,36 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
+    fn poll_leader_soon(&mut self) {
+        self.leader_poll_at = self.leader_poll_at.min(self.now.after(PLACEMENT_PAUSE));
+    }
+
+    /// True if one of these waiting guests could start on `board`, if necessary by preemption.
+    pub(super) fn could_any_use(&self, guests: GuestSet, board: BoardId) -> bool {
+        let others = self.cluster_state.board_set().without(board);
+        guests.iter().any(|id| {
+            let hints = PlacementHints {
+                away: others | self.unready_boards(id),
+                ..PlacementHints::NOTHING
+            };
+            choose_except(&self.cluster_state, id, hints) != Choice::Nowhere
+        })
+    }
+
     /// The command that gives the next waiting guest an owner, or preempts another guest for it; highest priority
     /// first. A board that is being cleared for one guest takes none of lower priority, or the preemption would never
     /// end.
-    fn next_placement(&mut self, hints: PlacementHints<'_>) -> Option<Command> {
-        let mut cleared = BoardSet(0);
+    fn next_placement(
+        &mut self,
+        pass: &mut PlacementPass,
+        hints: PlacementHints<'_>,
+    ) -> Option<Command> {
+        let PlacementPass {
+            sweep,
+            cleared,
+            unplaceable,
+            ..
+        } = pass;
         let mut next = self.next_waiting(None);
         let held = if next.is_some() && self.cluster_state.is_version_7() {
             self.held_guests()
@@ -225,10 +268,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.start_order.clear();
             GuestSet::EMPTY
         };
-        while let Some(position) = next {
+        while let Some(position) = next
+            && !sweep.is_paused()
+        {
             next = self.next_waiting(Some(position));
             let id = position.guest;
-            if held.has(id) || !self.may_restart(id) || self.awaits_replica(id) {
+            if held.has(id) || !self.may_restart(id) || self.awaits_replica(id) || !sweep.admit(id)
+            {
                 continue;
             }
             let away = hints.away | self.unready_boards(id);
@@ -273,7 +319,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     }
                     cleared.set(board, true);
                 }
-                Choice::Board(_) | Choice::Displace(..) | Choice::Nowhere => {}
+                Choice::Board(_) | Choice::Displace(..) => {}
+                Choice::Nowhere => unplaceable.set(id, true),
             }
         }
         None
@@ -340,8 +387,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return None;
         }
         // G is a small capacity, far below 65,536.
-        (0..self.cluster_state.guest_slots())
-            .find_map(|at| self.evacuation(GuestId(at as u16), away, hints))
+        let command = (0..self.cluster_state.guest_slots())
+            .find_map(|at| self.evacuation(GuestId(at as u16), away, hints));
+        self.evacuation_sweep.end_poll();
+        command
     }
 
     /// The command that takes a guest off its board, if that is drained: a live migration if possible, or else a stop
@@ -355,7 +404,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let guest = self.cluster_state.guest(id)?;
         let board = self.cluster_state.board(guest.owner)?;
         let drained = board.drained && board.tenure.0 != 0 && !away.has(guest.owner);
-        if !guest.is_settled() || !drained || self.needs_standby(id) {
+        if !guest.is_settled()
+            || !drained
+            || self.needs_standby(id)
+            || !self.evacuation_sweep.admit(id)
+        {
             return None;
         }
         // `stay` is why the guest's last migration was aborted.

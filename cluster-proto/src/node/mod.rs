@@ -22,7 +22,8 @@
 //!   `own_package` and `sole_voter` guard a cluster that grows from one board.
 //! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals).
 //! - Guests: `migration`, `standbys`, `replicas`, `readiness` and `disks` (volumes), `services`, `balancing`,
-//!   `spreading` (soft anti-affinity), `power_button` (shutdowns), `start_order` (guests that wait for others).
+//!   `spreading` (soft anti-affinity), `power_button` (shutdowns), `start_order` (guests that wait for others),
+//!   `sweep` (the limit on searches for boards).
 //! - Operators: `requests` (their commands), `timing` (the length of a lease), `timestamps` (the times of events),
 //!   `halting` (a shutdown of the whole cluster).
 
@@ -69,6 +70,7 @@ mod stable;
 mod standbys;
 mod start_order;
 mod state;
+mod sweep;
 mod timestamps;
 mod timing;
 mod unicast;
@@ -108,6 +110,7 @@ use services::ServiceState;
 use stable::Stable;
 use start_order::StartOrder;
 use state::{BootstrapState, Forwarding, IncomingSnapshot, Peer, VoteTally};
+use sweep::{PlacementPass, Sweep};
 
 pub use crate::deprecated::in_node::*;
 
@@ -249,6 +252,10 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     /// When this board halts, if the cluster has shut its guests down.
     halt_at: Option<Micros>,
     start_order: StartOrder<G>,
+    placement_pass: PlacementPass,
+    evacuation_sweep: Sweep,
+    standby_sweep: Sweep,
+    spreading_sweep: Sweep,
     backoff: [Backoff; G],
     migration_backoff: [Backoff; G],
     /// Each guest's recent resets, as far as this board has seen them as leader.

@@ -3,7 +3,7 @@
 use super::{Node, Sink};
 use crate::ids::{BoardId, GuestId, Span};
 use crate::placement::{PlacementHints, crowding, less_crowded_board, make_way};
-use crate::state::types::{Command, Phase, Reason};
+use crate::state::types::{Command, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
 
 /// How long a new leader waits for boards that it hears to join, before it crowds guests on the others.
@@ -51,9 +51,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let spread = || {
             state
                 .guests()
+                .filter(|it| it.2.is_settled() && crowding(state, it.0, it.2.owner).staying > 0)
+                .filter(|it| self.spreading_sweep.admit(it.0))
                 .find_map(|it| Some((it.0, less_crowded_board(state, it.0, avoid)?)))
         };
-        if let Some((guest, to)) = make_way(state, avoid.away).or_else(spread) {
+        let migration = make_way(state, avoid.away).or_else(spread);
+        self.spreading_sweep.end_poll();
+        // The leader may not have reached a waiting guest since the room appeared. One that keeps failing has no claim.
+        let waiting = state.guests().filter(|(_, _, it)| {
+            (it.phase, it.wanted, it.failures) == (Phase::Unowned, Wanted::Running, 0)
+        });
+        if let Some((guest, to)) = migration
+            && !self.could_any_use(waiting.map(|it| it.0).collect(), to)
+        {
             let command = Command::Send {
                 guest,
                 epoch: state.epoch(guest),

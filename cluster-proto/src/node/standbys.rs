@@ -122,8 +122,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn next_standby(&mut self, away: BoardSet) -> Option<Command> {
         let away = away | self.to_fence;
         // G is a small capacity, far below 65,536.
-        (0..self.cluster_state.guest_slots())
-            .find_map(|at| self.standby_command(GuestId(at as u16), away))
+        let command = (0..self.cluster_state.guest_slots())
+            .find_map(|at| self.standby_command(GuestId(at as u16), away));
+        self.standby_sweep.end_poll();
+        command
     }
 
     fn standby_command(&mut self, id: GuestId, away: BoardSet) -> Option<Command> {
@@ -139,7 +141,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let runs = guest.is_settled()
             && !self.to_fence.has(guest.owner)
             && !self.cluster_state.awaits_board(id);
-        if !wants_one || !runs || self.common_version() < MIN_VERSION {
+        if !wants_one
+            || !runs
+            || self.common_version() < MIN_VERSION
+            || !self.standby_sweep.admit(id)
+        {
             return None;
         }
         let choose = |away| choose_standby(&self.cluster_state, id, away);

@@ -1,6 +1,7 @@
 //! When a cluster's limits are raised, and a cluster that reaches them.
 
 mod rack;
+mod shortage;
 
 use cluster_proto::client::gather;
 use cluster_proto::ids::*;

@@ -95,7 +95,7 @@ pub struct Rack {
     pub machines: Vec<Machine>,
     /// What each board reports when it boots.
     disks: Vec<DiskSummary>,
-    now: Micros,
+    pub now: Micros,
     buffer: Vec<u8>,
     tool: Client<ClusterKey>,
 }
@@ -161,6 +161,11 @@ impl Rack {
         for machine in std::mem::take(&mut self.machines) {
             self.boot_next(machine.areas);
         }
+    }
+
+    /// Boots a board that was taken off the end of [`Self::machines`].
+    pub fn bring_back(&mut self, machine: Machine) {
+        self.boot_next(machine.areas);
     }
 
     fn step(&mut self) {

@@ -1,0 +1,67 @@
+//! A large cluster that has lost so many boards that more guests wait than the leader considers in one poll.
+
+use super::*;
+
+const SURVIVORS: usize = 12;
+const GUESTS_PER_BOARD: usize = 14;
+/// A board has memory for [`GUESTS_PER_BOARD`] such guests, and for a small one beside them.
+const GUEST_MIB: u32 = 280;
+
+fn create(rack: &mut Rack, number: usize, memory_mib: u32, priority: u8) {
+    let spec = GuestSpec {
+        priority,
+        ..GuestSpec::new(name("guest", number), memory_mib)
+    };
+    rack.submit(Operation::CreateGuest { spec }).unwrap();
+}
+
+fn in_phase(state: &FullState, phase: Phase) -> Vec<GuestId> {
+    let guests = state.guests().filter(|it| it.2.phase == phase);
+    guests.map(|it| it.0).collect()
+}
+
+fn is_running(rack: &Rack, guest: GuestId) -> bool {
+    in_phase(rack.state(), Phase::Running).contains(&guest)
+}
+
+fn run_until_full(rack: &mut Rack, further_guests: usize) {
+    let expected = rack.machines.len() * GUESTS_PER_BOARD + further_guests;
+    rack.run_until(|state| in_phase(state, Phase::Running).len() == expected);
+}
+
+#[test]
+fn a_long_queue_of_waiting_guests_keeps_its_order() {
+    let mut rack = Rack::new(&[POOL; BOARDS]);
+    let count = BOARDS * GUESTS_PER_BOARD;
+    for number in 0..count {
+        create(&mut rack, number, GUEST_MIB, 100);
+    }
+    run_until_full(&mut rack, 0);
+    let mut lost = rack.machines.split_off(SURVIVORS);
+    run_until_full(&mut rack, 0);
+    let queue = in_phase(rack.state(), Phase::Unowned);
+    assert_eq!(queue.len(), 56);
+
+    // The last in the queue does not have to wait for the leader's periodic polls.
+    create(&mut rack, count, 16, 0);
+    let created_at = rack.now;
+    run_until_full(&mut rack, 1);
+    assert!(rack.now.since(created_at) < HEARTBEAT);
+
+    // Each command starts a pass, during which the stopped guest's memory becomes free.
+    let (front, rest) = queue.split_at(8);
+    for (first, guest) in front.iter().zip(in_phase(rack.state(), Phase::Running)) {
+        let wanted = Wanted::Stopped;
+        rack.submit(Operation::Want { guest, wanted }).unwrap();
+        run_until_full(&mut rack, 1);
+        assert!(is_running(&rack, *first), "{first:?} was overtaken");
+    }
+
+    rack.bring_back(lost.remove(0));
+    run_until_full(&mut rack, 1);
+    assert!(
+        rest[..GUESTS_PER_BOARD]
+            .iter()
+            .all(|it| is_running(&rack, *it))
+    );
+}
