@@ -265,7 +265,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.election_at = self.now.after(self.quorum_timeout());
         self.halt_at = None;
         self.start_order.clear();
-        self.placement_pass = PlacementPass::NEW;
         self.backoff.fill(Backoff::NONE);
         self.migration_backoff.fill(Backoff::NONE);
         self.resets.fill(ResetStreak::NONE);

@@ -4,6 +4,7 @@
 //! its state cannot vote twice. In messages, `before` marks a pre-vote; [`Role::Asking`] is a pre-candidate.
 
 use super::state::VoteTally;
+use super::sweep::PlacementPass;
 use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, Index, Micros, Span, Term};
 use crate::limits::{ELECTION_ROUND, ELECTION_SPREAD, LEADER_TRANSFER_DELAY};
@@ -262,6 +263,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.staging_free();
         self.term_start = next;
+        self.placement_pass = PlacementPass::NEW;
         (self.leader_poll_at, self.best_connected_at) = (self.now, self.now);
         self.propose(Command::Begin {}, out);
         if self.begins_cluster() {

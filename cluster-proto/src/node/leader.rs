@@ -17,7 +17,8 @@ use super::{Node, Sink};
 use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Incarnation, Micros, Span};
 use crate::limits::REPORT_GAP;
 use crate::placement::{
-    Choice, PlacementHints, choose_except, choose_live_except, failed_board, fits_except,
+    Choice, PlacementHints, Verdict, choose_except, choose_live_except, failed_board, fits_except,
+    verdict,
 };
 use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
@@ -211,11 +212,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return self.poll_leader_soon();
         }
         let urgent = placement.or_else(|| self.next_evacuation(away, hints));
-        let target = match urgent {
-            Some(Command::Place { board, .. } | Command::Send { to: board, .. }) => Some(board),
-            _ => None,
-        };
-        if target.is_some_and(|board| self.could_any_use(passed_over, board)) {
+        if let Some(command) = &urgent
+            && self.could_any_use(passed_over, self.boards_claimed_by(command) - hints.away)
+        {
             // The room has appeared since an earlier guest had its turn, so a new pass decides who gets it.
             return self.poll_leader_soon();
         }
@@ -235,9 +234,28 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.leader_poll_at = self.leader_poll_at.min(self.now.after(PLACEMENT_PAUSE));
     }
 
-    /// True if one of these waiting guests could start on `board`, if necessary by preemption.
-    pub(super) fn could_any_use(&self, guests: GuestSet, board: BoardId) -> bool {
-        let others = self.cluster_state.board_set().without(board);
+    /// The boards on whose free room a placement, a preemption or an evacuation counts.
+    fn boards_claimed_by(&self, command: &Command) -> BoardSet {
+        let state = &self.cluster_state;
+        match *command {
+            Command::Place { board, .. } | Command::Send { to: board, .. } => BoardSet::of(board),
+            Command::Retire {
+                guest,
+                reason: Reason::Displaced,
+                ..
+            } => state.guest(guest).iter().map(|it| it.owner).collect(),
+            Command::Retire { guest, .. } => {
+                let fits =
+                    |it: &BoardId| matches!(verdict(state, guest, *it), Verdict::Fits { .. });
+                state.board_set().iter().filter(fits).collect()
+            }
+            _ => BoardSet(0),
+        }
+    }
+
+    /// True if one of these waiting guests could start on one of `boards`, if necessary by preemption.
+    pub(super) fn could_any_use(&self, guests: GuestSet, boards: BoardSet) -> bool {
+        let others = self.cluster_state.board_set() - boards;
         guests.iter().any(|id| {
             let hints = PlacementHints {
                 away: others | self.unready_boards(id),

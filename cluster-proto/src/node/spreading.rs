@@ -1,7 +1,8 @@
 //! The leader keeps guests that prefer to be apart on different boards, also when boards join at different times.
 
+use super::sweep::SEARCHES_PER_POLL;
 use super::{Node, Sink};
-use crate::ids::{BoardId, GuestId, Span};
+use crate::ids::{BoardId, BoardSet, GuestId, GuestSet, Span};
 use crate::placement::{PlacementHints, crowding, less_crowded_board, make_way};
 use crate::state::types::{Command, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
@@ -22,6 +23,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.now.since(self.led_since) < self.timing.scaled(JOIN_TIMEOUT)
             && crowding(&self.cluster_state, id, board).staying > 0
             && out.any(|it| is_heard(it.0))
+    }
+
+    /// True if the queue of waiting guests is too long for one poll, and one of them could use the room on `board`.
+    fn would_overtake_queue(&self, board: BoardId) -> bool {
+        // A guest that keeps failing, or that starts after another, may not take the room for a long time.
+        let waiting = self.cluster_state.guests().filter(|(_, _, it)| {
+            (it.phase, it.wanted, it.failures) == (Phase::Unowned, Wanted::Running, 0)
+        });
+        let queue = waiting.map(|it| it.0).collect::<GuestSet>() - self.start_order.held();
+        queue.len() > SEARCHES_PER_POLL && self.could_any_use(queue, BoardSet::of(board))
     }
 
     /// Migrates one guest off a full or crowded board, if the cluster balances itself and has nothing else to do.
@@ -57,12 +68,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let migration = make_way(state, avoid.away).or_else(spread);
         self.spreading_sweep.end_poll();
-        // The leader may not have reached a waiting guest since the room appeared. One that keeps failing has no claim.
-        let waiting = state.guests().filter(|(_, _, it)| {
-            (it.phase, it.wanted, it.failures) == (Phase::Unowned, Wanted::Running, 0)
-        });
         if let Some((guest, to)) = migration
-            && !self.could_any_use(waiting.map(|it| it.0).collect(), to)
+            && !self.would_overtake_queue(to)
         {
             let command = Command::Send {
                 guest,

@@ -23,6 +23,11 @@ impl<const G: usize> StartOrder<G> {
         since: [Micros(0); G],
     };
 
+    /// The guests that were held back at the last poll.
+    pub fn held(&self) -> GuestSet {
+        self.held
+    }
+
     /// Stops all timers.
     pub fn clear(&mut self) {
         (self.waiting, self.held) = (GuestSet::EMPTY, GuestSet::EMPTY);

@@ -6,7 +6,7 @@
 use crate::ids::{BoardSet, GuestId, GuestSet, Index};
 
 /// How many guests a sweep considers in one poll.
-const SEARCHES_PER_POLL: u8 = 8;
+pub(super) const SEARCHES_PER_POLL: usize = 8;
 
 /// One pass over the guests that need a board for some purpose.
 #[derive(Clone, Hash)]
@@ -14,7 +14,7 @@ pub(super) struct Sweep {
     /// The guests that have had their turn in this pass.
     tried: GuestSet,
     /// The searches of the current poll.
-    searches: u8,
+    searches: usize,
     /// True if the current poll has put a guest off.
     is_paused: bool,
 }

@@ -1,4 +1,4 @@
-//! A large cluster that has lost so many boards that more guests wait than the leader considers in one poll.
+//! Clusters in which more guests wait for a board than the leader considers in one poll.
 
 use super::*;
 
@@ -64,4 +64,32 @@ fn a_long_queue_of_waiting_guests_keeps_its_order() {
             .iter()
             .all(|it| is_running(&rack, *it))
     );
+}
+
+#[test]
+fn no_guest_is_preempted_for_room_that_an_earlier_one_will_take() {
+    let mut rack = Rack::new(&[POOL; 3]);
+    let (victim, first) = (GuestId(3), GuestId(4));
+    // As count, MiB and priority: a guest that fills each board, the victim, the first in the queue, guests that never
+    // fit, and one that fits only on an empty board.
+    let kinds = [
+        (3, 3_900, 200),
+        (1, 100, 0),
+        (1, 3_900, 150),
+        (100, 5_000, 100),
+        (1, 4_050, 50),
+    ];
+    let guests = kinds.iter().flat_map(|it| std::iter::repeat_n(it, it.0));
+    for (number, &(_, memory_mib, priority)) in guests.enumerate() {
+        create(&mut rack, number, memory_mib, priority);
+    }
+    let board = rack.state().guest(victim).unwrap().owner;
+    let epoch = rack.state().epoch(victim);
+
+    let guest = rack.state().owned_by(board).next().unwrap().0;
+    let wanted = Wanted::Stopped;
+    rack.submit(Operation::Want { guest, wanted }).unwrap();
+    rack.run_until(|state| in_phase(state, Phase::Running).contains(&first));
+    assert!(is_running(&rack, victim));
+    assert_eq!(rack.state().epoch(victim), epoch);
 }
