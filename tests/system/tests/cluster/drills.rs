@@ -1,4 +1,6 @@
-//! Some of the drills, run and judged as an operator has them; `scripts/drill all` has the others, which take longer.
+//! Every drill of `scripts/drills`, run and judged as `scripts/drill` does it for an operator.
+
+use std::fs;
 
 use system::campaign::some;
 use system::programs::script;
@@ -36,6 +38,8 @@ const DRILLS: [&str; 20] = [
 const SAMPLE: usize = 2;
 /// Guests leave a busy board by themselves, or would if another had cores to spare.
 const BALANCING: [&str; 3] = ["balance", "balance-full", "balance-loss"];
+const LIFETIME: [&str; 1] = ["lifetime"];
+const EAVESDROPPER: [&str; 1] = ["eavesdropper"];
 
 /// Upgrades from earlier releases, whose images and tools are compiled for that.
 const UPGRADES: [&str; 6] = [
@@ -81,7 +85,7 @@ fn boards_that_are_lost_cost_a_pause_and_nothing_else() {
 
 #[test]
 fn a_cluster_grows_from_one_board_to_three_and_shrinks_again() {
-    all_pass("drills_lifetime", &["lifetime"], &[]);
+    all_pass("drills_lifetime", &LIFETIME, &[]);
 }
 
 #[test]
@@ -101,12 +105,35 @@ fn services_survive_failures_and_migrations() {
 
 #[test]
 fn an_eavesdropper_finds_nothing_of_a_guest() {
-    all_pass("eavesdropper", &["eavesdropper"], &[]);
+    all_pass("eavesdropper", &EAVESDROPPER, &[]);
 }
 
 #[test]
 fn the_drills_pass_on_the_links_and_sd_cards_of_a_pi() {
     all_pass("drills_pi4", &LIKE_A_PI, &["--profile=pi4"]);
+}
+
+/// A new drill runs here until it joins one of the lists above.
+#[test]
+fn all_other_drills_pass() {
+    let lists: [&[&str]; _] = [
+        &DRILLS,
+        &BALANCING,
+        &LIFETIME,
+        &EAVESDROPPER,
+        &UPGRADES,
+        &SERVICES,
+        &LIKE_A_PI,
+    ];
+    let listed = lists.concat();
+    let entries = fs::read_dir(paths::project().join("scripts/drills")).unwrap();
+    let files: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+    let drills = files
+        .iter()
+        .filter_map(|file| file.to_str()?.strip_suffix(".sh"));
+    let mut others: Vec<_> = drills.filter(|drill| !listed.contains(drill)).collect();
+    others.sort_unstable();
+    all_pass("drills_others", &others, &[]);
 }
 
 fn all_pass(test: &str, drills: &[&str], options: &[&str]) {
