@@ -363,7 +363,7 @@ fn a_change_stops_at_the_first_site_where_the_guest_does_not_come_up() {
 fn opentofu_creates_a_guest_and_finds_nothing_to_change() {
     let Some(plugins) = std::env::var_os("HEARTH_TOFU_PLUGINS").map(PathBuf::from) else {
         return eprintln!(
-            "skipped: OpenTofu and its provider for Kubernetes come only with micromamba"
+            "TEST SKIPPED: OpenTofu and its provider for Kubernetes come only with micromamba"
         );
     };
     let mut fleet = fleet("tofu", &[("oslo", "east")]);

@@ -19,6 +19,8 @@ const MAX_OUTPUT_LINES: usize = 400;
 /// The most lines of it that the summary repeats, and the most characters in each.
 const MAX_EXCERPT_LINES: usize = 60;
 const MAX_EXCERPT_COLUMNS: usize = 300;
+/// A Rust test cannot ignore itself at run time. It prints this and the reason instead, and returns.
+const SKIP_MARKER: &str = "TEST SKIPPED: ";
 
 pub struct Job {
     pub id: String,
@@ -145,12 +147,15 @@ fn judge(
     output: &str,
     is_rust_test: bool,
 ) -> std::result::Result<Outcome, String> {
+    let rest_of_line = |marker| output.split_once(marker)?.1.lines().next();
     if !status.success() {
         Err(format!("it ended with {status}"))
-    } else if !is_rust_test || output.contains("test result: ok. 1 passed") {
+    } else if !is_rust_test {
         Ok(Outcome::Passed)
-    } else if let Some((_, reason)) = output.split_once("... ignored") {
-        let reason = reason.lines().next().unwrap_or_default();
+    } else if output.contains("test result: ok. 1 passed") {
+        let skip_reason = rest_of_line(SKIP_MARKER);
+        Ok(skip_reason.map_or(Outcome::Passed, |it| Outcome::Skipped(it.into())))
+    } else if let Some(reason) = rest_of_line("... ignored") {
         Ok(Outcome::Skipped(format!("ignored{reason}")))
     } else {
         Err("it exited before it had a result".into())
@@ -194,6 +199,14 @@ mod tests {
             judge(success, "test a ... ignored, a benchmark\n\nok", true),
             Ok(Outcome::Skipped("ignored, a benchmark".into()))
         );
+    }
+
+    #[test]
+    fn a_test_that_skips_itself_does_not_count_as_passed() {
+        let output = "test a ... TEST SKIPPED: no UPS\nok\n\ntest result: ok. 1 passed; 0 failed";
+        let outcome = |status| judge(ExitStatus::from_raw(status), output, true);
+        assert_eq!(outcome(0), Ok(Outcome::Skipped("no UPS".into())));
+        assert!(outcome(6).is_err());
     }
 
     #[test]

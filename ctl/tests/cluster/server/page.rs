@@ -195,7 +195,7 @@ fn markup_from_a_guest_stays_text() {
 #[test]
 fn schemathesis_finds_no_fault() {
     if std::env::var_os("HEARTH_LONG").is_none() {
-        return eprintln!("skipped: it takes minutes, so only `scripts/test long` runs it");
+        return eprintln!("TEST SKIPPED: it takes minutes, so only `scripts/test long` runs it");
     }
     let set_up = Command::new(project().join("scripts/setup"))
         .arg("schemathesis")

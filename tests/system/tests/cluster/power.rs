@@ -136,10 +136,10 @@ fn configure_nut(folder: &Path) {
 fn a_ups_that_runs_low_ends_the_cluster_cleanly() {
     let [Some(driver), Some(upsd), Some(upsmon)] = ["dummy-ups", "upsd", "upsmon"].map(find_nut)
     else {
-        return eprintln!("skipped: NUT is not installed (Debian's nut-server and nut-client)");
+        panic!("NUT is not installed. Run scripts/setup backups");
     };
     if Path::new(UPSMON_PID).exists() {
-        return eprintln!("skipped: this machine runs an upsmon of its own ({UPSMON_PID})");
+        return eprintln!("TEST SKIPPED: this machine runs an upsmon of its own ({UPSMON_PID})");
     }
     let cluster = &start("power_nut");
     // The path of the driver's socket has to be short.

@@ -29,7 +29,7 @@ fn is_long(test: &str) -> bool {
     let long = campaign(false, true);
     if !long {
         eprintln!(
-            "{test}: not run, since it compiles for minutes; `scripts/test long {test}` does it"
+            "TEST SKIPPED: it compiles for minutes, so only `scripts/test long {test}` runs it"
         );
     }
     long
@@ -72,7 +72,7 @@ impl Place {
             output.expect("the installed tool starts")
         };
         let name = self.0.file_name().expect("a folder").to_string_lossy();
-        // Without nextest, all tests share one process.
+        // Under `cargo test`, all tests share one process.
         let lab = format!("{name:.12}-{}", std::process::id());
         let up = run(&["up", "--name", &lab]);
         let status = run(&["status", "--lab", &lab]);

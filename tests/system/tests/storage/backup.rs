@@ -8,7 +8,6 @@ use std::{fs, thread};
 use system::cluster::BOARDS;
 use system::cluster_disks::{Disks, Format};
 use system::console::Console;
-use system::programs::script;
 use system::replicas::{GUEST, WHOLE};
 use system::{Cluster, Guest, Package, paths, saw, seed};
 
@@ -208,13 +207,6 @@ impl Drop for S3Server {
 
 #[test]
 fn a_backup_goes_to_s3_and_comes_back() {
-    let setup = script("setup").arg("seaweedfs").output().expect("a shell");
-    if !setup.status.success() {
-        return eprintln!(
-            "skipped: there is no SeaweedFS: {}",
-            String::from_utf8_lossy(&setup.stderr)
-        );
-    }
     let guest = Guest::bare_metal("dirty", 1)
         .named(GUEST)
         .stopped()
