@@ -12,6 +12,8 @@
 mod advice_tests;
 mod always_waits;
 mod commands;
+#[doc(hidden)]
+pub mod embedded;
 mod flash;
 mod help;
 mod image;
@@ -26,7 +28,7 @@ use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
-use hearth_client::Code;
+use hearth_client::{Code, Result};
 use hearth_common::report;
 use hearth_lab::{self as lab, drill};
 use hearth_pack as pack;
@@ -148,17 +150,21 @@ pub fn main() -> ExitCode {
     let arguments = parse_arguments();
     start_tracing(arguments.verbose);
     render::VERBOSE.set(arguments.verbose > 0);
-    let json = arguments.json;
-    let outcome = match &arguments.command {
+    if let Command::Completions(command) = &arguments.command {
+        command.print(whole_command_line());
+        return ExitCode::SUCCESS;
+    }
+    finish(execute(&arguments.command, arguments.json), arguments.json)
+}
+
+fn execute(command: &Command, json: bool) -> Result<Output> {
+    match command {
         Command::Apply(command) => commands::apply::run(command),
         Command::Arm(command) => commands::maintain::set_armed(&command.arming, true),
         Command::Balance(command) => commands::balance::run(command),
         Command::Board(command) => commands::board::run(command, json),
         Command::Key(command) => commands::key::run(command),
-        Command::Completions(command) => {
-            command.print(whole_command_line());
-            return ExitCode::SUCCESS;
-        }
+        Command::Completions(_) => unreachable!("it has no answer, so `main` prints it"),
         Command::Disarm(command) => commands::maintain::set_armed(&command.arming, false),
         Command::Down(command) => commands::up::down(command).map_err(lab_error),
         Command::Drain(command) => commands::maintain::drain(command),
@@ -201,8 +207,7 @@ pub fn main() -> ExitCode {
         Command::Show(command) => adapt(show::run(command), Code::File),
         Command::Symbolize(command) => adapt(symbolize::run(command), Code::File),
         Command::Volume(command) => commands::volume::run(command),
-    };
-    finish(outcome, json)
+    }
 }
 
 fn start_tracing(verbosity: u8) {

@@ -59,6 +59,11 @@ impl Output {
         Self { has_failed, ..self }
     }
 
+    /// Whether the exit code is 1.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
     /// Adds the name of the lab, so that nobody takes the answer for that of real boards.
     pub fn in_lab(self, lab: &str) -> Self {
         Self {

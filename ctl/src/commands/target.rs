@@ -17,6 +17,7 @@ use lab_clock::{Instant, instant};
 use serde::Serialize;
 
 use super::{Output, cancel_token};
+use crate::embedded;
 use crate::render::time::LocalTime;
 use crate::render::{self, Render};
 
@@ -115,7 +116,7 @@ impl Target {
     /// # Errors
     /// Several labs have these boards.
     pub fn lab_of(&self, outline: &Outline) -> Result<Option<String>, String> {
-        if self.lab.is_some() || !self.at.is_empty() {
+        if self.lab.is_some() || !self.at.is_empty() || embedded::site().is_some() {
             return Ok(self.lab.clone());
         }
         // A lab runs witnesses like boards.
@@ -152,6 +153,9 @@ impl Target {
 
 /// The clock and network of that lab, or else of this machine.
 pub fn environment_for(lab: Option<String>) -> Environment {
+    if let Some(site) = embedded::site() {
+        return site.environment();
+    }
     let transport: Arc<dyn Transport> = match lab {
         Some(lab) => Arc::new(LabNetwork(lab)),
         None if is_inside_cluster() => Arc::new(GuestNetwork),

@@ -216,6 +216,9 @@ impl UpgradeHost for BootFiles {
     }
 
     fn external_loader(&self) -> Option<Box<dyn Loader + '_>> {
+        if let Some(site) = crate::embedded::site() {
+            return Some(site.loader());
+        }
         Some(Box::new(LabLoader {
             lab: self.lab.as_deref()?,
             image: &self.image,

@@ -63,6 +63,10 @@ pub fn cancel_token() -> CancelToken {
 /// The signals cannot be caught.
 pub fn cancel_on_interrupt() -> Result<()> {
     static WATCHER: Once = Once::new();
+    if crate::embedded::site().is_some() {
+        // The signals belong to the program that runs the command.
+        return Ok(());
+    }
     // The thread inherits the blocked signals, so it must be started after this.
     let interrupt = Interrupt::catch()?;
     WATCHER.call_once(|| {

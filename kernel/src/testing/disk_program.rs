@@ -56,6 +56,8 @@ struct Mailbox {
     answers: BTreeMap<Ticket, Answer>,
     sectors: BTreeMap<Drive, u64>,
     resets: BTreeSet<Drive>,
+    /// How often each guest has booted, by its MAC address.
+    boots: BTreeMap<u32, u32>,
 }
 
 thread_local! {
@@ -92,6 +94,16 @@ impl Drive {
         MAILBOX.with_borrow_mut(|mailbox| mailbox.resets.insert(self));
     }
 
+    /// Withdraws the requests that no copy of the guest has taken yet.
+    pub fn withdraw_requests(self) {
+        MAILBOX.with_borrow_mut(|mailbox| mailbox.requests.remove(&self));
+    }
+
+    /// How often the guest has booted. A migration or a restore is no boot.
+    pub fn boots(self) -> u32 {
+        MAILBOX.with_borrow(|mailbox| mailbox.boots.get(&self.mac).copied().unwrap_or(0))
+    }
+
     /// The capacity that the guest saw last.
     pub fn sectors(self) -> Option<u64> {
         MAILBOX.with_borrow(|mailbox| mailbox.sectors.get(&self).copied())
@@ -124,6 +136,7 @@ const DISK: usize = 19;
 const DISKS: usize = 20;
 const HAS_YIELDED: usize = 21;
 const PRINTED: usize = 22;
+const HAS_BOOTED: usize = 23;
 
 /// One instruction. After a fault it is executed again. Offsets are those of the current device's registers.
 #[derive(Clone, Copy, PartialEq)]
@@ -199,6 +212,10 @@ pub fn execute(frame: &mut Frame, entry: u64) -> Result<(), Exit> {
         }
         Op::ProbeAgain => frame.pc = address_of(PROBE),
         Op::ServeNext => {
+            if core::mem::replace(&mut frame.x[HAS_BOOTED], 1) == 0 {
+                let mac = frame.x[MAC] as u32;
+                MAILBOX.with_borrow_mut(|mailbox| *mailbox.boots.entry(mac).or_default() += 1);
+            }
             frame.pc += 4;
             frame.x[DISK] = disk.checked_sub(1).unwrap_or(frame.x[DISKS] - 1);
             if disk == 0 {

@@ -11,7 +11,7 @@ use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
 use cluster_proto::state::types::Operation;
 use cluster_proto::wire::auth::ClusterKey;
-use kernel::board::rig::cluster::{Cluster, TOOL};
+use kernel::board::rig::cluster::{Cluster, MAX_STEP_US, TOOL};
 use kernel::limits::BoardClusterState;
 use kernel::net::datagram::{self, BULK_PORT, FrameBuffer};
 use kernel::testing::package::board_mac;
@@ -24,6 +24,8 @@ use crate::containers::Containers;
 const FIRST_EPHEMERAL_PORT: u16 = 49_152;
 /// The Ethernet, IPv4 and UDP headers of the boards' datagrams.
 const HEADER_BYTES: usize = 42;
+/// The longest step of the clock while idle time is skipped.
+const IDLE_STEP_US: u64 = 25_000;
 
 /// Boards on one Ethernet segment. They stay on the thread that has booted them, and share its clock.
 pub struct Boards {
@@ -83,6 +85,11 @@ impl Boards {
     /// Lets virtual time pass.
     pub fn sleep(&mut self, duration: Duration) {
         self.wait(duration, |_| false);
+    }
+
+    /// Lets the clock jump to the boards' next deadline, or stops that. Guests then notice a request much later.
+    pub fn skip_idle_time(&mut self, skips: bool) {
+        self.cluster.max_step_us = if skips { IDLE_STEP_US } else { MAX_STEP_US };
     }
 
     /// Runs the boards until `is_reached`, and returns false if `timeout` passes first.
@@ -150,6 +157,12 @@ impl Boards {
     /// Cuts a board off from the others. The tool still reaches it.
     pub fn isolate(&mut self, board: usize) {
         self.cluster.isolate(board);
+    }
+
+    /// Loses every frame for this long, as when the switch restarts.
+    pub fn cut_network(&mut self, duration: Duration) {
+        let end_us = (self.now() + duration).as_micros();
+        self.cluster.drops = Box::new(move |_| u128::from(now_micros().0) < end_us);
     }
 
     /// Loses this share of the frames to and from the tool, at random.

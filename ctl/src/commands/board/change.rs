@@ -16,8 +16,8 @@ use crate::commands::execute::{declined, run_plan};
 use crate::commands::new::address_for;
 use crate::commands::upgrade::BootFiles;
 use crate::commands::{Output, Target, WaitOptions, applied};
-use crate::flash;
 use crate::image::BoardImage;
+use crate::{embedded, flash};
 
 const ABOUT_ADD: &str = "\
 Adds the board to cluster.toml, gives the other boards new boot packages, makes the new board's SD card, and waits \
@@ -120,11 +120,20 @@ struct FirstBoot<'a> {
 
 impl NewBoard for FirstBoot<'_> {
     fn prepare(&self, _: &mut Client, name: &str) -> Result<Option<String>> {
-        if let Some(lab) = &self.files.lab {
+        let pack = || -> Result<_> {
             let folder = tempfile::tempdir()
                 .map_err(|error| Error::file("make", &std::env::temp_dir(), error))?;
             let package = folder.path().join("boot.cpio");
             self.files.pack(name, &package)?;
+            Ok((folder, package))
+        };
+        if let Some(site) = embedded::site() {
+            let (_folder, package) = pack()?;
+            site.start_board(name, &package);
+            return Ok(None);
+        }
+        if let Some(lab) = &self.files.lab {
+            let (_folder, package) = pack()?;
             return lab::add_board(lab, name, package)
                 .code(Code::Failed)
                 .map(|()| None);

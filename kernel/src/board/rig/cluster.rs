@@ -20,8 +20,8 @@ use crate::time::{self, AT_ONCE, Ticks, now_micros};
 
 /// The shortest step of the clock, which is also the network's latency.
 const MIN_STEP_US: u64 = 50;
-/// The longest step. A waiting guest checks its clock once in each step.
-const MAX_STEP_US: u64 = 1_000;
+/// The default for [`Cluster::max_step_us`].
+pub const MAX_STEP_US: u64 = 1_000;
 /// How long [`Cluster::run_until`] waits, in virtual time.
 const TIMEOUT_US: u64 = 30_000_000;
 pub const TOOL: LocalAddress = LocalAddress {
@@ -51,6 +51,8 @@ pub struct Cluster {
     pub drops: Box<dyn FnMut(&Hop<'_>) -> bool>,
     /// Is called before each step, to keep a guest busy. Steps are then as short as they can be.
     pub each_step: Option<Box<dyn FnMut()>>,
+    /// The longest step of the clock. A waiting guest checks its clock and its requests once in each step.
+    pub max_step_us: u64,
     pub tool: Client<ClusterKey>,
     /// The frames that have reached the tool, and those that it sends in the next step.
     pub to_tool: VecDeque<Vec<u8>>,
@@ -93,6 +95,7 @@ impl Cluster {
             received: Vec::new(),
             drops: Box::new(|_| false),
             each_step: None,
+            max_step_us: MAX_STEP_US,
             tool: Client::new(
                 ClusterKey::new(&key.key),
                 &key.key,
@@ -268,7 +271,7 @@ impl Cluster {
         }
         model::pass(
             due.since(time::now())
-                .clamp(time::ticks(MIN_STEP_US), time::ticks(MAX_STEP_US))
+                .clamp(time::ticks(MIN_STEP_US), time::ticks(self.max_step_us))
                 .0,
         );
     }

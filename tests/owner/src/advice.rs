@@ -1,0 +1,113 @@
+//! Follows the commands that a refusal or a trouble quotes, as far as a sensible owner would.
+
+use crate::facts::Facts;
+use crate::owner::Owner;
+use crate::rack::BOARD_NAMES;
+
+/// Commands that only show something.
+const QUERIES: [&str; 7] = [
+    "status",
+    "why",
+    "events",
+    "volume list",
+    "image list",
+    "backup list",
+    "guest show",
+];
+/// Commands that cost no data, and leave running guests alone.
+const HARMLESS: [&str; 12] = [
+    "apply",
+    "arm",
+    "backup run",
+    "board add",
+    "config pull",
+    "guest revert",
+    "guest start",
+    "migrate",
+    "protect",
+    "undrain",
+    "volume copies",
+    "volume move",
+];
+/// Commands that cost guests their memory.
+const DISRUPTIVE: [&str; 4] = ["guest reboot", "guest restart", "guest stop", "upgrade"];
+
+/// How much of some advice was followed.
+pub struct Followed {
+    /// A command has succeeded.
+    pub any: bool,
+    /// None was left out or has failed.
+    pub all: bool,
+}
+
+/// The commands that `sentence` has in backquotes, without the program's name.
+fn quoted_commands(sentence: &str) -> impl Iterator<Item = &str> {
+    let quotes = sentence.split('`').skip(1).step_by(2);
+    quotes.filter_map(|it| it.strip_prefix("hearth "))
+}
+
+impl Owner {
+    /// Follows the advice that the command `source` has given in `sentence`.
+    pub fn follow(&mut self, sentence: &str, source: &str) -> Followed {
+        let mut followed = Followed {
+            any: false,
+            all: true,
+        };
+        for line in quoted_commands(sentence) {
+            let command = self.terminal.command_of(line);
+            if QUERIES.contains(&command.as_str()) || source.starts_with(line) {
+                continue;
+            }
+            let has_blanks = line
+                .split(' ')
+                .any(|word| word.chars().all(|it| it.is_ascii_uppercase()));
+            let is_complete = !has_blanks && self.terminal.parse(line).is_ok();
+            if is_complete && self.accepts(&command, line) && self.terminal.run(line).is_ok() {
+                followed.any = true;
+            } else {
+                followed.all = false;
+            }
+        }
+        followed
+    }
+
+    /// Whether the owner, who knows what the disks hold, runs `line`.
+    fn accepts(&mut self, command: &str, line: &str) -> bool {
+        let mut operands = line[command.len()..].split_whitespace();
+        let (subject, facts) = (operands.next().unwrap_or_default(), Facts::read());
+        let board = operands.skip_while(|it| *it != "--board").nth(1);
+        let board = BOARD_NAMES.iter().position(|it| Some(*it) == board);
+        if DISRUPTIVE.contains(&command) || line.contains("--restart") {
+            self.allow_reboots_if(|it| it.name == subject || !command.starts_with("guest"));
+            return true;
+        }
+        match (command, board) {
+            ("volume force", Some(board)) => {
+                let guest = facts.guest(subject);
+                guest.is_some_and(|it| self.oracle.is_current_on(it, board))
+            }
+            ("volume remove", Some(board)) => {
+                let users = facts.guests.iter().filter(|it| it.boards.contains(&board));
+                users
+                    .flat_map(|it| &it.volumes)
+                    .all(|it| it.name != subject)
+            }
+            _ => HARMLESS.contains(&command),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_quoted_commands_are_advice() {
+        let sentence =
+            "set `copies = 2`, then run `hearth apply` or hearth drain, and `hearth why db`";
+        assert_eq!(
+            Vec::from_iter(quoted_commands(sentence)),
+            ["apply", "why db"]
+        );
+    }
+}

@@ -1,0 +1,118 @@
+//! Which guests and boards exist, read from the boards' memory and not through the tool.
+
+use cluster_proto::ids::BoardSet;
+use cluster_proto::state::types::{Phase, VolumeKind, Wanted};
+use test_boards::Drive;
+
+use crate::rack;
+
+/// Identifies a guest through renames: the address of its first NIC.
+pub type Mac = [u8; 6];
+
+/// A guest that is no member of a group.
+#[derive(Clone, Debug)]
+pub struct Guest {
+    pub name: String,
+    pub mac: Mac,
+    pub is_wanted: bool,
+    /// The board that runs it.
+    pub owner: Option<usize>,
+    pub has_pending_changes: bool,
+    pub is_container: bool,
+    pub nics: usize,
+    /// The volumes that it writes to.
+    pub volumes: Vec<Volume>,
+    /// The boards that are to have them.
+    pub boards: Vec<usize>,
+    /// After how many seconds a lost copy is rebuilt, if they are replicated.
+    pub replace_after_s: Option<u32>,
+}
+
+#[derive(Clone, Debug)]
+pub struct Volume {
+    pub name: String,
+    pub drive: Drive,
+}
+
+impl Guest {
+    pub fn boots(&self) -> u32 {
+        Drive::with_mac(self.mac, 0).boots()
+    }
+
+    pub fn copies(&self) -> usize {
+        self.boards.len()
+    }
+
+    pub fn first_volume(&self) -> &str {
+        &self.volumes[0].name
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Facts {
+    pub guests: Vec<Guest>,
+    pub groups: Vec<String>,
+    pub services: Vec<String>,
+    /// The cluster's boards, by their numbers in the rack.
+    pub boards: Vec<usize>,
+    pub voters: Vec<usize>,
+    /// The cluster state has the version that containers need.
+    pub has_had_containers: bool,
+}
+
+impl Facts {
+    /// Reads the newest cluster state. Some board must be on.
+    pub fn read() -> Self {
+        rack::with(|rack| {
+            rack.boards.state(|state| {
+                let numbers = |boards: BoardSet| {
+                    let entries = boards.iter().filter_map(|it| state.board(it));
+                    Vec::from_iter(entries.map(|it| rack::board_number(&it.name)))
+                };
+                let mut guests = Vec::new();
+                for (id, _, guest) in state.guests() {
+                    let is_hidden = state.is_successor(id) || state.is_template(id);
+                    let mut volumes = Vec::new();
+                    let mut boards = BoardSet(0);
+                    for (disk, volume) in (0..).zip(state.volumes_of(id)) {
+                        if volume.kind != VolumeKind::Ephemeral && !volume.name.contains("-oci-") {
+                            boards = state.boards_of(volume);
+                            volumes.push(Volume {
+                                name: volume.name.to_string(),
+                                drive: Drive::with_mac(guest.spec.mac, disk),
+                            });
+                        }
+                    }
+                    if is_hidden || state.group_of(id).is_some() || volumes.is_empty() {
+                        continue;
+                    }
+                    let owner = (guest.phase == Phase::Running).then_some(guest.owner);
+                    guests.push(Guest {
+                        name: guest.spec.name.to_string(),
+                        mac: guest.spec.mac,
+                        is_wanted: guest.wanted == Wanted::Running,
+                        owner: numbers(owner.into_iter().collect()).pop(),
+                        has_pending_changes: state.successor(id).is_some(),
+                        is_container: state.is_container(id),
+                        nics: 1 + state.device_spec(id).map_or(0, |it| it.cards.len()),
+                        volumes,
+                        boards: numbers(boards),
+                        replace_after_s: state.replicas(id).map(|it| it.rules.replace_after_s),
+                    });
+                }
+                Self {
+                    guests,
+                    groups: Vec::from_iter(state.groups().map(|it| it.1.spec.name.to_string())),
+                    services: Vec::from_iter(state.services().map(|it| it.1.spec.name.to_string())),
+                    boards: numbers(state.board_set()),
+                    voters: numbers(state.seats.boards()),
+                    has_had_containers: state.is_version_8(),
+                }
+            })
+        })
+    }
+
+    pub fn guest(&self, name: &str) -> Option<&Guest> {
+        self.guests.iter().find(|it| it.name == name)
+    }
+}

@@ -1,0 +1,195 @@
+//! What the volumes must hold. The oracle reads the disks, and trusts no answer of the product.
+//!
+//! Guests write a *stamp*, a number that no other write has, into the first sector of each volume.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use test_boards::{Drive, Io};
+
+use crate::facts::{Facts, Guest};
+use crate::rack::{self, BOARD_NAMES};
+
+pub type Stamp = u64;
+/// The stamp of an empty volume.
+const NO_STAMP: Stamp = 0;
+/// The stamp of `seed.img`.
+pub const IMAGE_STAMP: Stamp = 1;
+const SECTOR_BYTES: usize = 512;
+
+/// The stamps that each volume may hold, by its name. There are several after a write or a rollback that was cut short.
+pub type Contents = BTreeMap<String, BTreeSet<Stamp>>;
+
+/// What must always hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Rule {
+    FlushedWritesAreKept,
+    WellMeansAllCopies,
+    WellMeansProgress,
+    LostCopiesAreRebuilt,
+    NoNeedlessReboot,
+    RequestsKeepTheirWord,
+    PossibleRequestsWork,
+    AdviceLeadsSomewhere,
+    NothingIsLeftBehind,
+    NothingPanics,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Violation {
+    pub rule: Rule,
+    pub details: String,
+}
+
+impl Rule {
+    pub fn broken<T>(self, details: impl Into<String>) -> Result<T, Violation> {
+        Err(Violation {
+            rule: self,
+            details: details.into(),
+        })
+    }
+
+    /// Fails unless `holds`.
+    pub fn ensure(self, holds: bool, details: impl FnOnce() -> String) -> Result<(), Violation> {
+        match holds {
+            true => Ok(()),
+            false => self.broken(details()),
+        }
+    }
+}
+
+pub fn sector_with(stamp: Stamp) -> Vec<u8> {
+    let mut sector = stamp.to_le_bytes().to_vec();
+    sector.resize(SECTOR_BYTES, 0);
+    sector
+}
+
+fn stamp_in(sector: &[u8]) -> Stamp {
+    Stamp::from_le_bytes(*sector.first_chunk().expect("a whole sector"))
+}
+
+/// The stamp of a volume in a board's pool, if the board is on and has it.
+pub fn stamp_on(board: usize, volume: &str) -> Option<Stamp> {
+    rack::with(|rack| {
+        let is_on = rack.boards.is_on(board);
+        let sector = is_on.then(|| rack.boards.read(board, volume, SECTOR_BYTES))?;
+        sector.ok().map(|it| stamp_in(&it))
+    })
+}
+
+/// Has a guest carry out a request. Returns `None` if it does not answer in time.
+fn ask(drive: Drive, io: Io, timeout: Duration) -> Option<Result<Vec<u8>, u8>> {
+    /// A guest that runs answers within this time. After it, idle time is skipped again.
+    const PROMPT: Duration = Duration::from_millis(200);
+    let ticket = drive.start(io);
+    rack::with(|rack| {
+        rack.boards.skip_idle_time(false);
+        rack.boards.wait(PROMPT, |_| ticket.answer().is_some());
+        rack.boards.skip_idle_time(true);
+        rack.boards.wait(timeout, |_| ticket.answer().is_some());
+    });
+    drive.withdraw_requests();
+    ticket.answer()
+}
+
+pub struct Oracle {
+    contents: Contents,
+    last_stamp: Stamp,
+}
+
+impl Oracle {
+    pub fn new() -> Self {
+        Self {
+            contents: Contents::new(),
+            last_stamp: IMAGE_STAMP,
+        }
+    }
+
+    /// A volume that the oracle has not been told about is new, and so empty.
+    fn accepted(&self, volume: &str) -> BTreeSet<Stamp> {
+        let known = self.contents.get(volume).cloned();
+        known.unwrap_or([NO_STAMP].into())
+    }
+
+    /// What a guest's volumes hold now.
+    pub fn contents_of(&self, guest: &Guest) -> Contents {
+        let volumes = guest.volumes.iter();
+        let entries = volumes.map(|it| (it.name.clone(), self.accepted(&it.name)));
+        entries.collect()
+    }
+
+    /// These volumes have these contents from now on.
+    pub fn expect(&mut self, contents: &Contents) {
+        self.contents.extend(contents.clone());
+    }
+
+    /// These volumes may have their present contents or these.
+    pub fn allow(&mut self, contents: &Contents) {
+        for (volume, stamps) in contents {
+            let both = &self.accepted(volume) | stamps;
+            self.contents.insert(volume.clone(), both);
+        }
+    }
+
+    /// Whether a board's disk has the present contents of all volumes of a guest.
+    pub fn is_current_on(&self, guest: &Guest, board: usize) -> bool {
+        guest.volumes.iter().all(|it| {
+            stamp_on(board, &it.name).is_some_and(|stamp| self.accepted(&it.name).contains(&stamp))
+        })
+    }
+
+    /// Those of a guest's boards that are on, and have its present contents.
+    pub fn holders(&self, guest: &Guest) -> Vec<usize> {
+        let boards = guest.boards.iter().copied();
+        boards.filter(|it| self.is_current_on(guest, *it)).collect()
+    }
+
+    /// Checks that every volume has all its copies.
+    pub fn check_copies(&self, facts: &Facts) -> Result<(), Violation> {
+        for guest in &facts.guests {
+            let holders = self.holders(guest);
+            if let Some(board) = guest.boards.iter().find(|it| !holders.contains(it)) {
+                let volumes = guest.volumes.iter();
+                let found = Vec::from_iter(volumes.map(|it| stamp_on(*board, &it.name)));
+                return Rule::WellMeansAllCopies.broken(format!(
+                    "the cluster is well, but the copy of {} on {} holds {found:?} instead of {:?}",
+                    guest.name,
+                    BOARD_NAMES[*board],
+                    self.contents_of(guest)
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Has a guest read each of its volumes, and then write and flush a new stamp. Returns false if it gets stuck.
+    pub fn exercise(&mut self, guest: &Guest, timeout: Duration) -> Result<bool, Violation> {
+        for volume in &guest.volumes {
+            let request = |io| match ask(volume.drive, io, timeout) {
+                Some(Err(status)) => Rule::FlushedWritesAreKept.broken(format!(
+                    "{} got status {status} from {}",
+                    guest.name, volume.name
+                )),
+                answer => Ok(answer.and_then(Result::ok)),
+            };
+            let Some(sector) = request(Io::Read(0, SECTOR_BYTES))? else {
+                return Ok(false);
+            };
+            let (found, accepted) = (stamp_in(&sector), self.accepted(&volume.name));
+            Rule::FlushedWritesAreKept.ensure(accepted.contains(&found), || {
+                let (guest, volume) = (&guest.name, &volume.name);
+                format!("{guest} read {found} from {volume} instead of {accepted:?}")
+            })?;
+            self.last_stamp += 1;
+            let written = [(volume.name.clone(), [self.last_stamp].into())].into();
+            self.allow(&written);
+            let write = Io::Write(0, sector_with(self.last_stamp));
+            if request(write)?.is_none() || request(Io::Flush)?.is_none() {
+                return Ok(false);
+            }
+            self.expect(&written);
+        }
+        Ok(true)
+    }
+}

@@ -1,0 +1,385 @@
+//! The owner of one cluster: makes requests, waits until all is well, and has the oracle check each result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use hearth_client::Code;
+
+use crate::coverage::{Pairs, State};
+use crate::facts::{Facts, Guest, Mac};
+use crate::folder::{self, Folder};
+use crate::oracle::{Contents, Oracle, Rule, Violation};
+use crate::rack::{self, Mishap, Rack};
+use crate::terminal::{Refusal, Terminal, list, run_parsed};
+use test_boards::FakeDisk;
+
+/// How long a cluster without a fault may take to get well, with the help of its own advice.
+const RECOVERY: Duration = Duration::from_secs(150);
+/// The owner turns to the advice after each such period of trouble.
+const ADVICE_INTERVAL: Duration = Duration::from_secs(40);
+/// How long the cluster gets to react while a board is off or a pool is full.
+const REACTION: Duration = Duration::from_secs(6);
+/// How long a guest that should make progress may take for one request.
+pub const IO_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for one that may be stuck.
+const DOUBTFUL_IO_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a step has ended early.
+pub enum Stop {
+    /// It needs something that the cluster does not have now, and has changed nothing.
+    Inapplicable,
+    Violation(Violation),
+}
+
+impl From<Violation> for Stop {
+    fn from(violation: Violation) -> Self {
+        Self::Violation(violation)
+    }
+}
+
+pub type Outcome<T = ()> = Result<T, Stop>;
+
+/// Ends a step as inapplicable unless `condition` holds.
+pub fn require(condition: bool) -> Outcome {
+    condition.then_some(()).ok_or(Stop::Inapplicable)
+}
+
+/// A fault that lasts until a later step ends it. There is one at a time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Fault {
+    Off { board: usize, is_long: bool },
+    Full { board: usize },
+}
+
+/// What is known about the step in progress.
+#[derive(Default)]
+pub struct Step {
+    pub kind: &'static str,
+    /// The state of the guest that it is about.
+    pub guest_state: Option<State>,
+    /// The guests that may be gone afterwards.
+    pub may_delete: Vec<Mac>,
+    /// The state that the previous step has left, such as a card that was just replaced.
+    pub aftermath: Option<State>,
+    /// The same for the next step.
+    pub leaves: Option<State>,
+    /// What is to happen during its next request.
+    pub mishap: Option<(Mishap, u32)>,
+    /// A mishap has struck, so a request may have failed halfway.
+    pub is_disturbed: bool,
+}
+
+pub struct Owner {
+    pub dice: fastrand::Rng,
+    pub terminal: Terminal,
+    pub folder: Folder,
+    pub oracle: Oracle,
+    pub pairs: Pairs,
+    pub step: Step,
+    pub fault: Option<Fault>,
+    /// Nothing has happened since the cluster was last found well, or had reacted to its `fault`.
+    pub is_settled: bool,
+    /// An `apply` has left volumes for a later one to create.
+    must_apply_again: bool,
+    pub has_backups: bool,
+    pub has_template: bool,
+    /// An image of each board's card from some earlier time.
+    pub old_cards: BTreeMap<usize, FakeDisk>,
+    /// The contents of guests' snapshots, backups and saved files, by the guest and the snapshot's name.
+    pub kept: BTreeMap<(Mac, String), Contents>,
+    /// How often each guest that has no reason to reboot has booted.
+    boots: BTreeMap<Mac, u32>,
+    names_used: u32,
+}
+
+impl Owner {
+    /// Sets up a folder below `root`, and boots its one board.
+    pub fn new(root: &Path, has_backups: bool) -> Self {
+        let folder = Folder::create(root, has_backups);
+        folder::append(&folder::guest_table(
+            "first",
+            folder::Source::Empty,
+            1,
+            false,
+        ));
+        let mut terminal = Terminal::new();
+        let pack = terminal.parse("pack cluster.toml --board alpha -o alpha.cpio");
+        run_parsed(&pack.expect("it parses")).expect("the first configuration is valid");
+        Rack::boot(std::fs::read("alpha.cpio").expect("it was packed"));
+        rack::sleep(REACTION);
+        let volume = terminal.run("volume create first-data --size 2M");
+        volume.expect("an empty pool takes a volume");
+        Self {
+            dice: fastrand::Rng::with_seed(0),
+            terminal,
+            folder,
+            oracle: Oracle::new(),
+            pairs: Pairs::default(),
+            step: Step::default(),
+            fault: None,
+            is_settled: false,
+            must_apply_again: false,
+            has_backups,
+            has_template: false,
+            old_cards: BTreeMap::new(),
+            kept: BTreeMap::new(),
+            boots: BTreeMap::new(),
+            names_used: 0,
+        }
+    }
+
+    /// A name that nothing has had before.
+    pub fn new_name(&mut self, stem: &str) -> String {
+        self.names_used += 1;
+        format!("{stem}{}", self.names_used)
+    }
+
+    pub fn pick<T>(&mut self, choices: impl IntoIterator<Item = T>) -> Outcome<T> {
+        let mut choices = Vec::from_iter(choices);
+        require(!choices.is_empty())?;
+        Ok(choices.swap_remove(self.dice.usize(..choices.len())))
+    }
+
+    /// Chooses the guest that this step is about.
+    pub fn pick_guest(&mut self, suits: impl Fn(&Guest) -> bool) -> Outcome<Guest> {
+        let guest = self.pick(Facts::read().guests.into_iter().filter(suits))?;
+        let state = match guest.is_wanted {
+            _ if guest.has_pending_changes => State::PendingChanges,
+            true => State::Running,
+            false if guest.boots() == 0 => State::NeverStarted,
+            false => State::Stopped,
+        };
+        self.step.guest_state = Some(state);
+        Ok(guest)
+    }
+
+    /// The boards that are on, and have space.
+    pub fn usable_boards(&self) -> Vec<usize> {
+        let is_faulty = |it: &usize| match self.fault {
+            Some(Fault::Off { board, .. } | Fault::Full { board }) => board == *it,
+            None => false,
+        };
+        let boards = Facts::read().boards.into_iter();
+        boards.filter(|it| !is_faulty(it)).collect()
+    }
+
+    /// Whether the fault, if there is one, leaves a guest a copy to run on, and space to write.
+    pub fn can_carry(&self, guest: &Guest) -> bool {
+        match self.fault {
+            Some(Fault::Off { .. }) => !self.oracle.holders(guest).is_empty(),
+            Some(Fault::Full { board }) => !guest.boards.contains(&board),
+            None => true,
+        }
+    }
+
+    /// Whether the product has no excuse for failing.
+    pub fn is_calm(&self) -> bool {
+        let (voters, on) = (Facts::read().voters, rack::with(|it| it.boards_on()));
+        let present = voters.iter().filter(|it| on.contains(it)).count();
+        self.is_settled && !self.step.is_disturbed && 2 * present > voters.len()
+    }
+
+    pub fn allow_reboot(&mut self, guest: &Guest) {
+        self.boots.remove(&guest.mac);
+    }
+
+    pub fn allow_reboots_if(&mut self, may_reboot: impl Fn(&Guest) -> bool) {
+        for guest in Facts::read().guests.iter().filter(|it| may_reboot(it)) {
+            self.allow_reboot(guest);
+        }
+    }
+
+    /// Runs a command as an owner would: again after a mishap, and again after following the advice of a refusal.
+    /// Returns whether it has succeeded. One that `is_possible` has to, if the cluster [is calm](Self::is_calm).
+    pub fn request(&mut self, line: &str, is_possible: bool) -> Outcome<bool> {
+        let must_work = is_possible && self.is_calm();
+        let (mut outcome, mishap) = self.terminal.run_with(line, self.step.mishap.take());
+        self.count_pairs(mishap);
+        if let Some(mishap) = mishap {
+            self.step.is_disturbed = true;
+            self.allow_reboots_if(|_| mishap == Mishap::PowerCut);
+            if mishap != Mishap::CtrlC {
+                rack::sleep(rack::OUTAGE + REACTION);
+            }
+            outcome = outcome.or_else(|_| self.terminal.run(line));
+        }
+        // The advice for a name that is taken is to delete what has it.
+        if let Some(refusal) = outcome
+            .as_ref()
+            .err()
+            .filter(|it| it.code != Code::AlreadyExists)
+        {
+            let (message, followed) =
+                (refusal.message.clone(), self.follow(&refusal.message, line));
+            if followed.any {
+                outcome = self.terminal.run(line);
+                let is_same = outcome.as_ref().is_err_and(|it| it.message == message);
+                let is_dead_end = is_same && followed.all && self.fault.is_none();
+                Rule::AdviceLeadsSomewhere.ensure(!is_dead_end, || {
+                    format!("`hearth {line}` is refused again after its advice: {message}")
+                })?;
+            }
+        }
+        match outcome {
+            Err(Refusal { message, .. }) if must_work && !self.step.is_disturbed => {
+                Ok(Rule::PossibleRequestsWork.broken(format!("`hearth {line}`: {message}"))?)
+            }
+            outcome => Ok(outcome.is_ok()),
+        }
+    }
+
+    /// Notes the states in which this step has made a request.
+    pub fn count_pairs(&mut self, mishap: Option<Mishap>) {
+        let fault = self.fault.map(|it| match it {
+            Fault::Off { is_long: true, .. } => State::BoardOffForLong,
+            Fault::Off { .. } => State::BoardOff,
+            Fault::Full { .. } => State::FullPool,
+        });
+        let mishap = mishap.map(|it| match it {
+            Mishap::CtrlC => State::CtrlC,
+            Mishap::PowerCut => State::PowerCut,
+            Mishap::Outage => State::Outage,
+        });
+        let step = &self.step;
+        for state in [fault, mishap, step.aftermath, step.guest_state] {
+            self.pairs.extend(state.map(|it| (step.kind.into(), it)));
+        }
+    }
+
+    /// Checks that a request which has succeeded has done to a guest what it said.
+    pub fn expect(&self, name: &str, what: &str, holds: impl Fn(&Guest) -> bool) -> Outcome {
+        let guest = Facts::read().guest(name).cloned();
+        let is_kept = guest.as_ref().is_some_and(holds);
+        Ok(Rule::RequestsKeepTheirWord.ensure(is_kept, || format!("{name} {what}: {guest:?}"))?)
+    }
+
+    /// Applies the file. If that succeeds, a second `apply` must have nothing to do but wait for guests' next starts.
+    pub fn apply(&mut self, restart: bool, is_possible: bool) -> Outcome<bool> {
+        let option = if restart { " --restart" } else { "" };
+        if !self.request(&format!("apply --timeout 40{option}"), is_possible)? {
+            return Ok(false);
+        }
+        if let Ok(again) = self.terminal.ask("apply --dry-run") {
+            let mut notes = list(&again["next"]).filter_map(|it| it.as_str());
+            self.must_apply_again = notes.any(|it| it.contains("`hearth apply` looks again"));
+            let changes =
+                list(&again["changes"]).filter(|it| restart || it["at_next_start"] != true);
+            let changes = Vec::from_iter(changes.map(|it| it["change"].to_string()));
+            Rule::RequestsKeepTheirWord.ensure(changes.is_empty(), || {
+                format!("a second `hearth apply` would do this: {changes:?}")
+            })?;
+        }
+        Ok(true)
+    }
+
+    /// Edits the file and applies it. An edit that is refused outright is taken back.
+    pub fn edit_and_apply(
+        &mut self,
+        description: &str,
+        edit: impl FnOnce(),
+        restart: bool,
+        is_possible: bool,
+    ) -> Outcome<bool> {
+        let before = folder::configuration();
+        self.terminal
+            .record(format!("in cluster.toml: {description}"));
+        edit();
+        if restart {
+            // The edits of earlier steps that were disturbed are applied too.
+            self.allow_reboots_if(|_| true);
+        }
+        let is_applied = self.apply(restart, is_possible)?;
+        if !is_applied && !self.step.is_disturbed {
+            self.terminal.record("the edit is taken back");
+            folder::set_configuration(&before);
+        }
+        Ok(is_applied)
+    }
+
+    /// Lets the cluster get well, or react to its fault, and then checks all that has to hold.
+    pub fn settle(&mut self) -> Result<(), Violation> {
+        if self.fault.is_none() {
+            self.wait_until_well()?;
+            if std::mem::take(&mut self.must_apply_again)
+                && self.terminal.run("apply --timeout 40").is_ok()
+            {
+                self.wait_until_well()?;
+            }
+            self.oracle.check_copies(&Facts::read())?;
+        } else {
+            rack::sleep(REACTION);
+        }
+        for guest in &Facts::read().guests {
+            if self.fault.is_none() && guest.is_wanted {
+                let has_answered = self.oracle.exercise(guest, IO_TIMEOUT)?;
+                Rule::WellMeansProgress.ensure(has_answered, || {
+                    format!("the cluster is well, but the disk of {} hangs", guest.name)
+                })?;
+            } else if guest.owner.is_some() {
+                self.oracle.exercise(guest, DOUBTFUL_IO_TIMEOUT)?;
+            }
+        }
+        self.check_boots()?;
+        self.is_settled = true;
+        Ok(())
+    }
+
+    fn wait_until_well(&mut self) -> Result<(), Violation> {
+        let started = rack::now();
+        let mut advice_at = ADVICE_INTERVAL;
+        loop {
+            let troubles = self.troubles();
+            if troubles.is_empty() {
+                return Ok(());
+            }
+            let elapsed = rack::now() - started;
+            if elapsed >= RECOVERY {
+                return Rule::AdviceLeadsSomewhere.broken(troubles.join("; "));
+            }
+            if elapsed >= advice_at {
+                advice_at = elapsed + ADVICE_INTERVAL;
+                for trouble in troubles {
+                    self.terminal.record(format!("status: {trouble}"));
+                    self.follow(&trouble, "status");
+                }
+            }
+            // Each question costs as much as several seconds of the boards' time.
+            rack::sleep(Duration::from_secs(1) + elapsed / 2);
+        }
+    }
+
+    /// What `hearth status` finds wrong, except what this cluster cannot help.
+    fn troubles(&mut self) -> Vec<String> {
+        let status = match self.terminal.ask("status") {
+            Ok(status) => status,
+            Err(refusal) => return vec![refusal.message],
+        };
+        // The rig's guests answer no health check, and their backups have no schedule.
+        let mut inevitable = BTreeSet::from(["service_down", "backup_overdue"]);
+        if Facts::read().boards.len() == 2 {
+            inevitable.insert("quorum_at_risk");
+        }
+        let troubles = list(&status["troubles"]).zip(list(&status["trouble_ids"]));
+        let troubles = troubles.filter_map(|(text, id)| text.as_str().zip(id.as_str()));
+        let troubles = troubles.filter(|it| !inevitable.contains(it.1));
+        troubles.map(|it| it.0.to_owned()).collect()
+    }
+
+    fn check_boots(&mut self) -> Result<(), Violation> {
+        let before = std::mem::take(&mut self.boots);
+        for guest in Facts::read().guests {
+            if let Some(boots) = before.get(&guest.mac) {
+                Rule::NoNeedlessReboot
+                    .ensure(guest.boots() == *boots && guest.is_wanted, || {
+                        format!("{} was rebooted or stopped", guest.name)
+                    })?;
+            }
+            // A guest leaves a full pool by a reboot.
+            if guest.owner.is_some() && guest.boots() > 0 && self.can_carry(&guest) {
+                self.boots.insert(guest.mac, guest.boots());
+            }
+        }
+        Ok(())
+    }
+}

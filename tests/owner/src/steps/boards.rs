@@ -1,0 +1,144 @@
+//! Requests about boards, and about the cluster as a whole.
+
+use std::time::Duration;
+
+use super::data::note_copies;
+use crate::facts::Facts;
+use crate::oracle::Rule;
+use crate::owner::{Fault, Outcome, Owner, require};
+use crate::rack::{self, BOARD_NAMES};
+
+const MAX_BOARDS: usize = 3;
+
+pub fn add(owner: &mut Owner) -> Outcome {
+    let board = rack::with(|it| it.board_count());
+    require(Facts::read().boards.len() < MAX_BOARDS && board < BOARD_NAMES.len())?;
+    let name = BOARD_NAMES[board];
+    let option = if owner.dice.bool() {
+        " --no-copies"
+    } else {
+        ""
+    };
+    let line = format!(
+        "board add {name} --address 10.7.0.{}/24 --timeout 60{option}",
+        board + 1
+    );
+    let is_added = owner.request(&line, owner.fault.is_none())?;
+    let is_member = Facts::read().boards.contains(&board);
+    Rule::RequestsKeepTheirWord
+        .ensure(is_member || !is_added, || format!("{name} is not a member"))?;
+    if !is_added && crate::folder::has("board", name) {
+        finish_later(owner, &line)?;
+    }
+    Ok(())
+}
+
+/// Ends the fault, and repeats a command that has stopped halfway, as that advises.
+fn finish_later(owner: &mut Owner, line: &str) -> Outcome {
+    super::events::end_fault(owner);
+    rack::sleep(Duration::from_secs(20));
+    match owner.request(line, false)? {
+        true => Ok(()),
+        false => {
+            Ok(Rule::AdviceLeadsSomewhere.broken(format!("`hearth {line}` cannot be finished"))?)
+        }
+    }
+}
+
+pub fn remove(owner: &mut Owner) -> Outcome {
+    let facts = Facts::read();
+    require(facts.boards.len() > 1)?;
+    let board = owner.pick(facts.boards.iter().copied())?;
+    let name = BOARD_NAMES[board];
+    let is_possible =
+        owner.fault.is_none() && facts.guests.iter().all(|it| !it.has_pending_changes);
+    let line = format!("board remove {name}");
+    let is_removed = owner.request(&line, is_possible)?;
+    if !is_removed && !crate::folder::has("board", name) {
+        finish_later(owner, &line)?;
+    }
+    if Facts::read().boards.contains(&board) {
+        Rule::RequestsKeepTheirWord.ensure(!is_removed, || format!("{name} is still a member"))?;
+        owner.request(&format!("undrain {name}"), false)?;
+    } else {
+        owner
+            .terminal
+            .record(format!("{name} is switched off for good"));
+        rack::with(|it| it.boards.turn_off(board));
+        owner
+            .fault
+            .take_if(|(Fault::Off { board: it, .. } | Fault::Full { board: it })| *it == board);
+    }
+    facts.guests.iter().for_each(|it| note_copies(&it.name));
+    Ok(())
+}
+
+pub fn drain(owner: &mut Owner) -> Outcome {
+    let name = BOARD_NAMES[owner.pick(Facts::read().boards)?];
+    // A guest that has nowhere to go keeps the drain from finishing.
+    owner.request(&format!("drain {name} --timeout 10"), false)?;
+    owner.request(&format!("undrain {name}"), true).map(drop)
+}
+
+pub fn disarm(owner: &mut Owner) -> Outcome {
+    owner.request("disarm", true)?;
+    owner.request("arm", true).map(drop)
+}
+
+pub fn balance(owner: &mut Owner) -> Outcome {
+    let option = if owner.dice.bool() { "--on" } else { "--off" };
+    owner.request(&format!("balance {option}"), true).map(drop)
+}
+
+/// Restarts the boards one at a time, with the same image. Returns whether all have the present package.
+fn restart_all(owner: &mut Owner, line: &str) -> Outcome<bool> {
+    // The plan names these reboots. A container may not fit on another board.
+    let is_small = Facts::read().boards.len() < MAX_BOARDS;
+    owner.allow_reboots_if(|it| is_small || it.copies() == 1 || it.is_container);
+    owner.request(line, owner.fault.is_none())
+}
+
+pub fn upgrade(owner: &mut Owner) -> Outcome {
+    if !restart_all(owner, "upgrade --all")? {
+        // An upgrade that has stopped halfway leaves the boards with different packages.
+        super::events::end_fault(owner);
+    }
+    Ok(())
+}
+
+pub fn renew_key(owner: &mut Owner) -> Outcome {
+    if !owner.request("key renew", true)? {
+        return Ok(());
+    }
+    if !restart_all(owner, "upgrade")? {
+        finish_later(owner, "upgrade")?;
+    }
+    if !owner.request("key done", owner.fault.is_none())? {
+        finish_later(owner, "upgrade")?;
+        finish_later(owner, "key done")?;
+    }
+    Ok(())
+}
+
+pub fn shut_down(owner: &mut Owner) -> Outcome {
+    let boards = rack::with(|it| it.boards_on());
+    owner.allow_reboots_if(|_| true);
+    // `Owner::request` would read the cluster state of boards that are off.
+    let (outcome, mishap) = owner
+        .terminal
+        .run_with("shutdown --force-after 2", owner.step.mishap.take());
+    owner.count_pairs(mishap);
+    rack::sleep(Duration::from_secs(10));
+    let is_off = rack::with(|it| it.boards_on().is_empty());
+    Rule::RequestsKeepTheirWord.ensure(is_off || outcome.is_err() || mishap.is_some(), || {
+        "a board is still on".into()
+    })?;
+    owner.terminal.record("the power is switched off and on");
+    rack::with(|rack| boards.iter().for_each(|it| rack.boards.turn_on(*it)));
+    rack::sleep(Duration::from_secs(5));
+    Ok(())
+}
+
+pub fn push_configuration(owner: &mut Owner) -> Outcome {
+    owner.request("config push", true).map(drop)
+}

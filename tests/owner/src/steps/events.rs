@@ -1,0 +1,213 @@
+//! What happens to a cluster between its owner's requests.
+
+use std::time::Duration;
+
+use test_boards::FakeDisk;
+
+use super::guests::delete_with_volumes;
+use crate::coverage::State;
+use crate::facts::Facts;
+use crate::folder::{self, REPLACE_AFTER_S};
+use crate::oracle::Rule;
+use crate::owner::{Fault, Outcome, Owner, require};
+use crate::rack::{self, BOARD_NAMES, OUTAGE};
+
+/// How long the boards may take to rebuild a copy once it is due.
+const REBUILD: Duration = Duration::from_secs(40);
+/// How long the owner waits for boards to boot, before typing anything.
+const BOOT: Duration = Duration::from_secs(5);
+const DROPOUT: Duration = Duration::from_secs(3);
+
+/// Waits until the cluster is well, and chooses one of at least `min_boards` boards.
+fn pick_victim(owner: &mut Owner, min_boards: usize) -> Outcome<usize> {
+    let boards = Facts::read().boards;
+    require(owner.fault.is_none() && boards.len() >= min_boards)?;
+    if !owner.is_settled {
+        owner.settle()?;
+    }
+    owner.pick(boards)
+}
+
+/// The guests of a board that goes away reboot. So may all others, if it has the only vote.
+fn allow_reboots_without(owner: &mut Owner, board: usize) {
+    let is_only_voter = Facts::read().voters == [board];
+    owner.allow_reboots_if(|it| is_only_voter || it.owner == Some(board));
+}
+
+pub fn switch_off(owner: &mut Owner) -> Outcome {
+    let board = pick_victim(owner, 2)?;
+    allow_reboots_without(owner, board);
+    owner
+        .terminal
+        .record(format!("{} is switched off", BOARD_NAMES[board]));
+    rack::with(|it| it.boards.turn_off(board));
+    owner.fault = Some(Fault::Off {
+        board,
+        is_long: false,
+    });
+    Ok(())
+}
+
+/// Leaves a board off for longer than `replace_after`. The others have to rebuild the copies that they have space for.
+pub fn leave_off(owner: &mut Owner) -> Outcome {
+    let before = Facts::read();
+    switch_off(owner)?;
+    let Some(Fault::Off { is_long, .. }) = &mut owner.fault else {
+        unreachable!("a board was switched off");
+    };
+    *is_long = true;
+    owner.terminal.record("a minute passes");
+    rack::sleep(Duration::from_secs(REPLACE_AFTER_S.into()) + REBUILD);
+    for guest in Facts::read().guests {
+        let is_due =
+            guest.replace_after_s == Some(REPLACE_AFTER_S) && guest.copies() < before.boards.len();
+        let holders = owner.oracle.holders(&guest).len();
+        Rule::LostCopiesAreRebuilt.ensure(!is_due || holders == guest.copies(), || {
+            format!("{} has {holders} of {} copies", guest.name, guest.copies())
+        })?;
+    }
+    Ok(())
+}
+
+pub fn fill_pool(owner: &mut Owner) -> Outcome {
+    let board = pick_victim(owner, 1)?;
+    owner.allow_reboots_if(|it| it.boards.contains(&board));
+    owner
+        .terminal
+        .record(format!("the pool of {} is filled", BOARD_NAMES[board]));
+    rack::with(|it| it.boards.fill(board, 1));
+    owner.fault = Some(Fault::Full { board });
+    Ok(())
+}
+
+pub fn recover(owner: &mut Owner) -> Outcome {
+    require(owner.fault.is_some())?;
+    end_fault(owner);
+    Ok(())
+}
+
+/// Switches the board on again, or frees its pool.
+pub fn end_fault(owner: &mut Owner) {
+    match owner.fault.take() {
+        Some(Fault::Off { board, .. }) => {
+            allow_reboots_without(owner, board);
+            owner
+                .terminal
+                .record(format!("{} is switched on", BOARD_NAMES[board]));
+            rack::with(|it| it.boards.turn_on(board));
+        }
+        Some(Fault::Full { board }) => {
+            owner
+                .terminal
+                .record(format!("the pool of {} is freed", BOARD_NAMES[board]));
+            rack::with(|it| it.boards.delete(board, "ballast"));
+        }
+        None => return,
+    }
+    owner.is_settled = false;
+}
+
+/// Gives a board another card, and gives up the guests whose only copy was on the former one.
+fn swap_card(owner: &mut Owner, board: usize, card: FakeDisk, state: State) -> Outcome {
+    let facts = Facts::read();
+    allow_reboots_without(owner, board);
+    owner.terminal.record(format!(
+        "{} gets another card: {state:?}",
+        BOARD_NAMES[board]
+    ));
+    rack::with(|rack| {
+        rack.boards.replace_disk(board, card);
+        rack.boards.turn_on(board);
+    });
+    rack::sleep(BOOT);
+    owner.is_settled = false;
+    for guest in facts.guests.iter().filter(|it| it.boards == [board]) {
+        // On a blank card it must not run at all. Nothing can tell that an old card is old.
+        if state == State::BlankCard {
+            owner.oracle.exercise(guest, BOOT)?;
+        }
+        delete_with_volumes(owner, guest)?;
+    }
+    owner.step.leaves = Some(state);
+    Ok(())
+}
+
+pub fn replace_card(owner: &mut Owner) -> Outcome {
+    // With fewer boards, the card may have the only journal.
+    let board = pick_victim(owner, 3)?;
+    swap_card(owner, board, rack::blank_card(), State::BlankCard)
+}
+
+pub fn copy_cards(owner: &mut Owner) -> Outcome {
+    pick_victim(owner, 3)?;
+    owner.terminal.record("images are made of all cards");
+    for board in Facts::read().boards {
+        owner
+            .old_cards
+            .insert(board, rack::with(|it| it.boards.disk(board).image()));
+    }
+    Ok(())
+}
+
+pub fn restore_card(owner: &mut Owner) -> Outcome {
+    let board = pick_victim(owner, 3)?;
+    require(owner.old_cards.contains_key(&board))?;
+    let card = owner.old_cards[&board].image();
+    swap_card(owner, board, card, State::OldCard)
+}
+
+pub fn drop_disk(owner: &mut Owner) -> Outcome {
+    let board = pick_victim(owner, 3)?;
+    owner.allow_reboots_if(|it| it.boards.contains(&board));
+    owner
+        .terminal
+        .record(format!("the disk of {} drops out", BOARD_NAMES[board]));
+    rack::with(|rack| {
+        rack.boards.disk(board).state().is_gone = true;
+        rack.boards.sleep(DROPOUT);
+        rack.boards.disk(board).state().is_gone = false;
+    });
+    rack::sleep(BOOT);
+    owner.step.leaves = Some(State::DiskDropout);
+    Ok(())
+}
+
+pub fn cut_network(owner: &mut Owner) -> Outcome {
+    owner.terminal.record("the switch restarts");
+    rack::with(|it| it.boards.cut_network(OUTAGE));
+    rack::sleep(OUTAGE);
+    owner.step.leaves = Some(State::Outage);
+    Ok(())
+}
+
+pub fn cut_power(owner: &mut Owner) -> Outcome {
+    owner.allow_reboots_if(|_| true);
+    owner.terminal.record("the power is cut");
+    rack::with(rack::Rack::cut_power);
+    rack::sleep(BOOT);
+    owner.step.leaves = Some(State::PowerCut);
+    Ok(())
+}
+
+pub fn lose_folder(owner: &mut Owner) -> Outcome {
+    let board = pick_victim(owner, 1)?;
+    owner
+        .terminal
+        .record("the folder is lost, except for its keys");
+    owner.folder.lose();
+    owner.request(
+        &format!("config pull home --from 10.7.0.{}", board + 1),
+        true,
+    )?;
+    folder::write_downloads();
+    // What the cluster keeps is the file as it was last applied.
+    let facts = Facts::read();
+    for name in folder::guest_names()
+        .iter()
+        .filter(|it| facts.guest(it).is_none())
+    {
+        folder::remove("guest", name);
+    }
+    owner.step.leaves = Some(State::LostFolder);
+    Ok(())
+}

@@ -1,0 +1,462 @@
+//! Requests that create, change, start and delete guests.
+
+use toml_edit::{Table, value};
+
+use crate::facts::{Facts, Guest};
+use crate::folder::{self, Source};
+use crate::oracle::{IMAGE_STAMP, Rule};
+use crate::owner::{Fault, IO_TIMEOUT, Outcome, Owner, require};
+
+const MAX_GUESTS: usize = 4;
+const MAX_VOLUMES: usize = 3;
+
+fn is_in_file(guest: &Guest) -> bool {
+    folder::has("guest", &guest.name)
+}
+
+/// A guest that is about to be created.
+struct NewGuest {
+    name: String,
+    table: String,
+    copies: usize,
+    is_stopped: bool,
+    is_possible: bool,
+}
+
+impl NewGuest {
+    fn draw(owner: &mut Owner, source: Source) -> Outcome<Self> {
+        let facts = Facts::read();
+        require(facts.guests.len() < MAX_GUESTS)?;
+        let name = owner.new_name("guest");
+        let copies = owner.pick([1, 2, 2, 2, 3])?.min(facts.boards.len());
+        let is_stopped = owner.dice.u8(..3) == 0;
+        if matches!(source, Source::Image | Source::Template) {
+            let contents = [(format!("{name}-data"), [IMAGE_STAMP].into())];
+            owner.oracle.expect(&contents.into());
+        }
+        let is_off =
+            |board| matches!(owner.fault, Some(Fault::Off { board: it, .. }) if it == board);
+        // A volume with one copy that names no board may be on the first one, so that has to answer. All boards have
+        // to when the cluster gets its first container.
+        let needs_absent_board = copies == 1 && is_off(0)
+            || source == Source::Container
+                && !facts.has_had_containers
+                && facts.boards.iter().any(|it| is_off(*it));
+        Ok(Self {
+            table: folder::guest_table(&name, source, copies, is_stopped),
+            is_possible: copies <= owner.usable_boards().len() && !needs_absent_board,
+            name,
+            copies,
+            is_stopped,
+        })
+    }
+
+    fn with_disk(owner: &mut Owner) -> Outcome<Self> {
+        let template = owner.has_template.then_some(Source::Template);
+        let source = owner.pick([Source::Empty, Source::Image].into_iter().chain(template))?;
+        Self::draw(owner, source)
+    }
+
+    /// Has the file list the guest if it exists, and checks it if its creation has succeeded.
+    fn finish(&self, owner: &mut Owner, has_succeeded: bool) -> Outcome {
+        let (name, guest) = (&self.name, Facts::read().guest(&self.name).cloned());
+        match &guest {
+            None => folder::remove("guest", name),
+            Some(guest) if !is_in_file(guest) => {
+                folder::append(&self.table);
+                owner.apply(false, false)?;
+            }
+            Some(_) => {}
+        }
+        let Some(guest) = guest.filter(|_| has_succeeded) else {
+            return Ok(Rule::RequestsKeepTheirWord
+                .ensure(!has_succeeded, || format!("{name} is missing"))?);
+        };
+        owner.expect(name, "is as configured", |it| {
+            it.copies() == self.copies
+                && (it.is_wanted != self.is_stopped || owner.step.is_disturbed)
+        })?;
+        if self.is_possible && owner.is_calm() {
+            let usable = owner.usable_boards();
+            owner.expect(name, "has its copies on boards that can take them", |it| {
+                it.boards.iter().all(|board| usable.contains(board))
+            })?;
+            expect_progress(owner, &guest)?;
+        }
+        Ok(())
+    }
+
+    fn add_to_file(&self, owner: &mut Owner) -> Outcome {
+        let (table, is_possible) = (&self.table, self.is_possible);
+        let description = table.trim().replace('\n', "; ");
+        let is_applied =
+            owner.edit_and_apply(&description, || folder::append(table), false, is_possible)?;
+        self.finish(owner, is_applied)
+    }
+}
+
+/// Checks that a guest which should run gets to use its disks.
+pub fn expect_progress(owner: &mut Owner, guest: &Guest) -> Outcome {
+    let is_stuck = guest.is_wanted && !owner.oracle.exercise(guest, IO_TIMEOUT)?;
+    Ok(Rule::RequestsKeepTheirWord.ensure(!is_stuck, || {
+        format!("{} does not get to use its disks", guest.name)
+    })?)
+}
+
+pub fn create(owner: &mut Owner) -> Outcome {
+    let new = NewGuest::with_disk(owner)?;
+    owner.terminal.record(format!(
+        "in guest.toml: {}",
+        new.table.trim().replace('\n', "; ")
+    ));
+    folder::write("guest.toml", &new.table);
+    let is_created = owner.request("guest create guest.toml", new.is_possible)?;
+    new.finish(owner, is_created)
+}
+
+pub fn create_by_file(owner: &mut Owner) -> Outcome {
+    NewGuest::with_disk(owner)?.add_to_file(owner)
+}
+
+pub fn create_container(owner: &mut Owner) -> Outcome {
+    // A board has memory for one.
+    require(Facts::read().guests.iter().all(|it| !it.is_container))?;
+    NewGuest::draw(owner, Source::Container)?.add_to_file(owner)
+}
+
+pub fn update_container(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|it| it.is_container)?;
+    let version = owner.dice.u8(1..=2);
+    owner.allow_reboot(&guest);
+    let line = format!(
+        "guest update {} --container ./app-{version}.tar",
+        guest.name
+    );
+    owner.request(&line, false).map(drop)
+}
+
+pub fn start(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|_| true)?;
+    let (name, is_possible) = (&guest.name, owner.can_carry(&guest));
+    if owner.request(&format!("guest start {name} --timeout 40"), is_possible)? {
+        owner.expect(name, "should run", |it| it.is_wanted)?;
+    }
+    Ok(())
+}
+
+/// Runs a command that ends a guest, which afterwards `runs` or not.
+fn end(owner: &mut Owner, command: &str, options: &str, runs: bool) -> Outcome {
+    let guest = owner.pick_guest(|_| true)?;
+    let name = &guest.name;
+    let is_possible = owner.can_carry(&guest) && (guest.owner.is_some() || options.is_empty());
+    owner.allow_reboot(&guest);
+    if owner.request(
+        &format!("guest {command} {name} --timeout 40{options}"),
+        is_possible,
+    )? {
+        owner.expect(name, "is as asked", |it| {
+            it.is_wanted == runs && (runs || it.owner.is_none())
+        })?;
+    }
+    Ok(())
+}
+
+pub fn stop(owner: &mut Owner) -> Outcome {
+    end(owner, "stop", "", false)
+}
+
+pub fn restart(owner: &mut Owner) -> Outcome {
+    end(owner, "restart", "", true)
+}
+
+pub fn shut_down(owner: &mut Owner) -> Outcome {
+    end(owner, "shutdown", " --force-after 2", false)
+}
+
+pub fn reboot(owner: &mut Owner) -> Outcome {
+    end(owner, "reboot", " --force-after 2", true)
+}
+
+pub fn delete(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|_| true)?;
+    delete_with_volumes(owner, &guest)
+}
+
+pub fn delete_with_volumes(owner: &mut Owner, guest: &Guest) -> Outcome {
+    let (name, is_possible) = (&guest.name, owner.fault.is_none());
+    owner.allow_reboot(guest);
+    owner.step.may_delete.push(guest.mac);
+    let is_deleted = owner.request(&format!("guest stop {name} --timeout 40"), is_possible)?
+        && owner.request(&format!("guest delete {name} --volumes"), is_possible)?;
+    let exists = Facts::read().guest(name).is_some();
+    Rule::RequestsKeepTheirWord
+        .ensure(!(is_deleted && exists), || format!("{name} is not deleted"))?;
+    if !exists {
+        folder::remove("guest", name);
+        owner.apply(false, false)?;
+    }
+    Ok(())
+}
+
+pub fn delete_by_file(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(is_in_file)?;
+    let (name, before) = (&guest.name, folder::configuration());
+    owner.allow_reboot(&guest);
+    owner.step.may_delete.push(guest.mac);
+    let (edit, is_possible) = (|| folder::remove("guest", name), owner.can_carry(&guest));
+    let is_applied = owner.edit_and_apply(&format!("without {name}"), edit, false, is_possible)?;
+    if Facts::read().guest(name).is_some() {
+        folder::set_configuration(&before);
+        Rule::RequestsKeepTheirWord.ensure(!is_applied, || format!("{name} is not deleted"))?;
+    } else {
+        folder::remove("guest", name);
+    }
+    Ok(())
+}
+
+/// Runs a command whose change waits for the guest's next start, or sometimes restarts it.
+fn change(owner: &mut Owner, guest: &Guest, line: &str, is_possible: bool) -> Outcome<bool> {
+    let restarts = owner.dice.bool();
+    if restarts {
+        owner.allow_reboot(guest);
+    }
+    let option = if restarts { " --restart" } else { "" };
+    let is_done = owner.request(
+        &format!("{line}{option}"),
+        is_possible && owner.can_carry(guest),
+    )?;
+    if is_done && restarts {
+        owner.expect(&guest.name, "has no pending changes", |it| {
+            !it.has_pending_changes
+        })?;
+    }
+    Ok(is_done)
+}
+
+/// The same by an edit of the guest's table.
+pub fn change_by_file(
+    owner: &mut Owner,
+    guest: &Guest,
+    description: &str,
+    edit: impl FnOnce(&mut Table),
+    is_possible: bool,
+) -> Outcome<bool> {
+    let restarts = owner.dice.bool();
+    // With --restart, `apply` also waits for the other guests that have pending changes.
+    let is_possible = is_possible && owner.can_carry(guest) && (!restarts || owner.fault.is_none());
+    let description = format!("{}: {description}", guest.name);
+    let edit = || folder::edit_guest(&guest.name, edit);
+    owner.edit_and_apply(&description, edit, restarts, is_possible)
+}
+
+fn other_memory(owner: &mut Owner, guest: &Guest) -> i64 {
+    2 * owner.dice.i64(0..4) + if guest.is_container { 128 } else { 16 }
+}
+
+pub fn set_memory(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|_| true)?;
+    let line = format!(
+        "guest set {} --memory {}",
+        guest.name,
+        other_memory(owner, &guest)
+    );
+    change(owner, &guest, &line, true).map(drop)
+}
+
+pub fn set_memory_by_file(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(is_in_file)?;
+    let mib = other_memory(owner, &guest);
+    let edit = |table: &mut Table| table["memory"] = value(mib);
+    change_by_file(owner, &guest, &format!("memory = {mib}"), edit, true).map(drop)
+}
+
+fn can_get_disk(guest: &Guest) -> bool {
+    !guest.is_container
+        && guest.volumes.len() + usize::from(guest.has_pending_changes) < MAX_VOLUMES
+}
+
+pub fn add_disk(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(can_get_disk)?;
+    let line = format!(
+        "guest disk add {} {} --size 2M",
+        guest.name,
+        owner.new_name("disk")
+    );
+    change(owner, &guest, &line, !guest.has_pending_changes).map(drop)
+}
+
+pub fn add_disk_by_file(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|it| can_get_disk(it) && is_in_file(it))?;
+    let volume = owner.new_name("volume");
+    let edit = |table: &mut Table| {
+        let disks = table["disk"]
+            .as_array_of_tables_mut()
+            .expect("it has disks");
+        let mut disk = Table::new();
+        disk["volume"] = value(&volume);
+        disk["size"] = value(2);
+        if let Some(copies) = disks.get(0).and_then(|it| it.get("copies")) {
+            disk["copies"] = copies.clone();
+        }
+        disks.push(disk);
+    };
+    let (description, is_possible) = (format!("a disk with {volume}"), !guest.has_pending_changes);
+    change_by_file(owner, &guest, &description, edit, is_possible).map(drop)
+}
+
+pub fn remove_disk(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|it| it.volumes.len() > 1)?;
+    let line = format!("guest disk remove {} {}", guest.name, guest.volumes[1].name);
+    change(owner, &guest, &line, !guest.has_pending_changes).map(drop)
+}
+
+pub fn add_nic(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|it| it.nics == 1)?;
+    change(
+        owner,
+        &guest,
+        &format!("guest nic add {}", guest.name),
+        false,
+    )
+    .map(drop)
+}
+
+pub fn remove_nic(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|it| it.nics > 1)?;
+    let line = format!("guest nic remove {} 2", guest.name);
+    change(owner, &guest, &line, !guest.has_pending_changes).map(drop)
+}
+
+pub fn revert(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|_| true)?;
+    if owner.request(
+        &format!("guest revert {}", guest.name),
+        guest.has_pending_changes,
+    )? {
+        owner.expect(&guest.name, "has no pending changes", |it| {
+            !it.has_pending_changes
+        })?;
+    }
+    Ok(())
+}
+
+pub fn rename(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|_| true)?;
+    let name = owner.new_name("renamed");
+    if owner.request(&format!("guest rename {} {name}", guest.name), true)? {
+        owner.expect(&name, "is the same guest", |it| it.mac == guest.mac)?;
+    }
+    Ok(())
+}
+
+pub fn clone(owner: &mut Owner) -> Outcome {
+    require(Facts::read().guests.len() < MAX_GUESTS)?;
+    let original = owner.pick_guest(|it| !it.is_container)?;
+    let name = owner.new_name("clone");
+    let option = if owner.dice.bool() { " --stopped" } else { "" };
+    let is_possible =
+        owner.can_carry(&original) && original.copies() <= owner.usable_boards().len();
+    let is_cloned = owner.request(
+        &format!("guest clone {} {name}{option}", original.name),
+        is_possible,
+    )?;
+    if is_cloned {
+        owner.expect(&name, "has as many copies as its original", |it| {
+            it.copies() == original.copies()
+        })?;
+    }
+    if let Some(clone) = Facts::read().guest(&name) {
+        let contents = owner.oracle.contents_of(&original);
+        let pairs = clone.volumes.iter().zip(&original.volumes);
+        let cloned = pairs.map(|(to, from)| (to.name.clone(), contents[&from.name].clone()));
+        owner.oracle.expect(&cloned.collect());
+        if is_cloned && is_possible && owner.is_calm() {
+            expect_progress(owner, clone)?;
+        }
+    }
+    Ok(())
+}
+
+pub fn migrate(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|_| true)?;
+    // A board may lack the memory for a container.
+    let is_possible = owner.fault.is_none()
+        && Facts::read().boards.len() > 1
+        && guest.owner.is_some()
+        && !guest.is_container
+        && !guest.has_pending_changes;
+    let is_moved = owner.request(&format!("migrate {} --timeout 60", guest.name), is_possible)?;
+    if is_moved && owner.is_calm() {
+        owner.expect(&guest.name, "has moved", |it| it.owner != guest.owner)?;
+    }
+    Ok(())
+}
+
+pub fn protect(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|it| !it.is_container)?;
+    // Checkpoints cost the simulator much time, so the protection does not last.
+    for option in ["--on --timeout 20", "--off"] {
+        owner.request(&format!("protect {} {option}", guest.name), false)?;
+    }
+    Ok(())
+}
+
+pub fn scale(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|_| true)?;
+    let weight = owner.dice.u16(50..200);
+    owner
+        .request(&format!("scale {} --weight {weight}", guest.name), true)
+        .map(drop)
+}
+
+pub fn add_group(owner: &mut Owner) -> Outcome {
+    require(!folder::has("group", "pool"))?;
+    let table =
+        "\n[[group]]\nname = \"pool\"\nsize = 1\nmemory = 16\nkernel = \"idle\"\n[[group.nic]]\n";
+    if owner.edit_and_apply("a group", || folder::append(table), false, true)? {
+        Rule::RequestsKeepTheirWord.ensure(Facts::read().groups == ["pool"], || {
+            "the group is missing".into()
+        })?;
+    }
+    Ok(())
+}
+
+pub fn roll_group(owner: &mut Owner) -> Outcome {
+    let group = owner.pick(Facts::read().groups)?;
+    owner
+        .request(&format!("group {group} --restart --timeout 60"), false)
+        .map(drop)
+}
+
+pub fn remove_group(owner: &mut Owner) -> Outcome {
+    require(folder::has("group", "pool"))?;
+    if owner.edit_and_apply(
+        "without the group",
+        || folder::remove("group", "pool"),
+        false,
+        true,
+    )? {
+        Rule::RequestsKeepTheirWord.ensure(Facts::read().groups.is_empty(), || {
+            "the group is left".into()
+        })?;
+    }
+    Ok(())
+}
+
+pub fn create_service(owner: &mut Owner) -> Outcome {
+    require(Facts::read().services.is_empty())?;
+    let guest = owner.pick_guest(|_| true)?;
+    owner
+        .request(
+            &format!("service create www 10.7.0.50:80 --to {}", guest.name),
+            false,
+        )
+        .map(drop)
+}
+
+pub fn delete_service(owner: &mut Owner) -> Outcome {
+    let service = owner.pick(Facts::read().services)?;
+    owner
+        .request(&format!("service delete {service}"), true)
+        .map(drop)
+}

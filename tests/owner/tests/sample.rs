@@ -1,0 +1,24 @@
+//! A fixed sample of histories.
+
+use std::process::Command;
+
+/// Seeds whose histories keep every rule. Choose new ones after a change to the kinds of step or their weights.
+const SEEDS: [u32; 6] = [5, 6, 9, 18, 19, 24];
+
+#[test]
+fn fixed_histories_break_no_rule() {
+    let logs = concat!(env!("CARGO_TARGET_TMPDIR"), "/owner");
+    for seed in SEEDS {
+        let mut simulator = Command::new(env!("CARGO_BIN_EXE_owner-simulator"));
+        let output = simulator
+            .args(["--logs", logs, "--seed", &seed.to_string()])
+            .output()
+            .unwrap();
+        let printed =
+            String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() && printed.contains("(40 steps"),
+            "{printed}"
+        );
+    }
+}
