@@ -1,5 +1,6 @@
 //! Waits until uploaded images are in the boards' pools. Until then they are only in RAM, and a power cut loses them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet};
@@ -97,6 +98,47 @@ pub fn wait_until_stored(client: &mut Client, digests: &[Digest]) -> Result<()> 
     Ok(())
 }
 
+/// Returns a view once the boards have read those of the guests' images that only their pools have, as after a power
+/// cut. Until then these would seem to be lost.
+pub fn view_after_loading(client: &mut Client) -> Result<ClusterView> {
+    let deadline = client.deadline(DISK_WAIT);
+    loop {
+        let view = client.view()?;
+        if !is_loading(client, &view)? || deadline.has_passed() || client.pause(POLL_INTERVAL) {
+            return Ok(view);
+        }
+    }
+}
+
+fn is_loading(client: &mut Client, view: &ClusterView) -> Result<bool> {
+    let needed = view
+        .state
+        .guests()
+        .flat_map(|it| view.state.images_of(it.0));
+    let unheld = needed.filter(|it| find(view, it).is_none_or(|image| image.holders().is_empty()));
+    for digest in BTreeSet::from_iter(unheld) {
+        for board in view.state.disks.pools.iter() {
+            if view.supports(board, GROWTH_SINCE) && is_stored_on(client, board, digest)? {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Whether a board says that its pool has the whole image.
+fn is_stored_on(client: &mut Client, board: BoardId, digest: &Digest) -> Result<bool> {
+    let question = ServiceMessage::AskArchived { digest: *digest };
+    let is_stored = client.query(board, &question, |reply| match reply {
+        ServiceMessage::Archived {
+            digest: of,
+            is_stored,
+        } if of == *digest => Some(is_stored),
+        _ => None,
+    })?;
+    Ok(is_stored == Some(true))
+}
+
 /// How many pools have an image, have yet to store it, and lack the space for some image. The last may still take a
 /// small one.
 #[derive(Default)]
@@ -115,7 +157,6 @@ fn count_copies(client: &mut Client, view: &ClusterView, digest: &Digest) -> Res
     let image = image.ok_or_else(|| {
         Code::Unreachable.error("the board that took the upload has left the cluster")
     })?;
-    let question = ServiceMessage::AskArchived { digest: *digest };
     let mut silent = 0;
     for board in expected_pools(view, image).iter() {
         if view.report(board).is_none() {
@@ -123,14 +164,7 @@ fn count_copies(client: &mut Client, view: &ClusterView, digest: &Digest) -> Res
             // It will answer again or be fenced, unless it is disarmed.
             copies.pending += usize::from(!view.is_disarmed(board));
         } else if view.supports(board, GROWTH_SINCE) {
-            let is_stored = client.query(board, &question, |reply| match reply {
-                ServiceMessage::Archived {
-                    digest: of,
-                    is_stored,
-                } if of == *digest => Some(is_stored),
-                _ => None,
-            })?;
-            if is_stored == Some(true) {
+            if is_stored_on(client, board, digest)? {
                 copies.stored += 1;
             } else if pool_report(client, view, board)?.is_some_and(|it| it.unkept_image_bytes > 0)
             {

@@ -73,7 +73,9 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
             }
             None => TroubleId::CheckFailing.with(checks::trouble(view, id)?),
         },
-        (Wanted::Stopped, Phase::Unowned) => return None,
+        (Wanted::Stopped, Phase::Unowned) => {
+            TroubleId::ReplicasDegraded.with(replicas::degraded_while_stopped(view, id)?)
+        }
         (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&view.state, id) => {
             TroubleId::ImageLost.with(lost)
         }

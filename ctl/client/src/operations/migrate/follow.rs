@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::{Operation, Outcome};
+use cluster_proto::state::types::{Guest, Operation, Outcome};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -138,19 +138,28 @@ fn begin(
         downtime,
     } = migration;
     share_cores(client, view, guest, to, None)?;
-    let tracker = Tracker::new(MigrationWatch::before_order(view, guest, to), view);
+    let watched = MigrationWatch::before_order(view, guest, to);
     let started = client.stopwatch();
-    propose(
-        client,
+    let operation = Operation::Migrate {
         guest,
         to,
-        Operation::Migrate {
-            guest,
-            to,
-            downtime,
-        },
-    )?;
-    Ok((tracker, started))
+        downtime,
+    };
+    if let Err(error) = propose(client, guest, to, operation) {
+        // The guest of a drained board leaves by itself as soon as another board has its volumes.
+        let is_drained = view.state.board(watched.from).is_some_and(|it| it.drained);
+        let heading = |it: &Guest| it.moving.as_ref().map_or(it.owner, |order| order.to);
+        let has_left = |to| {
+            to != watched.from
+                && client
+                    .view()
+                    .is_ok_and(|now| now.state.guest(guest).map(heading) == Some(to))
+        };
+        if !(is_drained && to.is_some_and(has_left)) {
+            return Err(error);
+        }
+    }
+    Ok((Tracker::new(watched, view), started))
 }
 
 /// Submits an operation that starts or cancels a migration, and explains a refusal.

@@ -87,22 +87,17 @@ impl Request for MigrateRequest {
 
     fn run(&self, client: &mut Client, found: Prepared, _: &Effects) -> Result<MigrationReport> {
         let Prepared {
-            mut view,
+            view,
             migration,
             volumes,
         } = found;
         let wait = self.wait;
         match volumes {
             Volumes::InPlace => {}
-            Volumes::Replicated(replica) => {
-                replica.add(client, &view, Wait::Unlimited)?;
-                view = client.view()?;
-            }
+            Volumes::Replicated(replica) => drop(replica.add(client, &view, Wait::Unlimited)?),
             Volumes::Local(copy) => {
                 copy.add(client, &view, Wait::Unlimited)?;
-                let report = client
-                    .view()
-                    .and_then(|view| follow(client, &view, migration, wait.timeout()));
+                let report = follow(client, &view, migration, wait.timeout());
                 copy.make_local(client, &view);
                 return report;
             }

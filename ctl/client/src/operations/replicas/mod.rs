@@ -1,6 +1,7 @@
 //! Guests' replicated volumes: which replicas are in sync, and which board a guest waits for.
 
 mod lookup;
+mod stopped;
 #[cfg(test)]
 mod tests;
 mod waiting;
@@ -24,6 +25,7 @@ use crate::operations::guests::silent::ask_owners;
 use crate::{Client, ClusterView, Code, Result, Waited};
 
 pub(crate) use lookup::{board_names, boards_of, holds_image, is_read_only, names_of};
+pub(crate) use stopped::degraded_while_stopped;
 pub(crate) use waiting::before_placement;
 
 const MINUTE: Span = Span::millis(60_000);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{Verdict, verdict_live};
 use cluster_proto::state::types::{Operation, Phase, Protection};
 use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::board_choice::{Candidate, rank};
 use super::cleanup::{clean_up, remove_dropped};
 use super::create::{VolumeSpec, check_copy_count};
 use super::disks::{
@@ -236,7 +237,7 @@ impl SecondCopy {
         })
     }
 
-    /// Checks `to`, or chooses the board with the most free space. `veto` may give a reason against a board.
+    /// Checks `to`, or chooses a board. `veto` may give a reason against a board.
     fn check(
         client: &mut Client,
         view: &ClusterView,
@@ -278,8 +279,11 @@ impl SecondCopy {
         let mut candidates = hosts(view);
         candidates.retain(|it| *it != from && to.is_none_or(|to| to == *it));
         let suitable = candidates.iter().filter(|it| obstacle(**it).is_none());
-        let suitable = suitable.filter_map(|it| Some((*it, disk_of(&disks, *it)?)));
-        let Some((to, disk)) = suitable.max_by_key(|it| (it.1.has_pool(), it.1.free_bytes)) else {
+        let needed_bytes = originals.iter().map(VolumeInfo::total_bytes).sum();
+        let suitable = suitable
+            .filter_map(|it| Some(Candidate::new(*it, disk_of(&disks, *it)?, needed_bytes)));
+        let best = rank(view, suitable.rev(), BoardSet(0)).first().copied();
+        let Some((to, disk)) = best.and_then(|it| Some((it, disk_of(&disks, it)?))) else {
             let reasons: String = candidates
                 .into_iter()
                 .filter_map(obstacle)

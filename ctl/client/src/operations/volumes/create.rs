@@ -1,9 +1,8 @@
 //! Creates a volume, empty or from an image or a template.
 
-use std::cmp::Reverse;
 use std::path::PathBuf;
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::state::types::{Guest, Operation, Phase, Reason, Volume, VolumeKind, Wanted};
@@ -12,6 +11,7 @@ use hearth_pack::{DiskImage, ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::board_choice::{Candidate, rank};
 use super::disks::{
     Disk, VolumeCopy, attachments, board_ids, disk, disk_of, disks, expected_boards, marked_disks,
     mib, name_list, no_disk, volume_name,
@@ -192,14 +192,21 @@ fn boards_with_space(
             ))
         }));
     }
+    let candidates = disks
+        .iter()
+        .map(|(board, disk)| Candidate::new(*board, disk, spec.bytes));
+    let mut boards = rank(&view, candidates, BoardSet(0));
     // With extents a guest's replicas go to consecutive boards, so those keep their order.
-    disks.sort_by_key(|(_, disk)| {
-        (
-            disk.volume(name).is_none(),
-            Reverse(disk.has_pool().then_some(disk.free_bytes >> 20)),
-        )
+    boards.sort_by_key(|board| {
+        disk_of(&disks, *board).map(|disk| {
+            (
+                disk.volume(name).is_none(),
+                (!disk.has_pool()).then_some(*board),
+            )
+        })
     });
-    Ok(disks[..copies].iter().map(|it| it.0).collect())
+    boards.truncate(copies);
+    Ok(boards)
 }
 
 /// Checks and creates a volume as part of another operation.

@@ -8,9 +8,10 @@
 //! `create`, `remove` (with import), `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
 //! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub` and `block_repair`),
 //! `copies`, `relocate`, `drop_replica` and `force` work on all replicas of a guest. `provision` finds the volumes a
-//! configuration needs, and `reclaimable` what can go from a full pool.
+//! configuration needs, `board_choice` the boards for new copies, and `reclaimable` what can go from a full pool.
 
 pub(crate) mod block_repair;
+pub(crate) mod board_choice;
 pub(crate) mod catalog;
 mod check;
 pub(crate) mod cleanup;

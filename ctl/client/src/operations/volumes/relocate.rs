@@ -6,6 +6,7 @@ use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::board_choice::{Candidate, rank};
 use super::create::{VolumeSpec, create_volume};
 use super::disks::{Disk, VolumeInfo, disk_of, no_disk, optional_board};
 use super::drop_replica::choose_from;
@@ -143,7 +144,7 @@ impl NewReplica {
         let guest_name = view.guest_name(guest);
         let replicas = replicas::require(view, guest)?;
         let disks = counted_disks(client, view, &replicas::names_of(&view.state, guest))?;
-        let Some(to) = to.or_else(|| most_free_space(view, guest, replicas, &disks)) else {
+        let Some(to) = to.or_else(|| best_other_board(view, guest, replicas, &disks)) else {
             return Err(Code::NoSpace.error(format!(
                 "no other board may run {guest_name}, answers and has a disk with volumes: \
                  see `hearth volume list`"
@@ -352,8 +353,8 @@ fn replica_volumes(
     all.find_map(|it| it)
 }
 
-/// The board with the most free disk space, among those that may run the guest and have no replica. Pools come first.
-fn most_free_space(
+/// The best board for a copy, among those that may run the guest and have none.
+fn best_other_board(
     view: &ClusterView,
     id: GuestId,
     replicas: &Replicas,
@@ -363,7 +364,7 @@ fn most_free_space(
     let may =
         |board: BoardId| !replicas.boards.has(board) && (allowed.is_empty() || allowed.has(board));
     let others = disks.iter().filter(|it| may(it.0));
-    others
-        .max_by_key(|it| (it.1.has_pool(), it.1.free_bytes))
-        .map(|it| it.0)
+    let needed_bytes = replicas.sizes.iter().map(|mib| u64::from(*mib) << 20).sum();
+    let candidates = others.map(|(board, disk)| Candidate::new(*board, disk, needed_bytes));
+    rank(view, candidates.rev(), BoardSet(0)).first().copied()
 }

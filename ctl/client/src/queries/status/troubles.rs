@@ -287,8 +287,7 @@ pub(crate) fn package_mismatches(view: &ClusterView) -> Vec<String> {
     let source = view.board_name(view.source);
     let describe = |name| {
         format!(
-            "{name} was packed from another configuration than {source}. Repack both from the same one, and restart \
-             them"
+            "{name} was packed from another configuration than {source}. `hearth upgrade` repacks both from this one"
         )
     };
     differ.into_iter().map(describe).collect()

@@ -211,7 +211,12 @@ fn restart_change(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change>
             .and_then(|device_spec| Machine::of(now, *by, device_spec));
         successor.is_some_and(|successor| successor.device_differences(wanted, &home).is_empty())
     };
-    let by = pending.filter(same);
+    // Until the guest has replicas, only its successor knows how they are to be kept.
+    let rules = |state: &FullClusterState, id| state.replicas(id).map(|it| it.rules);
+    let has_rules = |by: &GuestId| {
+        now.replicas(guest).is_some() || rules(now, *by) == rules(wanted.state, wanted.id)
+    };
+    let by = pending.filter(same).filter(has_rules);
     let text = format!("guest {name}: {}", differences.join("; "));
     let swaps_image =
         present.container_difference(wanted, &home) == Some(ContainerDifference::Image);

@@ -5,6 +5,7 @@ use hearth_pack as pack;
 use hearth_pack::{FoundImage, FullClusterState};
 
 use super::step::{Change, Step};
+use crate::cluster::pools::view_after_loading;
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::{is_durable, is_held};
 use crate::operations::load::load_configuration;
@@ -43,7 +44,7 @@ pub fn upload(client: &mut Client, plan: &pack::Plan, digest: &Digest) -> Result
 /// Uploads all lost images that this machine has.
 pub fn upload_lost(client: &mut Client) -> Result<()> {
     let (plan, _) = load_configuration(client)?;
-    let now = client.view()?.state;
+    let now = view_after_loading(client)?.state;
     replacements(client, &now, &plan)
         .iter()
         .try_for_each(|it| upload_again(client, it))

@@ -146,8 +146,10 @@ impl<'a> Request for &'a ApplyPlan {
             return Err(stale_plan("the configuration has changed"));
         }
         let planned = &self.report.changes;
-        let is_planned =
-            |change: &PlannedChange| planned.iter().any(|it| it.change == change.change);
+        let is_planned = |change: &PlannedChange| {
+            prepared.is_upload(&change.change)
+                || planned.iter().any(|it| it.change == change.change)
+        };
         if let Some(change) = prepared.report.changes.iter().find(|it| !is_planned(it)) {
             return Err(stale_plan(change));
         }

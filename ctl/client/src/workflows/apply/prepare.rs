@@ -21,6 +21,7 @@ use super::runner::Executor;
 use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
 use super::{groups, images};
+use crate::cluster::pools::view_after_loading;
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
 use crate::operations::containers;
@@ -30,10 +31,14 @@ use crate::operations::policy;
 use crate::operations::templates;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::{
-    Compared, Configured, Provision, Scope, create_missing, place_replicas, survey,
+    Compared, Configured, Provision, Scope, create_missing, place_replicas, refuse_unused_pools,
+    survey,
 };
 use crate::operations::volumes::template_copy;
-use crate::plan::executor::Effects;
+use crate::plan::executor::{Effects, refusal};
+use crate::queries::status::leaderless::no_leader;
+use crate::queries::status::quorum;
+
 use crate::plan::loss::{Loss, LossKind};
 use crate::queries::status::encryption::has_other_setting;
 use crate::workflows::{kept_config, managed};
@@ -68,7 +73,7 @@ impl<'a> Prepared<'a> {
         spared: &[String],
     ) -> Result<Self> {
         let (mut plan, old_lock) = load_configuration(client)?;
-        let view = client.view()?;
+        let view = view_after_loading(client)?;
         kept_config::check_current(client, &view)?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         if replaced.is_none() && !plan.containers().is_empty() {
@@ -173,6 +178,7 @@ impl<'a> Prepared<'a> {
         check_capacity(view, wanted, changes, self.request.restart)?;
         check_data(view, wanted, changes)?;
         check_removed_boards(view, changes)?;
+        refuse_unused_pools(client, view, &self.volumes.new)?;
         for group in &self.plan.groups {
             let is_new = |it: &Change| match it.step {
                 Step::SetGroup { new_template, .. } => new_template && *it.name == *group.spec.name,
@@ -186,6 +192,11 @@ impl<'a> Prepared<'a> {
             true => check_volumes(view, changes, &self.volumes.absent),
             false => check_protection(view, changes),
         }
+    }
+
+    /// Whether a line of the report only uploads a lost image again. That needs no approval.
+    pub fn is_upload(&self, line: &str) -> bool {
+        (self.changes.iter()).any(|it| matches!(it.step, Step::Upload { .. }) && it.text == line)
     }
 
     /// Identifies the configuration.
@@ -240,6 +251,13 @@ impl<'a> Prepared<'a> {
             lock.write(&path)?;
         }
         if self.report.changes.is_empty() {
+            // After a power cut, boards show an earlier cluster state until a leader tells them what is committed.
+            if self.view.leader.is_none() {
+                return Err(refusal(
+                    Code::NoLeader,
+                    no_leader(&self.view, &quorum(&self.view)),
+                ));
+            }
             containers::cleanup::remove_unused(client, &self.view.state);
             return Ok(self.report);
         }

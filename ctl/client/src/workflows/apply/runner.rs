@@ -19,7 +19,7 @@ use crate::cluster::wait::wait_for;
 use crate::operations::boards::drain::shutdown_blockers;
 use crate::operations::guests::stopping;
 use crate::operations::volumes::drop_replica::DroppedReplica;
-use crate::operations::volumes::provision::{Growth, grow_to_size};
+use crate::operations::volumes::provision::{ChosenBoards, Growth, grow_to_size};
 use crate::operations::volumes::relocate::NewReplica;
 use crate::workflows::create::entry::{GuestEntry, Purpose};
 use crate::workflows::create::images::upload_images;
@@ -38,8 +38,8 @@ pub struct Executor<'a> {
     pub edition: u32,
     pub restart: bool,
     pub changes: &'a [Change],
-    /// The boards for the replicas of new guests.
-    pub placements: &'a BTreeMap<String, BoardSet>,
+    /// The boards that were chosen for guests' volumes.
+    pub placements: &'a BTreeMap<String, ChosenBoards>,
     /// A wait fails when nothing has changed for this long.
     pub timeout: Duration,
 }
@@ -148,12 +148,26 @@ impl Executor<'_> {
 
     /// Creates the guest or template at that position of the configuration.
     pub(super) fn create(&mut self, slot: GuestId, purpose: Purpose) -> Result<GuestId> {
+        self.create_on(slot, purpose, None)
+    }
+
+    /// Unless this run has chosen boards for its volumes, it gets those of the change that was `pending`.
+    fn create_on(
+        &mut self,
+        slot: GuestId,
+        purpose: Purpose,
+        pending: Option<ChosenBoards>,
+    ) -> Result<GuestId> {
         let files = self.plan.files(slot.at());
         let files = files
             .ok_or_else(|| Code::InvalidRequest.error(format!("guest {slot} has no files")))?;
         let view = self.client.view()?;
         let entry = GuestEntry {
-            replica_boards: self.placements.get(files.guest.name.as_str()).copied(),
+            boards: self
+                .placements
+                .get(files.guest.name.as_str())
+                .copied()
+                .or(pending),
             manager: self.manager,
             policy: self.wanted.guest_policy(slot).clone(),
             ..GuestEntry::of(&files)
@@ -260,7 +274,19 @@ impl Executor<'_> {
         if let Some((guest, ..)) = view.state.guests().find(|it| it.2.spec.name == *next) {
             submit(self.client, Operation::DeleteGuest { guest })?;
         }
-        self.create(self.configured_slot(name)?, Purpose::Successor(of))
+        let slot = self.configured_slot(name)?;
+        let copies = self.wanted.replicas(slot).map(|it| it.boards.len());
+        let pending = view
+            .state
+            .successor(of)
+            .and_then(|it| view.state.replicas(it));
+        let pending = pending
+            .filter(|it| view.state.replicas(of).is_none() && Some(it.boards.len()) == copies);
+        let pending = pending.map(|it| ChosenBoards {
+            home: it.first,
+            all: it.boards,
+        });
+        self.create_on(slot, Purpose::Successor(of), pending)
     }
 
     /// Grows a volume. A guest that is stopped for that is started again even if growing fails or is interrupted.

@@ -13,6 +13,7 @@ use hearth_pack::{Uuid, variables_name};
 
 use super::{CloneRequest, addresses};
 use crate::operations::snapshots::copies::GuestVolumes;
+use crate::operations::volumes::provision::ChosenBoards;
 use crate::operations::volumes::volume_name;
 use crate::workflows::create::entry::{GuestEntry, Purpose, check_new_name};
 use crate::{Client, Code, Result, WithCode as _};
@@ -87,7 +88,10 @@ impl CloneDefinition {
         let entry = GuestEntry {
             guest: &self.guest,
             images: self.images.clone(),
-            replica_boards: self.replica_boards,
+            boards: self.replica_boards.map(|all| ChosenBoards {
+                home: BoardId(self.guest.first_board().0),
+                all,
+            }),
             manager: Manager::Command,
             policy: self.policy.clone(),
             volume_options: self.guest.disks.iter().map(options).collect(),

@@ -1,12 +1,11 @@
 //! Chooses what a request for a new guest leaves open, so that it suits the cluster.
 
-use std::cmp::Reverse;
-
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::placement::free_mib;
 use cluster_proto::state::types::Board;
 
 use super::image_table::DEFAULT_COPIES;
+use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{
     Disk, expected_boards, hosts, optional_board, unused_name,
 };
@@ -37,20 +36,29 @@ impl Defaults<'_> {
             .min(DEFAULT_COPIES)
     }
 
-    /// The board for a guest that takes `needed` MiB with its images, which must be free if it `starts`.
-    pub fn home(&self, named: Option<&str>, needed: u32, starts: bool) -> Result<BoardId> {
+    /// The board for a guest whose volumes have `volume_mib`. It takes `needed` MiB of memory with its images, which
+    /// must be free if it `starts`.
+    pub fn home(
+        &self,
+        named: Option<&str>,
+        volume_mib: u32,
+        needed: u32,
+        starts: bool,
+    ) -> Result<BoardId> {
         let named = optional_board(self.client, named)?;
-        let all = hosts(self.view);
         let free = |board| free_mib(&self.view.state, board);
-        // The second copy goes to the next board unless that one answers and a better one is found.
-        let has_partner = |board| {
-            let next = all.iter().find(|it| **it > board).or(all.first());
-            self.usable().any(|it| Some(&it.0) == next)
+        let allowed = || {
+            self.usable()
+                .filter(|it| named.is_none_or(|named| named == it.0))
         };
-        let usable = self.usable().map(|it| it.0);
-        let candidates = usable.filter(|it| named.is_none_or(|named| named == *it));
-        let Some(home) =
-            candidates.min_by_key(|it| Reverse((free(*it) >= needed, has_partner(*it), free(*it))))
+        let most_memory = allowed().map(|it| free(it.0)).max().unwrap_or(0);
+        let least_busy = allowed()
+            .map(|it| it.0)
+            .filter(|it| free(*it) == most_memory);
+        let candidates = allowed()
+            .filter(|it| free(it.0) >= needed.min(most_memory))
+            .map(|(board, disk)| Candidate::new(*board, disk, u64::from(volume_mib) << 20));
+        let Some(&home) = rank(self.view, candidates, BoardSet::from_iter(least_busy)).first()
         else {
             return Err(Code::NoSpace.error(
                 "the guest needs a board that has joined, is not drained, and has a disk: see `hearth volume list`. \

@@ -3,7 +3,7 @@
 use cluster_proto::guest_from_manifest::{
     default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
 };
-use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::manifest::{Guest, Image, ImageNumber, MachineOptions, addresses_of};
 use cluster_proto::state::types::{
     self, Digest, GuestPolicy, GuestSpec, Manager, Name, Operation, Protection, ReplicaRules,
@@ -14,6 +14,7 @@ use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, is_member_nam
 use crate::cluster::connection::successor_name;
 use crate::cluster::key_guard::is_key_volume;
 use crate::cluster::submit::{rehearse, submit};
+use crate::operations::volumes::provision::ChosenBoards;
 use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -119,8 +120,8 @@ pub struct GuestEntry<'a> {
     pub guest: &'a Guest,
     /// The digests of its images, by number.
     pub images: Vec<Digest>,
-    /// Where its replicas are. The default is its `board` and the next ones by number.
-    pub replica_boards: Option<BoardSet>,
+    /// Where its volumes are. The default is its `board` and the next ones by number.
+    pub boards: Option<ChosenBoards>,
     pub manager: Manager,
     pub volume_options: VolumeOptionList,
     pub policy: GuestPolicy,
@@ -131,7 +132,7 @@ impl<'a> GuestEntry<'a> {
         Self {
             guest: &files.guest,
             images: files.images.iter().map(|it| it.image.digest.0).collect(),
-            replica_boards: None,
+            boards: None,
             manager: Manager::File,
             volume_options: files.volume_options(),
             policy: GuestPolicy::NONE,
@@ -175,11 +176,11 @@ impl<'a> GuestEntry<'a> {
             // This name keeps operators away from a new server guest until it has its volume.
             _ => self.key_volume().filter(|_| !stays_hidden),
         };
-        let is_revised = self.guest.stay || self.replica_boards.is_some() || staged_name.is_some();
+        let is_revised = self.guest.stay || self.boards.is_some() || staged_name.is_some();
         let revised = is_revised.then(|| spec.clone());
         spec.name = staged_name.unwrap_or(spec.name);
         // The cluster puts replicas on allowed boards, so at first no others are allowed.
-        spec.allowed = self.replica_boards.unwrap_or(spec.allowed);
+        spec.allowed = self.boards.map_or(spec.allowed, |it| it.all);
         let guest = GuestId(submit(Operation::create_guest(spec, self.guest.machine))?);
         let mut finish = || {
             self.equip(submit, guest, purpose)?;
@@ -217,8 +218,25 @@ impl<'a> GuestEntry<'a> {
         let volumes =
             volumes.ok_or_else(|| Code::InvalidRequest.error("an image of a disk is missing"))?;
         let (gear, default_gear) = (device_spec_of(self.guest), default_device_spec(&volumes));
-        for volume in volumes {
+        let described_home = BoardId(self.guest.first_board().0);
+        for mut volume in volumes {
+            if let Some(boards) = self
+                .boards
+                .filter(|_| volume.kind != types::VolumeKind::Ephemeral)
+            {
+                volume.board = boards.home;
+            }
             submit(Operation::CreateVolume { volume })?;
+        }
+        // Otherwise `apply` would look for its local volumes on the board that the configuration implies.
+        if self
+            .boards
+            .is_some_and(|it| it.all.len() == 1 && it.home != described_home)
+        {
+            submit(Operation::DescribeHome {
+                guest,
+                board: described_home,
+            })?;
         }
         // Boards of older releases do not know the following commands, so each is sent only when needed.
         if gear != default_gear {

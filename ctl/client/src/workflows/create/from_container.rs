@@ -215,7 +215,8 @@ impl ContainerGuestRequest {
         );
         let is_first = !state.guests().any(|it| state.is_container(it.0));
         let needed = memory_mib.saturating_add(if is_first { RUNTIME_MIB } else { 0 });
-        let home = defaults.home(self.board.as_deref(), needed, !self.stopped)?;
+        let volume_mib = self.size_mib.unwrap_or(DEFAULT_DATA_MIB);
+        let home = defaults.home(self.board.as_deref(), volume_mib, needed, !self.stopped)?;
 
         let mut guest = Table::from_iter([
             ("name", self.name.clone()),
@@ -239,7 +240,7 @@ impl ContainerGuestRequest {
                 .clone()
                 .unwrap_or_else(|| defaults.volume(&format!("{}-data", self.name))),
         );
-        container["size"] = value(size_text(self.size_mib.unwrap_or(DEFAULT_DATA_MIB)));
+        container["size"] = value(size_text(volume_mib));
         container["copies"] = value(
             self.copies
                 .map_or(defaults.default_copies() as i64, i64::from),

@@ -317,7 +317,7 @@ impl Prepared {
         refuse_if_cancelled(client)?;
         let placements = &self.volumes.placements;
         let entry = GuestEntry {
-            replica_boards: placements.get(files.guest.name.as_str()).copied(),
+            boards: placements.get(files.guest.name.as_str()).copied(),
             manager: Manager::Command,
             policy: self.policy.clone(),
             ..GuestEntry::of(files)

@@ -93,9 +93,14 @@ impl TableBuilder<'_> {
         guest["memory"] = value(size_text(memory_mib));
         set(&mut guest, "vcpus", request.vcpus.map(i64::from));
         let needed = memory_mib.saturating_add(FLASH_MEMORY_MIB + IMAGES_MIB);
-        let home = self
-            .defaults
-            .home(request.board.as_deref(), needed, !request.stopped)?;
+        // The size of an image is not known yet.
+        let volume_mib = request.size_mib.unwrap_or(DEFAULT_EMPTY_MIB);
+        let home = self.defaults.home(
+            request.board.as_deref(),
+            volume_mib,
+            needed,
+            !request.stopped,
+        )?;
         guest["board"] = value(self.defaults.view.board_name(home));
         set(&mut guest, "priority", request.priority.map(i64::from));
         set(&mut guest, "protect", request.protect.as_ref());

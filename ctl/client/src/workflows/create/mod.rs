@@ -145,7 +145,7 @@ impl Request for CreateGuestRequest {
         };
         let name = files.guest.name.as_str();
         let entry = GuestEntry {
-            replica_boards: volumes.placements.get(name).copied(),
+            boards: volumes.placements.get(name).copied(),
             policy,
             ..GuestEntry::of(&files)
         };

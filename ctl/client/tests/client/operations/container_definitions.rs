@@ -406,11 +406,22 @@ fn a_cancelled_creation_leaves_no_template() {
 }
 
 #[test]
-fn a_board_that_is_off_prevents_a_second_copy() {
+fn a_board_that_is_off_is_passed_over_unless_a_copy_needs_it() {
     let (rig, mut client) = with_saved_guest();
     rig.power(GAMMA, false);
     let mut request = new_container(&rig, "other");
     (request.board, request.copies) = (Some("beta".into()), Some(2));
+    let steps = plan_from_container(&mut client, &request)
+        .unwrap()
+        .preview()
+        .steps;
+    assert!(
+        steps
+            .iter()
+            .any(|it| it.contains("other-data: new on alpha and beta")),
+        "{steps:?}"
+    );
+    request.copies = Some(3);
     assert_fails(
         plan_from_container(&mut client, &request),
         Code::Unreachable,

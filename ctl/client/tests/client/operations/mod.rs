@@ -7,6 +7,7 @@ mod cluster;
 mod container_definitions;
 mod container_streams;
 mod container_updates;
+mod copies;
 mod diagnostics;
 mod edits;
 mod encryption;

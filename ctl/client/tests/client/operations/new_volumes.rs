@@ -36,6 +36,7 @@ fn what_would_fill_a_pool_is_refused_before_anything_changes() {
             name,
             &format!("volume = '{name}', image = 'seed.img', size = 2"),
         );
+        rig.append("board = 'alpha'\n");
     }
     assert_fails(apply(client, false), Code::NoSpace);
     assert_eq!(rig.volumes(), before);

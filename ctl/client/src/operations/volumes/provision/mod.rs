@@ -4,10 +4,12 @@
 //! an old snapshot, so every decision is made for one guest and its boards. [`types`] has the input and the result of
 //! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet,
 //! [`placement`] chooses their boards, [`boot`] inspects their images, and [`missing`] creates and grows volumes.
+//! [`other_disks`] looks for them on disks that their boards do not use.
 
 mod attach;
 mod boot;
 mod missing;
+mod other_disks;
 mod placement;
 mod survey;
 mod types;
@@ -21,7 +23,9 @@ use survey::Survey;
 use types::volume_of;
 
 pub use missing::{Growth, Missing, create_missing, grow_to_size, place_replicas};
-pub use types::{Absent, Compared, Configured, Provision, Scope};
+pub use other_disks::refuse_unused_pools;
+pub(crate) use survey::may_have_run;
+pub use types::{Absent, ChosenBoards, Compared, Configured, Provision, Scope};
 
 /// Works out what it takes to give the guests these volumes. The copies in `compared` are not read again.
 ///

@@ -1,30 +1,42 @@
-//! Chooses the boards for a guest's first replicas by their free space, which the cluster state does not know.
-
-use std::cmp::Reverse;
+//! Chooses the boards for a guest's first volumes and replicas by their disks, which the cluster state does not know.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::VolumeKind;
+use cluster_proto::wire::frame::VERSION_8;
 use el2_hyp::volume::Label;
 
 use super::missing::{Origin, Placement};
 use super::survey::{Survey, may_have_run};
-use super::types::Configured;
+use super::types::{ChosenBoards, Configured};
 use crate::Result;
-use crate::operations::volumes::disks::hosts;
+use crate::operations::replicas::board_names;
+use crate::operations::volumes::board_choice::{Candidate, rank};
+use crate::operations::volumes::disks::{Disk, hosts};
 use crate::operations::volumes::template_copy;
 
-impl Survey<'_> {
-    /// The boards for a volume of a new guest; `None` leaves the choice to the cluster. All its volumes get the same.
+impl<'a> Survey<'a> {
+    /// The boards for a volume of a guest that is new, or whose local volumes become replicated. All its volumes get
+    /// the same. `None` leaves them where the configuration alone puts them.
     pub(super) fn place(&mut self, volume: &Configured) -> Option<BoardSet> {
-        if volume.id.is_some() {
-            return None;
+        if let Some(chosen) = self.found.placements.get(&volume.guest) {
+            return (chosen.all.len() == volume.copies).then_some(chosen.all);
         }
-        if let Some(boards) = self.found.placements.get(&volume.guest) {
-            return Some(*boards);
+        let chosen = match volume.id {
+            Some(guest) => self.choose_further(volume, guest)?,
+            None => self.choose(volume)?,
+        };
+        let passed_over = self.silent(volume.boards) - chosen.all;
+        if volume.id.is_none() && !passed_over.is_empty() {
+            // A cluster that is founded again chooses that board, and could take a deleted guest's copy for the newest.
+            self.found.notes.push(format!(
+                "{} could not be asked for an earlier volume {}. If `hearth volume list` later shows one there, remove it",
+                board_names(self.view, passed_over),
+                volume.name
+            ));
         }
-        let boards = self.choose(volume)?;
-        self.found.placements.insert(volume.guest.clone(), boards);
-        Some(boards)
+        self.found.placements.insert(volume.guest.clone(), chosen);
+        Some(chosen.all)
     }
 
     /// Other boards for a volume of a guest from the boot package, for which the cluster chose without knowing a disk.
@@ -45,7 +57,8 @@ impl Survey<'_> {
         let Some(present) = self.replaceable_boards(guest, &all) else {
             return Ok(None);
         };
-        let Some(boards) = self.choose(volume).filter(|it| *it != present) else {
+        let chosen = self.choose(volume).filter(|it| it.home == volume.home);
+        let Some(boards) = chosen.map(|it| it.all).filter(|it| *it != present) else {
             return Ok(None);
         };
         for volume in all {
@@ -139,50 +152,106 @@ impl Survey<'_> {
         Ok(copies.iter().all(|it| it.replica != 0) || self.are_identical(boards, name)?)
     }
 
-    fn choose(&self, volume: &Configured) -> Option<BoardSet> {
-        if volume.kind != VolumeKind::Replicated || !self.disk(volume.home)?.has_pool() {
-            return None;
-        }
-        self.best_boards(volume)
-            .filter(|it| it.len() == volume.copies && it.has(volume.home))
+    /// All volumes of the guest that has this one.
+    fn siblings(&self, volume: &Configured) -> impl Iterator<Item = &'a Configured> {
+        self.configured.iter().filter(|it| it.guest == volume.guest)
     }
 
-    fn best_boards(&self, volume: &Configured) -> Option<BoardSet> {
-        let state = &self.view.state;
-        let all = self.configured.iter().filter(|it| it.guest == volume.guest);
-        let holders = all.fold(BoardSet(0), |found, it| {
-            found | self.holders(state.board_set(), &it.name)
-        });
-        let is_allowed =
-            |board| board == volume.home || volume.allowed.is_empty() || volume.allowed.has(board);
-        // Volumes that exist stay where they are, also those of an interrupted run.
-        if !holders.is_empty() {
-            return holders.iter().all(is_allowed).then_some(holders);
-        }
-        // A board that does not answer may have them, with all their data. That matters even for a new guest: a
-        // cluster that is founded again chooses these boards, and could take a deleted guest's copy for the newest.
-        if !self.silent(volume.boards).is_empty() {
+    /// The boards for volumes that no guest has used yet.
+    fn choose(&self, volume: &Configured) -> Option<ChosenBoards> {
+        let is_local = volume.kind == VolumeKind::Local;
+        let can_move = volume.id.is_none()
+            && !volume.is_home_named
+            && self.siblings(volume).all(|it| it.kind == volume.kind)
+            // The cluster has to remember where local volumes are.
+            && (!is_local || self.view.require_version(VERSION_8, "").is_ok());
+        let home = self.disk(volume.home);
+        if home.map_or(!can_move, |it| !it.has_pool()) || is_local && !can_move {
             return None;
         }
-        let is_open =
-            |board| board == volume.home || state.board(board).is_some_and(|it| !it.drained);
-        let pools = self
-            .disks
-            .iter()
-            .filter(|it| it.1.has_pool())
-            .map(|it| it.0);
-        let mut boards: Vec<_> = pools
-            .filter(|it| is_allowed(*it) && is_open(*it) && self.has_slot(*it, volume.id))
-            .collect();
-        boards.sort_by_key(|it| {
-            (
-                *it != volume.home,
-                self.view.unsteady_boards().has(*it),
-                Reverse(self.free_mib(*it)),
-                !volume.boards.has(*it),
-            )
+        let kept = BoardSet::from_iter((!can_move).then_some(volume.home));
+        let all = self.view.state.board_set();
+        let holders = (self.siblings(volume))
+            .fold(BoardSet(0), |found, it| found | self.holders(all, &it.name));
+        let boards = if holders.is_empty() {
+            // Had the guest existed before, a board that answers would have one of its copies. Volumes that the
+            // configuration cannot create may be waiting on one that does not.
+            let silent = self.silent(volume.boards);
+            let can_create =
+                volume.id.is_none() && self.siblings(volume).all(|it| it.origin().is_some());
+            if silent == volume.boards || !silent.is_empty() && !can_create {
+                return None;
+            }
+            self.fill(volume, kept, |it| it.has_pool())
+        } else if !is_local && holders.iter().all(|it| may_have_copy(volume, it)) {
+            // Volumes that exist stay where they are, also those of an interrupted run.
+            holders
+        } else {
+            return None;
+        };
+        let home = Some(volume.home).filter(|it| boards.has(*it));
+        let home = home.or(boards.iter().next())?;
+        (boards.len() == volume.copies && boards.covers(kept))
+            .then_some(ChosenBoards { home, all: boards })
+    }
+
+    /// The boards for a guest's local volumes once they are replicated.
+    fn choose_further(&self, volume: &Configured, guest: GuestId) -> Option<ChosenBoards> {
+        let state = &self.view.state;
+        let is_kept = |it: &Configured| {
+            state
+                .volumes_of(guest)
+                .any(|has| has.name == it.name.as_str())
+        };
+        let converts = volume.kind == VolumeKind::Replicated
+            && state.replicas(guest).is_none()
+            && self
+                .siblings(volume)
+                .any(|it| it.kind == volume.kind && is_kept(it));
+        let home = pinned_by_volume(state, guest).filter(|_| converts)?;
+        let all = self
+            .pending_boards(volume)
+            .filter(|it| it.len() == volume.copies);
+        let all = all.unwrap_or_else(|| {
+            let mut boards = self.fill(volume, BoardSet::of(home), |_| true);
+            // Too few boards answer. The guest waits for the others at its next start.
+            for board in volume.boards.iter() {
+                boards.set(board, boards.has(board) || boards.len() < volume.copies);
+            }
+            boards
         });
-        Some(boards.into_iter().take(volume.copies).collect())
+        Some(ChosenBoards { home, all })
+    }
+
+    /// The boards of the replicas that the guest gets at its next start.
+    pub(super) fn pending_boards(&self, volume: &Configured) -> Option<BoardSet> {
+        let state = &self.view.state;
+        Some(state.replicas(state.successor(volume.id?)?)?.boards)
+    }
+
+    /// Adds the best boards with a suitable disk to `kept`, up to the volume's number of copies.
+    fn fill(&self, volume: &Configured, kept: BoardSet, suits: impl Fn(&Disk) -> bool) -> BoardSet {
+        let bytes = |it: &Configured| {
+            self.size_on(volume.home, &it.name)
+                .unwrap_or(it.source.bytes)
+        };
+        let needed_bytes = self.siblings(volume).map(bytes).sum();
+        let mut disks = Vec::from_iter(self.disks.iter().filter(|(board, disk)| {
+            let has_slot = volume.kind == VolumeKind::Local || self.has_slot(*board, volume.id);
+            !kept.has(*board) && may_have_copy(volume, *board) && has_slot && suits(disk)
+        }));
+        // Among equals, the boards that a new cluster would choose come first.
+        disks.sort_by_key(|it| !volume.boards.has(it.0));
+        let candidates = disks.into_iter().map(|(board, disk)| {
+            let planned = self.found.new.iter().filter(|it| it.boards.has(*board));
+            Candidate::new(*board, disk, needed_bytes)
+                .after_planned(planned.map(|it| it.bytes).sum())
+        });
+        // A volume of that name which is left elsewhere would be mistaken for the guest's.
+        let expected = volume.boards | self.pending_boards(volume).unwrap_or(BoardSet(0));
+        let namesakes = self.holders(expected, &volume.name);
+        let best = rank(self.view, candidates, BoardSet::of(volume.home) | namesakes);
+        kept | best.into_iter().take(volume.copies - kept.len()).collect()
     }
 
     /// True if a board can have the replicas of `guest` beside all others, planned ones included.
@@ -194,14 +263,13 @@ impl Survey<'_> {
             .filter(|it| Some(*it) != guest);
         let sets =
             others.filter_map(|it| self.planned_boards(it).or(Some(state.replicas(it)?.boards)));
-        let sets = sets.chain(self.found.placements.values().copied());
+        let planned = self.found.placements.values().map(|it| it.all);
+        let sets = sets.chain(planned.filter(|it| it.len() > 1));
         sets.filter(|it| it.has(board)).count() < state.replica_limit(board)
     }
+}
 
-    /// What is left on a board once the volumes planned so far are full. Thin ones can make that negative.
-    fn free_mib(&self, board: BoardId) -> i128 {
-        let planned = self.found.new.iter().filter(|it| it.boards.has(board));
-        let free = self.disk(board).map_or(0, |it| it.free_bytes >> 20);
-        i128::from(free) - i128::from(planned.map(|it| it.bytes.div_ceil(1 << 20)).sum::<u64>())
-    }
+/// Whether the guest's rules allow a copy on `board`.
+fn may_have_copy(volume: &Configured, board: BoardId) -> bool {
+    board == volume.home || volume.allowed.is_empty() || volume.allowed.has(board)
 }

@@ -10,7 +10,7 @@ use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::cluster::words::listed;
 use crate::operations::replicas::{board_names, holds_image, restore_advice};
-use crate::operations::volumes::disks::{Disk, disk_of};
+use crate::operations::volumes::disks::{Disk, VolumeInfo, disk_of};
 use crate::operations::volumes::grow::can_grow_online;
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::refusal;
@@ -30,7 +30,11 @@ pub(super) struct Survey<'a> {
 impl Survey<'_> {
     /// The size in bytes of a board's volume of that name, if the board answers and has one.
     pub fn size_on(&self, board: BoardId, name: &Label) -> Option<u64> {
-        Some(self.disk(board)?.volume(name)?.bytes)
+        Some(self.copy_on(board, name)?.bytes)
+    }
+
+    fn copy_on(&self, board: BoardId, name: &Label) -> Option<&VolumeInfo> {
+        self.disk(board)?.volume(name)
     }
 
     pub fn disk(&self, board: BoardId) -> Option<&Disk> {
@@ -111,7 +115,14 @@ impl Survey<'_> {
                 }
             }
             (VolumeKind::Local, _) => {
-                let further = volume.boards - boards;
+                let all = self.place(volume).unwrap_or(volume.boards) | boards;
+                // An earlier run has created the copies of a change that is pending, and they are still empty.
+                let pending = self.pending_boards(volume).unwrap_or(BoardSet(0));
+                let is_empty = |board: &BoardId| {
+                    self.copy_on(*board, name)
+                        .is_some_and(|it| it.used_bytes == Some(0) && it.snapshots.is_empty())
+                };
+                let further = all - boards - BoardSet::from_iter(pending.iter().filter(is_empty));
                 self.refuse_shared(volume, further)?;
                 for board in self.holders(further, name).iter() {
                     let size = Size(self.size_on(board, name).unwrap_or(0));
@@ -121,6 +132,7 @@ impl Survey<'_> {
                     self.refuse_foreign_snapshots(name, board, boards)?;
                     self.destroy(loss.on(&holder), volume.id);
                 }
+                return Ok(all);
             }
             (_, VolumeKind::Local) => {
                 let others = self.size_and_boards(boards - volume.boards, name);
@@ -219,9 +231,21 @@ impl Survey<'_> {
         }
         let is_lost =
             present.is_some_and(|it| may_have_run(state, it.guest) && !holds_image(state, it));
-        let holder = holders.iter().next();
+        // A guest that has run before it got further copies has its data only on the first board until it runs again.
+        let first = set
+            .filter(|it| is_lost && it.generation == 0 && !it.forced)
+            .map(|it| it.first);
+        let has_data = |board: &BoardId| {
+            first.is_none_or(|it| it == *board)
+                || self.copy_on(*board, name).is_some_and(|it| it.replica != 0)
+        };
+        let holder = holders.iter().find(has_data);
+        // Until its next start the guest may write to the volume that it has, so a copy made now would be outdated.
+        let gains_copies = present.is_some_and(|it| {
+            it.kind == VolumeKind::Local && holders.has(it.board) && boards.len() > 1
+        });
         let origin = match holder {
-            Some(_) if is_in_use => Some(Origin::Owner),
+            Some(_) if is_in_use || gains_copies => Some(Origin::Owner),
             Some(board) => Some(Origin::Other(board)),
             None => volume.origin().filter(|_| !is_lost),
         };
@@ -477,7 +501,7 @@ pub(super) fn real_guest(state: &FullClusterState, id: GuestId) -> GuestId {
 }
 
 /// False only if the cluster state proves that a guest has never run, and so has never written to its volumes.
-pub(super) fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
+pub(crate) fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
     if state.replicas(guest).is_some_and(|it| it.generation != 0) {
         return true;
     }

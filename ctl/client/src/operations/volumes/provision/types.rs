@@ -20,8 +20,10 @@ pub struct Configured {
     /// The same guest in the cluster, unless it is new.
     pub(super) id: Option<GuestId>,
     pub(super) kind: VolumeKind,
-    /// The guest's `board`.
+    /// The guest's `board`, or else the first one.
     pub(super) home: BoardId,
+    /// The configuration names that board.
+    pub(super) is_home_named: bool,
     /// Where a new cluster would keep the volume.
     pub(super) boards: BoardSet,
     pub(super) copies: usize,
@@ -60,6 +62,7 @@ impl Configured {
                 id,
                 kind: volume.kind,
                 home: volume.board,
+                is_home_named: guest.board.is_some(),
                 allowed: BoardSet(guest.allowed.into()),
                 boards: goal.boards_of(volume),
                 copies: goal.boards_of(volume).len(),
@@ -121,8 +124,8 @@ pub struct Provision {
     pub new: Vec<Missing>,
     /// The boards that lack a template which a group needs, by template.
     pub templates: BTreeMap<String, BoardSet>,
-    /// The boards for the replicas of new guests, by guest.
-    pub placements: BTreeMap<String, BoardSet>,
+    /// The boards for the volumes of guests that are new, or that get their first replicas, by guest.
+    pub placements: BTreeMap<String, ChosenBoards>,
     /// The guests from the boot package whose replicas get other boards than the cluster chose.
     pub founding: Vec<Placement>,
     /// Volumes that are smaller than their `size`.
@@ -160,6 +163,14 @@ impl Provision {
         });
         self.losses.push(loss);
     }
+}
+
+/// The boards that the tool has chosen for a guest's volumes.
+#[derive(Clone, Copy)]
+pub struct ChosenBoards {
+    /// The one whose copy counts at first.
+    pub home: BoardId,
+    pub all: BoardSet,
 }
 
 /// Copies of a volume that were read in full and found identical.

@@ -14,6 +14,7 @@ use crate::cluster::submit::rehearse;
 use crate::operations::containers;
 use crate::operations::policy::require_support;
 use crate::operations::volumes::disks::hosts;
+use crate::operations::volumes::provision::ChosenBoards;
 use crate::operations::volumes::volume_name;
 use crate::workflows::backup::contents::StoredVolume;
 use crate::workflows::backup::site::images_of;
@@ -255,7 +256,10 @@ impl Blueprint {
         let entry = GuestEntry {
             guest: &self.guest,
             images: self.images.iter().map(|it| it.digest.0).collect(),
-            replica_boards: self.replica_boards,
+            boards: self.replica_boards.map(|all| ChosenBoards {
+                home: BoardId(self.guest.first_board().0),
+                all,
+            }),
             manager: match purpose {
                 Purpose::Template => Manager::File,
                 _ => self.manager,

@@ -10,7 +10,8 @@ use hearth_pack::Size;
 
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::sharing::{Base, Bases};
-use crate::operations::volumes::disks::disks;
+use crate::operations::volumes::board_choice::{Candidate, rank};
+use crate::operations::volumes::disks::{disk_of, disks};
 use crate::operations::volumes::{Disk, VolumeInfo};
 use crate::workflows::backup::stored::VolumeSource;
 use crate::{Client, ClusterView, Code, Result};
@@ -129,7 +130,9 @@ impl Capacity {
         let mut fitting = Vec::new();
         for pool in &pools {
             let bytes = needed(pool)?;
-            fitting.extend((bytes <= pool.1.free_bytes).then_some((pool.0, &pool.1, bytes)));
+            fitting.extend(
+                (bytes <= pool.1.free_bytes).then(|| Candidate::new(pool.0, &pool.1, bytes)),
+            );
         }
         if fitting.len() < copies {
             return Err(Code::NoSpace.error(format!(
@@ -138,21 +141,24 @@ impl Capacity {
                 fitting.len()
             )));
         }
-        fitting.sort_by_key(|(board, disk, bytes)| {
-            let mut volumes = blueprint.volumes.iter();
-            let has_namesake = volumes.any(|it| disk.volume(&it.name).is_some());
+        let mut boards = rank(&self.view, fitting, BoardSet(0));
+        boards.sort_by_key(|board| {
+            let has =
+                |name| disk_of(&self.disks, *board).is_some_and(|it| it.volume(name).is_some());
+            let has_namesake = blueprint.volumes.iter().any(|it| has(&it.name));
             let is_home = blueprint.guest.board.is_some_and(|it| it.0 == board.0);
             let has_memory = self.free_mib(*board) >= blueprint.guest.memory.get();
             // Where its name is taken, the old volume is moved aside. Elsewhere that would stay, to be mistaken for it.
-            Reverse((has_namesake, is_home, has_memory, disk.free_bytes - bytes))
+            Reverse((has_namesake, is_home, has_memory))
         });
+        boards.truncate(copies);
         if copies < blueprint.copies() {
             blueprint.set_copies(copies as u8);
             blueprint.changes.push(format!(
                 "{name} has only {copies} of its copies, for want of boards; `hearth volume copies` adds more"
             ));
         }
-        Ok(fitting.iter().take(copies).map(|it| it.0).collect())
+        Ok(boards)
     }
 
     /// Takes a volume's space from a board.
