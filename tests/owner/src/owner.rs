@@ -4,8 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
-use hearth_client::Code;
-
 use crate::coverage::{Pairs, State};
 use crate::facts::{Facts, Guest, Mac};
 use crate::folder::{self, Folder};
@@ -18,6 +16,8 @@ use test_boards::FakeDisk;
 const RECOVERY: Duration = Duration::from_secs(150);
 /// The owner turns to the advice after each such period of trouble.
 const ADVICE_INTERVAL: Duration = Duration::from_secs(40);
+/// How many different refusals of one request the owner follows.
+const MAX_ADVICE_ROUNDS: usize = 4;
 /// How long the cluster gets to react while a board is off or a pool is full.
 const REACTION: Duration = Duration::from_secs(6);
 /// How long a guest that should make progress may take for one request.
@@ -204,21 +204,32 @@ impl Owner {
             }
             outcome = outcome.or_else(|_| self.terminal.run(line));
         }
-        // The advice for a name that is taken is to delete what has it.
-        if let Some(refusal) = outcome
-            .as_ref()
-            .err()
-            .filter(|it| it.code != Code::AlreadyExists)
-        {
-            let (message, followed) =
-                (refusal.message.clone(), self.follow(&refusal.message, line));
-            if followed.any {
+        for _ in 0..MAX_ADVICE_ROUNDS {
+            // The advice for a guest's name that is taken is to delete that guest.
+            let is_advice = |it: &&Refusal| !it.message.starts_with("there is a guest");
+            let Some(message) = outcome
+                .as_ref()
+                .err()
+                .filter(is_advice)
+                .map(|it| it.message.clone())
+            else {
+                break;
+            };
+            if message.contains("try again in 30 s") {
+                rack::sleep(Duration::from_secs(30));
                 outcome = self.terminal.run(line);
-                let is_same = outcome.as_ref().is_err_and(|it| it.message == message);
-                let is_dead_end = is_same && followed.all && self.fault.is_none();
-                Rule::AdviceLeadsSomewhere.ensure(!is_dead_end, || {
+                continue;
+            }
+            let followed = self.follow(&message, line);
+            if !followed.any {
+                break;
+            }
+            outcome = self.terminal.run(line);
+            if outcome.as_ref().is_err_and(|it| it.message == message) {
+                Rule::AdviceLeadsSomewhere.ensure(!followed.all || self.fault.is_some(), || {
                     format!("`hearth {line}` is refused again after its advice: {message}")
                 })?;
+                break;
             }
         }
         match outcome {

@@ -9,7 +9,7 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::progress::Progress;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::readiness::VolumeReport;
-use cluster_proto::state::types::{DiskSummary, EventKind, Phase};
+use cluster_proto::state::types::{DiskSummary, EventKind, Phase, Wanted};
 use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
 use cluster_proto::wire::message::{Echo, Role, Status};
 use cluster_proto::wire::note::Note;
@@ -127,6 +127,19 @@ impl ClusterView {
             }
         }
         report
+    }
+
+    /// What to do about a guest that has to run for a request, and does not.
+    pub(crate) fn start_advice(&self, id: GuestId) -> String {
+        let name = self.guest_name(id);
+        match self
+            .state
+            .guest(id)
+            .is_some_and(|it| it.wanted == Wanted::Running)
+        {
+            true => format!("`hearth why {name}` says what it waits for"),
+            false => format!("`hearth guest start {name}` starts it"),
+        }
     }
 
     /// Whether `board` has answered, and supports that protocol version.

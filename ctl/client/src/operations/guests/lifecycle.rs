@@ -312,9 +312,9 @@ pub fn wake(client: &mut Client, name: &str) -> Result<Done> {
     let home = view.state.guest(guest);
     let home = home.filter(|it| it.phase == Phase::Running);
     let Some(board) = home.map(|it| it.owner) else {
-        return Err(Code::Conflict.error(format!(
-            "{name} does not run: `hearth guest start {name}` starts it"
-        )));
+        return Err(
+            Code::Conflict.error(format!("{name} does not run: {}", view.start_advice(guest)))
+        );
     };
     if !view.is_asleep(guest) {
         return Ok(Done::new(format!("{name} is not suspended")));

@@ -112,9 +112,9 @@ impl Request for ShutdownRequest {
         };
         let guest = find_for(client, &view, name, action)?;
         if self.reboot && !view.is_owned(guest) {
-            return Err(Code::Conflict.error(format!(
-                "{name} does not run: `hearth guest start {name}` starts it"
-            )));
+            return Err(
+                Code::Conflict.error(format!("{name} does not run: {}", view.start_advice(guest)))
+            );
         }
         if !is_stopped(&view, guest) {
             require_services(&view, "power buttons").map_err(|error| {

@@ -7,10 +7,14 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use super::Disk;
 use crate::ClusterView;
 
+/// A board is a last resort if the copies would leave it less than this share of its disk.
+const MIN_SPARE_PERCENT: i128 = 5;
+
 /// A board that answers, and that the guest's rules allow.
 pub struct Candidate {
     pub board: BoardId,
     has_pool: bool,
+    capacity_mib: i128,
     /// Whole MiB, so that boards with practically the same space keep their order.
     free_mib: i128,
     needed_mib: i128,
@@ -22,6 +26,7 @@ impl Candidate {
         Self {
             board,
             has_pool: disk.has_pool(),
+            capacity_mib: (disk.bytes >> 20).into(),
             free_mib: (disk.free_bytes >> 20).into(),
             needed_mib: needed_bytes.div_ceil(1 << 20).into(),
         }
@@ -42,9 +47,10 @@ impl Candidate {
 ///
 /// 1. The board has space. If none has, as for a large thin volume, half the space of the emptiest one will do.
 /// 2. It is in the cluster, and is not drained.
-/// 3. It is one of the `preferred`.
-/// 4. It has a pool, and it does not keep dropping out.
-/// 5. It has the most space left.
+/// 3. Its disk would not be nearly full.
+/// 4. It is one of the `preferred`.
+/// 5. It has a pool, and it does not keep dropping out.
+/// 6. It has the most space left.
 ///
 /// Equals keep the given order.
 pub fn rank(
@@ -66,6 +72,7 @@ pub fn rank(
         Reverse((
             has_space,
             is_open,
+            100 * it.spare_mib() >= MIN_SPARE_PERCENT * it.capacity_mib,
             preferred.has(it.board),
             it.has_pool,
             !unsteady.has(it.board),
@@ -87,6 +94,7 @@ mod tests {
         let candidate = |(board, free_mib)| Candidate {
             board,
             has_pool: true,
+            capacity_mib: 400,
             free_mib,
             needed_mib,
         };
@@ -97,8 +105,9 @@ mod tests {
     #[test]
     fn a_preferred_board_comes_first_only_if_it_has_space() {
         let scene = Scene::new();
-        assert_eq!(ranked(&scene, [64, 200, 300], 64), [ALPHA, GAMMA, BETA]);
-        assert_eq!(ranked(&scene, [63, 200, 300], 64), [GAMMA, BETA, ALPHA]);
+        assert_eq!(ranked(&scene, [84, 200, 300], 64), [ALPHA, GAMMA, BETA]);
+        assert_eq!(ranked(&scene, [83, 200, 300], 64), [GAMMA, BETA, ALPHA]);
+        assert_eq!(ranked(&scene, [64, 63, 70], 64), [ALPHA, GAMMA, BETA]);
     }
 
     #[test]

@@ -225,8 +225,8 @@ impl Comparer {
         let (guest_name, owner) = (view.guest_name(guest), entry.owner);
         if entry.phase != Phase::Running {
             return Err(Code::Conflict.error(format!(
-                "{guest_name} does not run, and only the board that runs it can compare: \
-                 `hearth guest start {guest_name}`"
+                "{guest_name} does not run, and only the board that runs it can compare: {}",
+                view.start_advice(guest)
             )));
         }
         let volumes: Vec<_> = state

@@ -199,8 +199,8 @@ fn owner(view: &ClusterView, id: GuestId) -> Result<BoardId> {
     let guest = view.state.guest(id).filter(|it| it.phase == Phase::Running);
     guest.map(|it| it.owner).ok_or_else(|| {
         Code::Conflict.error(format!(
-            "{name} does not run, and its volumes are copied by the board that runs it: \
-             `hearth guest start {name}`"
+            "{name} does not run, and its volumes are copied by the board that runs it: {}",
+            view.start_advice(id)
         ))
     })
 }

@@ -280,6 +280,13 @@ impl<'a> Prepared<'a> {
             timeout: Duration::from_secs(request.timeout_s),
         };
         executor.run(&self.volumes.small)?;
+        if self
+            .changes
+            .iter()
+            .any(|it| matches!(it.step, Step::SetRules { .. }))
+        {
+            self.create_further_copies(executor.client)?;
+        }
         containers::cleanup::remove_unused(executor.client, &self.view.state);
         let healthy = match request.wait {
             true => executor.confirm_checks(&self.view.state),
@@ -295,6 +302,15 @@ impl<'a> Prepared<'a> {
         }
         healthy.inspect_err(|_| client.notes(&self.report.next))?;
         Ok(self.report)
+    }
+
+    /// The cluster chooses the board for a further copy of volumes that were never used. Their guest waits for it.
+    fn create_further_copies(&self, client: &mut Client) -> Result<()> {
+        let view = client.view()?;
+        let configured = configured(&view, &self.plan, &self.wanted, Manager::File);
+        let mut missing = survey(client, &view, &configured, Scope::Listed, &[])?.new;
+        missing.retain(|it| it.is_further_copy());
+        create_missing(client, missing)
     }
 
     /// Describes the cluster once all changes are made.

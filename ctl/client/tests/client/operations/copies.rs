@@ -114,6 +114,28 @@ fn a_pending_number_of_copies_can_be_changed_again() {
 }
 
 #[test]
+fn more_copies_than_boards_answer_are_refused_before_the_guest_depends_on_them() {
+    let rig = Rig::real(GUESTS);
+    let client = &mut rig.connect();
+    rig.power(BETA, false);
+    rig.edit("volume = 'store'", "volume = 'store', copies = 3");
+    assert_fails(apply(client, true), Code::Unreachable);
+    assert!(rig.runs(FILES));
+}
+
+#[test]
+fn one_apply_gives_a_guest_that_has_never_run_its_third_copy() {
+    let rig = Rig::real(&GUESTS.replace("memory = 16", "memory = 16\nwanted = 'stopped'"));
+    let client = &mut rig.connect();
+    rig.edit("copies = 2", "copies = 3");
+    apply(client, false).unwrap();
+    assert_eq!(
+        copies(&rig, "data"),
+        BOARDS.map(|it| format!("{it}/data: rows"))
+    );
+}
+
+#[test]
 fn a_new_guest_gets_its_copies_on_the_boards_that_are_on() {
     let rig = Rig::real("");
     let client = &mut rig.connect();

@@ -57,6 +57,11 @@ impl Missing {
         self.boards
     }
 
+    /// True if another board has the volume already.
+    pub fn is_further_copy(&self) -> bool {
+        matches!(self.origin, Origin::Other(_) | Origin::Owner)
+    }
+
     /// The plan's line for creating it.
     pub fn describe(&self, view: &ClusterView) -> String {
         let (name, boards) = (&self.name, board_names(view, self.boards));

@@ -214,7 +214,7 @@ impl<'a> Survey<'a> {
             .filter(|it| it.len() == volume.copies);
         let all = all.unwrap_or_else(|| {
             let mut boards = self.fill(volume, BoardSet::of(home), |_| true);
-            // Too few boards answer. The guest waits for the others at its next start.
+            // If too few boards answer, the survey names the others.
             for board in volume.boards.iter() {
                 boards.set(board, boards.has(board) || boards.len() < volume.copies);
             }

@@ -10,7 +10,7 @@ use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::cluster::words::listed;
 use crate::operations::replicas::{board_names, holds_image, restore_advice};
-use crate::operations::volumes::disks::{Disk, VolumeInfo, disk_of};
+use crate::operations::volumes::disks::{Disk, VolumeInfo, disk_of, is_to_run};
 use crate::operations::volumes::grow::can_grow_online;
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::refusal;
@@ -118,6 +118,16 @@ impl Survey<'_> {
                 let all = self.place(volume).unwrap_or(volume.boards) | boards;
                 // An earlier run has created the copies of a change that is pending, and they are still empty.
                 let pending = self.pending_boards(volume).unwrap_or(BoardSet(0));
+                // A board that has yet to be admitted gets its copy from a later run.
+                let silent = self.silent((all - pending) & state.board_set());
+                if !silent.is_empty() {
+                    let why = format!(
+                        "the volume {name} would get a copy, and {} does not answer, or has no disk with volumes: bring \
+                         that board back first",
+                        board_names(self.view, silent)
+                    );
+                    return Err(refusal(Code::Unreachable, why));
+                }
                 let is_empty = |board: &BoardId| {
                     self.copy_on(*board, name)
                         .is_some_and(|it| it.used_bytes == Some(0) && it.snapshots.is_empty())
@@ -242,7 +252,7 @@ impl Survey<'_> {
         let holder = holders.iter().find(has_data);
         // Until its next start the guest may write to the volume that it has, so a copy made now would be outdated.
         let gains_copies = present.is_some_and(|it| {
-            it.kind == VolumeKind::Local && holders.has(it.board) && boards.len() > 1
+            it.kind == VolumeKind::Local && holders.has(it.board) && is_to_run(self.view, it.guest)
         });
         let origin = match holder {
             Some(_) if is_in_use || gains_copies => Some(Origin::Owner),
