@@ -52,7 +52,7 @@ impl Terminal {
         (names, command)
     }
 
-    /// Parses `line`, which lacks the program's name. The owner agrees to every plan, and has the boards' image at hand.
+    /// Parses `line`, which lacks the program's name. It adds consent to the plan, and the boards' image.
     pub fn parse(&mut self, line: &str) -> Result<clap::ArgMatches, clap::Error> {
         let mut words = Vec::from_iter(["hearth"].into_iter().chain(line.split(' ')));
         let options = Vec::from_iter(self.find(line).1.get_arguments());

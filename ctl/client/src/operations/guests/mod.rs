@@ -11,6 +11,7 @@ pub(crate) mod lost_images;
 pub mod nics;
 pub mod overlays;
 mod own_volumes;
+pub(crate) mod past_runs;
 pub mod shutdown;
 pub(crate) mod silent;
 pub(crate) mod stopping;

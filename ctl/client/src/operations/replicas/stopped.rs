@@ -2,11 +2,11 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{EventKind, Manager};
+use cluster_proto::state::types::Manager;
 
 use super::{board_names, is_member};
 use crate::ClusterView;
-use crate::operations::volumes::provision::may_have_run;
+use crate::operations::guests::past_runs::{has_run, may_have_run};
 
 /// Describes the copies of a stopped guest that are known to lack its data. A board that is out has its own trouble.
 pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<String> {
@@ -19,7 +19,7 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
     let is_unused = set.generation == 0 && !set.forced;
     let current = match is_unused {
         // Its volumes were local when it last ran.
-        true if has_run(view, id) => BoardSet::of(set.first),
+        true if has_run(&view.state, id) == Some(true) => BoardSet::of(set.first),
         // They have yet to be created, which the guest says when it is started.
         true if missing == set.boards => return None,
         true if missing.has(set.first) && may_have_run(&view.state, id) => BoardSet(0),
@@ -52,11 +52,4 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
     Some(format!(
         "{count}: its data is missing or outdated on {boards}. {advice}"
     ))
-}
-
-/// Whether the events that the cluster still keeps show that the guest has run.
-fn has_run(view: &ClusterView, id: GuestId) -> bool {
-    let events = view.state.events.iter().filter(|it| it.guest == Some(id));
-    let lives = events.filter(|it| matches!(it.what, EventKind::Ran | EventKind::Created));
-    lives.last().is_some_and(|it| it.what == EventKind::Ran)
 }

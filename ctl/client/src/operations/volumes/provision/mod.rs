@@ -24,7 +24,6 @@ use types::volume_of;
 
 pub use missing::{Growth, Missing, create_missing, grow_to_size, place_replicas};
 pub use other_disks::refuse_unused_pools;
-pub(crate) use survey::may_have_run;
 pub use types::{Absent, ChosenBoards, Compared, Configured, Provision, Scope};
 
 /// Works out what it takes to give the guests these volumes. The copies in `compared` are not read again.

@@ -7,9 +7,10 @@ use cluster_proto::wire::frame::VERSION_8;
 use el2_hyp::volume::Label;
 
 use super::missing::{Origin, Placement};
-use super::survey::{Survey, may_have_run};
+use super::survey::Survey;
 use super::types::{ChosenBoards, Configured};
 use crate::Result;
+use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{Disk, hosts};

@@ -1,14 +1,14 @@
 //! Compares configured volumes with the cluster state and the boards' disks.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::limits::EVENTS;
-use cluster_proto::state::types::{EventKind, Manager, Volume, VolumeKind};
+use cluster_proto::state::types::{Manager, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 
 use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::cluster::words::listed;
+use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::{board_names, holds_image, restore_advice};
 use crate::operations::volumes::disks::{Disk, VolumeInfo, disk_of, is_to_run};
 use crate::operations::volumes::grow::can_grow_online;
@@ -508,39 +508,4 @@ pub(super) fn real_guest(state: &FullClusterState, id: GuestId) -> GuestId {
     let mut guests = state.guests().map(|it| it.0);
     let predecessor = guests.find(|it| state.successor(*it) == Some(id));
     predecessor.unwrap_or(id)
-}
-
-/// False only if the cluster state proves that a guest has never run, and so has never written to its volumes.
-pub(crate) fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
-    if state.replicas(guest).is_some_and(|it| it.generation != 0) {
-        return true;
-    }
-    let events = state.events.iter().filter(|it| it.guest == Some(guest));
-    let relevant = events.filter(|it| matches!(it.what, EventKind::Ran | EventKind::Created));
-    match relevant.last() {
-        Some(event) => event.what == EventKind::Ran,
-        // A full event log has dropped its oldest entries.
-        None => state.epoch(guest).0 != 0 && state.events.len() == EVENTS,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use cluster_proto::state::types::Operation;
-
-    use super::*;
-    use crate::testing::{Scene, WEB};
-
-    #[test]
-    fn a_guest_counts_as_having_run_when_its_events_are_forgotten() {
-        let mut scene = Scene::new();
-        let new = scene.create("db", 100);
-        assert!(may_have_run(&scene.0.state, WEB));
-        assert!(!may_have_run(&scene.0.state, new));
-        for turn in 0..EVENTS {
-            scene.submit(Operation::DisarmAll { on: turn % 2 == 0 });
-        }
-        assert!(may_have_run(&scene.0.state, WEB));
-        assert!(!may_have_run(&scene.0.state, new), "it never had an owner");
-    }
 }
