@@ -174,6 +174,12 @@ impl<'a> Survey<'a> {
         let all = self.view.state.board_set();
         let holders = (self.siblings(volume))
             .fold(BoardSet(0), |found, it| found | self.holders(all, &it.name));
+        // Guests on different boards may use one name for different volumes.
+        let is_anothers = !holders.has(volume.home)
+            && self
+                .other_users(volume, holders)
+                .iter()
+                .any(|it| !self.is_released(it));
         let boards = if holders.is_empty() {
             // Had the guest existed before, a board that answers would have one of its copies. Volumes that the
             // configuration cannot create may be waiting on one that does not.
@@ -184,7 +190,7 @@ impl<'a> Survey<'a> {
                 return None;
             }
             self.fill(volume, kept, |it| it.has_pool())
-        } else if !is_local && holders.iter().all(|it| may_have_copy(volume, it)) {
+        } else if !is_local && !is_anothers && holders.iter().all(|it| may_have_copy(volume, it)) {
             // Volumes that exist stay where they are, also those of an interrupted run.
             holders
         } else {
