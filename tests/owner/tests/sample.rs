@@ -9,7 +9,7 @@ const SEEDS: [u32; 6] = [5, 6, 9, 18, 19, 24];
 fn fixed_histories_break_no_rule() {
     let logs = concat!(env!("CARGO_TARGET_TMPDIR"), "/owner");
     for seed in SEEDS {
-        let mut simulator = Command::new(env!("CARGO_BIN_EXE_owner-simulator"));
+        let mut simulator = Command::new(env!("CARGO_BIN_EXE_owner"));
         let output = simulator
             .args(["--logs", logs, "--seed", &seed.to_string()])
             .output()
