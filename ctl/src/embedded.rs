@@ -48,7 +48,7 @@ pub fn command_line() -> clap::Command {
 /// Runs a command that [`command_line`] has parsed.
 ///
 /// # Errors
-/// The command's own.
+/// Whatever would make the tool print an error, with its code.
 pub fn run(site: &'static dyn Site, matches: &clap::ArgMatches) -> Result<Answer> {
     let arguments = crate::Arguments::from_arg_matches(matches)
         .map_err(|error| Code::InvalidRequest.error(error.to_string()))?;

@@ -31,7 +31,7 @@ pub struct Draw {
     pub seed: u64,
 }
 
-/// Asks for a history.
+/// All that a child process needs to live a history, or to replay a part of one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Order {
     pub seed: u64,

@@ -14,14 +14,14 @@ use crate::rack::{self, BOARD_NAMES};
 pub type Stamp = u64;
 /// The stamp of an empty volume.
 const NO_STAMP: Stamp = 0;
-/// The stamp of `seed.img`.
+/// What a volume holds that was made from `seed.img`, until its guest writes.
 pub const IMAGE_STAMP: Stamp = 1;
 const SECTOR_BYTES: usize = 512;
 
 /// The stamps that each volume may hold, by its name. There are several after a write or a rollback that was cut short.
 pub type Contents = BTreeMap<String, BTreeSet<Stamp>>;
 
-/// What must always hold.
+/// An invariant of the product. `docs/reference/owner-simulator.md` spells each one out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
     FlushedWritesAreKept,
@@ -50,7 +50,6 @@ impl Rule {
         })
     }
 
-    /// Fails unless `holds`.
     pub fn ensure(self, holds: bool, details: impl FnOnce() -> String) -> Result<(), Violation> {
         match holds {
             true => Ok(()),
