@@ -30,17 +30,25 @@ pub struct RingTransfer {
 
 #[derive(Clone, Copy)]
 enum Step {
-    Rewriting,
+    /// A volume's block is repaired in place, which keeps it shared with its snapshots.
+    RepairingVolume,
+    /// That block is read back.
+    Confirming,
+    /// The disk has not kept it, so it has to be written somewhere else.
+    MustRelocate,
+    Relocating,
     Repairing,
     Reading,
-    Ended { succeeded: bool, bad_blocks: u32 },
+    Ended {
+        succeeded: bool,
+        bad_blocks: u32,
+    },
 }
 
 impl RingTransfer {
     pub fn complete(&mut self, done: &Completion<'_>, ring: &mut [u8]) {
-        if let (Step::Rewriting, Err(Error::Full)) = (self.step, done.result) {
-            // The repair in place needs no space. Reading the block back tells whether it has worked.
-            self.step = Step::Repairing;
+        if let (Step::Confirming, Err(_)) = (self.step, done.result) {
+            self.step = Step::MustRelocate;
             return;
         }
         ring[self.at..][..done.data.len()].copy_from_slice(done.data);
@@ -106,30 +114,36 @@ impl<A: PoolAccess> PoolStore<A> {
     #[cold]
     pub(super) fn rewrite(&mut self, tag: Tag, block: SectorRange, at: usize) -> bool {
         let sectors = self.sectors(block);
-        // This is for the snapshots that share the block, and for a full pool.
-        if self.repair_in_place(sectors, at) == Err(Error::Busy) {
-            return false;
-        }
+        let step = match self.repair_in_place(sectors, at) {
+            Ok(()) => Step::RepairingVolume,
+            Err(Error::Busy) => return false,
+            // The block has no checksum that these bytes could match.
+            Err(_) if self.relocate(tag, sectors, at) => Step::Relocating,
+            Err(_) => return false,
+        };
+        self.last_rewrite = Some(tag);
+        self.ring_transfers.push(RingTransfer {
+            tag,
+            sectors,
+            at,
+            is_heal: false,
+            step,
+        });
+        true
+    }
+
+    /// Starts to write a volume's block to new space. Returns false if the queue is busy.
+    #[cold]
+    fn relocate(&mut self, tag: Tag, sectors: Sectors, at: usize) -> bool {
         let (mut queue, ring) = self.access.lock();
         let stamp = catalog::outside_stamp(queue.pool(), sectors.dataset);
         let (id, data) = (
             Purpose::RingTransfer.id(tag.0),
-            &ring[at..][..block.bytes()],
+            &ring[at..][..sectors.count as usize * SECTOR],
         );
-        let has_started = queue
+        queue
             .write(self.general_client, id, sectors, stamp, data)
-            .is_ok();
-        if has_started {
-            self.last_rewrite = Some(tag);
-            self.ring_transfers.push(RingTransfer {
-                tag,
-                sectors,
-                at,
-                is_heal: false,
-                step: Step::Rewriting,
-            });
-        }
-        has_started
+            .is_ok()
     }
 
     #[inline(never)]
@@ -140,9 +154,12 @@ impl<A: PoolAccess> PoolStore<A> {
                 sectors,
                 is_heal,
                 step,
-                ..
+                at,
             } = self.ring_transfers[index];
-            if let Step::Repairing = step {
+            if matches!(step, Step::MustRelocate) && self.relocate(tag, sectors, at) {
+                self.ring_transfers[index].step = Step::Relocating;
+            }
+            if let Step::Repairing | Step::RepairingVolume = step {
                 let (mut queue, _) = self.access.lock();
                 if !queue.pool().is_repairing()
                     && queue
@@ -153,7 +170,10 @@ impl<A: PoolAccess> PoolStore<A> {
                         )
                         .is_ok()
                 {
-                    self.ring_transfers[index].step = Step::Reading;
+                    self.ring_transfers[index].step = match step {
+                        Step::RepairingVolume => Step::Confirming,
+                        _ => Step::Reading,
+                    };
                 }
             }
             let Step::Ended {
