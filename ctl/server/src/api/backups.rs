@@ -7,7 +7,7 @@ use axum::response::Response;
 use hearth_client::backup::{
     BackedUp, BackupList, BackupRequest, PruneRequest, Pruned, RestoreRequest, Restored, Selection,
     Store, TrialRequest, TrialResult, Tried, check_may_prune, plan_backup, plan_prune,
-    plan_restore,
+    plan_restore, plan_scheduled_backups,
 };
 use hearth_client::{CancelToken, Code, Environment, LossKind, Planned};
 use schemars::JsonSchema;
@@ -147,8 +147,19 @@ pub fn back_up(job: &mut Job, BackUp { guest, full }: BackUp) -> ApiResult<Backe
         full,
     };
     let plan = plan_backup(&mut job.client, &request)?;
-    let mut answer = job.run(plan)?;
-    if let Some(error) = answer.failed.remove(&guest) {
+    let answer = job.run(plan)?;
+    judge_backup(job, &guest, answer)
+}
+
+/// The same for the schedule, which never begins a series that would hide another.
+pub fn back_up_on_schedule(job: &mut Job, guest: &str) -> ApiResult<BackedUp> {
+    let plan = plan_scheduled_backups(&mut job.client, vec![guest.into()])?;
+    let answer = job.run(plan)?;
+    judge_backup(job, guest, answer)
+}
+
+fn judge_backup(job: &mut Job, guest: &str, mut answer: BackedUp) -> ApiResult<BackedUp> {
+    if let Some(error) = answer.failed.remove(guest) {
         return Err(error.into());
     }
     job.incomplete_if(!answer.failed.is_empty());

@@ -12,7 +12,7 @@ use hearth_client::{CancelToken, Code};
 use serde_json::{Value, json};
 
 use crate::access::Principal;
-use crate::api::backups::{BackUp, back_up, prune, try_restore};
+use crate::api::backups::{back_up_on_schedule, prune, try_restore};
 use crate::app::App;
 use crate::error::ApiResult;
 use crate::notify::Finding;
@@ -98,7 +98,7 @@ fn run(app: &Arc<App>, chore: &Chore) -> ApiResult<Task> {
 fn work(chore: Chore) -> Work {
     Box::new(move |job| {
         Ok(match chore {
-            Chore::Backup(guest) => json!(back_up(job, BackUp { guest, full: false })?),
+            Chore::Backup(guest) => json!(back_up_on_schedule(job, &guest)?),
             Chore::Trial(guest) => json!(try_restore(job, TrialRequest { guest })?),
             Chore::Prune => {
                 // The retention in the configuration is the confirmation.

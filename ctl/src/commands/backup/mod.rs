@@ -5,7 +5,8 @@ mod restore;
 
 use hearth_client::backup::{
     BackedUp, BackupRequest, PruneRequest, Pruned, Store, TimeZone, TrialRequest, TrialResult,
-    Tried, VerifyRequest, check_may_prune, plan_backup, plan_repair, record_removal, schedule,
+    Tried, VerifyRequest, check_may_prune, plan_backup, plan_repair, plan_scheduled_backups,
+    record_removal, schedule,
 };
 use hearth_client::{Client, Plan as _, Planned, Preview, Result};
 use hearth_common::report::EXIT_CODES;
@@ -203,7 +204,8 @@ fn run_due(client: &mut Client) -> Result<Output> {
     let (guests, mut answer) = (due(client)?.backups, Scheduled::default());
     let mut has_failed = false;
     if !guests.is_empty() {
-        let backed_up = back_up(client, guests, false)?;
+        let plan = plan_scheduled_backups(client, guests)?;
+        let backed_up = run_plan(client, plan)?;
         has_failed |= !backed_up.failed.is_empty();
         if !backed_up.guests.is_empty() {
             match check_may_prune(client).and_then(|()| prune(&Store::of(client), Vec::new(), true))

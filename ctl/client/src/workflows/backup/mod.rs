@@ -50,7 +50,7 @@ pub use restore::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, RestoredGuest,
     WrittenFiles, plan_restore, plan_restore_site,
 };
-pub use run::{BackedUp, BackupRequest, plan_backup};
+pub use run::{BackedUp, BackupRequest, ScheduledBackups, plan_backup, plan_scheduled_backups};
 pub(crate) use scratch::exclude_others;
 pub use store::{BackupList, Store, list};
 pub use trial::{TrialRequest, TrialResult, Tried};

@@ -185,7 +185,7 @@ impl RepairPlan {
             let has_it = |it: &Damage| it.backups.iter().any(|it| it.guest.as_deref() == guest);
             is_unexplained || self.damage.iter().any(|it| it.is_unread || has_it(it))
         };
-        back_up(client, targets, &is_full)
+        back_up(client, targets, &is_full, super::run::Occasion::Requested)
     }
 }
 

@@ -8,6 +8,7 @@ use super::catalog::{Backup, Catalog, record_time};
 use super::contents::Contents;
 use super::job::{Job, Made};
 use super::restic::Restic;
+use super::run::Occasion;
 use super::{record, snapshot};
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::workflows::managed::move_count;
@@ -39,6 +40,12 @@ pub struct Repository {
     catalog: Catalog,
 }
 
+/// Whether any guest has been backed up or restored since the cluster was founded.
+fn has_made_backups(view: &crate::ClusterView) -> bool {
+    let mut guests = view.state.guests();
+    guests.any(|it| view.state.backup_record(it.0).succeeded_at != 0)
+}
+
 impl Repository {
     pub fn open(client: &mut Client, config: &RepositoryConfig) -> Result<Self> {
         let (restic, mut catalog) = (Restic::open(config, client)?, Catalog::default());
@@ -60,6 +67,7 @@ impl Repository {
         client: &mut Client,
         name: &str,
         is_full: bool,
+        occasion: Occasion,
     ) -> Result<GuestBackup> {
         let before = snapshot::wait_until_steady(client, name)?;
         // A renamed guest has the snapshot of a backup under its former name.
@@ -76,6 +84,20 @@ impl Repository {
         let previous = recorded
             .or(base.filter(|it| it.guest.as_deref() == Some(name)))
             .or_else(|| all().rfind(is_own));
+        // A guest that was created in a cluster with backups of its own is known to be a new one.
+        let is_known_new =
+            before.view.state.creation_id(before.guest).is_some() && has_made_backups(&before.view);
+        if occasion == Occasion::Scheduled
+            && previous.is_none()
+            && !is_known_new
+            && let Some(hidden) = all().next_back()
+        {
+            return Err(Code::Conflict.error(format!(
+                "{name} does not descend from {hidden}, so the schedule does not make it the newest. If this cluster is a \
+                 rehearsal, stop it. If it was founded again, run `hearth backup restore {name}`. If {name} is meant \
+                 to start afresh, run `hearth backup run {name}` once"
+            )));
+        }
         snapshot::delete_others(client, name, base.map(|it| it.source));
         let taken = snapshot::take(client, name)?;
         // Damage that a verification has found since the run began would not count against this backup.
@@ -114,8 +136,16 @@ impl Repository {
     }
 
     /// Backs the site up if it has changed, or `is_full` says so.
-    pub fn back_up_site(&self, client: &mut Client, is_full: bool) -> Result<()> {
+    pub fn back_up_site(
+        &self,
+        client: &mut Client,
+        is_full: bool,
+        occasion: Occasion,
+    ) -> Result<()> {
         let (view, last) = (client.view()?, self.catalog.of(None).next_back());
+        if occasion == Occasion::Scheduled && last.is_some() && !has_made_backups(&view) {
+            return Ok(());
+        }
         // A cluster that was founded anew may be half restored, and must not pass for the old one.
         let mut guests = view.state.guests();
         let has_history = guests.any(|it| view.state.backup_record(it.0).since != 0);

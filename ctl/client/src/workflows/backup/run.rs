@@ -68,7 +68,55 @@ impl Request for BackupRequest {
     fn run(&self, client: &mut Client, targets: Self::Found, _: &Effects) -> Result<BackedUp> {
         let _exclusive = exclude_others(client)?;
         let is_full = |guest: Option<&str>| guest.is_some() && self.full;
-        back_up(client, targets, &is_full)
+        back_up(client, targets, &is_full, Occasion::Requested)
+    }
+}
+
+/// Who wants a backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Occasion {
+    /// An operator, who knows which cluster this is.
+    Requested,
+    /// A schedule, which also runs against a rehearsal or a cluster that has yet to be restored.
+    Scheduled,
+}
+
+/// Asks for the backups that the schedule calls for. A guest is not backed up if that could hide the backups of another
+/// guest of its name, as in a rehearsal in the cluster's folder.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ScheduledBackups(BackupRequest);
+
+/// Plans the backups of guests that are due.
+///
+/// # Errors
+/// Those of [`plan_backup`].
+pub fn plan_scheduled_backups(
+    client: &mut Client,
+    guests: Vec<String>,
+) -> Result<Planned<ScheduledBackups>> {
+    executor::plan(
+        client,
+        ScheduledBackups(BackupRequest {
+            guests,
+            full: false,
+        }),
+    )
+}
+
+impl_plan!(Planned<ScheduledBackups> => BackedUp);
+
+impl Request for ScheduledBackups {
+    type Found = Vec<(String, RepositoryConfig)>;
+    type Output = BackedUp;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        self.0.check(client)
+    }
+
+    fn run(&self, client: &mut Client, targets: Self::Found, _: &Effects) -> Result<BackedUp> {
+        let _exclusive = exclude_others(client)?;
+        back_up(client, targets, &|_| false, Occasion::Scheduled)
     }
 }
 
@@ -78,6 +126,7 @@ pub(super) fn back_up(
     client: &mut Client,
     targets: Vec<(String, RepositoryConfig)>,
     is_full: &dyn Fn(Option<&str>) -> bool,
+    occasion: Occasion,
 ) -> Result<BackedUp> {
     trial::remove_trials(client);
     let mut repositories = Repositories::default();
@@ -85,7 +134,7 @@ pub(super) fn back_up(
     let configured = client.outline.backup.repositories();
     let first = (*configured.first().ok_or_else(not_configured)?).clone();
     let site = repositories.with(client, &first, |client, it| {
-        it.back_up_site(client, is_full(None))
+        it.back_up_site(client, is_full(None), occasion)
     });
     let (mut guests, mut failed) = (Vec::new(), BTreeMap::new());
     for (name, config) in targets {
@@ -99,7 +148,7 @@ pub(super) fn back_up(
         })
         .and_then(|()| {
             repositories.with(client, &config, |client, it| {
-                it.back_up_guest(client, &name, is_full(Some(&name)))
+                it.back_up_guest(client, &name, is_full(Some(&name)), occasion)
             })
         });
         match result {
