@@ -9,6 +9,7 @@ mod failover_delay;
 mod images;
 mod initial_state;
 mod journal_area;
+mod keeping;
 mod limits;
 mod memory;
 mod migration;

@@ -59,6 +59,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                         status: JobError::Interrupted.into(),
                     }
                 }
+                Ok(request)
+                    if matches!(&request.task, JobTask::Rollback { volumes, .. }
+                        if volumes.iter().any(|it| self.is_guarded_by_keeper(it))) =>
+                {
+                    ServiceMessage::JobIs {
+                        id: request.id,
+                        status: JobError::InUse.into(),
+                    }
+                }
                 Ok(request) => ServiceMessage::JobIs {
                     id: request.id,
                     status: host.run_job(&request, tool),
@@ -76,6 +85,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             _ => return,
         };
         self.send_message(sender, &answer, host);
+    }
+
+    /// True if `volume` is a replica here whose contents must not be replaced until its copy is forced again.
+    pub(super) fn is_guarded_by_keeper(&self, volume: &str) -> bool {
+        let (state, here) = (self.node.cluster_state(), self.node.board());
+        state.volumes.all().any(|it| {
+            it.name == volume
+                && state.boards_of(it).has(here)
+                && !state.may_replace_contents(it.guest)
+        })
     }
 
     /// True if a task would take a snapshot of this board's replica while another board runs its guest. Outside that

@@ -7,6 +7,7 @@
 //! one, and [`GuestHost::permit`] on both. Work that takes time is only begun by a call, and the host reports its end
 //! through [`Agent::local`]. Most methods with a default answer queries from tools.
 
+use super::KeeperStatus;
 use super::Provision;
 use super::peers::{Destination, Endpoint};
 use crate::bulk::frame::{Body, StreamKey};
@@ -293,6 +294,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         _: Provision,
     ) -> Result<(), ReplicaObstacle> {
         Err(ReplicaObstacle::NoDisk)
+    }
+
+    /// What this board's replica can do for a guest that has no owner.
+    fn keeper_status(&self, _: GuestId) -> KeeperStatus {
+        KeeperStatus::Unable
     }
 
     /// What this board's copy of a guest's replicated volumes takes of its pool with their snapshots, in MiB. It is

@@ -7,7 +7,7 @@ use crate::limits::MAX_DEVICE_SPEC;
 use crate::service::contents::CHUNK_PIECE;
 use crate::service::load::{MAX_COUNTS, MAX_HISTORIES, MAX_LOAD};
 use crate::service::nics::MAX_NIC_COUNTERS;
-use crate::service::volumes::VolumeRequest;
+use crate::service::volumes::{VolumeError, VolumeRequest, VolumeState, VolumeTask};
 use crate::service::{
     CONSOLE_BYTES, ServiceMessage, WINDOW, checkpoints, damage, overlays, silent, volumes,
 };
@@ -174,7 +174,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             Ok(ServiceMessage::Volume { order }) => {
                 if let (Party::Operator(_), Ok(order)) = (from, whole::<VolumeRequest>(order)) {
-                    let (id, state) = (order.id, host.change_volume(&order));
+                    let state = match order.task {
+                        VolumeTask::Exchange if self.is_guarded_by_keeper(&order.name) => {
+                            VolumeState::refused(VolumeError::Taken)
+                        }
+                        _ => host.change_volume(&order),
+                    };
+                    let id = order.id;
                     self.send_message(from, &ServiceMessage::VolumeIs { id, state }, host);
                 }
             }

@@ -22,6 +22,7 @@ mod encryption;
 mod guest_agent;
 mod host;
 pub mod images;
+mod keeping;
 mod load;
 mod messages;
 mod outage_clock;
@@ -52,6 +53,7 @@ pub use host::{
     AgentHost, ArrivalStatus, GuestHost, JournalLost, NoGuests, RestoreProgress, StreamPeer,
 };
 use images::Images;
+pub use keeping::KeeperStatus;
 use load::Loads;
 use outage_clock::OutageClock;
 use peers::{Destination, Endpoint, Linked, PeerTable};

@@ -4,6 +4,7 @@
 //! volumes or declines, and others volunteer for a copy that is vacant, in the order of their free space. Only
 //! the owner knows what such a copy takes with its snapshots, and names that *footprint* in its heartbeats.
 
+use super::keeping::KeeperTimer;
 use super::readiness::ReadinessCache;
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, GuestId, Index, Micros, Span, Tenure};
@@ -43,6 +44,7 @@ pub(super) struct Repairs<const G: usize> {
     /// The cluster state for which the host was asked to provide members' volumes since the last look.
     members_provided: Option<Index>,
     vacant: [Option<Vacant>; G],
+    pub(super) keepers: [Option<KeeperTimer>; G],
     /// For each guest, the tenure in which this board has had a copy with no write that the others lack.
     subset_in: [Option<Tenure>; G],
     /// The cluster state against which that was last checked.
@@ -70,6 +72,7 @@ impl<const G: usize> Repairs<G> {
         filled_at: Micros(0),
         members_provided: None,
         vacant: [None; G],
+        keepers: [None; G],
         subset_in: [None; G],
         subsets_checked: None,
         next_footprint: 0,
@@ -81,6 +84,7 @@ impl<const G: usize> Repairs<G> {
         (self.polled_at, self.filled_at) = (Micros(0), Micros(0));
         self.members_provided = None;
         self.vacant.fill(None);
+        self.keepers.fill(None);
         self.subset_in.fill(None);
         self.subsets_checked = None;
         self.next_footprint = 0;
@@ -160,10 +164,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if let Some(operation) = first {
             self.submit_operation(operation, host);
         }
+        self.poll_keepers(host);
     }
 
     /// The time by which vacancies go.
-    fn vacancy_clock(&self) -> Micros {
+    pub(super) fn vacancy_clock(&self) -> Micros {
         Micros(self.now.0.saturating_sub(self.outages.total().0))
     }
 
@@ -174,8 +179,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.repairs.filled_at = now;
         }
         let heard = state
-            .guest(guest)
-            .and_then(|it| self.node.footprint(it.owner, guest));
+            .footprint_source(guest)
+            .and_then(|it| self.node.footprint(it, guest));
         *vacant = vacancy.map(|it| {
             let known = vacant.filter(|known| known.board == it.board);
             let since = known.map_or(now, |known| known.since);
@@ -196,15 +201,24 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         });
     }
 
-    /// As their owner, names the footprints of guests whose copy another board could take over now.
+    /// The board whose copy of a guest's volumes is due to be taken over, if another board may do that.
+    pub(super) fn wanted_vacancy(&self, guest: GuestId) -> Option<BoardId> {
+        let state = self.node.cluster_state();
+        let vacant = self.repairs.vacant[guest.at()].filter(|it| it.due <= self.vacancy_clock())?;
+        let mut boards = state.board_set().iter();
+        boards
+            .any(|it| state.may_volunteer(guest, it))
+            .then_some(vacant.board)
+    }
+
+    /// As their source, names the footprints of guests whose copy another board could take over now.
     fn report_footprints<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
-        let (state, now) = (self.node.cluster_state(), self.vacancy_clock());
+        let state = self.node.cluster_state();
         let (first, mut footprints) = (self.repairs.next_footprint, Footprints::new());
         for at in (first..G).chain(0..first) {
             let guest = GuestId(at as u16);
-            let is_wanted = self.repairs.vacant[at].is_some_and(|it| it.due <= now)
-                && (state.guest(guest)).is_some_and(|it| it.owner == self.node.board())
-                && (state.board_set().iter()).any(|it| state.may_volunteer(guest, it));
+            let is_wanted = self.wanted_vacancy(guest).is_some()
+                && state.footprint_source(guest) == Some(self.node.board());
             if is_wanted
                 && let Some(mib) = host.replica_footprint(state, guest)
                 && footprints.push((guest, mib)).is_err()
@@ -255,7 +269,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (state, board) = (self.node.cluster_state(), self.node.board());
         let set = state.replicas(guest)?;
         // The cluster state of a board that is out may be old.
-        if state.lagging(guest).has(board) && state.tenure(board).0 != 0 {
+        if state.incomplete_copies(guest).has(board) && state.tenure(board).0 != 0 {
             let why = host
                 .provide_replica(state, (board, guest), Provision::Make)
                 .err();
@@ -269,10 +283,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let due = vacant.due.max(heard_at).max(self.repairs.filled_at);
         if self.vacancy_clock() < due.after(self.volunteer_delay(guest))
             || !state.may_volunteer(guest, board)
+            || !state.may_replace(guest, vacant.board)
         {
             return None;
         }
-        let offer = match set.former.has(board) {
+        let offer = match state.has_had_copy(guest, board) {
             true => Provision::OfferAgain,
             false => Provision::Offer,
         };

@@ -53,6 +53,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.poll_membership(out);
             self.propose_timing(out);
             self.propose_disks(None, out);
+            self.propose_version_9(None, out);
             self.watch_reachability(away, out);
             // Decide one thing at a time, on a cluster state that includes all earlier decisions.
             if self.cluster_state.index == self.log.last() && !self.log.is_full() {
@@ -108,7 +109,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let Some(guest) = self.cluster_state.guest(report.guest) else {
             return;
         };
-        if self.cluster_state.epoch(report.guest) != report.epoch || guest.phase == Phase::Unowned {
+        let is_keepers = matches!(report.seen, Observation::Replicated { .. })
+            && self.cluster_state.keeper(report.guest).is_some();
+        if self.cluster_state.epoch(report.guest) != report.epoch
+            || guest.phase == Phase::Unowned && !is_keepers
+        {
             return;
         }
         // A fenced owner changes nothing about its guest, but may still say whether it has the copy.

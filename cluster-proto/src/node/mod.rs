@@ -74,6 +74,7 @@ mod sweep;
 mod timestamps;
 mod timing;
 mod unicast;
+mod version_9;
 
 pub use crate::wire::auth::FrameKey;
 pub(crate) use disks::Footprints;

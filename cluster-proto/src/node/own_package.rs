@@ -77,6 +77,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         })
     }
 
+    /// True if any board could start from another image than the one that it runs, as far as it was last heard.
+    pub(super) fn is_any_on_trial(&self) -> bool {
+        let mut others = self.cluster_state.board_set().without(self.board).iter();
+        !self.package.is_confirmed || others.any(|it| self.peers[it.at()].is_on_trial)
+    }
+
     /// True if this node is the only voter, and may start from a package that names no other board.
     fn could_run_alone(&self) -> bool {
         #[cfg(feature = "mutations")]

@@ -66,7 +66,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// What `board` has reported. Until it has seen the newest volume, its volumes count as missing.
-    fn volume_report(&self, board: BoardId) -> VolumeReport {
+    pub(crate) fn volume_report(&self, board: BoardId) -> VolumeReport {
         let said = match self.peers.get(board.at()) {
             Some(peer) if board != self.board => {
                 peer.status.as_ref().map(|it| (peer.volumes, it.commit))

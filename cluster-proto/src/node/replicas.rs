@@ -86,7 +86,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let state = &self.cluster_state;
         self.set_requests.retain(|asked| {
             let generation = state.replicas(asked.guest).map(|it| it.generation);
-            state.epoch(asked.guest) == asked.epoch && generation == Some(asked.change.from)
+            let is_current = state.epoch(asked.guest) == asked.epoch
+                && state.replica_writer(asked.guest).is_some();
+            is_current && generation == Some(asked.change.from)
         });
         for at in 0..self.set_requests.len() {
             let Some(asked) = self

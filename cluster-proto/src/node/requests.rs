@@ -8,7 +8,7 @@ use crate::placement::PlacementHints;
 use crate::state::page::Cursor;
 use crate::state::types::{Command, Denied, Operation, Outcome, RequestId};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::{Party, Recipient, SERVICES_SINCE, VERSION, VERSION_6};
+use crate::wire::frame::{Party, Recipient, SERVICES_SINCE, VERSION, VERSION_6, VERSION_9};
 use crate::wire::message::{Answer, ECHO, Forward, Message, PageHead, Request, Role};
 
 /// How long a board tries to have a command agreed before it says that it cannot.
@@ -137,6 +137,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         if let Command::Operate { operation, .. } = &command {
             self.propose_disks(Some(operation), out);
+            self.propose_version_9(Some(operation), out);
         }
         let crowded = self.is_log_crowded();
         if crowded {
@@ -151,10 +152,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// True if an operation of `version` shuts no board out. From version 7 on, boards that are down count, too.
+    /// From version 9 on, so does the image to which a board on trial could fall back.
     pub(super) fn all_understand(&self, version: u8) -> bool {
         let is_first_use = version >= SERVICES_SINCE && version > self.cluster_state.terms.version;
         let mut others = self.cluster_state.board_set().without(self.board).iter();
         version <= self.common_version()
+            && !(is_first_use && version >= VERSION_9 && self.is_any_on_trial())
             && (!is_first_use || others.all(|it| self.peers[it.at()].version() >= version))
     }
 

@@ -41,6 +41,8 @@ pub const KEY_ENTRY: &str = "key";
 pub const KEY_BYTES: usize = 32;
 /// The entry of what the manifest has no place for; the last one.
 pub const SETTINGS_ENTRY: &str = "settings";
+/// The name of the entry with the text of the configuration, which a board only passes on to tools.
+pub const CONFIGURATION_ENTRY: &str = "configuration";
 /// What the names of images begin with.
 pub const IMAGE_PREFIX: &str = "images/";
 
@@ -203,6 +205,13 @@ impl<'a> Package<'a> {
     pub fn settings_digest(&self) -> u64 {
         let console = self.manifest.summary().console;
         settings_digest(&self.board, console, &self.extended_settings())
+    }
+
+    /// The bytes of the entry with the configuration's text; empty if there is none.
+    pub fn configuration(&self) -> &'a [u8] {
+        let mut entries = Entries::new(self.archive).flatten();
+        let entry = entries.find(|it| it.name == CONFIGURATION_ENTRY.as_bytes());
+        entry.map_or(&[], |it| it.bytes)
     }
 
     fn find_settings(&self) -> Result<ExtendedSettings, PackageError> {

@@ -49,6 +49,8 @@ impl ReplicaMetadata {
 pub(super) struct SetMembership {
     /// The guest has asked for its volumes.
     pub is_wanted: bool,
+    /// There is no guest: this owner is a [keeper](crate::state::ClusterState::keeper).
+    pub is_keeper: bool,
     /// It may use them.
     pub is_open: bool,
     /// An operator has chosen this copy, which may have been written outside the cluster.
@@ -86,6 +88,7 @@ impl SetMembership {
     pub fn new(now: Micros, has_failed: bool) -> Self {
         Self {
             is_wanted: false,
+            is_keeper: false,
             is_open: false,
             was_forced: false,
             assumes_restart: false,
@@ -267,7 +270,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         standing.is_open = true;
         let mut sizes = self.sizes.iter().zip(&set.sizes);
         // Other boards learn from the cluster state that the volumes have grown.
-        let have_grown = sizes.any(|(own, view)| mib(*own) > *view);
+        let have_grown = sizes.any(|(own, view)| mib(*own) > *view) || set.sizes.is_empty();
         // Whoever was to be let in, and has lost its stream, is waited for until the generation has changed.
         if have_grown || !ready.covers(admitting) && !forgets {
             self.propose(set, &others.in_sync);

@@ -242,7 +242,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.membership.assumes_restart = true;
     }
 
-    /// Whether that still holds, because the cluster has not yet agreed on a set that this owner has asked for.
+    /// Makes a new owner a [keeper](crate::state::ClusterState::keeper). It waits for no guest, and always gives way
+    /// to a copy that has come further.
+    pub fn become_keeper(&mut self) {
+        (self.membership.is_keeper, self.membership.is_wanted) = (true, true);
+    }
+
+    /// Whether this owner is a keeper.
+    #[must_use]
+    pub fn is_keeper(&self) -> bool {
+        self.membership.is_keeper
+    }
+
+    /// Whether [that](Self::assume_restart) still holds, because the cluster has not yet agreed on a set that this
+    /// owner has asked for.
     #[must_use]
     pub fn assumes_restart(&self) -> bool {
         self.membership.assumes_restart

@@ -74,12 +74,15 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.barrier_number_at_start.is_none() {
             self.summary_at_start = board.pool().map(ReplicaSummary::of).unwrap_or_default();
             let intents = board.intents();
-            self.may_defer = intents
-                .as_ref()
-                .is_some_and(|it| it.deferrals() < MAX_DEFERRALS);
-            self.tolerated_barrier_number = intents
-                .as_ref()
-                .map_or(0, |it| it.tolerated_barrier_number());
+            let is_keeper = self.membership.is_keeper;
+            self.may_defer = is_keeper
+                || intents
+                    .as_ref()
+                    .is_some_and(|it| it.deferrals() < MAX_DEFERRALS);
+            self.tolerated_barrier_number = intents.as_ref().map_or(0, |it| match is_keeper {
+                true => it.barrier_number(),
+                false => it.tolerated_barrier_number(),
+            });
             self.barrier_number_at_start = Some(intents.map_or(0, |it| it.barrier_number()));
         }
     }
@@ -87,7 +90,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// The guest cannot start here, since another replica has more.
     pub(super) fn defer(&mut self, board: &mut impl Board) {
         self.membership.error = Some(OwnerError::Older);
-        if let Some(intents) = board.intents() {
+        // A keeper must not use up the deferrals of the guest's next start.
+        if let Some(intents) = board.intents().filter(|_| !self.membership.is_keeper) {
             intents.defer();
         }
     }

@@ -228,6 +228,7 @@ impl Pair {
             boards: BoardSet(0b11),
             generation,
             in_sync: in_sync.iter().copied().collect(),
+            sizes: [Self::SECTORS.div_ceil(2_048) as u32].into_iter().collect(),
             ..Replicas::NONE
         };
         let view = ClusterView {

@@ -38,6 +38,11 @@ tagged! {
         },
         /// Asks for Hearth's version. Witnesses answer this request, too.
         3 => Version {},
+        /// Asks for a page of the configuration in the board's boot package. Known since protocol version 9.
+        4 => Configuration {
+            /// The offset in bytes.
+            from: u32,
+        },
     }
 }
 
@@ -67,6 +72,13 @@ tagged! {
         3 => Version {
             /// Its number, such as `0.2.0`.
             version: Text,
+        },
+        /// A page of the configuration. It is empty if the package has none.
+        4 => Configuration {
+            /// As in the request.
+            from: u32,
+            /// The page. A shorter one is the last.
+            bytes: Vec<u8, TREE_PAGE_BYTES>,
         },
     }
 }

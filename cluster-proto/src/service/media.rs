@@ -133,6 +133,23 @@ record! {
     }
 }
 
+/// How [`AttachedDisk::contents`] begins for a marked pool. The name of its owner follows.
+pub const MARKED_POOL: &str = "a pool with the volumes of ";
+/// What stands between the names of a board and its cluster in a disk's mark.
+pub const OWNER_INFIX: &str = " in cluster ";
+
+impl AttachedDisk {
+    /// Whether the disk has a pool that the board does not use, with the mark of this other board.
+    #[must_use]
+    pub fn has_pool_of(&self, board: &str, cluster: &str) -> bool {
+        let owner = self
+            .contents
+            .strip_prefix(MARKED_POOL)
+            .and_then(|it| it.split_once(OWNER_INFIX));
+        self.role == DiskRole::Pool && owner == Some((board, cluster))
+    }
+}
+
 tagged! {
     /// What a board answers.
     #[allow(clippy::large_enum_variant)] // There is no heap.

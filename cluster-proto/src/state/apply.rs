@@ -13,6 +13,7 @@ use super::events::EventKind;
 use super::operation::Operation;
 use super::records::{CompletedRequest, Origin, Outcome, Phase, Reason, RequestId, Target, Wanted};
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, Tenure};
+use crate::wire::frame::VERSION_9;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies the entry at `index`, which must be the next one. Returns the outcome if it is an operator's command.
@@ -29,6 +30,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         self.promote_successors();
         self.volumes.reindex();
+        if self.is_version_9() {
+            self.reconcile_keepers();
+        }
         // These two are frequent, and affect no standby, service or group.
         if !matches!(entry.decree, Command::Clock { .. } | Command::Cap { .. }) {
             self.reconcile();
@@ -64,6 +68,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Command::Unback { guest, id, reason } => self.drop_standby(*guest, *id, *reason),
             Command::Service { change } => self.apply_service_change(*change),
             Command::Disks { disks } => self.record_disks(*disks),
+            Command::UseVersion9 {} => self.require_version(VERSION_9),
             Command::Configure {
                 seats: membership,
                 board,
@@ -111,6 +116,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     entry.tenure = Tenure(index.0);
                     entry.capacity = capacity.clone();
                     self.record_event(EventKind::Joined, Reason::None, *board, None);
+                    self.forget_refusals(*board);
                     self.end_wait_for_board(*board, has_booted);
                     if has_booted && self.shutdown_stage() == Some(ShutdownStage::Boards) {
                         self.resume_cluster(*board);
@@ -158,9 +164,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     Some(answered) => answered.outcome.clone(),
                     None => {
                         let outcome = self.apply_operation(operation);
-                        // Boards repeat `HoldImage` as needed, and it must not push operators' outcomes out of the
-                        // ring.
-                        if !matches!(operation, Operation::HoldImage { .. }) {
+                        // Boards repeat these as needed, and they must not push operators' outcomes out of the ring.
+                        if !matches!(
+                            operation,
+                            Operation::HoldImage { .. }
+                                | Operation::Keep { .. }
+                                | Operation::EndKeeping { .. }
+                        ) {
                             self.answers.push(CompletedRequest {
                                 id: id.clone(),
                                 outcome: outcome.clone(),
@@ -263,15 +273,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         ) {
             self.require_version_7();
         }
-        let Some(slot) = self.guests.get_mut(id.at()) else {
-            return;
-        };
-        let Some(guest) = slot.guest.as_mut() else {
-            return;
-        };
-        if slot.epoch != epoch || guest.phase == Phase::Unowned {
+        if self.epoch(id) != epoch {
             return;
         }
+        // This is also all that a keeper reports.
+        if let Observation::Replicated { change } = seen {
+            return self.change_in_sync_set(id, change);
+        }
+        let Some(guest) = self.guest_mut(id).filter(|it| it.phase != Phase::Unowned) else {
+            return;
+        };
         let owner = guest.owner;
         match seen {
             Observation::Running {} => {
@@ -281,6 +292,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     if matches!(guest.origin, Origin::Restored { .. }) {
                         guest.wanted = Wanted::Running;
                     }
+                    self.record_life(id, |life, _| life.has_run = true);
                     self.record_event(EventKind::Ran, Reason::None, owner, Some(id));
                 }
             }
@@ -330,7 +342,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 }
             }
             Observation::Steady {} => guest.failures = 0,
-            Observation::Replicated { change } => self.change_in_sync_set(id, change),
+            Observation::Replicated { .. } => {}
             Observation::Backed { id: standby } => self.mark_standby_ready(id, *standby),
             Observation::Unbacked {
                 id: standby,

@@ -17,7 +17,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies an operator's command.
     pub(super) fn apply_operation(&mut self, operation: &Operation) -> Outcome {
         // A release that does not know this operation would diverge from here on, so it is shut out.
-        self.terms.version = self.terms.version.max(operation.version());
+        self.require_version(operation.version());
         let result = match operation {
             _ if self.would_start_held_guest(operation) => Err(Denied::Held),
             Operation::CreateGuest { spec } => self.add_guest(spec, &MachineOptions::KERNEL),
@@ -152,6 +152,20 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.volunteer(*guest, *generation, *board),
             Operation::Replicate { guest, to } => self.replicate(*guest, *to),
             Operation::Localize { guest } => self.localize(*guest),
+            Operation::Keep {
+                guest,
+                epoch,
+                revision,
+                board,
+            } => self.begin_keeping(*guest, (*epoch, *revision), *board),
+            Operation::EndKeeping {
+                guest,
+                epoch,
+                is_outdated,
+            } => self.end_keeping(*guest, *epoch, *is_outdated),
+            Operation::ReplicateStopped { guest, to } => self.replicate_stopped(*guest, *to),
+            Operation::LocalizeStopped { guest, board } => self.localize_stopped(*guest, *board),
+            Operation::ProvideVolumes { guest, boards } => self.record_provided(*guest, *boards),
             Operation::SetAddresses {
                 guest,
                 addresses,
@@ -228,6 +242,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         // G is a small capacity, far below 65,536.
         let id = GuestId(at as u16);
         self.use_guest_slot(id);
+        self.record_creation(id);
         Ok(id.0)
     }
 

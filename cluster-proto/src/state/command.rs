@@ -223,6 +223,8 @@ tagged! {
             /// What the boards have reported.
             disks: BoardDisks,
         },
+        /// Begins to use version 9, which shuts earlier releases out.
+        19 => UseVersion9 {},
     }
 }
 

@@ -1,4 +1,4 @@
-//! The volumes of a guest that runs get a second copy, or lose it. That is also how local volumes move with their guest
+//! The volumes of a guest get a second copy, or lose it. That is also how local volumes move with their guest
 //! (`docs/concepts/replication.md`).
 
 use super::ClusterState;
@@ -91,7 +91,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// `NotRunning`, `Invalid` unless it has local volumes and may write to all but its own images, `NoBoard` for a
     /// board that may not have them, `Capacity`.
     pub(super) fn replicate(&mut self, id: GuestId, to: BoardId) -> Result<u16, Denied> {
-        let owner = self.settled_owner(id)?;
+        self.replicate_from(id, self.settled_owner(id)?, to)
+    }
+
+    /// Does what [`replicate`](Self::replicate) does for a guest without an owner. A keeper fills the new copy.
+    pub(super) fn replicate_stopped(&mut self, id: GuestId, to: BoardId) -> Result<u16, Denied> {
+        self.require_settled_stop(id)?;
+        let home = pinned_by_volume(self, id).ok_or(Denied::Invalid)?;
+        self.replicate_from(id, home, to)
+    }
+
+    fn replicate_from(&mut self, id: GuestId, owner: BoardId, to: BoardId) -> Result<u16, Denied> {
         let is_local = |it: &&Volume| it.guest == id && it.kind == VolumeKind::Local;
         let disks = self
             .device_spec(id)
@@ -131,7 +141,27 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// `NotRunning`, `Moving`, `Invalid` for a guest without such volumes, `LocalVolume` for one that is protected,
     /// `NoData` unless its board is known to have everything.
     pub(super) fn localize(&mut self, id: GuestId) -> Result<u16, Denied> {
-        let owner = self.settled_owner(id)?;
+        self.localize_on(id, self.settled_owner(id)?)
+    }
+
+    /// Does what [`localize`](Self::localize) does for a guest without an owner. The copy on `board` stays.
+    pub(super) fn localize_stopped(&mut self, id: GuestId, board: BoardId) -> Result<u16, Denied> {
+        self.require_settled_stop(id)?;
+        self.localize_on(id, board)
+    }
+
+    /// Checks that a guest has no owner, and has volumes of its own.
+    fn require_settled_stop(&self, id: GuestId) -> Result<(), Denied> {
+        if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
+            return Err(Denied::Running);
+        }
+        match self.is_successor(id) || self.is_template(id) {
+            true => Err(Denied::Invalid),
+            false => Ok(()),
+        }
+    }
+
+    fn localize_on(&mut self, id: GuestId, owner: BoardId) -> Result<u16, Denied> {
         let described = self.replicated(id).next().ok_or(Denied::Invalid)?.board;
         if !self.protection_allows(id, VolumeKind::Local) {
             return Err(Denied::LocalVolume);
@@ -178,6 +208,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         for volume in volumes.filter(|it| it.guest == id && it.kind == from) {
             (volume.kind, volume.board) = (to, board);
         }
+        self.interrupt_keeping(id);
     }
 
     /// The local volumes of `by`, which takes the place of `id`, are where those of `id` have moved to, if it has one

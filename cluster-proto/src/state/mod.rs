@@ -29,6 +29,8 @@ mod fence;
 mod grant;
 mod groups;
 pub(crate) mod images;
+mod keeping;
+mod lives;
 mod machine_options;
 pub(crate) mod membership;
 mod migration;
@@ -38,6 +40,7 @@ mod options;
 pub mod page;
 mod page_v7;
 mod page_v8;
+mod page_v9;
 mod policy;
 mod protection;
 pub mod readiness;
@@ -77,6 +80,7 @@ use fault::Fault;
 use groups::Group;
 use membership::Membership;
 use options::GuestOptions;
+use page_v9::GuestAdditions;
 use policy::GuestPolicy;
 use records::{Board, CompletedRequest, Digest, Guest, Phase, RequestId};
 use services::Service;
@@ -131,6 +135,8 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub policies: [GuestPolicy; G],
     /// The state of guests' checks, by slot.
     pub checks: [CheckStatus; G],
+    /// Guests' creation IDs and keepers, by slot.
+    additions: [GuestAdditions; G],
     /// The [rejoin grace](Self::rejoin_grace), in milliseconds.
     pub rejoin_grace_ms: u32,
     /// When damage was found in a repository of backups, in seconds since 1970; zero if none is known.
@@ -249,6 +255,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 options: [const { GuestOptions::NONE }; G],
                 policies: [const { GuestPolicy::NONE }; G],
                 checks: [CheckStatus::NONE; G],
+                additions: [GuestAdditions::NONE; G],
                 rejoin_grace_ms: REJOIN_GRACE_MS,
                 backup_damage_at: 0,
                 granted_guest: None,
@@ -289,6 +296,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.options.fill(GuestOptions::NONE);
         self.policies.fill(GuestPolicy::NONE);
         self.checks.fill(CheckStatus::NONE);
+        self.additions.fill(GuestAdditions::NONE);
         self.rejoin_grace_ms = REJOIN_GRACE_MS;
         self.backup_damage_at = 0;
         self.granted_guest = None;
@@ -414,6 +422,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             options,
             policies,
             checks,
+            additions,
             rejoin_grace_ms,
             backup_damage_at,
             granted_guest,
@@ -441,6 +450,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.options.clone_from_slice(options);
         self.policies.clone_from_slice(policies);
         self.checks.copy_from_slice(checks);
+        self.additions.copy_from_slice(additions);
         self.rejoin_grace_ms = *rejoin_grace_ms;
         self.backup_damage_at = *backup_damage_at;
         self.granted_guest = *granted_guest;

@@ -19,7 +19,7 @@ use crate::ids::{
 };
 use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::tagged;
-use crate::wire::frame::{SERVICES_SINCE, VERSION, VERSION_8};
+use crate::wire::frame::{SERVICES_SINCE, VERSION, VERSION_8, VERSION_9};
 
 tagged! {
     /// An operator's command.
@@ -441,6 +441,48 @@ tagged! {
             /// The image that the sender expects the cluster to keep now.
             expected: Option<Digest>,
         },
+        /// A board asks to be the [keeper](super::ClusterState::keeper) of a guest's replicas. This and what follows is
+        /// known since version 9.
+        59 => Keep {
+            /// The guest, which has no owner.
+            guest: GuestId,
+            /// The epoch before.
+            epoch: Epoch,
+            /// The guest's [keeping revision](super::ClusterState::keeping_revision).
+            revision: u16,
+            /// The board.
+            board: BoardId,
+        },
+        /// A keeper has finished, or cannot continue.
+        60 => EndKeeping {
+            /// The guest.
+            guest: GuestId,
+            /// The keeper's epoch.
+            epoch: Epoch,
+            /// True if its copy may not be the newest.
+            is_outdated: bool,
+        },
+        /// Converts the local volumes of a guest without an owner to replicated ones.
+        61 => ReplicateStopped {
+            /// The guest.
+            guest: GuestId,
+            /// The board of the new replica.
+            to: BoardId,
+        },
+        /// Converts the replicated volumes of a guest without an owner to local ones.
+        62 => LocalizeStopped {
+            /// The guest.
+            guest: GuestId,
+            /// The board whose copy stays.
+            board: BoardId,
+        },
+        /// Records that only some boards have a successor's new replicated volumes. The others get them by a resync.
+        63 => ProvideVolumes {
+            /// The successor.
+            guest: GuestId,
+            /// The boards that have them.
+            boards: BoardSet,
+        },
     }
 }
 
@@ -520,6 +562,11 @@ impl Operation {
             | Self::GrantAccess { .. }
             | Self::ReplaceConfiguration { .. }
             | Self::DescribeHome { .. } => VERSION_8,
+            Self::Keep { .. }
+            | Self::EndKeeping { .. }
+            | Self::ReplicateStopped { .. }
+            | Self::LocalizeStopped { .. }
+            | Self::ProvideVolumes { .. } => VERSION_9,
             _ => VERSION,
         }
     }

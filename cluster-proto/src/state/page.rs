@@ -5,12 +5,12 @@
 
 use super::ClusterState;
 use super::page_v7::{self, put_unless};
-use super::page_v8;
 use super::settings::{ClusterSettings, GuestExtensions};
+use super::{page_v8, page_v9};
 use crate::ids::GuestId;
 use crate::limits::{EVENTS, PAYLOAD};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
-use crate::wire::frame::{NEWEST, SERVICES_SINCE, VERSION, VERSION_8};
+use crate::wire::frame::{NEWEST, SERVICES_SINCE, VERSION, VERSION_8, VERSION_9};
 
 /// Where in the cluster state: `section` then `item`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -63,6 +63,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn items(&self, section: u8, version: u8) -> usize {
         match section {
             0 if version < 6 => 1,
+            0 if version >= VERSION_9 && self.is_version_9() => {
+                usize::from(page_v9::FIRST_ITEM) + self.guest_slots()
+            }
             0 if version >= VERSION_8 && self.is_version_8() => page_v8::END,
             0 if version >= SERVICES_SINCE && self.is_version_7() => {
                 page_v7::FIRST_OPTIONS + self.guest_slots()
@@ -86,6 +89,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         to: &mut Writer<'_>,
     ) -> Result<(), Full> {
         match section {
+            0 if item >= usize::from(page_v9::FIRST_ITEM) => self.put_v9_item(item, to),
             0 if item >= usize::from(page_v8::FIRST_ITEM) => self.put_v8_item(item, to),
             0 if item >= usize::from(page_v7::FIRST_ITEM) => self.put_v7_item(item, version, to),
             0 if item >= usize::from(FIRST_EXTENSIONS) => {
@@ -141,7 +145,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             5 => {
                 let event = self.events.iter().nth(item).ok_or(Full)?;
                 match event.what.is_known(version) {
-                    true if version < NEWEST => event.for_version(version).put(to),
+                    true if version < VERSION_8 => event.for_version(version).put(to),
                     true => event.put(to),
                     false => Ok(()),
                 }
@@ -173,6 +177,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 && usize::from(at.item) >= page_v7::FIRST_OPTIONS + self.guest_slots()
             {
                 at.item = at.item.max(page_v8::FIRST_ITEM);
+            }
+            if at.section == 0 && usize::from(at.item) >= page_v8::END {
+                at.item = at.item.max(page_v9::FIRST_ITEM);
             }
             if usize::from(at.item) >= self.items(at.section, version) {
                 at = Cursor {
@@ -228,6 +235,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn read_item(&mut self, at: Cursor, from: &mut Reader<'_>) -> Result<(), Malformed> {
         let place = usize::from(at.item);
         match at.section {
+            0 if at.item >= page_v9::FIRST_ITEM => self.read_v9_item(place, from)?,
             0 if at.item >= page_v8::FIRST_ITEM => self.read_v8_item(place, from)?,
             0 if at.item >= page_v7::FIRST_ITEM => self.read_v7_item(place, from)?,
             0 if at.item >= FIRST_EXTENSIONS => {

@@ -44,7 +44,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Why a board that lacks some of a running guest's data cannot get it, if it has said so.
+    /// Why a board that lacks some of a guest's data cannot get it, if it has said so.
     #[must_use]
     pub fn obstacle(&self, id: GuestId, board: BoardId) -> Option<ReplicaObstacle> {
         let declined = self
@@ -52,14 +52,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .declined
             .iter()
             .find(|it| it.board == board)?;
-        self.lagging(id).has(board).then_some(declined.why)
+        self.incomplete_copies(id)
+            .has(board)
+            .then_some(declined.why)
     }
 
-    /// A copy of a running guest's volumes that is lost, since its board is out or cannot keep it; of two the one that
+    /// A copy of a guest's volumes that is lost, since its board is out or cannot keep it; of two the one that
     /// is to be taken over first. None while that board is disarmed: somebody is at work there.
     #[must_use]
     pub fn vacancy(&self, id: GuestId) -> Option<Vacancy> {
-        let after_s = self.replicas(id)?.rules.replace_after_s;
+        let set = self.replicas(id)?;
+        let after_s = set.rules.replace_after_s;
         let vacancy = |board| {
             let entry = self.board(board).filter(|it| !it.disarmed)?;
             let after = match (self.obstacle(id, board), entry.tenure.0) {
@@ -69,9 +72,39 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             };
             Some(Vacancy { board, after })
         };
-        let all = self.lagging(id).iter().filter_map(vacancy);
+        // A keeper first has to verify a restarted copy, and waits for the absent members for just as long.
+        let incomplete = match self.is_kept_by_boards(id) && !set.in_sync.is_empty() {
+            true => set.boards - self.in_sync(id),
+            false => self.lagging(id),
+        };
+        let all = incomplete.iter().filter_map(vacancy);
         all.min_by_key(|it| it.after)
             .filter(|_| after_s != 0 && !self.disarmed)
+    }
+
+    /// Whether the guest can do without the copy on `lost`. If it has no owner, a keeper must first have recorded a set
+    /// without that copy, which shows that another disk works and has all data.
+    #[must_use]
+    pub fn may_replace(&self, id: GuestId, lost: BoardId) -> bool {
+        // Without the sizes, a volunteer could not check its disk.
+        let has_left = self
+            .replicas(id)
+            .is_some_and(|it| it.on(lost).is_none() && !it.sizes.is_empty());
+        !self.is_kept_by_boards(id) || has_left && !self.in_sync(id).is_empty()
+    }
+
+    /// Whether `board` has had a copy of a guest's volumes, and may use what is left of it for a new one.
+    pub(crate) fn has_had_copy(&self, id: GuestId, board: BoardId) -> bool {
+        self.replicas(id)
+            .is_some_and(|it| (it.former | self.additions[id.at()].vacated).has(board))
+    }
+
+    /// The board that measures what a new copy of a guest's volumes takes: the owner, or else the first intact member.
+    pub(crate) fn footprint_source(&self, id: GuestId) -> Option<BoardId> {
+        match self.is_kept_by_boards(id) {
+            true => self.in_sync(id).iter().next(),
+            false => self.guest(id).map(|it| it.owner),
+        }
     }
 
     /// Whether a board may take over a copy of a guest's volumes, if its disk has room.
@@ -95,7 +128,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         board: BoardId,
         why: Option<ReplicaObstacle>,
     ) -> Result<u16, Denied> {
-        let lagging = self.lagging(id);
+        let lagging = self.incomplete_copies(id);
         if !lagging.has(board) {
             return Err(Denied::NoBoard);
         }
@@ -116,7 +149,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         board: BoardId,
     ) -> Result<u16, Denied> {
         let set = self.replicas(id).filter(|it| it.generation == generation);
-        let (set, lost) = set.zip(self.vacancy(id)).ok_or(Denied::Outdated)?;
+        let lost = self.vacancy(id).filter(|it| self.may_replace(id, it.board));
+        let (set, lost) = set.zip(lost).ok_or(Denied::Outdated)?;
         if !self.may_volunteer(id, board) {
             return Err(Denied::NoBoard);
         }

@@ -243,6 +243,19 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
+    /// The boards that lack data which another board is known to have: those that are [lagging](Self::lagging), or
+    /// their like if the guest has no owner and the boards [keep](Self::is_kept_by_boards) its replicas.
+    #[must_use]
+    pub fn incomplete_copies(&self, id: GuestId) -> BoardSet {
+        let Some(replicas) = self.replicas(id).filter(|_| self.is_kept_by_boards(id)) else {
+            return self.lagging(id);
+        };
+        match self.in_sync(id) {
+            intact if intact.is_empty() => BoardSet(0),
+            intact => replicas.boards - intact,
+        }
+    }
+
     /// Whether a guest's replicated volumes allow it to start on `board`: a replica is there that is in step, and none
     /// that is in has more than it. While the set is not known the board finds out for itself.
     #[must_use]
@@ -271,11 +284,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .collect()
     }
 
-    /// Carries out a change for which the guest's owner asked. A replica whose board has left, or was started anew, is
-    /// left out: the owner would ask for that next.
+    /// Carries out a change for which the guest's owner or keeper asked. A replica whose board has left, or was started
+    /// anew, is left out: the owner would ask for that next.
     pub(super) fn change_in_sync_set(&mut self, id: GuestId, change: &SetChange) {
-        let owner = self.guest(id).filter(|it| it.phase != Phase::Unowned);
-        let (Some(owner), Some(known)) = (owner.map(|it| it.owner), self.replicas(id)) else {
+        let (Some(owner), Some(known)) = (self.replica_writer(id), self.replicas(id)) else {
             return;
         };
         let is_kept = |it: &&Replica| known.boards.has(it.board) && self.is_intact(it);
@@ -293,6 +305,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         (set.generation, set.forced) = (change.to, false);
         (set.in_sync, set.sizes) = (in_sync, change.sizes.clone());
         set.declined.retain(|it| !stays(it.board));
+        self.additions[id.at()].keeping.refused = BoardSet(0);
         for board in members.iter().filter(|it| !before.has(*it)) {
             self.record_event(EventKind::InStep, Reason::None, board, Some(id));
         }
@@ -304,7 +317,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Has a guest go on from the replica on `board`, whatever others may have.
     ///
     /// # Errors
-    /// `Running` for a guest with an owner, `NoBoard` for a board that has no replica of it.
+    /// `Running` for a guest with an owner, `NoBoard` for a board that has no replica of it, `NoData` while a keeper
+    /// overwrites that replica.
     pub(super) fn force_replica(&mut self, id: GuestId, board: BoardId) -> Result<u16, Denied> {
         let guest = self.guest(id).ok_or(Denied::Unknown)?;
         if guest.phase != Phase::Unowned {
@@ -313,6 +327,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !self.replicas(id).is_some_and(|it| it.boards.has(board)) {
             return Err(Denied::NoBoard);
         }
+        if self.is_keeper_overwriting(id, board) {
+            return Err(Denied::NoData);
+        }
+        self.interrupt_keeping(id);
         let replicas = &mut self.outfits[id.at()].replicas;
         replicas.in_sync.clear();
         (replicas.first, replicas.forced) = (board, true);
@@ -326,6 +344,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// As [`relocate_replicas`](Self::relocate_replicas).
     pub(super) fn relocate(&mut self, id: GuestId, boards: BoardSet) -> Result<u16, Denied> {
         let before = self.relocate_replicas(id, boards)?;
+        if self.is_version_9() {
+            let vacated = &mut self.additions[id.at()].vacated;
+            *vacated = (*vacated | before) - boards;
+        }
         let (what, board) = match (boards - before).iter().next() {
             None => (EventKind::OutOfStep, (before - boards).iter().next()),
             added => (EventKind::Relocated, added),
@@ -405,6 +427,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             extensions.replicas.in_sync.clear();
             extensions.replicas.forced = false;
         }
+        for id in (0..).map(GuestId).take(self.guest_slots()) {
+            if self.guest(id).is_some() {
+                self.interrupt_keeping(id);
+            }
+        }
     }
 
     /// What is agreed of the replicas of `by` when it takes the place of `id`. With a volume of the same name they stay
@@ -415,10 +442,43 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let is_kept = names(id).any(|name| names(by).any(|it| it == name));
         let heir = if is_kept { id } else { by };
         let mut set = self.outfits[heir.at()].replicas.clone();
+        let was_local =
+            |it: &Volume| it.kind == VolumeKind::Local && names(by).any(|name| *name == it.name);
+        if self.is_version_9()
+            && !is_kept
+            && let Some(local) = self
+                .volumes_of(id)
+                .find(|it| was_local(it) && set.boards.has(it.board))
+        {
+            // A dropped copy may still carry the mark of an earlier set, which local writes have not outranked.
+            (set.first, set.forced) = (local.board, true);
+        }
         if !names(id).eq(names(by)) {
-            set.in_sync.clear();
+            // Without a record, all disks have the new volumes, and decide which copy is the newest.
+            let provided_on = self.additions[by.at()].provided_on;
+            set.in_sync
+                .retain(|it| is_kept && provided_on.has(it.board));
             set.former = BoardSet(0);
+            if !set.in_sync.is_empty() {
+                // The next owner or keeper reports the sizes of the new volumes.
+                set.sizes.clear();
+                set.generation = set.generation.saturating_add(1);
+            }
         }
         set
+    }
+
+    /// Records which boards have the new replicated volumes of a guest that is to become a successor. When it takes the
+    /// other guest's place, only those stay in the in-sync set.
+    ///
+    /// # Errors
+    /// `Running` for a guest with an owner, `Invalid` for one without replicated volumes.
+    pub(super) fn record_provided(&mut self, id: GuestId, boards: BoardSet) -> Result<u16, Denied> {
+        if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
+            return Err(Denied::Running);
+        }
+        self.replicas(id).ok_or(Denied::Invalid)?;
+        self.additions[id.at()].provided_on = boards;
+        Ok(id.0)
     }
 }

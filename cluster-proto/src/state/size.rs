@@ -10,6 +10,7 @@ use super::machine_options::MachineOptions;
 use super::page::ITEM_HEAD;
 use super::page_v7::{DISCARDED_RUN, PLACEMENT_RUN};
 use super::page_v8::MOVES_RUN;
+use super::page_v9::GuestAdditions;
 use super::records::{Board, CompletedRequest, Digest};
 use super::services::Service;
 use super::shutdown::Shutdown;
@@ -67,13 +68,14 @@ const fn table_bytes(count: usize, run: usize, bytes: usize) -> usize {
 /// The most bytes that the pages of a state with so many guests and volumes can have.
 #[must_use]
 pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
-    let guest = 5 * ITEM_HEAD
+    let guest = 6 * ITEM_HEAD
         + GUEST_BYTES
         + MAX_DEVICE_SPEC
         + EXTENSION_BYTES
         + OPTIONS_BYTES
         + POLICY_BYTES
-        + CHECK_BYTES;
+        + CHECK_BYTES
+        + GuestAdditions::MAX_BYTES;
     HEAD_BYTES
         + guests * guest
         + volumes * (ITEM_HEAD + VOLUME_BYTES)

@@ -5,6 +5,7 @@ use super::ClusterState;
 use super::checks::CheckStatus;
 use super::events::EventKind;
 use super::options::GuestOptions;
+use super::page_v9::GuestAdditions;
 use super::policy::GuestPolicy;
 use super::records::{Denied, Guest, Name, Phase, Reason, Wanted};
 use super::settings::{DeviceSpec, GuestExtensions};
@@ -54,9 +55,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .and_then(|it| it.guest.as_mut());
         let spec = &mut guest.ok_or(Denied::Unknown)?.spec;
         (spec.priority, spec.apart, spec.allowed) = (priority, apart, allowed);
-        spec.name = name.clone();
+        let is_renamed = core::mem::replace(&mut spec.name, name.clone()) != *name;
         let before = core::mem::replace(&mut spec.wanted, wanted);
         self.outfits[id.at()].stay = stay;
+        if is_renamed {
+            self.record_life(id, |life, now| life.named_at = now);
+        }
         self.record_operator_event(EventKind::Revised, None, Some(id));
         if before != wanted {
             return self.set_wanted(id, wanted, EventKind::want(wanted));
@@ -135,6 +139,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.options[id.at()].machine = options.machine;
         self.policies[by.at()] = GuestPolicy::NONE;
         self.checks[by.at()] = CheckStatus::NONE;
+        self.additions[by.at()] = GuestAdditions::NONE;
+        self.interrupt_keeping(id);
         if self.guest_check(id).is_some() {
             self.checks[id.at()].revise();
         }
@@ -181,6 +187,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.options[id.at()] = GuestOptions::NONE;
             self.policies[id.at()] = GuestPolicy::NONE;
             self.checks[id.at()] = CheckStatus::NONE;
+            self.additions[id.at()] = GuestAdditions::NONE;
             self.revoke_access(id);
             self.leave_services(id);
             self.leave_group(id);

@@ -4,7 +4,7 @@
 use super::ClusterState;
 use super::events::EventKind;
 use super::records::{Denied, Reason};
-use crate::wire::frame::{SERVICES_SINCE, VERSION_6, VERSION_8};
+use crate::wire::frame::{SERVICES_SINCE, VERSION_6, VERSION_8, VERSION_9};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// True once something of version 8 has been used. From then on every board that applies the log knows it.
@@ -16,6 +16,21 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Keeps boards of version 7 out from here on: they would lose what is about to be recorded.
     pub(crate) fn require_version_8(&mut self) {
         self.terms.version = self.terms.version.max(VERSION_8);
+    }
+
+    /// True once the cluster uses version 9, with its keepers and creation IDs.
+    #[must_use]
+    pub fn is_version_9(&self) -> bool {
+        self.terms.version >= VERSION_9
+    }
+
+    /// Keeps boards of an earlier version than this one out from here on.
+    pub(super) fn require_version(&mut self, version: u8) {
+        let was_version_9 = self.is_version_9();
+        self.terms.version = self.terms.version.max(version);
+        if self.is_version_9() && !was_version_9 {
+            self.record_existing_lives();
+        }
     }
 }
 

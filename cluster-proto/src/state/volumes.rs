@@ -42,6 +42,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.expect_replicas(volume.guest, volume.board)?;
         }
         self.volumes.insert(at, volume.clone());
+        self.interrupt_keeping(volume.guest);
         self.undo_discard(&volume.name);
         // D is a small capacity, far below 65,536.
         Ok(at as u16)
@@ -75,6 +76,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             options.volumes.remove(disk);
         }
         self.volumes[usize::from(id.0)] = None;
+        self.interrupt_keeping(guest);
         Ok(id.0)
     }
 }

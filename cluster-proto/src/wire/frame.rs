@@ -14,13 +14,15 @@ pub(crate) const SEALED_MAGIC: [u8; 2] = *b"Hx";
 pub const VERSION: u8 = 5;
 /// The newest version whose messages and log entries this code knows. Those that are new since [`VERSION`] are sent
 /// while everybody says that they know them.
-pub const NEWEST: u8 = VERSION_8;
+pub const NEWEST: u8 = VERSION_9;
 /// The version that added changes to a running cluster, balancing, replicated volumes and protection.
 pub const VERSION_6: u8 = 6;
 /// The version that added services, groups, NIC addresses, managers and soft anti-affinity.
 pub const SERVICES_SINCE: u8 = 7;
 /// The version that added guests' failover delays and checks, and a configurable rejoin grace.
 pub const VERSION_8: u8 = 8;
+/// The version that added keepers for the replicas of stopped guests, and guests' creation IDs.
+pub const VERSION_9: u8 = 9;
 /// Bytes before the body.
 pub const HEADER: usize = 28;
 /// The kind of a service message.

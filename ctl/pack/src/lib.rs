@@ -64,6 +64,7 @@ pub use formats::speaks_protocol;
 pub use formats::uefi;
 pub use hearth_common::size::Size;
 pub use package::balancing::{Balancing, check_text};
+pub use package::configuration::packaged_configuration;
 pub use package::devices::{Devices, written};
 pub use package::operations::{
     Arguments, key_path, load, load_held, load_known, load_source, manifest, pack,

@@ -4,7 +4,7 @@
 //! its outcome reaches the agent as an event in a later turn.
 
 use cluster_proto::agent::peers::Destination;
-use cluster_proto::agent::{self, JournalLost, Provision, RestoreProgress};
+use cluster_proto::agent::{self, JournalLost, KeeperStatus, Provision, RestoreProgress};
 use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
 use cluster_proto::encryption::Keyring;
 use cluster_proto::guest_from_manifest::device_spec_of;
@@ -284,6 +284,10 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.host
             .volumes()
             .provide(cluster, board, guest, provision)
+    }
+
+    fn keeper_status(&self, guest: GuestId) -> KeeperStatus {
+        self.host.replication().keeper_status(guest)
     }
 
     fn replica_footprint(&mut self, cluster: &BoardClusterState, guest: GuestId) -> Option<u32> {

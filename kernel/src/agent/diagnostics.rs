@@ -21,6 +21,20 @@ impl<H: MemberHost> Turn<'_, H> {
                 let bytes = rest.take(TREE_PAGE_BYTES).copied().collect();
                 Reply::DeviceTree { from, bytes }
             }
+            Request::Configuration { from } => {
+                let entry = self
+                    .state
+                    .package
+                    .as_ref()
+                    .map_or(&[][..], |it| it.configuration());
+                let bytes = entry
+                    .iter()
+                    .skip(from as usize)
+                    .take(TREE_PAGE_BYTES)
+                    .copied()
+                    .collect();
+                Reply::Configuration { from, bytes }
+            }
             Request::Check { id, check, .. } => Reply::Check {
                 id,
                 state: self.state.self_test.request(id, check),

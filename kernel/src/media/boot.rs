@@ -171,7 +171,7 @@ impl<D: DiskDriver> Media<D> {
         let disks = Disks {
             usb,
             hooks,
-            owner: format!("{board} in cluster {cluster}"),
+            owner: [board, cluster].join(cluster_proto::service::media::OWNER_INFIX),
             is_missing,
             discard,
             boots_from_usb: boot_disk.is_some(),

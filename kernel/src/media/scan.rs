@@ -143,7 +143,11 @@ impl<D: DiskDriver> Disks<D> {
             }
             (Some(_), Some(mark), _) => (
                 DiskRole::Pool,
-                format!("a pool with the volumes of {}", mark.owner),
+                format!(
+                    "{}{}",
+                    cluster_proto::service::media::MARKED_POOL,
+                    mark.owner
+                ),
             ),
             (Some(_), None, _) => (
                 DiskRole::Pool,

@@ -1,9 +1,10 @@
 //! One board's replica of one guest's volumes.
 //!
-//! A group runs the protocol's [`Owner`] while the guest is here, and its [`Follower`] otherwise. `roles` switches
-//! between them, and `changes` takes an operator's requests.
+//! A group runs the protocol's [`Owner`] while the guest is here or it is `keeping` the replicas, and its [`Follower`]
+//! otherwise. `roles` switches between them, and `changes` takes an operator's requests.
 
 mod changes;
+mod keeping;
 mod roles;
 
 use alloc::boxed::Box;
@@ -25,6 +26,7 @@ use super::requests::{Chunks, GuestRequest, Requests};
 use super::store::{Outcome, Store, StoreCompletion, StoreRequest};
 use super::view::ClusterView;
 use changes::LastChange;
+use keeping::Keeping;
 
 /// The chunks that each end of a stream buffers, for retransmission and reordering.
 const STREAM_CHUNKS: usize = 64;
@@ -74,6 +76,7 @@ pub struct ReplicaGroup<S> {
     orphaned_at: Option<Micros>,
     /// The guest is on this board: running, as a standby, or arriving.
     is_attached: bool,
+    keeping: Keeping,
     has_reported_failure: bool,
     has_reported_overruling: bool,
     /// The view belongs to a newer era than the current role.
@@ -117,6 +120,7 @@ impl<S: Store> ReplicaGroup<S> {
             stream: None,
             orphaned_at: None,
             is_attached: false,
+            keeping: Keeping::No,
             has_reported_failure: false,
             has_reported_overruling: false,
             has_era_changed: false,
@@ -273,7 +277,7 @@ impl<S: Store> ReplicaGroup<S> {
         let (Some(view), Role::Follower(follower)) = (&self.view, &mut self.role) else {
             return;
         };
-        let Some(sender) = view.owner.filter(|_| !view.is_owned_here()) else {
+        let Some(sender) = view.writer().filter(|it| *it != view.local.board) else {
             return;
         };
         let follows_any = self.fault.is(Mutation::OldStreamFollowed);

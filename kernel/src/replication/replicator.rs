@@ -91,7 +91,7 @@ pub struct Replicator<D: 'static> {
     /// For each virtio slot of each guest: the volume's index in the low byte, the group's plus one in the high byte.
     routes: [[AtomicU16; VIRTIO_SLOTS as usize]; MAX_BOARD_GUESTS],
     existing: AtomicU64,
-    /// The groups whose guest is on this board.
+    /// The groups whose guest is on this board, or that are its keeper.
     attached: AtomicU64,
     /// The groups that had unfinished work after their last poll.
     busy: AtomicU64,

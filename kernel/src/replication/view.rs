@@ -30,6 +30,8 @@ pub struct ClusterView {
     pub(super) others: PeerBoards,
     pub(super) epoch: Epoch,
     pub(super) owner: Option<BoardId>,
+    /// The board that resyncs the replicas while the guest has no owner.
+    pub(super) keeper: Option<BoardId>,
     /// The tenure in which the owner was given the guest.
     tenure: Tenure,
     /// The owner has kept the running guest from the epoch before.
@@ -55,8 +57,9 @@ impl ClusterView {
             others: PeerBoard::all(state, replicas, local.board),
             epoch: state.epoch(id),
             owner: (guest.phase != Phase::Unowned).then_some(guest.owner),
+            keeper: state.keeper(id),
             tenure: guest.tenure,
-            is_kept: guest.origin == Origin::Kept {},
+            is_kept: guest.origin == Origin::Kept {} && state.run_epoch(id) == state.epoch(id),
             failover_targets: match (guest.phase, guest.owner) == (Phase::Running, local.board) {
                 true => failover_targets(state, id, replicas, local.board),
                 false => BoardSet(0),
@@ -70,6 +73,11 @@ impl ClusterView {
             && self.is_owned_here()
             && self.epoch.0 == earlier.epoch.0 + 1
             && self.tenure != earlier.tenure
+    }
+
+    /// The board that may write to the replicas in this epoch.
+    pub(super) fn writer(&self) -> Option<BoardId> {
+        self.owner.or(self.keeper)
     }
 
     pub(super) fn is_owned_here(&self) -> bool {

@@ -154,6 +154,9 @@ pub fn next_task(
 ) -> Result<Option<JobTask>, ReplicaObstacle> {
     let (mut space, mut first) = (Space::of(board)?, None);
     let sizes = state.replicas(guest).map_or(&[][..], |it| &it.sizes);
+    if provision != Provision::Make && sizes.len() < state.replicated(guest).count() {
+        return Err(ReplicaObstacle::NoRoom);
+    }
     for (volume, &mib) in state.replicated(guest).zip(sizes) {
         let name = Label::new(&volume.name).ok_or(ReplicaObstacle::NameTaken)?;
         let (stored, bytes) = (stored(board, &name), u64::from(mib) << 20);

@@ -82,6 +82,27 @@ fn a_guest_that_resumes_on_its_fenced_board_loses_no_request() {
 }
 
 #[test]
+fn keepers_lose_nothing_and_bring_the_copies_of_a_stopped_guest_in_sync() {
+    let (mut stats, first) = (Stats::default(), seed());
+    for seed in first..first + campaign(30, 2_000) {
+        let (mut plan, mut dice) = (design(seed), Dice::new(!seed));
+        for is_stopped in [true, false, true] {
+            let stop = (dice.below(200_000), Strike::Stop(is_stopped));
+            plan.strikes.insert(dice.pick(plan.strikes.len() + 1), stop);
+        }
+        let (run, failure) = run_plan(seed, plan);
+        assert!(failure.is_none(), "{failure:#?}");
+        stats.add(&run);
+    }
+    println!("{stats:#?}");
+    assert!(
+        stats
+            .never_seen(&["keeper_named", "kept_in_sync"])
+            .is_empty()
+    );
+}
+
+#[test]
 fn a_copy_rejoins_whose_disk_failed_at_the_last_moment() {
     const SEED: u64 = 821_120;
     run(SEED, &design(SEED), None).1.expect("it rejoins");

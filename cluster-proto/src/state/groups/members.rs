@@ -193,6 +193,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         guest.spec.name = name;
         self.use_guest_slot(id);
+        self.record_creation(id);
         self.options[id.at()] = GuestOptions {
             prefer_apart: self.prefer_apart(original),
             machine,

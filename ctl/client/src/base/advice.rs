@@ -28,6 +28,14 @@ identifiers! {
         Undrain = "undrain",
         /// Turns failover on, for a board or for the whole cluster.
         Arm = "arm",
+        /// Gives the boards new boot packages.
+        Upgrade = "upgrade",
+        /// Adds a board that the configuration has.
+        AddBoard = "add_board",
+        /// Repairs the repositories of backups.
+        RepairBackups = "repair_backups",
+        /// Explains the state of a guest, service or group, with what to do about it.
+        Explain = "explain",
     }
 }
 
@@ -56,7 +64,10 @@ impl Advice {
             ActionId::Drain => "drain",
             ActionId::Undrain => "undrain",
             ActionId::Arm => "arm",
-            ActionId::Unknown => "why",
+            ActionId::Upgrade => "upgrade",
+            ActionId::AddBoard => "board add",
+            ActionId::RepairBackups => "backup repair",
+            ActionId::Explain | ActionId::Unknown => "why",
         };
         Self {
             action,

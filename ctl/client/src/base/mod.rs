@@ -8,3 +8,4 @@ pub(crate) mod error;
 pub mod ids;
 pub(crate) mod progress;
 pub mod transport;
+pub(crate) mod trouble;

@@ -7,7 +7,8 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use cluster_proto::package::{
-    EntryName, KEY_BYTES, KEY_ENTRY, MANIFEST_ENTRY, MAX_SETTINGS_BYTES, Package, SETTINGS_ENTRY,
+    CONFIGURATION_ENTRY, EntryName, KEY_BYTES, KEY_ENTRY, MANIFEST_ENTRY, MAX_SETTINGS_BYTES,
+    Package, SETTINGS_ENTRY,
 };
 use hearth_common::report::Failure;
 use hearth_common::whole::write_whole;
@@ -28,9 +29,14 @@ const BUFFER_BYTES: usize = 1 << 20;
 ///
 /// # Errors
 /// [`Failure::Trouble`] where a file cannot be read or written, or what was written is not a package.
-pub fn write_out(output: &Path, plan: &Plan, key: &[u8; KEY_BYTES]) -> Result<u64, Failure> {
+pub fn write_out(
+    output: &Path,
+    plan: &Plan,
+    key: &[u8; KEY_BYTES],
+    configuration: Option<&[u8]>,
+) -> Result<u64, Failure> {
     write_whole(output, |beside| {
-        let written = write_beside(beside, plan, key);
+        let written = write_beside(beside, plan, key, configuration);
         written.map_err(|error| Failure::file("write", output, error))?;
         check(beside, plan, key)
     })
@@ -79,7 +85,12 @@ impl Write for SparseFile {
 /// The manifest first, then the key, then the images in the manifest's order, with nothing in it that differs from run
 /// to run. A witness runs no guests and is given no images. Who can read the package has the key, so only its owner
 /// can.
-fn write_beside(path: &Path, plan: &Plan, key: &[u8; KEY_BYTES]) -> io::Result<()> {
+fn write_beside(
+    path: &Path,
+    plan: &Plan,
+    key: &[u8; KEY_BYTES],
+    configuration: Option<&[u8]>,
+) -> io::Result<()> {
     let manifest = plan.manifest(Some(crc32c(key))).map_err(io::Error::other)?;
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, SparseFile(owner_only(path)?));
     let entry = |name: &str, number: u32| {
@@ -108,6 +119,9 @@ fn write_beside(path: &Path, plan: &Plan, key: &[u8; KEY_BYTES]) -> io::Result<(
     if length > 0 {
         // A few bytes; whoever reads it finds it by its name.
         add(&mut out, SETTINGS_ENTRY, u32::MAX, &room[..length])?;
+    }
+    if let Some(bytes) = configuration.filter(|_| !plan.is_for_witness()) {
+        add(&mut out, CONFIGURATION_ENTRY, u32::MAX - 1, bytes)?;
     }
     cpio::newc::trailer(&mut out)?;
     out.into_inner()?.finish()

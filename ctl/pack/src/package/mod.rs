@@ -3,6 +3,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod balancing;
+pub(crate) mod configuration;
 pub(crate) mod devices;
 pub(crate) mod operations;
 pub(crate) mod packed;

@@ -81,7 +81,13 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
     // Not today's date, so that the same files give the same package.
     let files = plan.images.paths().chain([path.as_path(), key.as_path()]);
     plan.settings.date = hearth_common::source::newest(files);
-    let bytes = archive::write_out(&arguments.output, &plan, &secret.key)?;
+    let configuration = super::configuration::encode(&source);
+    let bytes = archive::write_out(
+        &arguments.output,
+        &plan,
+        &secret.key,
+        configuration.as_deref(),
+    )?;
     summary(&arguments.output, bytes, &plan, key, &secret, key_warning).map_err(Failure::Trouble)
 }
 

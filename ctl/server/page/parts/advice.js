@@ -13,7 +13,7 @@ import { Action, Sentence } from "./basics.js";
 function remedy({ action, subject }) {
   const [guest, board] = [path`/guests/${subject ?? ""}`, path`/boards/${subject ?? ""}`];
   const mayAct = () => !!state.overview?.status?.guests.some((it) => it.name === subject && mayOperate(it));
-  /** @type {Record<Api<"ActionId">, ReturnType<typeof remedy>>} */
+  /** @type {Partial<Record<Api<"ActionId">, ReturnType<typeof remedy>>>} */
   const remedies = {
     start: [`Start ${subject}`, mayAct, ["POST", `${guest}/start`]],
     wake: [`Wake ${subject}`, mayAct, ["POST", `${guest}/wake`]],
@@ -24,7 +24,6 @@ function remedy({ action, subject }) {
     drain: [`Drain ${subject}`, operatesCluster, ["POST", `${board}/drain`]],
     undrain: [`Undrain ${subject}`, operatesCluster, ["POST", `${board}/undrain`]],
     arm: [`Turn failover on for ${subject ?? "all"}`, operatesCluster, ["POST", "/cluster/arm", { board: subject }]],
-    unknown: undefined,
   };
   return remedies[action];
 }

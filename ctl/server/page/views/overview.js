@@ -70,10 +70,10 @@ function margin(status) {
 
 /** @param {{ status: ClusterStatus }} props */
 function Health({ status }) {
-  const { troubles, trouble_ids, advice, in_the_clear = [] } = status;
+  const { troubles, trouble_details = [], advice, in_the_clear = [] } = status;
   const notes = [...status.notes, ...in_the_clear.filter((text) => !troubles.includes(text))];
-  const rows = troubles.map((text, index) => {
-    const hint = HINTS[trouble_ids[index]];
+  const rows = trouble_details.map(({ id, text, advice }) => {
+    const hint = HINTS[id];
     return html`<li><${Advised} text=${text} advice=${advice} />${hint && html`<small>${hint}</small>`}</li>`;
   });
   const isGrave = !status.leader || status.guests.some((guest) => guest.wanted === "running" && !guest.board);

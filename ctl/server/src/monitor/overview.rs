@@ -1,6 +1,7 @@
 //! What the page shows first, and what a token that is limited to guests gets to see of it.
 
 use axum::body::Bytes;
+use hearth_client::SubjectId;
 use hearth_client::ids::TroubleId;
 use hearth_client::status::{BoardLoss, ClusterStatus};
 use schemars::JsonSchema;
@@ -11,7 +12,7 @@ use crate::encoding::to_json;
 use crate::host::LabBoard;
 use crate::notify::TargetStatus;
 
-/// The troubles whose sentences name no guest, unless they begin with one.
+/// The troubles that name no guest, unless one is their subject.
 const CLUSTER_TROUBLES: [TroubleId; 10] = [
     TroubleId::ShuttingDown,
     TroubleId::NotFounded,
@@ -113,18 +114,11 @@ impl Overview {
 }
 
 fn limit_status(status: &mut ClusterStatus, who: &Principal) {
-    let is_visible = |id: &TroubleId, text: &str| match text.strip_prefix("guest ") {
-        Some(rest) => rest.split_once(':').is_some_and(|it| who.has_guest(it.0)),
-        None => CLUSTER_TROUBLES.contains(id),
-    };
-    let troubles = status.trouble_ids.drain(..).zip(status.troubles.drain(..));
-    let troubles = troubles.filter(|(id, text)| is_visible(id, text));
-    (status.trouble_ids, status.troubles) = troubles.unzip();
+    status.retain_troubles(|it| match it.concerns(SubjectId::Guest) {
+        Some(guest) => who.has_guest(guest),
+        None => CLUSTER_TROUBLES.contains(&it.id),
+    });
     status.notes.clear();
-    let troubles = &status.troubles;
-    status
-        .advice
-        .retain(|advice| troubles.iter().any(|it| advice.is_quoted_in(it)));
     status.services.clear();
     status.groups.clear();
     status.guests.retain(|it| who.has_guest(&it.name));

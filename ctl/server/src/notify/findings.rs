@@ -6,6 +6,7 @@ use hearth_client::boards::health::Throttle;
 use hearth_client::events::EventRecord;
 use hearth_client::ids::{ManagerId, ReasonId, TroubleId};
 use hearth_client::status::{BoardStatus, ClusterStatus, GuestStatus, TrialId};
+use hearth_client::{SubjectId, Trouble};
 use hearth_pack::Size;
 use serde::{Deserialize, Serialize};
 
@@ -124,10 +125,8 @@ impl Finding {
 
 /// All that lasts. Each of the status' troubles yields one, so nothing keeps the cluster from being well unreported.
 pub fn in_status(status: &ClusterStatus) -> Vec<Finding> {
-    let troubles = status.trouble_ids.iter().zip(&status.troubles);
-    let mut all: Vec<_> = troubles
-        .filter_map(|(id, text)| of_trouble(status, *id, text))
-        .collect();
+    let troubles = status.trouble_details.iter();
+    let mut all: Vec<_> = troubles.filter_map(|it| of_trouble(status, it)).collect();
     all.extend(status.boards.iter().flat_map(of_board));
     all.extend(status.guests.iter().filter_map(failing_repeatedly));
     all.extend(status.guests.iter().flat_map(of_backups));
@@ -181,10 +180,9 @@ fn crashing(guest: &str, text: String) -> Finding {
     Finding::of_guest(Kind::GuestCrashing, guest, "keeps crashing", text)
 }
 
-/// Only the sentence says whom a trouble concerns.
-fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Finding> {
-    let after_guest = text.strip_prefix("guest ");
-    if let Some((guest, _)) = after_guest.and_then(|it| it.split_once(':')) {
+fn of_trouble(status: &ClusterStatus, trouble: &Trouble) -> Option<Finding> {
+    let (id, text) = (trouble.id, trouble.text.as_str());
+    if let Some(guest) = trouble.concerns(SubjectId::Guest) {
         let backup = guest_named(status, Some(guest)).and_then(|it| it.last_backup.as_ref());
         let (kind, title) = match id {
             // The guest's row has it.
@@ -205,8 +203,8 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
         };
         return Some(Finding::of_guest(kind, guest, title, text));
     }
-    let words = || text.split([' ', ',', ':']);
-    let board = words().find_map(|word| status.boards.iter().find(|it| it.name == word));
+    let mut boards = status.boards.iter();
+    let board = boards.find(|it| trouble.concerns(SubjectId::Board) == Some(&it.name));
     let general = |kind, title| Finding::new(kind, id.as_str(), title, text);
     Some(match (id, board) {
         // The board's row has them with their kinds.
@@ -223,13 +221,21 @@ fn of_trouble(status: &ClusterStatus, id: TroubleId, text: &str) -> Option<Findi
             }
         }
         (TroubleId::DiskDamage, Some(board)) => {
-            let volume = words().skip_while(|it| *it != "volume").nth(1);
             Finding::of_board(Kind::Damage, &board.name, "has damage on its disk", text)
-                .about(volume.unwrap_or_default())
+                .about(trouble.volume.as_deref().unwrap_or_default())
         }
         (TroubleId::ServiceDown | TroubleId::GroupDegraded, _) => {
-            let name = text.split(':').next().unwrap_or_default();
-            Finding::new(Kind::ServiceDown, name, format!("{name} is not well"), text)
+            let name = format!(
+                "{} {}",
+                trouble.subject,
+                trouble.name.as_deref().unwrap_or_default()
+            );
+            Finding::new(
+                Kind::ServiceDown,
+                &name,
+                format!("{name} is not well"),
+                text,
+            )
         }
         (TroubleId::NoLeader | TroubleId::NotFounded, _) => {
             general(Kind::NoLeader, "the cluster has no leader")

@@ -88,7 +88,7 @@ impl<S: Store> ReplicaGroup<S> {
 
     /// Returns true if the guest is here, and cannot go on before the pool has space.
     pub fn is_guest_waiting_for_space(&self) -> bool {
-        self.is_full() && self.owned_epoch().is_some()
+        self.is_full() && self.is_attached && self.owned_epoch().is_some()
     }
 
     /// Returns true while a write waits for space in the pool.

@@ -11,7 +11,8 @@ use cluster_proto::replication::owner::{Owner, Setup};
 use cluster_proto::state::types::{Replica, Replicas};
 
 use super::{
-    ClusterView, GroupEvent, GroupHost, ReplicaGroup, Requests, Role, Store, random_replica_id,
+    ClusterView, GroupEvent, GroupHost, Keeping, ReplicaGroup, Requests, Role, Store,
+    random_replica_id,
 };
 
 impl<S: Store> ReplicaGroup<S> {
@@ -29,6 +30,7 @@ impl<S: Store> ReplicaGroup<S> {
             owner.continue_in_next_epoch();
             self.epoch = view.epoch;
         }
+        self.follow_keeper(&view);
         self.view = Some(view);
     }
 
@@ -37,7 +39,7 @@ impl<S: Store> ReplicaGroup<S> {
     pub fn attach(&mut self) -> bool {
         if !self.is_attached && self.store.acquire_ring() {
             self.requests = Requests::new(self.store.sizes().len());
-            self.is_attached = true;
+            (self.is_attached, self.keeping) = (true, Keeping::No);
         }
         self.is_attached
     }
@@ -85,10 +87,10 @@ impl<S: Store> ReplicaGroup<S> {
     /// Returns true if the guest has started or its set has changed by that view, and another copy can be asked.
     pub fn gains_a_copy(&self, view: &ClusterView) -> bool {
         let is_same = |it: &ClusterView| {
-            (it.epoch, it.owner) == (view.epoch, view.owner)
+            (it.epoch, it.writer()) == (view.epoch, view.writer())
                 && it.replicas.members() == view.replicas.members()
         };
-        view.owner.is_some()
+        view.writer().is_some()
             && view.replicas.in_sync.len() > 1
             && !self.view.as_ref().is_some_and(is_same)
     }
@@ -96,6 +98,11 @@ impl<S: Store> ReplicaGroup<S> {
     /// Returns true if any board runs the guest, by the last view.
     pub fn has_owner(&self) -> bool {
         self.view.as_ref().is_some_and(|it| it.owner.is_some())
+    }
+
+    /// Returns true if the guest's owner or keeper has ended by that view, so that no more writes will come.
+    pub(crate) fn loses_writer(&self, view: &ClusterView) -> bool {
+        view.writer().is_none() && self.view.as_ref().is_some_and(|it| it.writer().is_some())
     }
 
     /// Returns false if the volumes are new to the cluster or forced, and so may have been written outside it.
@@ -160,7 +167,7 @@ impl<S: Store> ReplicaGroup<S> {
     pub(super) fn owned_epoch(&self) -> Option<Epoch> {
         let view = self
             .current_view()
-            .filter(|it| it.is_owned_here() && self.is_attached);
+            .filter(|it| it.is_owned_here() && self.is_attached || self.keeping == Keeping::Begun);
         view.map(|it| it.epoch)
     }
 
@@ -231,10 +238,11 @@ impl<S: Store> ReplicaGroup<S> {
         let (board, incarnation) = (view.local.board, view.local.incarnation);
         let is_kept = view.is_kept;
         let (sizes, metadata) = (self.store.sizes(), self.store.metadata());
+        let is_keeper = self.keeping == Keeping::Begun;
         self.store.begin_role(self.owned_epoch().is_some());
         match self.owned_epoch() {
             // The attached guest may be an earlier instance that is still stopping. The new epoch is for the next one.
-            Some(epoch) if epoch > self.epoch && !host.is_guest_gone() => {
+            Some(epoch) if epoch > self.epoch && (is_keeper || !host.is_guest_gone()) => {
                 self.epoch = epoch;
                 if !is_kept {
                     self.began_failed = self.has_disk_failed;
@@ -251,6 +259,9 @@ impl<S: Store> ReplicaGroup<S> {
                 };
                 let mut owner = boxed(|| Owner::new(setup, &sizes, now));
                 owner.mutate(self.fault);
+                if is_keeper {
+                    owner.become_keeper();
+                }
                 // The position is known after a resync, or once an owner has had its set committed.
                 if self.has_disk_recovered && self.position == Position::UNKNOWN {
                     owner.assume_restart();

@@ -89,7 +89,7 @@ impl<D: DiskDriver> Replicator<D> {
     #[cold]
     pub fn is_owner_of(&self, volume: &str) -> bool {
         let is_owner = |replica: &mut Replica<D>| {
-            replica.group.owner().is_some()
+            replica.group.owner().is_some_and(|it| !it.is_keeper())
                 || replica.conversion.is_some()
                 || replica.group.is_full_member()
         };

@@ -4,6 +4,7 @@ use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
+use cluster_proto::agent::KeeperStatus;
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::StreamSecret;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
@@ -30,6 +31,7 @@ use crate::replication::group::{FOLLOWER_HEAP_BYTES, OWNER_HEAP_BYTES, ReplicaGr
 use crate::replication::store::{Store as _, VolumeSizes};
 use crate::replication::view::{ClusterView, LocalBoard};
 use crate::replication::volumes::{GroupDisk, Volume};
+use crate::time::now_micros;
 use crate::{memory, warn};
 
 /// The heap grows for groups in steps of this size.
@@ -154,6 +156,7 @@ impl<D: DiskDriver> Replicator<D> {
         for index in self.existing() {
             let has_ended = self.with(index, |replica| {
                 is_finished &= update_group(replica, agent, &local, &mut may_repair);
+                self.update_keeping(index, replica);
                 replica.group.has_ended()
             });
             if has_ended == Some(true) {
@@ -165,6 +168,31 @@ impl<D: DiskDriver> Replicator<D> {
             *self.reconciler.repairs.lock() = self.list_repairs();
         }
         is_finished
+    }
+
+    /// Gives a group that has been named keeper an owner's memory and attention, and takes them back afterwards.
+    fn update_keeping(&self, index: usize, replica: &mut Replica<D>) {
+        let (bit, group) = (1 << index, &mut replica.group);
+        if group.is_named_keeper() {
+            group.begin_keeping(self.reserve_memory(0, bit).is_ok());
+        }
+        if group.is_keeping() {
+            self.attached.fetch_or(bit, Ordering::Relaxed);
+        } else if replica.guest_slot.is_none()
+            && self.attached.fetch_and(!bit, Ordering::Relaxed) & bit != 0
+        {
+            // Fewer owners need no more memory.
+            let _ = self.reserve_memory(0, 0);
+        }
+    }
+
+    /// What this board's replica can do for a guest that has no owner.
+    #[cold]
+    pub(crate) fn keeper_status(&self, guest: GuestId) -> KeeperStatus {
+        let status = |index| self.with(index, |it| it.group.keeper_status(now_micros()));
+        self.index_of(guest)
+            .and_then(status)
+            .unwrap_or(KeeperStatus::Unable)
     }
 
     /// Opens the replicas of a guest that is about to boot here.
@@ -441,7 +469,7 @@ fn update_group<D: DiskDriver>(
                 }
             }
             *may_repair |= replica.group.gains_a_copy(&view);
-            replica.must_seal |= replica.group.has_owner() && view.owner.is_none();
+            replica.must_seal |= replica.group.loses_writer(&view);
             replica.group.set_view(view);
         }
         (None, _) if is_local && replica.group.declare_sole_copy(state.epoch(id)) => {

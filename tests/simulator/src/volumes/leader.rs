@@ -98,10 +98,22 @@ impl World {
         if is_time
             && !self.conditions.is_stalled
             && self.operator.rollback.is_none()
+            && !self.is_stopped()
             && self.newest().guest(GUEST).expect("known").phase == Phase::Unowned
         {
             self.start(first);
         }
+    }
+
+    /// Whether all members have restarted. This follows from what has happened, and not from what the cluster state
+    /// makes of it.
+    pub(super) fn may_lose_unflushed_writes(&self) -> bool {
+        let has_all = |it: &Replica| {
+            let own = &self.boards[self.replica_index(it.board)];
+            own.is_up && own.incarnation == it.incarnation
+        };
+        let set = self.newest().replicas(GUEST).expect("it has some");
+        !set.in_sync.iter().any(has_all)
     }
 
     /// Has the guest start, on that board if any would do.
@@ -129,14 +141,8 @@ impl World {
             .map(|at| self.boards[at % self.boards.len()].id)
             .find(|board| state.has_data_on(GUEST, *board) && state.tenure(*board).0 != 0);
         let Some(board) = choice else { return };
-        // This follows from what has happened, and not from what the cluster state makes of it.
-        let has_all = |it: &Replica| {
-            let own = &self.boards[self.replica_index(it.board)];
-            own.is_up && own.incarnation == it.incarnation
-        };
-        let is_weak = !set.in_sync.iter().any(has_all);
         let (epoch, tenure) = (state.epoch(GUEST), state.tenure(board));
-        self.is_weak |= is_weak;
+        self.is_weak |= self.may_lose_unflushed_writes();
         self.commit(Command::Place {
             guest: GUEST,
             epoch,

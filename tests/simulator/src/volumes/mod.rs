@@ -2,7 +2,8 @@
 //! their disks, the network and the cluster state go through everything that may happen to them
 //! (`docs/concepts/replication.md`).
 //!
-//! - [`world`] has the time, the network and the cluster state. [`leader`] decides where the guest runs.
+//! - [`world`] has the time, the network and the cluster state. [`leader`] decides where the guest runs, and
+//!   `keepers` who resyncs its replicas while it does not.
 //! - [`node`] is a board. It runs the kernel's replica group and stores on a [`disk`]: a pool ([`pool_disk`], on a
 //!   [`medium`]), or extents ([`extent_disk`], with its [`checksums`]).
 //! - `workload` makes the guest's requests, and [`guest`] remembers what it was told.
@@ -16,6 +17,7 @@ pub mod disk;
 pub mod extent_disk;
 mod fixture;
 pub mod guest;
+mod keepers;
 pub mod leader;
 pub mod medium;
 pub mod node;
@@ -126,6 +128,8 @@ pub enum Strike {
     Fail(usize, u64),
     /// An operator has the guest stopped and started.
     Restart,
+    /// An operator stops the guest, or starts it again. From then on it has keepers whenever it has no owner.
+    Stop(bool),
     /// An operator has the guest moved while it runs.
     Move,
     /// A board loses its lease.
@@ -304,6 +308,10 @@ impl World {
                 self.submit(Operation::Restart { guest: GUEST });
                 "restart"
             }
+            Strike::Stop(is_stopped) => {
+                self.set_stopped(is_stopped);
+                "stop"
+            }
             Strike::Move => {
                 self.submit(Operation::Migrate {
                     guest: GUEST,
@@ -429,7 +437,11 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         world.boot(at);
         world.set_full(at, false);
     }
-    world.is_idle = false;
+    (world.is_idle, world.is_healed) = (false, true);
+    if world.is_stopped() {
+        world.settle_stopped(Micros(world.now.0 + HEAL))?;
+        world.set_stopped(false);
+    }
     settle(world)?;
     if world.has_seen_damage() {
         world.check_volumes()?;

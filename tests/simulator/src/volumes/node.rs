@@ -423,6 +423,9 @@ impl Node {
             Some(view) => self.wake_group().set_view(view),
             None => self.wake_group().retire(),
         }
+        if self.group().is_named_keeper() {
+            self.wake_group().begin_keeping(true);
+        }
     }
 
     /// Has the guest stop, if it is here.

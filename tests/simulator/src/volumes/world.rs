@@ -100,6 +100,8 @@ pub struct World {
     pub(super) idle_ratio: u64,
     /// It writes nothing for a while.
     pub(super) is_idle: bool,
+    /// The strikes are over.
+    pub(super) is_healed: bool,
     /// A disk was damaged on purpose, or has failed a read or a write.
     pub(super) is_damaged: bool,
     /// Every damaged block has a good copy, so all have to be repaired in the end.
@@ -150,6 +152,7 @@ impl World {
             writes_at: (0, 0),
             idle_ratio: plan.idle_ratio,
             is_idle: false,
+            is_healed: false,
             is_damaged: false,
             expects_repair: false,
             beyond_repair: BTreeSet::new(),
@@ -370,6 +373,7 @@ impl World {
         self.is_busy = false;
         self.stats.steps += 1;
         self.lead();
+        self.poll_keepers();
         while !self.conditions.is_stalled
             && let Some(at) = self.proposals.iter().position(|it| it.0 <= self.now)
         {
@@ -468,11 +472,9 @@ impl World {
             return Ok(());
         }
         let board = &self.boards[at];
-        if let Some(change) = board
-            .group()
-            .proposal()
-            .filter(|_| !board.is_frozen && board.instance.is_some())
-            && self.dice.below(20) == 0
+        if let Some(change) = board.group().proposal().filter(|_| {
+            !board.is_frozen && (board.instance.is_some() || board.group().is_keeping())
+        }) && self.dice.below(20) == 0
         {
             let due = Micros(self.now.0 + self.dice.below(self.conditions.late));
             self.proposals

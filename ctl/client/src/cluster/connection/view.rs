@@ -175,8 +175,22 @@ impl ClusterView {
     }
 
     /// The latest log index at which a guest, group or service may have got this name, by its creation or a rename.
-    /// They have no unique identifiers, so this is what tells one from an earlier one of its name.
+    /// That tells it from an earlier one of its name.
     pub(crate) fn named_at(&self, name: &str) -> Option<u64> {
+        let Ok(id) = self.guest_named(name) else {
+            return self.named_at_by_events(name);
+        };
+        match (self.state.creation_id(id), self.state.named_at(id)) {
+            (Some(_), Some(exact)) => Some(exact.0),
+            (_, latest) => {
+                let guess = self.named_at_by_events(name)?;
+                Some(latest.map_or(guess, |it| it.0.min(guess)))
+            }
+        }
+    }
+
+    /// The same for a group, a service, or a guest without a creation ID.
+    fn named_at_by_events(&self, name: &str) -> Option<u64> {
         let events = Vec::from_iter(self.state.events.iter());
         let is_naming = |at: &usize| match events[*at].what {
             _ if events[*at].name != name => false,

@@ -99,6 +99,9 @@ impl Policy<'_> {
             | SetRules { guest, .. }
             | Replicate { guest, .. }
             | Localize { guest }
+            | ReplicateStopped { guest, .. }
+            | LocalizeStopped { guest, .. }
+            | ProvideVolumes { guest, .. }
             | PreferApart { guest, .. }
             | SetManager { guest, .. }
             | SetVolumeOptions { guest, .. }

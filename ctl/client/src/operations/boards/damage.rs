@@ -15,7 +15,9 @@ use storage::dataset_info::LABEL_BYTES;
 
 use super::load::reporting_boards;
 use crate::base::clock::rfc3339;
+use crate::base::ids::TroubleId;
 use crate::base::ids::identifiers;
+use crate::base::trouble::Trouble;
 use crate::cluster::connection::REPORTS_SINCE;
 use crate::operations::replicas::names_of;
 use crate::{Client, ClusterView, Result};
@@ -303,24 +305,29 @@ impl BoardDamage {
     }
 
     /// Describes the unrepaired damage, and what to do about it.
-    pub(crate) fn troubles(&self, board: &str) -> Vec<String> {
+    pub(crate) fn troubles(&self, board: &str) -> Vec<Trouble> {
         let unrepaired: Vec<_> = self
             .findings
             .iter()
             .filter(|it| it.is_unrepaired())
             .collect();
         let shown = unrepaired.iter().take(MAX_LISTED);
-        let mut lines: Vec<_> = shown.map(|it| format!("{it}: {}", it.advice())).collect();
+        let mut lines: Vec<_> = shown
+            .map(|it| Trouble {
+                volume: it.volume.clone(),
+                ..TroubleId::DiskDamage.with(format!("{it}: {}", it.advice()))
+            })
+            .collect();
         if unrepaired.len() > MAX_LISTED {
             let all = unrepaired.len();
-            lines.push(format!(
+            lines.push(TroubleId::DiskDamage.with(format!(
                 "{board} has unrepaired damage in {all} places: `hearth events` lists them"
-            ));
+            )));
         }
         if self.unlisted > 0 {
-            lines.push(format!(
+            lines.push(TroubleId::DiskDamage.with(format!(
                 "{board} found more damage than it can list, and reports that until it reboots: replace its disk"
-            ));
+            )));
         }
         lines
     }

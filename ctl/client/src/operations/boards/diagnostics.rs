@@ -100,23 +100,37 @@ pub(crate) fn facts(client: &mut Client, board: BoardId) -> Result<(Incarnation,
 
 /// The flattened device tree of a board that has told its [`facts`], without its random seeds.
 pub(crate) fn device_tree(client: &mut Client, board: BoardId) -> Result<Vec<u8>> {
-    let mut tree = Vec::new();
-    while tree.len() <= MAX_TREE_BYTES {
-        let wanted = tree.len() as u32;
-        let request = Request::DeviceTree { from: wanted };
+    let tree = read_pages(client, board, |from| Request::DeviceTree { from })?;
+    if tree.is_empty() {
+        return Err(Code::Refused
+            .error("the board withholds its device tree, since it may hold random seeds"));
+    }
+    Ok(tree)
+}
+
+/// Reads all pages of the device tree or the packaged configuration. `request` asks for the page at an offset.
+pub(crate) fn read_pages(
+    client: &mut Client,
+    board: BoardId,
+    request: fn(u32) -> Request,
+) -> Result<Vec<u8>> {
+    let mut all = Vec::new();
+    while all.len() <= MAX_TREE_BYTES {
+        let request = request(all.len() as u32);
         let page = ask(client, board, &request, |_, reply| match reply {
-            Reply::DeviceTree { from, bytes } if from == wanted => Some(bytes),
+            Reply::DeviceTree { from, bytes } => {
+                (request == Request::DeviceTree { from }).then_some(bytes)
+            }
+            Reply::Configuration { from, bytes } => {
+                (request == Request::Configuration { from }).then_some(bytes)
+            }
             _ => None,
         })?;
         let page = page.ok_or_else(|| unreachable(client, board))?;
-        tree.extend(&page);
-        if tree.is_empty() {
-            return Err(Code::Refused
-                .error("the board withholds its device tree, since it may hold random seeds"));
-        }
+        all.extend(&page);
         if page.len() < TREE_PAGE_BYTES {
-            return Ok(tree);
+            return Ok(all);
         }
     }
-    Err(Code::Failed.error("the board's device tree is larger than 2 MiB"))
+    Err(Code::Failed.error("the board's answer is larger than 2 MiB"))
 }

@@ -67,6 +67,9 @@ pub struct AttachedDisk {
     #[serde(with = "crate::base::ids::hex")]
     #[schemars(with = "String")]
     pub fingerprint: u64,
+    /// Another board of this cluster, if the disk has that one's pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub belongs_to: Option<String>,
 }
 
 impl AttachedDisk {
@@ -81,6 +84,7 @@ impl AttachedDisk {
             role: disk.role.into(),
             contents: disk.contents.to_string(),
             fingerprint: disk.fingerprint,
+            belongs_to: None,
         }
     }
 
@@ -155,6 +159,12 @@ impl AttachedDisks {
 
     /// The command that fits a disk, and what it does.
     pub(crate) fn advise(&self, disk: &AttachedDisk) -> Option<String> {
+        if let Some(owner) = &disk.belongs_to {
+            return Some(format!(
+                "{} has the volumes of {owner}: attach it to {owner} again, and switch both boards off and on",
+                disk.name
+            ));
+        }
         let fits = disk.name != CARD && self.needed_bytes.is_some_and(|it| it <= disk.bytes);
         let (option, effect) = match disk.role {
             DiskUse::Own => (
@@ -182,6 +192,20 @@ impl AttachedDisks {
             self.board, disk.name
         ))
     }
+}
+
+/// The board of this cluster, other than `board`, whose mark is on a disk with a pool.
+fn other_owner(client: &Client, board: &str, disk: &media::AttachedDisk) -> Option<String> {
+    let others = client
+        .outline
+        .used()
+        .map(|it| it.name.as_str())
+        .filter(|it| *it != board);
+    let cluster = client.outline.cluster.as_str();
+    others
+        .into_iter()
+        .find(|it| disk.has_pool_of(it, cluster))
+        .map(String::from)
 }
 
 /// Sends a request once; `None` if no answer comes.
@@ -241,7 +265,13 @@ pub fn attached_disks(client: &mut Client, name: &str) -> Result<AttachedDisks> 
     while !deadline.has_passed() {
         let next = disks.len() as u8;
         match ask(client, board, Request::List { id, index: next })? {
-            Reply::Disk { index, disk } if index == next => disks.push(AttachedDisk::new(&disk)),
+            Reply::Disk { index, disk } if index == next => {
+                let belongs_to = other_owner(client, name, &disk);
+                disks.push(AttachedDisk {
+                    belongs_to,
+                    ..AttachedDisk::new(&disk)
+                });
+            }
             Reply::End {
                 needed_bytes,
                 usb_error,

@@ -5,17 +5,18 @@ use cluster_proto::limits::EVENTS;
 use cluster_proto::state::types::EventKind;
 use hearth_pack::FullClusterState;
 
-/// What the events that the cluster still keeps say; `None` if they have neither a start nor the guest's creation.
+/// `None` for a guest from before version 9 if the events that are still kept have neither a start nor its creation.
 pub(crate) fn has_run(state: &FullClusterState, guest: GuestId) -> Option<bool> {
     let events = state.events.iter().filter(|it| it.guest == Some(guest));
     let relevant = events.filter(|it| matches!(it.what, EventKind::Ran | EventKind::Created));
-    relevant.last().map(|it| it.what == EventKind::Ran)
+    let by_events = || relevant.last().map(|it| it.what == EventKind::Ran);
+    state.has_run(guest).or_else(by_events)
 }
 
 /// False only if the cluster state proves that a guest has never run.
 pub(crate) fn may_have_run(state: &FullClusterState, guest: GuestId) -> bool {
     // A full event log has dropped its oldest entries.
-    let may_be_forgotten = state.epoch(guest).0 != 0 && state.events.len() == EVENTS;
+    let may_be_forgotten = state.run_epoch(guest).0 != 0 && state.events.len() == EVENTS;
     state.replicas(guest).is_some_and(|it| it.generation != 0)
         || has_run(state, guest).unwrap_or(may_be_forgotten)
 }

@@ -30,8 +30,8 @@ pub(crate) fn ask(
     )
 }
 
-/// Sends a query to each board that has guests and supports queries, or to `only` one, and collects the answers by
-/// guest.
+/// Sends a query to each board that owns or keeps guests and supports queries, or to `only` one, and collects the
+/// answers by guest.
 pub(crate) fn ask_owners<T>(
     client: &mut Client,
     view: &ClusterView,
@@ -43,15 +43,13 @@ pub(crate) fn ask_owners<T>(
     for (board, _) in view.state.boards() {
         let tells = view.supports(board, QUERIES_SINCE);
         let is_asked = only.is_none_or(|only| only == board);
-        if !tells || !is_asked || view.state.owned_by(board).next().is_none() {
+        let is_its = |guest: GuestId| view.state.replica_writer(guest) == Some(board);
+        if !tells || !is_asked || !view.state.guests().any(|it| is_its(it.0)) {
             continue;
         }
         let reported = client.query(board, question, &answer)?;
         // A guest that has just migrated may be reported by both boards.
-        let own = reported.into_iter().flatten().filter(|(guest, _)| {
-            let guest = view.state.guest(*guest);
-            guest.is_some_and(|guest| guest.owner == board)
-        });
+        let own = reported.into_iter().flatten().filter(|it| is_its(it.0));
         all.extend(own);
     }
     Ok(all)

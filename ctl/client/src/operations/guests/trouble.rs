@@ -7,27 +7,11 @@ use cluster_proto::state::types::{Guest, Origin, Phase, Wanted};
 use super::{checks, lost_images};
 use crate::ClusterView;
 use crate::base::ids::TroubleId;
+use crate::base::trouble::Trouble;
 use crate::cluster::words;
 use crate::operations::power::order;
 use crate::operations::protection::obstacles;
 use crate::operations::replicas;
-
-/// Something that is wrong.
-#[derive(Debug)]
-pub(crate) struct Trouble {
-    pub id: TroubleId,
-    pub text: String,
-}
-
-impl TroubleId {
-    /// A trouble of this kind.
-    pub(crate) fn with(self, text: impl Into<String>) -> Trouble {
-        Trouble {
-            id: self,
-            text: text.into(),
-        }
-    }
-}
 
 /// What is wrong with a guest.
 pub(crate) fn guest_trouble(view: &ClusterView, id: GuestId, guest: &Guest) -> Option<String> {

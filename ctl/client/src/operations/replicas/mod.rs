@@ -25,7 +25,7 @@ use crate::operations::guests::silent::ask_owners;
 use crate::{Client, ClusterView, Code, Result, Waited};
 
 pub(crate) use lookup::{board_names, boards_of, holds_image, is_read_only, names_of};
-pub(crate) use stopped::degraded_while_stopped;
+pub(crate) use stopped::{awaits_keeper, degraded_while_stopped, undecided, view_when_verified};
 pub(crate) use waiting::before_placement;
 
 const MINUTE: Span = Span::millis(60_000);
@@ -100,7 +100,7 @@ impl ReplicaSetStatus {
 /// Describes a guest whose replica on `board` has been forced.
 pub(crate) fn only_copy_note(guest: &str, board: &str) -> String {
     format!(
-        "{board} has the only valid copy of {guest} until that runs again. If {board} is lost before then, \
+        "{board} has the only valid copy of {guest} until the others are resynced. If {board} is lost before then, \
          choose another copy with `hearth volume force`, and then repeat any rollback or restore"
     )
 }
@@ -269,7 +269,7 @@ pub(crate) fn verdict_text(
     }
 }
 
-/// Describes the replicas of a running guest that are out of sync, if there are any.
+/// Describes the replicas of a guest that are out of sync, if there are any.
 pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
     if let Some(why) = unopened(view, id) {
         return Some(why);
@@ -281,7 +281,7 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
             board_names(view, others)
         ));
     }
-    let lagging = Some(view.state.lagging(id)).filter(|it| !it.is_empty())?;
+    let lagging = Some(view.state.incomplete_copies(id)).filter(|it| !it.is_empty())?;
     let describe = |board| {
         let other = view.board_name(board);
         match (view.state.obstacle(id, board), is_member(view, board)) {
@@ -313,7 +313,7 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
         text += &outlook;
     }
     let least = view.state.replicas(id)?.rules.min_copies;
-    if in_sync < least.into() {
+    if in_sync < least.into() && view.is_owned(id) {
         text +=
             &format!(". Its writes wait until enough copies are in sync (min_copies = {least})");
     }
@@ -329,10 +329,11 @@ fn obstacle_text(why: ReplicaObstacle) -> &'static str {
     }
 }
 
-/// Waits until the replica of a running guest on `board` is in sync, and reports the progress.
+/// Waits until the replica of a guest on `board` is in sync, and reports the progress.
 ///
 /// # Errors
-/// The resync cannot complete: the guest has stopped, or the board is out or cannot keep the replica.
+/// The resync cannot complete: no copy is known to be current, or the board is out or cannot keep the replica. Before
+/// all boards support keepers, the guest also has to run.
 pub fn wait_in_sync(
     client: &mut Client,
     id: GuestId,
@@ -351,21 +352,29 @@ pub fn wait_in_sync(
         }
         let Ok(view) = client.view() else { continue };
         let known = view.state.replicas(id).filter(|it| it.boards.has(board));
-        let guest = view
-            .state
-            .guest(id)
-            .filter(|it| it.wanted == Wanted::Running);
+        let is_kept = view.state.is_kept_by_boards(id);
+        let can_resync =
+            |it: &&types::Guest| it.wanted == Wanted::Running || view.state.is_version_9();
+        let guest = view.state.guest(id).filter(can_resync);
         let why = match (known, guest, view.state.obstacle(id, board)) {
             (Some(_), ..) if view.state.in_sync(id).has(board) => return Ok(Waited::Complete),
             (_, None, _) => "the guest was stopped",
             (None, ..) if is_known => "its copy was dropped (`hearth events`)",
             (_, _, Some(why)) => obstacle_text(why),
             _ if !is_member(&view, board) => "it is out of the cluster",
-            (_, Some(guest), None) => {
+            (Some(_), ..)
+                if is_kept
+                    && view.leader.is_some()
+                    && view.state.in_sync(id).is_empty()
+                    && !awaits_keeper(&view, id) =>
+            {
+                &undecided(&view, id)
+            }
+            (_, Some(_), None) => {
                 is_known |= known.is_some();
                 let sizes = known.into_iter().flat_map(|it| &it.sizes);
                 let bytes: u64 = sizes.map(|mib| u64::from(*mib) << 20).sum();
-                let all = ask_resyncs(client, &view, Some(guest.owner))?;
+                let all = ask_resyncs(client, &view, view.state.replica_writer(id))?;
                 if let Some((_, it)) = all.iter().find(|it| it.0 == id) {
                     bar.show(it.percent.into(), bytes / 100 * u64::from(it.percent));
                 }

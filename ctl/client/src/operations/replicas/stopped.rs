@@ -1,21 +1,100 @@
-//! Finds the copies that a stopped guest lacks. Boards resync only a running guest's, so the advice is to start it.
+//! The copies of a guest that does not run: whether its boards are verifying them, and what to do if they cannot.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::Manager;
 
-use super::{board_names, is_member};
-use crate::ClusterView;
+use super::{board_names, degraded, is_member};
+use crate::cluster::wait::{DISK_WAIT, wait_until};
 use crate::operations::guests::past_runs::{has_run, may_have_run};
+use crate::{Client, ClusterView, Result};
 
-/// Describes the copies of a stopped guest that are known to lack its data. A board that is out has its own trouble.
+/// The boards of a guest's replicas that report its volumes in this state.
+fn boards_with(view: &ClusterView, id: GuestId, readiness: Readiness) -> BoardSet {
+    let boards = view.state.replicas(id).map_or(BoardSet(0), |it| it.boards);
+    let reports = |board: &BoardId| view.volume_report(*board).of(id) == readiness;
+    boards.iter().filter(reports).collect()
+}
+
+/// Whether no copy of a guest without an owner is known to be current, and a keeper is about to establish that.
+pub(crate) fn awaits_keeper(view: &ClusterView, id: GuestId) -> bool {
+    let (state, missing) = (&view.state, boards_with(view, id, Readiness::Missing));
+    let mut candidates = (state.board_set() - missing).iter();
+    state.in_sync(id).is_empty()
+        && view.leader.is_some()
+        && state.needs_keeper(id, missing)
+        && candidates.any(|it| state.may_keep(id, it))
+}
+
+/// Returns a view once the guest no longer [awaits a keeper](awaits_keeper), or that has taken too long.
+pub(crate) fn view_when_verified(client: &mut Client, id: GuestId) -> Result<ClusterView> {
+    wait_until(client, Some(DISK_WAIT), &mut |view| {
+        let text = || format!("the boards verify the copies of {}", view.guest_name(id));
+        Vec::from_iter(awaits_keeper(view, id).then(text))
+    })?;
+    client.view()
+}
+
+/// Describes the copies of a stopped guest that lack its data, or are not known to have it.
 pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<String> {
-    let set = view.state.replicas(id)?;
-    if view.state.is_successor(id) || view.state.is_template(id) {
+    let (state, set) = (&view.state, view.state.replicas(id)?);
+    if state.is_successor(id) || state.is_template(id) {
         return None;
     }
-    let is_missing = |board: &BoardId| view.volume_report(*board).of(id) == Readiness::Missing;
-    let missing: BoardSet = set.boards.iter().filter(is_missing).collect();
+    let is_unused = set.generation == 0 && !set.forced;
+    if !state.is_kept_by_boards(id) || is_unused && !awaits_keeper(view, id) {
+        return lacking_copies(view, id);
+    }
+    if !state.in_sync(id).is_empty() {
+        return degraded(view, id).or_else(|| lacking_copies(view, id));
+    }
+    if awaits_keeper(view, id) {
+        return Some("its copies are being verified".into());
+    }
+    view.leader.map(|_| undecided(view, id))
+}
+
+/// Explains why no keeper can find the current copy of a guest without an owner, and how to choose one.
+pub(crate) fn undecided(view: &ClusterView, id: GuestId) -> String {
+    let (name, missing) = (
+        view.guest_name(id),
+        boards_with(view, id, Readiness::Missing),
+    );
+    let boards = view.state.replicas(id).map_or(BoardSet(0), |it| it.boards);
+    let away: BoardSet = boards.iter().filter(|it| !is_member(view, *it)).collect();
+    let present = boards - away - missing;
+    let force = |board: &str| format!("`hearth volume force {name} --board {board}`");
+    let choice = match Vec::from_iter(present.iter())[..] {
+        [] => "restore a backup (`hearth backup list`)".into(),
+        [only] => format!("run {}", force(&view.board_name(only))),
+        _ => format!(
+            "look at each copy (`hearth volume export VOLUME FILE --board BOARD`), and choose one with {}",
+            force("BOARD")
+        ),
+    };
+    if !away.is_empty() {
+        let away = board_names(view, away);
+        format!("its copies cannot be verified without {away}. If that is gone for good, {choice}")
+    } else if !missing.is_empty() {
+        let missing = board_names(view, missing);
+        format!(
+            "its volumes are missing on {missing}, which may have had the newest copy. Put that disk back, or {choice}"
+        )
+    } else {
+        format!(
+            "no copy of its volumes is known to be the newest. If disks have changed boards, change them back. \
+             Otherwise {choice}"
+        )
+    }
+}
+
+/// Describes the copies that are known to lack a guest's data, where no keeper will fill them. A board that is out has
+/// its own trouble.
+fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<String> {
+    let (set, missing) = (
+        view.state.replicas(id)?,
+        boards_with(view, id, Readiness::Missing),
+    );
     let is_unused = set.generation == 0 && !set.forced;
     let current = match is_unused {
         // Its volumes were local when it last ran.
@@ -36,17 +115,26 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
     let holder = Some(set.first)
         .filter(|it| current.has(*it))
         .or(current.iter().next());
+    let is_kept = view.state.is_kept_by_boards(id);
     let start = format!("`hearth guest start {name}`, and stop it again when all is well");
     let advice = match holder {
         None => "Put the disk back, or restore a backup (`hearth backup list`)".into(),
-        Some(_) if !is_unused || missing.is_empty() => {
-            format!("Only a running guest's copies are rebuilt: run {start}")
+        Some(_) if is_kept && !is_unused => "The boards are rebuilding it".into(),
+        Some(_) if !is_kept && (!is_unused || missing.is_empty()) => format!(
+            "Until all boards run this release, only a running guest's copies are rebuilt: run {start}"
+        ),
+        Some(_) if view.state.manager(id) == Manager::File && !missing.is_empty() => {
+            "Run `hearth apply`".into()
         }
-        Some(_) if view.state.manager(id) == Manager::File => "Run `hearth apply`".into(),
         // The first use of volumes needs every copy, unless an operator has chosen one.
         Some(holder) => format!(
-            "Run `hearth volume force {name} --board {}` and {start}",
-            view.board_name(holder)
+            "Run `hearth volume force {name} --board {}`{}",
+            view.board_name(holder),
+            if is_kept {
+                String::new()
+            } else {
+                format!(" and {start}")
+            }
         ),
     };
     Some(format!(

@@ -9,7 +9,9 @@ use el2_hyp::volume::Label;
 use storage::dataset_info::MAX_SNAPSHOTS;
 
 use crate::cluster::words::listed;
-use crate::operations::replicas::{board_names, boards_of, is_read_only};
+use crate::operations::replicas::{
+    awaits_keeper, board_names, boards_of, is_read_only, view_when_verified,
+};
 use crate::operations::volumes::disks::{disk_of, disks, is_to_run, no_disk};
 use crate::operations::volumes::task::wire_name;
 use crate::operations::volumes::{Disk, SnapshotInfo, VolumeInfo, source};
@@ -44,8 +46,16 @@ pub struct CurrentCopies {
 
 impl GuestVolumes {
     pub fn query(client: &mut Client, name: &str) -> Result<Self> {
-        let view = client.view()?;
+        let mut view = client.view()?;
         let guest = view.guest_named(name)?;
+        // An operator's choice and copies that were never used need no verification.
+        let is_doubtful = view
+            .state
+            .replicas(guest)
+            .is_some_and(|it| it.generation != 0 && !it.forced);
+        if is_doubtful && awaits_keeper(&view, guest) {
+            view = view_when_verified(client, guest)?;
+        }
         let all = view.state.volumes.iter().flatten();
         let is_shared = |volume: &Volume| {
             let is_others =

@@ -107,7 +107,7 @@ impl Request for TakeSnapshotRequest {
                 },
             )?;
             client.note(format!(
-                "the copy on {} may differ, so {} will next start on {}, which then resyncs it",
+                "the copy on {} may differ, so only the copy of {} on {} counts until that has resynced it",
                 board_names(&guest.view, current.unproven),
                 guest.name,
                 guest.view.board_name(current.primary)
@@ -115,7 +115,17 @@ impl Request for TakeSnapshotRequest {
         }
         let Taken { id, freeze } = take(client, &guest, current, &name, self.no_freeze)?;
         client.notes(space_warnings(&guest));
-        let holders = GuestVolumes::query(client, &guest.name).map(|after| after.holders(id));
+        let after = GuestVolumes::query(client, &guest.name);
+        if let Ok(after) = &after
+            && let Some(set) = after.view.state.replicas(after.guest)
+            && !after.view.is_owned(after.guest)
+            && !after.holders(id).covers(set.members())
+        {
+            // A keeper has admitted a copy since the check, and only another resync gives that the snapshot.
+            let (guest, board) = (after.guest, current.primary);
+            submit(client, Operation::Force { guest, board })?;
+        }
+        let holders = after.map(|it| it.holders(id));
         Ok(SnapshotChanged {
             freeze,
             ..SnapshotChanged::new(
@@ -194,7 +204,7 @@ pub(crate) fn take(
 
 /// A guest that was started between two boards' jobs may have given one snapshot different contents on each.
 pub(crate) fn check_not_started(client: &mut Client, before: &GuestVolumes) -> Result<()> {
-    let epoch = |view: &ClusterView| view.state.epoch(before.guest);
+    let epoch = |view: &ClusterView| view.state.run_epoch(before.guest);
     if before.view.is_owned(before.guest) || epoch(&client.view()?) == epoch(&before.view) {
         return Ok(());
     }

@@ -82,10 +82,12 @@ fn with_all_data(view: &ClusterView, id: GuestId) -> BoardSet {
     match view.state.replicas(id) {
         Some(known) => known.members() & view.state.with_data(id),
         None => {
-            let guest = view.state.guest(id);
-            let owner = guest.filter(|it| it.phase == Phase::Running);
-            let holder = pinned_by_volume(&view.state, id).into_iter();
-            (holder.filter(|board| owner.is_some_and(|it| it.owner == *board))).collect()
+            let is_settled_on = |board: &BoardId| {
+                view.state.guest(id).is_some_and(|it| {
+                    it.phase == Phase::Unowned || (it.phase, it.owner) == (Phase::Running, *board)
+                })
+            };
+            BoardSet::from_iter(pinned_by_volume(&view.state, id).filter(is_settled_on))
         }
     }
 }

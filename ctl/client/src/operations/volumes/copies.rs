@@ -1,10 +1,11 @@
-//! Changes how many copies a running guest's volumes have, including from local to replicated and back.
+//! Changes how many copies a guest's volumes have, including from local to replicated and back.
 
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::placement::{Verdict, verdict_live};
+use cluster_proto::placement::{Verdict, pinned_by_volume, verdict_live};
 use cluster_proto::state::types::{Operation, Phase, Protection};
+use cluster_proto::wire::frame::VERSION_9;
 use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -62,7 +63,13 @@ impl Request for CopiesRequest {
     type Output = Done;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
-        let view = client.view()?;
+        let mut view = client.view()?;
+        let guest = attachments(&view, &volume_name(&self.name)?)
+            .next()
+            .map(|it| it.guest);
+        if let Some(guest) = guest {
+            view = replicas::view_when_verified(client, guest)?;
+        }
         let (guest, transition) = prepare(client, &view, self)?;
         let step = format!(
             "the volumes of {} get copies = {}",
@@ -90,7 +97,7 @@ impl Request for CopiesRequest {
             }
             Transition::AddThird(third) => third.add(client, &view, wait)?,
             Transition::DropThird(third) => third.remove(client).map(|()| None)?,
-            Transition::KeepOne(_) => localize(client, guest).map(|()| None)?,
+            Transition::KeepOne(_) => localize(client, &view, guest).map(|()| None)?,
         };
         let after = client.view()?;
         let mut done = format!(
@@ -172,14 +179,14 @@ fn prepare(
 
 /// Checks that a guest can do with the copy on its own board, and returns the loss of the others.
 fn check_keep_one(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Vec<Loss>> {
-    let (owner, name) = (owner(view, guest)?, view.guest_name(guest));
+    let (owner, name) = (main_board(view, guest)?, view.guest_name(guest));
     if view.state.protection_state(guest).wanted != Protection::None {
         return Err(Code::Conflict.error(format!(
             "{name} is protected, and its standby needs another copy: run `hearth \
              protect {name} --off` first"
         )));
     }
-    would_accept(view, &Operation::Localize { guest })?;
+    would_accept(view, &localization(view, guest, owner))?;
     let others = replicas::require(view, guest)?.boards.without(owner);
     others
         .iter()
@@ -187,8 +194,8 @@ fn check_keep_one(client: &mut Client, view: &ClusterView, guest: GuestId) -> Re
         .collect()
 }
 
-/// The owner of a guest that runs and has no pending change.
-fn owner(view: &ClusterView, id: GuestId) -> Result<BoardId> {
+/// The board whose copy stays when a guest's volumes become local, or is copied when they become replicated.
+fn main_board(view: &ClusterView, id: GuestId) -> Result<BoardId> {
     let name = view.guest_name(id);
     if view.state.successor(id).is_some() {
         return Err(Code::Conflict.error(format!(
@@ -196,16 +203,55 @@ fn owner(view: &ClusterView, id: GuestId) -> Result<BoardId> {
              they are: run `hearth guest reboot {name}` or `hearth guest revert {name}` first"
         )));
     }
-    let guest = view.state.guest(id).filter(|it| it.phase == Phase::Running);
-    guest.map(|it| it.owner).ok_or_else(|| {
-        Code::Conflict.error(format!(
-            "{name} does not run, and its volumes are copied by the board that runs it: {}",
-            view.start_advice(id)
-        ))
-    })
+    let state = &view.state;
+    let guest = state
+        .guest(id)
+        .ok_or_else(|| Code::NotFound.error(format!("{name} has been deleted")))?;
+    match guest.phase {
+        Phase::Running => return Ok(guest.owner),
+        Phase::Unowned => view.require_version(
+            VERSION_9,
+            "changes to the copies of a guest that does not run",
+        )?,
+        _ => {
+            return Err(Code::Busy.error(format!(
+                "{name} is starting or stopping: try again in a moment"
+            )));
+        }
+    }
+    let Some(set) = state.replicas(id) else {
+        let why = || Code::Conflict.error(format!("{name} has no volume on a board's disk"));
+        return pinned_by_volume(state, id).ok_or_else(why);
+    };
+    let current = state
+        .in_sync(id)
+        .iter()
+        .chain(set.forced.then_some(set.first));
+    let is_drained = |board: BoardId| state.board(board).is_some_and(|it| it.drained);
+    current
+        .min_by_key(|it| (is_drained(*it), *it != guest.owner))
+        .ok_or_else(|| {
+            Code::Conflict.error(format!("guest {name}: {}", replicas::undecided(view, id)))
+        })
 }
 
-/// A second copy that a running guest's local volumes are to get.
+/// The operation that leaves a guest with the copy on its [main board](main_board).
+fn localization(view: &ClusterView, guest: GuestId, board: BoardId) -> Operation {
+    match view.is_owned(guest) {
+        true => Operation::Localize { guest },
+        false => Operation::LocalizeStopped { guest, board },
+    }
+}
+
+/// The operation that gives a guest's local volumes a second copy.
+fn replication(view: &ClusterView, guest: GuestId, to: BoardId) -> Operation {
+    match view.is_owned(guest) {
+        true => Operation::Replicate { guest, to },
+        false => Operation::ReplicateStopped { guest, to },
+    }
+}
+
+/// A second copy that a guest's local volumes are to get.
 pub struct SecondCopy {
     guest: GuestId,
     pub to: BoardId,
@@ -237,6 +283,14 @@ impl SecondCopy {
         })
     }
 
+    /// A second copy that can take the place of a stopped guest's first one, whose board is drained.
+    pub fn for_evacuation(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<Self> {
+        Self::check(client, view, guest, None, |board| {
+            let is_drained = view.state.board(board).is_some_and(|it| it.drained);
+            is_drained.then(|| format!("{} is drained", view.board_name(board)))
+        })
+    }
+
     /// Checks `to`, or chooses a board. `veto` may give a reason against a board.
     fn check(
         client: &mut Client,
@@ -245,7 +299,7 @@ impl SecondCopy {
         to: Option<BoardId>,
         veto: impl Fn(BoardId) -> Option<String>,
     ) -> Result<Self> {
-        let (from, guest_name) = (owner(view, guest)?, view.guest_name(guest));
+        let (from, guest_name) = (main_board(view, guest)?, view.guest_name(guest));
         let names = names_of(&view.state, guest);
         let disks = counted_disks(client, view, &names)?;
         let originals = originals(
@@ -266,7 +320,7 @@ impl SecondCopy {
                 .or_else(|| disk.check_suits(&view.state, guest).err())
                 .or_else(|| disk.check_total(originals.iter()).err());
             veto(board).or(clash.map(|it| it.message)).or_else(|| {
-                let why = would_accept(view, &Operation::Replicate { guest, to: board }).err()?;
+                let why = would_accept(view, &replication(view, guest, board)).err()?;
                 Some(format!("{name}: {why}"))
             })
         };
@@ -282,6 +336,7 @@ impl SecondCopy {
         let needed_bytes = originals.iter().map(VolumeInfo::total_bytes).sum();
         let suitable = suitable
             .filter_map(|it| Some(Candidate::new(*it, disk_of(&disks, *it)?, needed_bytes)));
+        // Among equals the last board is chosen, since new guests start on the first.
         let best = rank(view, suitable.rev(), BoardSet(0)).first().copied();
         let Some((to, disk)) = best.and_then(|it| Some((it, disk_of(&disks, it)?))) else {
             let reasons: String = candidates
@@ -336,7 +391,7 @@ impl SecondCopy {
             }
         }
         // If no answer comes the new volumes may be in use, so only a refusal removes them.
-        let outcome = client.propose(Operation::Replicate { guest, to })?;
+        let outcome = client.propose(replication(view, guest, to))?;
         accepted(outcome).inspect_err(|_| clean_up(client, view, &self.names, to))?;
         if !wait.waits() {
             return Ok(None);
@@ -350,10 +405,11 @@ impl SecondCopy {
         Err(error)
     }
 
-    /// Goes back to one copy, on the board that runs the guest now. A failure is reported as a note.
+    /// Goes back to one copy, on what is the [main board](main_board) now. A failure is reported as a note.
     pub fn make_local(&self, client: &mut Client, view: &ClusterView) {
-        let localized =
-            wait_for_snapshots(client, self.guest).and_then(|()| localize(client, self.guest));
+        let localized = wait_for_snapshots(client, self.guest)
+            .and_then(|()| client.view())
+            .and_then(|now| localize(client, &now, self.guest));
         if let (Err(why), Some(name)) = (localized, self.names.first()) {
             client.note(format!(
                 "the volumes of {} are still kept on two boards ({why}): `hearth volume \
@@ -376,18 +432,20 @@ fn originals(disk: &Disk, names: &[Label]) -> Result<Vec<VolumeInfo>> {
     names.iter().map(find).collect()
 }
 
-/// Makes a running guest's volumes local to its owner, and removes the other copies.
-fn localize(client: &mut Client, guest: GuestId) -> Result<()> {
-    let before = client.view()?;
-    submit(client, Operation::Localize { guest })?;
+/// Makes a guest's volumes local to its [main board](main_board), and removes the other copies.
+fn localize(client: &mut Client, before: &ClusterView, guest: GuestId) -> Result<()> {
+    submit(
+        client,
+        localization(before, guest, main_board(before, guest)?),
+    )?;
     let boards = before.state.replicas(guest).map(|it| it.boards);
     remove_dropped(client, guest, boards.unwrap_or_default())
 }
 
-/// Waits until the board that runs a guest has the snapshots of all other copies, so that those can go unasked.
+/// Waits until the main board of a guest has the snapshots of all other copies, so that those can go unasked.
 fn wait_for_snapshots(client: &mut Client, guest: GuestId) -> Result<()> {
     let waited = wait_asking(client, Some(SNAPSHOTS_TIMEOUT), &mut |client, view| {
-        let owner = owner(view, guest)?;
+        let owner = main_board(view, guest)?;
         let kept = snapshots_on(client, view, guest, owner)?.unwrap_or_default();
         let mut missing = Vec::new();
         for board in boards_of(&view.state, guest).without(owner).iter() {

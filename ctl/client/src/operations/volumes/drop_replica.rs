@@ -138,6 +138,10 @@ fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId)
         ));
     }
     let others: Vec<_> = replicas.boards.iter().filter(|it| *it != from).collect();
+    let is_kept = view.state.is_kept_by_boards(id);
+    if is_kept && view.state.in_sync(id).is_empty() {
+        return Some(format!("guest {name}: {}", replicas::undecided(view, id)));
+    }
     if replicas.in_sync.is_empty() {
         return Some(format!(
             "it is not known yet which copy has the data of {name}: start it first \
@@ -152,7 +156,7 @@ fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId)
         let others = listed(&others, "or");
         let advice = if view.state.tenure(from).0 == 0 {
             format!("bring it back. If it is gone for good, `hearth volume force {name} --board BOARD` continues from the older copy on {others}")
-        } else if view.is_owned(id) {
+        } else if view.is_owned(id) || is_kept {
             format!("wait until {others} has it, too (`hearth status`)")
         } else {
             format!("start it, and wait until {others} has the data, too (`hearth status`)")

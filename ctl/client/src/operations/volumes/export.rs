@@ -180,7 +180,7 @@ impl Export {
             .iter()
             .flat_map(|it| source::users(view, &self.name, it.board));
         users
-            .map(|it| (view.state.epoch(it), is_to_run(view, it)))
+            .map(|it| (view.state.run_epoch(it), is_to_run(view, it)))
             .collect()
     }
 

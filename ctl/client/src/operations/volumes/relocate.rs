@@ -50,7 +50,8 @@ impl Request for MoveRequest {
     type Output = Done;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
-        let view = client.view()?;
+        let guest = client.view()?.guest_named(&self.guest)?;
+        let view = replicas::view_when_verified(client, guest)?;
         let (replica, from) = prepare(client, &view, self)?;
         let effects = Effects::step(replica.step(&view)).losing_in(&view, replica.losses(&view));
         Ok((effects, (view, replica, from)))
@@ -104,13 +105,18 @@ fn prepare(
         optional_board(client, request.from.as_deref())?,
     )?;
     let replica = NewReplica::check(client, view, guest, Some(from), to)?;
-    if request.wait.waits() && !view.is_owned(guest) {
+    if request.wait.waits() && !can_resync(view, guest) {
         return Err(Code::Conflict.error(format!(
             "{} does not run, and the new copy gets its data when it does: leave --wait out",
             view.guest_name(guest)
         )));
     }
     Ok((replica, from))
+}
+
+/// Whether the guest has an owner that fills a new copy, or can get a keeper for that.
+fn can_resync(view: &ClusterView, guest: GuestId) -> bool {
+    view.is_owned(guest) || view.state.is_kept_by_boards(guest)
 }
 
 /// A replica that a further board is to get.
@@ -278,13 +284,12 @@ impl NewReplica {
             .collect()
     }
 
-    /// Announces and [creates](Self::create) the replica. A stopped guest's is not waited for, since only a running
-    /// guest's board can resync it.
+    /// Announces and [creates](Self::create) the replica. It is not waited for if nobody can resync it yet.
     pub fn add(&self, client: &mut Client, view: &ClusterView, wait: Wait) -> Result<Option<bool>> {
         client.note(self.step(view));
         self.create(
             client,
-            if view.is_owned(self.guest) {
+            if can_resync(view, self.guest) {
                 wait
             } else {
                 Wait::No
@@ -366,5 +371,6 @@ fn best_other_board(
     let others = disks.iter().filter(|it| may(it.0));
     let needed_bytes = replicas.sizes.iter().map(|mib| u64::from(*mib) << 20).sum();
     let candidates = others.map(|(board, disk)| Candidate::new(*board, disk, needed_bytes));
+    // Among equals the last board is chosen, since new guests start on the first.
     rank(view, candidates.rev(), BoardSet(0)).first().copied()
 }

@@ -22,7 +22,7 @@ use crate::{ActionId, Advice, ClusterView};
 fn left_full_pool(view: &ClusterView, id: GuestId) -> Option<String> {
     let event = view.state.events.iter().find(|it| {
         (it.what, it.reason, it.guest) == (EventKind::Left, Reason::PoolFull, Some(id))
-            && it.epoch.0 + 1 >= view.state.epoch(id).0
+            && it.epoch.0 + 1 >= view.state.run_epoch(id).0
     })?;
     let board = view.board_name(event.board?);
     Some(format!(

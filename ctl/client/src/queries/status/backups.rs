@@ -95,7 +95,7 @@ impl LastBackup {
             Some(_) => format!("the last attempt has failed, and {run} shows why"),
             None => format!("{run} makes one, and `hearth serve` keeps the schedule"),
         };
-        format!("guest {guest}: {what}: {remedy}")
+        format!("{what}: {remedy}")
     }
 }
 
@@ -109,7 +109,8 @@ impl ClusterStatus {
             let text = format!(
                 "a repository is damaged, so earlier backups may not restore: {REPAIR_ADVICE}"
             );
-            troubles.push((TroubleId::BackupDamaged, text));
+            let repair = Advice::new(ActionId::RepairBackups, None);
+            self.add_trouble(TroubleId::BackupDamaged.with(text).advising([repair]));
         }
         for row in &mut self.guests {
             let (id, name) = (GuestId(row.number), &row.name);
@@ -125,9 +126,11 @@ impl ClusterStatus {
                 continue;
             };
             if last.overdue {
+                let mut advice = Vec::new();
+                let text = last.overdue_text(name, now, &mut advice);
                 troubles.push((
-                    TroubleId::BackupOverdue,
-                    last.overdue_text(name, now, &mut self.advice),
+                    name.clone(),
+                    TroubleId::BackupOverdue.with(text).advising(advice),
                 ));
             } else if last.is_failing() {
                 let run = ActionId::BackUp.offer(name, &mut self.advice);
@@ -143,7 +146,11 @@ impl ClusterStatus {
                 // A guest that gives no sign of having booted can never pass, and must not stay a trouble for that.
                 match policy.is_some_and(|it| it.trial.interval.is_some()) {
                     true => {
-                        troubles.push((TroubleId::TrialFailed, format!("guest {name}: {text}")))
+                        let retry = Advice::new(ActionId::TryRestore, Some(name));
+                        troubles.push((
+                            name.clone(),
+                            TroubleId::TrialFailed.with(text).advising([retry]),
+                        ))
                     }
                     false => self.notes.push(format!("guest {name}: {text}")),
                 }
@@ -156,8 +163,8 @@ impl ClusterStatus {
         {
             self.notes.push(RESTORE_FIRST.into());
         }
-        for (id, text) in troubles {
-            self.add_trouble(id, text);
+        for (guest, trouble) in troubles {
+            self.add_guest_trouble(&guest, trouble);
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::cluster::key_guard::holds_key;
 use crate::cluster::words;
 use crate::operations::groups::{GroupStatus, Sources};
 use crate::operations::guests::addresses::LearnedAddressTable;
-use crate::operations::guests::trouble::{Trouble, diagnose_guest};
+use crate::operations::guests::trouble::diagnose_guest;
 use crate::operations::migrate::progress::MigrationProgress;
 use crate::operations::migrate::stage;
 use crate::operations::protection::ProtectionStatus;
@@ -53,6 +53,7 @@ impl ClusterStatus {
             tool_version: env!("CARGO_PKG_VERSION").into(),
             well: true,
             trouble_ids: Vec::new(),
+            trouble_details: Vec::new(),
             troubles: Vec::new(),
             notes: Vec::new(),
             advice: Vec::new(),
@@ -72,8 +73,8 @@ impl ClusterStatus {
             groups: GroupStatus::all(sources),
         };
         let mut advice = Vec::new();
-        for Trouble { id, text } in troubles(&status, view, &mut advice) {
-            status.add_trouble(id, text);
+        for trouble in troubles(&status, view, &mut advice) {
+            status.add_trouble(trouble);
         }
         status.notes = notes(&status, &mut advice);
         status.advice = advice;

@@ -56,7 +56,11 @@ impl ClusterStatus {
         self.in_the_clear = self.encryption_gaps(is_wanted);
         if is_wanted {
             for text in self.in_the_clear.clone() {
-                self.add_trouble(TroubleId::Unencrypted, text);
+                self.add_trouble(
+                    TroubleId::Unencrypted
+                        .with(text)
+                        .advising([crate::Advice::new(crate::ActionId::Upgrade, None)]),
+                );
             }
         }
     }

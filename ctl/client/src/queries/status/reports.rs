@@ -7,6 +7,7 @@ use cluster_proto::service::load::BoardLoad;
 use super::types::ClusterStatus;
 use crate::ClusterView;
 use crate::base::ids::{FormatId, PhaseId, TroubleId};
+use crate::base::trouble::SubjectId;
 use crate::cluster::words::listed;
 use crate::operations::boards::alerts::Alert;
 use crate::operations::boards::damage::BoardDamage;
@@ -39,7 +40,11 @@ impl ClusterStatus {
     pub(super) fn add_alerts(&mut self, alerts: &[Alert]) {
         for alert in alerts.iter().filter(|it| it.cleared.is_none()) {
             match alert.failure {
-                true => self.add_trouble(TroubleId::BoardAlert, alert.to_string()),
+                true => self.add_trouble(
+                    TroubleId::BoardAlert
+                        .with(alert.to_string())
+                        .of(SubjectId::Board, &alert.board),
+                ),
                 false => self.notes.push(alert.to_string()),
             }
             if let Some(row) = self.board_mut(&alert.board) {
@@ -58,6 +63,7 @@ impl ClusterStatus {
         if let Some(at) = unfounded.filter(|_| self.boards.iter().all(|it| lacks_disk(&it.alerts)))
         {
             self.troubles[at] = "the cluster waits: its state is on disks that are missing".into();
+            self.trouble_details[at].text.clone_from(&self.troubles[at]);
         }
     }
 
@@ -69,17 +75,17 @@ impl ClusterStatus {
                 continue;
             };
             (row.symptom_id, row.symptom) = (Some(symptom), Some(symptom.fact().into()));
-            let text = format!(
-                "guest {}: {}",
-                row.name,
-                symptom.explain(&row.name, row.container, &mut self.advice)
-            );
+            let (name, mut advice) = (row.name.clone(), Vec::new());
+            let text = symptom.explain(&name, row.container, &mut advice);
             if symptom.is_certain() {
                 row.trouble_id.get_or_insert(TroubleId::GuestDead);
                 row.trouble.get_or_insert_with(|| symptom.fact().into());
-                self.add_trouble(TroubleId::GuestDead, text);
+                self.add_guest_trouble(&name, TroubleId::GuestDead.with(text).advising(advice));
             } else {
-                self.notes.push(text);
+                for advice in advice {
+                    advice.offer(&mut self.advice);
+                }
+                self.notes.push(format!("guest {name}: {text}"));
             }
         }
     }
@@ -112,7 +118,7 @@ impl ClusterStatus {
             }
             for guest in &storage.waiting {
                 let text = storage::waiting_text(&name);
-                self.add_trouble(TroubleId::WaitsForSpace, format!("guest {guest}: {text}"));
+                self.add_guest_trouble(guest, TroubleId::WaitsForSpace.with(&text));
                 if let Some(row) = self.guests.iter_mut().find(|it| it.name == *guest) {
                     (row.trouble_id, row.trouble) = (Some(TroubleId::WaitsForSpace), Some(text));
                 }
@@ -136,8 +142,8 @@ impl ClusterStatus {
     pub(super) fn add_damage(&mut self, view: &ClusterView, boards: &[(BoardId, BoardDamage)]) {
         for (board, damage) in boards {
             let name = view.board_name(*board);
-            for text in damage.troubles(&name) {
-                self.add_trouble(TroubleId::DiskDamage, text);
+            for trouble in damage.troubles(&name) {
+                self.add_trouble(trouble.of(SubjectId::Board, &name));
             }
             if damage.repaired > 0 {
                 self.notes.push(format!(

@@ -6,14 +6,12 @@ use cluster_proto::limits::STEADY;
 use super::leaderless::no_leader;
 use super::{BoardStatus, ClusterStatus, Quorum};
 use crate::base::ids::{BoardState, TroubleId};
+use crate::base::trouble::{SubjectId, Trouble};
 use crate::cluster::connection::{ClusterTime, QUERIES_SINCE};
 use crate::cluster::words;
-use crate::operations::groups::GroupStatus;
 use crate::operations::guests::checks;
-use crate::operations::guests::trouble::Trouble;
 use crate::operations::power;
 use crate::operations::replicas::only_copy_note;
-use crate::operations::services::ServiceStatus;
 use crate::{ActionId, Advice, ClusterView};
 
 /// A smaller difference between two clocks is not worth a note.
@@ -70,34 +68,56 @@ pub(super) fn troubles(
         troubles.push(TroubleId::BoardJoining.with(format!(
             "{name} cannot join while {leader} has a boot package for a single board. `hearth board add {name}` \
              replaces that"
-        )));
+        )).of(SubjectId::Board, name).advising([Advice::new(ActionId::AddBoard, Some(name))]));
     }
     let faults = status.links.faults.iter();
     troubles.extend(faults.map(|it| TroubleId::LinkFault.with(it)));
     let mismatches = package_mismatches(view).into_iter();
-    troubles.extend(mismatches.map(|it| TroubleId::PackageMismatch.with(it)));
+    troubles.extend(mismatches.map(|it| {
+        TroubleId::PackageMismatch
+            .with(it)
+            .advising([Advice::new(ActionId::Upgrade, None)])
+    }));
     if status.disarmed {
-        let arm = Advice::new(ActionId::Arm, None).offer(advice);
-        troubles.push(
-            TroubleId::Disarmed.with(format!("failover is off everywhere: {arm} turns it on")),
+        let arm = Advice::new(ActionId::Arm, None);
+        let text = format!(
+            "failover is off everywhere: {} turns it on",
+            arm.clone().offer(advice)
         );
+        troubles.push(TroubleId::Disarmed.with(text).advising([arm]));
     }
-    let services = status.services.iter().filter_map(ServiceStatus::trouble);
-    troubles.extend(services.map(|it| TroubleId::ServiceDown.with(it)));
-    let groups = status.groups.iter().filter_map(GroupStatus::trouble);
-    troubles.extend(groups.map(|it| TroubleId::GroupDegraded.with(it)));
+    troubles.extend(status.services.iter().filter_map(|it| {
+        Some(
+            TroubleId::ServiceDown
+                .with(it.trouble()?)
+                .of(SubjectId::Service, &it.name),
+        )
+    }));
+    troubles.extend(status.groups.iter().filter_map(|it| {
+        Some(
+            TroubleId::GroupDegraded
+                .with(it.trouble()?)
+                .of(SubjectId::Group, &it.name),
+        )
+    }));
     for guest in &status.guests {
+        let mut add = |id: TroubleId, text: &str| {
+            troubles.push(
+                id.with(format!("guest {}: {text}", guest.name))
+                    .of(SubjectId::Guest, &guest.name),
+            );
+        };
         // The lack of a leader pauses all guests, and is reported once.
-        if let Some((id, trouble)) = guest.trouble_id.zip(guest.trouble.as_ref())
+        if let Some((id, text)) = guest.trouble_id.zip(guest.trouble.as_ref())
             && !(id == TroubleId::NoLeader && guest.is_paused())
         {
-            troubles.push(id.with(format!("guest {}: {trouble}", guest.name)));
+            add(id, text);
         }
         // A guest's row has one trouble, which must not hide a failing check.
         if guest.trouble_id != Some(TroubleId::CheckFailing)
-            && let Some(trouble) = checks::trouble(view, GuestId(guest.number))
+            && let Some(text) = checks::trouble(view, GuestId(guest.number))
         {
-            troubles.push(TroubleId::CheckFailing.with(format!("guest {}: {trouble}", guest.name)));
+            add(TroubleId::CheckFailing, &text);
         }
     }
     troubles
@@ -219,7 +239,10 @@ fn board_troubles(
 ) -> Vec<Trouble> {
     let name = &board.name;
     let mut troubles = Vec::new();
-    let mut add = |id: TroubleId, text: String| troubles.push(id.with(text));
+    let mut add = |id: TroubleId, text: String, action: Option<ActionId>| {
+        let advice = action.map(|it| Advice::new(it, Some(name)));
+        troubles.push(id.with(text).of(SubjectId::Board, name).advising(advice));
+    };
     let gone = board.life.is_none() && !board.answers;
     if let Some(seconds) = grace_left_s.filter(|_| gone) {
         let drain = ActionId::Drain.offer(name, advice);
@@ -227,19 +250,19 @@ fn board_troubles(
             "{name} is still silent after a network outage, and has {seconds} s left to return (`rejoin_grace`). If it \
              is dead, {drain} ends that wait"
         );
-        add(TroubleId::BoardSilent, text);
+        add(TroubleId::BoardSilent, text, Some(ActionId::Drain));
     } else if gone {
         let role = if board.witness { "witness" } else { "board" };
         let text = format!(
             "{role} {name} is offline. Check its power and network, and that it was packed with this cluster's key"
         );
-        add(TroubleId::BoardSilent, text);
+        add(TroubleId::BoardSilent, text, None);
     } else if board.rebooted {
         let text = format!("{name} has rebooted and has not rejoined yet");
-        add(TroubleId::BoardJoining, text);
+        add(TroubleId::BoardJoining, text, None);
     } else if status.founded && board.state == BoardState::Out && status.leader.is_some() {
         let text = format!("{name} is online, but has not joined yet");
-        add(TroubleId::BoardJoining, text);
+        add(TroubleId::BoardJoining, text, None);
     }
     if board.leaseless_ms > 0 && !board.witness && status.founded {
         let effect = match board.guests.is_empty() {
@@ -247,13 +270,13 @@ fn board_troubles(
             false => "its guests are paused",
         };
         let text = format!("{name} has no lease, because it cannot reach a quorum: {effect}");
-        add(TroubleId::NoLease, text);
+        add(TroubleId::NoLease, text, None);
     }
     if board.disarmed {
         let arm = ActionId::Arm.offer(name, advice);
         let text =
             format!("{name} is disarmed: its guests will not fail over. {arm} turns failover on");
-        add(TroubleId::Disarmed, text);
+        add(TroubleId::Disarmed, text, Some(ActionId::Arm));
     }
     troubles
 }

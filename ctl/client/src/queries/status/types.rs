@@ -11,6 +11,7 @@ use crate::Advice;
 use crate::base::ids::{
     BoardState, DesiredState, EncryptionId, GuestState, ManagerId, PhaseId, ReasonId, TroubleId,
 };
+use crate::base::trouble::{SubjectId, Trouble};
 use crate::cluster::connection::ClusterTime;
 use crate::operations::boards::alerts::Alert;
 use crate::operations::boards::damage::BoardDamage;
@@ -44,6 +45,9 @@ pub struct ClusterStatus {
     /// The kind of each of the `troubles`, in the same order.
     #[serde(default)]
     pub trouble_ids: Vec<TroubleId>,
+    /// Each of the `troubles` with its subject and its advice, in the same order.
+    #[serde(default)]
+    pub trouble_details: Vec<Trouble>,
     /// What is worth knowing, but not wrong.
     pub notes: Vec<String>,
     /// The remedies in `troubles` and `notes` that one command carries out.
@@ -84,10 +88,30 @@ pub struct ClusterStatus {
 
 impl ClusterStatus {
     /// Records a trouble, which makes the cluster not well.
-    pub(super) fn add_trouble(&mut self, id: TroubleId, text: String) {
+    pub fn add_trouble(&mut self, trouble: Trouble) {
         self.well = false;
-        self.trouble_ids.push(id);
-        self.troubles.push(text);
+        self.trouble_ids.push(trouble.id);
+        self.troubles.push(trouble.text.clone());
+        self.trouble_details.push(trouble.or_explained());
+    }
+
+    /// Records a guest's trouble. Its sentence begins with the guest's name.
+    pub(super) fn add_guest_trouble(&mut self, guest: &str, mut trouble: Trouble) {
+        for advice in &trouble.advice {
+            advice.clone().offer(&mut self.advice);
+        }
+        trouble.text = format!("guest {guest}: {}", trouble.text);
+        self.add_trouble(trouble.of(SubjectId::Guest, guest));
+    }
+
+    /// Drops the troubles for which `keeps` is false, and all advice but that of the others. It does not change `well`.
+    pub fn retain_troubles(&mut self, keeps: impl Fn(&Trouble) -> bool) {
+        self.trouble_details.retain(keeps);
+        let details = &self.trouble_details;
+        (self.trouble_ids, self.troubles) =
+            details.iter().map(|it| (it.id, it.text.clone())).unzip();
+        self.advice
+            .retain(|advice| details.iter().any(|it| it.advice.contains(advice)));
     }
 
     /// The troubles of services and groups.

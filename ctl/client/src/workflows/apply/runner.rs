@@ -18,8 +18,9 @@ use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
 use crate::operations::boards::drain::shutdown_blockers;
 use crate::operations::guests::stopping;
+use crate::operations::replicas::view_when_verified;
 use crate::operations::volumes::drop_replica::DroppedReplica;
-use crate::operations::volumes::provision::{ChosenBoards, Growth, grow_to_size};
+use crate::operations::volumes::provision::{ChosenBoards, Growth, grow_to_size, record_provided};
 use crate::operations::volumes::relocate::NewReplica;
 use crate::workflows::create::entry::{GuestEntry, Purpose};
 use crate::workflows::create::images::upload_images;
@@ -179,6 +180,15 @@ impl Executor<'_> {
     /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.
     fn set_rules(&mut self, guest: GuestId, rules: ReplicaRules) -> Result<()> {
         let view = self.client.view()?;
+        let changes_count = view
+            .state
+            .replicas(guest)
+            .is_some_and(|it| it.rules.copies != rules.copies);
+        // The first set of new volumes could otherwise be recorded between this check and the operation.
+        let view = match changes_count {
+            true => view_when_verified(self.client, guest)?,
+            false => view,
+        };
         let used = view.state.replicas(guest).filter(|it| it.generation != 0);
         match used.map(|it| it.rules.copies.cmp(&rules.copies)) {
             Some(Ordering::Less) => {
@@ -286,7 +296,9 @@ impl Executor<'_> {
             home: it.first,
             all: it.boards,
         });
-        self.create_on(slot, Purpose::Successor(of), pending)
+        let successor = self.create_on(slot, Purpose::Successor(of), pending)?;
+        record_provided(self.client, of, successor)?;
+        Ok(successor)
     }
 
     /// Grows a volume. A guest that is stopped for that is started again even if growing fails or is interrupted.

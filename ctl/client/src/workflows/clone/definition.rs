@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::{Backing, BoardNumber, Disk, Guest, ImageNumber, Name};
 use cluster_proto::state::types::{
     Digest, GuestPolicy, Manager, Operation, Protection, VolumeOptions,
@@ -26,7 +26,8 @@ pub struct CloneDefinition {
     pub ips: Vec<Ipv4Addr>,
     /// The digests of its images, by number.
     images: Vec<Digest>,
-    replica_boards: Option<BoardSet>,
+    /// `None` unless its volumes are replicated.
+    replica_boards: Option<ChosenBoards>,
     policy: GuestPolicy,
 }
 
@@ -69,14 +70,15 @@ impl CloneDefinition {
             guest,
             volumes,
             images,
-            replica_boards: view.state.replicas(original.guest).map(|it| it.boards),
+            replica_boards: None,
             policy: view.state.guest_policy(original.guest).clone(),
         })
     }
 
-    /// Sets the board whose copy of the volumes counts at first.
-    pub fn set_home(&mut self, board: BoardId) {
-        self.guest.board = Some(BoardNumber(board.0));
+    /// Sets the boards that have its volumes.
+    pub fn set_boards(&mut self, boards: ChosenBoards) {
+        self.guest.board = Some(BoardNumber(boards.home.0));
+        self.replica_boards = Some(boards).filter(|it| it.all.len() > 1);
     }
 
     /// Adds the clone to a cluster state, as a stopped guest.
@@ -88,10 +90,7 @@ impl CloneDefinition {
         let entry = GuestEntry {
             guest: &self.guest,
             images: self.images.clone(),
-            boards: self.replica_boards.map(|all| ChosenBoards {
-                home: BoardId(self.guest.first_board().0),
-                all,
-            }),
+            boards: self.replica_boards,
             manager: Manager::Command,
             policy: self.policy.clone(),
             volume_options: self.guest.disks.iter().map(options).collect(),

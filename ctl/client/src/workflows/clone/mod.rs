@@ -18,6 +18,7 @@ use crate::cluster::key_guard::Use;
 use crate::cluster::submit::{rehearse, submit};
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::snapshots::copies::GuestVolumes;
+use crate::operations::volumes::provision::ChosenBoards;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
 use crate::workflows::create::Created;
@@ -68,7 +69,7 @@ pub struct Cloned {
 /// Plans a clone.
 ///
 /// # Errors
-/// A name or address is taken, or a board with the original's volumes has no pool or does not answer.
+/// A name or address is taken, a board with the original's volumes has no pool, or too few boards answer.
 pub fn plan_clone(client: &mut Client, request: &CloneRequest) -> Result<Planned<CloneRequest>> {
     executor::plan(client, request.clone())
 }
@@ -136,10 +137,20 @@ fn prepare(client: &mut Client, request: &CloneRequest) -> Result<Prepared> {
     require_services(&original.view, "clones")?;
     let mut definition = CloneDefinition::new(client, &original, request)?;
     let volumes = (!original.volumes.is_empty() || request.snapshot.is_some())
-        .then(|| VolumeClones::check(&original, &definition.volumes, request.snapshot.as_deref()))
+        .then(|| {
+            VolumeClones::check(
+                client,
+                &original,
+                &definition.volumes,
+                request.snapshot.as_deref(),
+            )
+        })
         .transpose()?;
     if let Some(volumes) = &volumes {
-        definition.set_home(volumes.current.primary);
+        definition.set_boards(ChosenBoards {
+            home: volumes.current.primary,
+            all: volumes.boards,
+        });
     }
     let mut state = original.view.state.clone();
     definition.submit(&mut |it| rehearse(&mut state, it))?;

@@ -1,6 +1,6 @@
-//! Clones a guest's volumes on all of its boards, by way of a snapshot.
+//! Clones a guest's volumes by way of a snapshot. The clones are on the same boards, or on another for one that is off.
 
-use cluster_proto::ids::BoardSet;
+use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{JobTask, Origin};
 use el2_hyp::volume::Label;
 use hearth_pack::container::{is_clone_of, is_image_volume};
@@ -8,14 +8,18 @@ use hearth_pack::container::{is_clone_of, is_image_volume};
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::snapshots::copies::{CurrentCopies, GuestVolumes};
 use crate::operations::snapshots::take::{Taken, change_catalogs, discard, take};
+use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::cleanup::clean_up;
-use crate::operations::volumes::disks::{expected_boards, mib};
+use crate::operations::volumes::disks::{Disk, disks, expected_boards, mib, no_disk};
 use crate::operations::volumes::task::wire_name;
+use crate::workflows::apply::can_take_copy;
 use crate::{Client, Code, Result};
 
 /// Volumes that have passed all checks.
 pub struct VolumeClones {
     pub current: CurrentCopies,
+    /// The boards that get them.
+    pub boards: BoardSet,
     /// Their names, in the order of the original's volumes.
     names: Vec<Label>,
     start: Start,
@@ -29,19 +33,55 @@ enum Start {
     Present(Label),
 }
 
+/// Chooses a board for each of the original's that does not answer. That one may have a volume of a clone's name, which
+/// a resync would overwrite.
+fn substitutes(
+    client: &mut Client,
+    original: &GuestVolumes,
+    primary: BoardId,
+) -> Result<Vec<(BoardId, Disk)>> {
+    let (view, silent) = (&original.view, original.silent());
+    let Some(first_silent) = silent.iter().next() else {
+        return Ok(Vec::new());
+    };
+    let others = (view.state.board_set() - original.boards).iter();
+    let others = Vec::from_iter(others.filter(|it| can_take_copy(view, original.guest, *it)));
+    let mut disks = match others.is_empty() {
+        true => Vec::new(),
+        false => disks(client, view, &others)?,
+    };
+    disks.retain(|it| it.1.has_pool());
+    let needed_bytes = original.on(primary).filter_map(|it| it.used_bytes).sum();
+    let candidates = disks
+        .iter()
+        .map(|it| Candidate::new(it.0, &it.1, needed_bytes));
+    let best: BoardSet = rank(view, candidates, BoardSet(0))
+        .into_iter()
+        .take(silent.len())
+        .collect();
+    if best.len() < silent.len() {
+        return Err(no_disk(view, first_silent).map_message(|why| {
+            format!("{why}. No other board can take that copy of the clone: bring it back first")
+        }));
+    }
+    disks.retain(|it| best.has(it.0));
+    Ok(disks)
+}
+
 impl VolumeClones {
-    pub fn check(original: &GuestVolumes, names: &[Label], snapshot: Option<&str>) -> Result<Self> {
+    pub fn check(
+        client: &mut Client,
+        original: &GuestVolumes,
+        names: &[Label],
+        snapshot: Option<&str>,
+    ) -> Result<Self> {
         let current = original.current(snapshot)?;
+        let substitutes = substitutes(client, original, current.primary)?;
+        let disks = Vec::from_iter(original.disks.iter().chain(&substitutes));
         for name in names {
-            // A board that does not answer may have a volume of that name, which a resync would overwrite.
-            for board in original.boards.iter() {
-                let disk = original.disk(board).map_err(|error| {
-                    error.map_message(|why| format!(
-                        "{why}. A clone needs all boards of the original's copies: bring that one back, or \
-                         replace it with `hearth volume move {}`", original.name))
-                })?;
-                disk.check_creatable(name, 0)?;
-            }
+            disks
+                .iter()
+                .try_for_each(|it| it.1.check_creatable(name, 0))?;
             if !expected_boards(&original.view.state, name.as_str()).is_empty() {
                 return Err(Code::AlreadyExists.error(format!(
                     "a guest has a volume {name} already: give the clone another name"
@@ -59,6 +99,7 @@ impl VolumeClones {
         };
         Ok(Self {
             current,
+            boards: disks.iter().map(|it| it.0).collect(),
             names: names.to_vec(),
             start,
         })
@@ -120,8 +161,8 @@ impl VolumeClones {
                     "volume {source} is not in that snapshot, so {name} is empty"
                 ));
             }
-            for board in original.boards.iter() {
-                // A board without the snapshot gets an empty copy, which is resynced when the clone starts.
+            for board in self.boards.iter() {
+                // A board without the snapshot gets an empty copy, which is resynced.
                 let origin = origin.clone().filter(|_| holders.has(board));
                 let template = image.as_ref().filter(|name| {
                     original
@@ -155,7 +196,7 @@ impl VolumeClones {
 
     /// Undoes [`create`](Self::create).
     pub fn remove(&self, client: &mut Client, original: &GuestVolumes) {
-        for board in original.boards.iter() {
+        for board in self.boards.iter() {
             clean_up(client, &original.view, &self.names, board);
         }
     }

@@ -1,7 +1,7 @@
 //! The configuration's text in the cluster, for whoever has the key and nothing else.
 //!
 //! It is one small image, which the boards copy and archive like firmware. `keep` uploads it, and `pull` writes it
-//! back with the files that it names. `references` finds those in the text.
+//! back with the files that it names. `references` finds those in the text. Until then, a board has it `packaged`.
 //!
 //! With a server guest, several folders share it. Each `folder` then knows its ancestor, `incoming` and `merge` work
 //! out what it lacks, `ancestry` keeps it from undoing that, and `follow` is the server's side.
@@ -12,6 +12,7 @@ mod follow;
 mod incoming;
 mod keep;
 mod merge;
+mod packaged;
 mod pull;
 mod references;
 

@@ -13,7 +13,7 @@ use toml_edit::DocumentMut;
 
 use super::folder::{self, Folder, create_parent, is_inside};
 use super::incoming::{Incoming, Owner};
-use super::{Bundle, Kept, KeptFile, references};
+use super::{Bundle, Kept, KeptFile, packaged, references};
 use crate::cluster::connection::parse_name;
 use crate::operations::firmware::download::{download, download_to};
 use crate::operations::firmware::pins;
@@ -53,7 +53,12 @@ pub struct Pulled {
 /// No board answers or has a configuration, or a file exists with other contents.
 pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     let client = &mut connect(request, &environment)?;
-    let kept = client.view().and_then(|view| fetch(client, &view))?;
+    let view = client.view()?;
+    let packaged = match view.state.configuration() {
+        None => packaged::fetch(client, &view)?,
+        Some(_) => None,
+    };
+    let kept = packaged.map_or_else(|| fetch(client, &view), Ok)?;
     if kept.bundle.secrets.is_some() {
         return pull_shared(request, &kept, environment);
     }

@@ -3,11 +3,13 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{fits_elsewhere, pinned_by_volume};
 use cluster_proto::state::types::{Phase, Protection};
+use cluster_proto::wire::frame::VERSION_9;
 
 use crate::cluster::wait::wait_until;
 use crate::operations::boards::drain::{shutdown_blockers, start_drain};
 use crate::operations::migrate::{MigrateRequest, plan_migrate};
 use crate::operations::replicas::{boards_of, names_of};
+use crate::operations::volumes::copies::SecondCopy;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::drop_replica::replica_loss;
 use crate::operations::volumes::{CopiesRequest, MoveRequest, plan_copies, plan_move};
@@ -20,6 +22,8 @@ use crate::{Client, ClusterView, Code, Loss, Plan, Planned, Result, Wait};
 enum Fate {
     /// They are local, and go with the guest.
     Migrate,
+    /// They are local, and are copied to another board while the guest is stopped.
+    MoveStopped,
     /// Another board gets that copy.
     MoveCopy,
     /// No board is left for that copy, so the guest keeps so many.
@@ -53,6 +57,10 @@ impl Evacuation {
                 Some(Fate::Migrate) => {
                     steps.push(format!("guest {guest} migrates with its volumes"))
                 }
+                Some(Fate::MoveStopped) => {
+                    SecondCopy::for_evacuation(client, view, id)?;
+                    steps.push(format!("another board gets the volumes of {guest}"))
+                }
                 _ if view.owner(id) == Some(board) => {
                     steps.push(format!("guest {guest} leaves {name}"))
                 }
@@ -65,7 +73,7 @@ impl Evacuation {
                     ));
                 }
                 Some(Fate::DropCopy(_)) => losses.push(replica_loss(client, view, id, board)?),
-                Some(Fate::Migrate) | None => {}
+                Some(Fate::Migrate | Fate::MoveStopped) | None => {}
             }
             volumes.extend(fate.map(|it| (guest, it)));
         }
@@ -98,7 +106,7 @@ impl Evacuation {
         }
         let waited = wait_until(client, None, &mut |view| {
             let mut pending = shutdown_blockers(view, board);
-            // Only a running guest's copies can change.
+            // The copies of a guest cannot change while it starts.
             let guests = self.guests().filter_map(|it| view.guest_named(it).ok());
             let starting = guests.filter(|it| is_to_run(view, *it) && !runs(view, *it));
             pending.extend(starting.map(|it| format!("{} is starting", view.guest_name(it))));
@@ -122,6 +130,12 @@ impl Evacuation {
         let (view, from) = (client.view()?, Some(self.name.clone()));
         let id = view.guest_named(guest)?;
         match (fate, names_of(&view.state, id).first()) {
+            (Fate::MoveStopped, _) => {
+                let copy = SecondCopy::for_evacuation(client, &view, id)?;
+                copy.add(client, &view, Wait::Unlimited)?;
+                copy.make_local(client, &view);
+                Ok(())
+            }
             (Fate::MoveCopy, _) => {
                 let request = MoveRequest {
                     guest: guest.into(),
@@ -189,7 +203,11 @@ fn runs(view: &ClusterView, id: GuestId) -> bool {
 
 fn fate(view: &ClusterView, id: GuestId, board: BoardId) -> Option<Fate> {
     if pinned_by_volume(&view.state, id) == Some(board) {
-        return Some(Fate::Migrate);
+        return Some(if is_to_run(view, id) {
+            Fate::Migrate
+        } else {
+            Fate::MoveStopped
+        });
     }
     let replicas = view.state.replicas(id).filter(|it| it.boards.has(board))?;
     let mut others = (view.state.board_set() - replicas.boards).iter();
@@ -223,7 +241,7 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
     };
     match fate {
         None if state.successor(id).is_some_and(is_tied) => Some(pending),
-        Some(Fate::Migrate) if !view.is_heard(board) => Some(format!(
+        Some(Fate::Migrate | Fate::MoveStopped) if !view.is_heard(board) => Some(format!(
             "guest {guest} has its only volumes on {name}, which does not answer. `hearth backup restore {guest}` \
              continues from its last backup; `hearth guest stop {guest} --wait` and `hearth guest delete {guest}` give \
              it up"
@@ -236,14 +254,14 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
             ))
         }
         Some(_) if state.successor(id).is_some() => Some(pending),
-        Some(_) if !is_to_run(view, id) => Some(format!(
-            "guest {guest} has volumes on {name}, and only a running guest's can move. Run `hearth guest start {guest}` \
-             first, or delete it"
+        Some(_) if !is_to_run(view, id) && !state.is_version_9() && view.require_version(VERSION_9, "").is_err() => Some(format!(
+            "guest {guest} has volumes on {name}, and until all boards run this release, only a running guest's can \
+             move. Run `hearth guest start {guest}` first, or delete it"
         )),
         Some(Fate::DropCopy(1)) if state.protection_state(id).wanted != Protection::None => Some(format!(
             "guest {guest} is protected, and would have one copy left. Run `hearth protect {guest} --off` first"
         )),
-        Some(Fate::Migrate) => None,
+        Some(Fate::Migrate | Fate::MoveStopped) => None,
         _ => (is_here && !fits_elsewhere(state, id, board)).then(|| {
             format!("no other board can run guest {guest} (`hearth why {guest}`). Stop it, or free memory")
         }),

@@ -1,5 +1,7 @@
 //! Guests get their copies, or the operator is told, while a board is off or full or the guest is stopped.
 
+use std::time::Duration;
+
 use cluster_proto::state::types::Wanted;
 use hearth_client::{Client, Code, status};
 
@@ -21,23 +23,40 @@ fn replace_card(rig: &Rig<RealBoards>, board: usize) {
     rig.power(board, true);
 }
 
+/// Lets time pass until the cluster is well, and returns the troubles that it had at first.
+fn recover(client: &mut Client) -> String {
+    let (first, deadline) = (troubles(client), client.deadline(Duration::from_secs(90)));
+    while !troubles(client).is_empty() {
+        assert!(!deadline.has_passed(), "{}", troubles(client));
+        client.sleep(Duration::from_secs(2));
+    }
+    first
+}
+
 #[test]
-fn a_stopped_guest_that_has_lost_a_copy_is_a_trouble_until_it_has_run() {
+fn replacing_the_cards_one_at_a_time_keeps_the_data_of_a_stopped_guest() {
     let rig = Rig::real(GUESTS);
     let client = &mut rig.connect();
+    rig.boards(|it| it.write("db", 0, &b"late".repeat(128)));
     rig.want(DB, Wanted::Stopped);
-    rig.power(BETA, true);
-    assert_eq!(troubles(client), "", "a restart loses no copy");
-    replace_card(&rig, BETA);
-    let text = troubles(client);
-    assert!(
-        text.contains("1 of 2 copies") && text.contains("run `hearth guest start db`"),
-        "{text}"
-    );
-    rig.want(DB, Wanted::Running);
-    rig.connect();
-    rig.want(DB, Wanted::Stopped);
-    assert_eq!(troubles(client), "");
+    for board in [BETA, ALPHA] {
+        replace_card(&rig, board);
+        recover(client);
+        assert_eq!(
+            copies(&rig, "data"),
+            ["alpha/data: late", "beta/data: late"]
+        );
+    }
+    assert!(!rig.runs(DB));
+}
+
+#[test]
+fn a_guest_that_has_never_run_keeps_its_data_when_its_first_card_is_replaced() {
+    let rig = Rig::real(&GUESTS.replace("memory = 16", "memory = 16\nwanted = 'stopped'"));
+    let client = &mut rig.connect();
+    recover(client);
+    replace_card(&rig, ALPHA);
+    recover(client);
     assert_eq!(
         copies(&rig, "data"),
         ["alpha/data: rows", "beta/data: rows"]
@@ -45,18 +64,27 @@ fn a_stopped_guest_that_has_lost_a_copy_is_a_trouble_until_it_has_run() {
 }
 
 #[test]
-fn a_guest_that_has_never_run_and_has_lost_its_first_copy_continues_from_the_other() {
-    let rig = Rig::real(&GUESTS.replace("memory = 16", "memory = 16\nwanted = 'stopped'"));
+fn a_stopped_guest_gets_a_disk_and_starts_while_one_of_its_boards_is_off() {
+    let rig = Rig::real(GUESTS);
     let client = &mut rig.connect();
-    replace_card(&rig, ALPHA);
-    let text = troubles(client);
-    assert!(text.ends_with("on alpha. Run `hearth apply`"), "{text}");
+    rig.want(DB, Wanted::Stopped);
+    rig.power(BETA, false);
+    rig.edit(
+        "copies = 2 }",
+        "copies = 2 }, { image = 'seed.img', volume = 'more', copies = 2 }",
+    );
     apply(client, false).unwrap();
     rig.want(DB, Wanted::Running);
-    rig.connect();
+    rig.boards(|it| it.write("db", 0, &b"late".repeat(128)));
+    rig.power(BETA, true);
+    recover(client);
+    assert_eq!(
+        copies(&rig, "more"),
+        ["alpha/more: mail", "beta/more: mail"]
+    );
     assert_eq!(
         copies(&rig, "data"),
-        ["alpha/data: rows", "beta/data: rows"]
+        ["alpha/data: late", "beta/data: late"]
     );
 }
 
@@ -75,10 +103,7 @@ fn a_second_copy_in_the_file_has_the_writes_that_came_before_the_next_start() {
     );
     rig.boards(|it| it.write("files", 0, &b"late".repeat(128)));
     rig.want(FILES, Wanted::Stopped);
-    let text = troubles(client);
-    assert!(text.contains("guest files: 1 of 2 copies"), "{text}");
-    rig.want(FILES, Wanted::Running);
-    rig.connect();
+    assert!(recover(client).contains("guest files: "));
     let copies = copies(&rig, "store");
     assert!(
         copies.len() == 2 && copies.iter().all(|it| it.ends_with("late")),

@@ -8,6 +8,7 @@ use hearth_client::guests::health::SymptomId;
 use hearth_client::ids::{ManagerId, PhaseId, ReasonId, TroubleId};
 use hearth_client::status::{ClusterStatus, LastBackup, TrialId};
 use hearth_client::testing::Scene;
+use hearth_client::{SubjectId, Trouble};
 
 use crate::encoding::to_json;
 use crate::notify::findings::Finding;
@@ -25,6 +26,17 @@ struct Site {
     events: Vec<EventRecord>,
     of_tasks: Vec<Finding>,
     is_reachable: bool,
+}
+
+/// A trouble of the guest or service with which `text` begins, or else of beta if it names that board.
+fn trouble(id: TroubleId, text: &str) -> Trouble {
+    let trouble = Trouble::new(id, text);
+    match text.split_once(':').and_then(|it| it.0.split_once(' ')) {
+        Some(("guest", name)) => trouble.of(SubjectId::Guest, name),
+        Some(("service", name)) => trouble.of(SubjectId::Service, name),
+        _ if text.contains("beta") => trouble.of(SubjectId::Board, "beta"),
+        _ => trouble,
+    }
 }
 
 impl Site {
@@ -50,8 +62,10 @@ impl Site {
 
     fn troubles(&mut self, troubles: &[(TroubleId, &str)]) {
         let status = &mut self.status;
-        (status.trouble_ids, status.troubles) =
-            troubles.iter().map(|it| (it.0, it.1.to_string())).unzip();
+        status.retain_troubles(|_| false);
+        troubles
+            .iter()
+            .for_each(|it| status.add_trouble(trouble(it.0, it.1)));
         status.well = troubles.is_empty();
     }
 
@@ -184,10 +198,10 @@ fn a_lost_board_and_its_failovers_are_one_message() {
     );
 
     // A later effect is no news, and a restart of the server repeats nothing.
-    site.status
-        .troubles
-        .push("guest db: beta lacks its copy".into());
-    site.status.trouble_ids.push(TroubleId::ReplicasDegraded);
+    site.status.add_trouble(trouble(
+        TroubleId::ReplicasDegraded,
+        "guest db: beta lacks its copy",
+    ));
     site.restart();
     site.none(HOUR);
     site.heal();
@@ -206,10 +220,10 @@ fn an_outage_is_news_while_a_board_is_lost() {
     let mut site = Site::new();
     site.lose_beta();
     site.one(HOUR);
-    site.status
-        .troubles
-        .push("service www: no healthy back end".into());
-    site.status.trouble_ids.push(TroubleId::ServiceDown);
+    site.status.add_trouble(trouble(
+        TroubleId::ServiceDown,
+        "service www: no healthy back end",
+    ));
     assert_eq!(site.one(HOUR).title, "service www is not well");
 
     site.troubles(&[(TroubleId::ServiceDown, "service www: no healthy back end")]);

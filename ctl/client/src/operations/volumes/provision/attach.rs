@@ -8,7 +8,7 @@ use hearth_pack::digest;
 
 use super::missing::Origin;
 use super::survey::{Survey, real_guest};
-use super::types::{Compared, Configured};
+use super::types::{Compared, Configured, volume_of};
 use crate::operations::replicas::{board_names, is_read_only};
 use crate::operations::volumes::disks::VolumeCopy;
 use crate::operations::volumes::read::to_temporary;
@@ -49,7 +49,10 @@ impl<'a> Survey<'a> {
             return Err(refusal(Code::Busy, why));
         }
         let (existing, silent) = (self.size_and_boards(holders, name), self.silent(boards));
-        if !silent.is_empty() {
+        let successor = volume.id.and_then(|it| self.view.state.successor(it));
+        let is_pending =
+            successor.is_some_and(|it| volume_of(&self.view.state, it, name).is_some());
+        if !silent.is_empty() && !is_pending {
             return Err(refusal(
                 Code::Unreachable,
                 format!(

@@ -4,8 +4,9 @@
 //! an old snapshot, so every decision is made for one guest and its boards. [`types`] has the input and the result of
 //! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet,
 //! [`placement`] chooses their boards, [`boot`] inspects their images, and [`missing`] creates and grows volumes.
-//! [`other_disks`] looks for them on disks that their boards do not use.
+//! [`other_disks`] looks for them on disks that their boards do not use, and [`absent_boards`] does without a board.
 
+mod absent_boards;
 mod attach;
 mod boot;
 mod missing;
@@ -22,6 +23,7 @@ use crate::{Client, ClusterView, Result};
 use survey::Survey;
 use types::volume_of;
 
+pub use absent_boards::record_provided;
 pub use missing::{Growth, Missing, create_missing, grow_to_size, place_replicas};
 pub use other_disks::refuse_unused_pools;
 pub use types::{Absent, ChosenBoards, Compared, Configured, Provision, Scope};
@@ -65,6 +67,7 @@ pub fn survey(
                 survey.attach(volume)?
             }
         };
+        let boards = survey.without_absent(volume, boards, present.is_some());
         survey.complete(volume, boards, present)?;
         survey.check_size(volume, boards, present)?;
     }

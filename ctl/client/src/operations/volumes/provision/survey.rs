@@ -243,7 +243,7 @@ impl Survey<'_> {
             present.is_some_and(|it| may_have_run(state, it.guest) && !holds_image(state, it));
         // A guest that has run before it got further copies has its data only on the first board until it runs again.
         let first = set
-            .filter(|it| is_lost && it.generation == 0 && !it.forced)
+            .filter(|it| is_lost && it.generation == 0)
             .map(|it| it.first);
         let has_data = |board: &BoardId| {
             first.is_none_or(|it| it == *board)

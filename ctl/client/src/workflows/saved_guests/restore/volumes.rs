@@ -183,9 +183,9 @@ impl VolumeRestore {
         let warning = "Only some of its volumes may be rolled back now: do not start the guest \
             before it is restored";
         for (name, current) in self.replaced() {
-            let job = exchange(name, &current.staged_as, &current.kept_as);
+            let job = || exchange(name, &current.staged_as, &current.kept_as);
             client
-                .uncancellable(|client| job.run(client, view, &[self.board]))
+                .uncancellable(|client| run_when_released(client, view, self.board, job))
                 .map_err(|error| error.map_message(|why| format!("{why}. {warning}")))?;
         }
         Ok(())
@@ -193,6 +193,11 @@ impl VolumeRestore {
 
     /// Reverses [`run`](Self::run) for a guest that is stopped and has not run since.
     pub fn undo(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        let (guest, board) = (self.guest, self.board);
+        // A keeper may have begun to copy the restored volumes to the other boards.
+        if view.state.replicas(guest).is_some() {
+            client.uncancellable(|client| submit(client, Operation::Force { guest, board }))?;
+        }
         for (name, current) in self.replaced() {
             let staged_as = &current.staged_as;
             let job = || exchange(name, &current.kept_as, staged_as);

@@ -5,6 +5,7 @@ use crate::testing::{ALPHA, BETA, Scene};
 
 fn attached(card: DiskUse, usb: DiskUse) -> AttachedDisks {
     let disk = |name: &str, role| AttachedDisk {
+        belongs_to: None,
         name: name.into(),
         model: String::new(),
         serial: String::new(),

@@ -1,0 +1,41 @@
+//! The leader begins to use version 9 when the cluster first has a use for it.
+//!
+//! That shuts earlier releases out, so it waits until every board knows the version, and none could fall back.
+
+use super::{Node, Sink};
+use crate::ids::GuestId;
+use crate::state::types::{Command, Guest, Operation, Phase, Wanted};
+use crate::wire::auth::Authenticator;
+use crate::wire::frame::VERSION_9;
+
+impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
+    Node<A, B, G, D, L>
+{
+    /// Proposes version 9 if a stopped guest has replicas, or if `next`, which is about to follow, creates a guest.
+    pub(super) fn propose_version_9(&mut self, next: Option<&Operation>, out: &mut dyn Sink) {
+        let state = &self.cluster_state;
+        // A driver that reports no disk has no agent that could keep replicas.
+        if state.is_version_9() || self.disk.is_none() {
+            return;
+        }
+        // A cluster that releases before 0.1.2 can still join stays open to them for a mere creation ID.
+        let is_creation = state.is_version_7()
+            && matches!(
+                next,
+                Some(Operation::CreateGuest { .. } | Operation::CreateMachine { .. })
+            );
+        let has_idle_replicas = |id: GuestId, guest: &Guest| {
+            (guest.wanted, guest.phase) == (Wanted::Stopped, Phase::Unowned)
+                && state.replicas(id).is_some()
+                && !state.is_successor(id)
+                && !state.is_template(id)
+        };
+        if (is_creation || state.guests().any(|it| has_idle_replicas(it.0, it.2)))
+            && self.all_understand(VERSION_9)
+            && !self.is_log_crowded()
+            && !self.is_pending(&Command::UseVersion9 {})
+        {
+            self.propose(Command::UseVersion9 {}, out);
+        }
+    }
+}

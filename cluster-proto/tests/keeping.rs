@@ -1,0 +1,237 @@
+//! The keeper of a stopped guest's replicas, and guests' creation IDs, in the cluster state.
+
+use cluster_proto::ids::*;
+use cluster_proto::state::page::Cursor;
+use cluster_proto::state::types::*;
+use cluster_proto::wire::codec::Writer;
+
+use crate::scene::{DESTINATION, GUEST, SOURCE, Scene};
+
+const THIRD: BoardId = BoardId(2);
+const DONE: Outcome = Outcome::Done { number: 0 };
+
+fn refused(why: Denied) -> Outcome {
+    Outcome::Refused { why }
+}
+
+fn want(scene: &mut Scene, wanted: Wanted) {
+    assert_eq!(
+        scene.order(Operation::Want {
+            guest: GUEST,
+            wanted
+        }),
+        DONE
+    );
+}
+
+/// A stopped guest whose copies on these boards were in sync.
+fn stopped(members: &[BoardId]) -> Scene {
+    let mut scene = Scene::new();
+    scene.fence(SOURCE);
+    scene.run_with_volume(VolumeKind::Replicated);
+    scene.in_sync(members);
+    want(&mut scene, Wanted::Stopped);
+    let reason = Reason::Operator;
+    scene.observe(GUEST, Observation::Gone { reason });
+    scene.apply(Command::UseVersion9 {});
+    scene
+}
+
+fn request(scene: &Scene, board: BoardId) -> Operation {
+    Operation::Keep {
+        guest: GUEST,
+        epoch: scene.epoch(),
+        revision: scene.0.keeping_revision(GUEST),
+        board,
+    }
+}
+
+fn keep(scene: &mut Scene, board: BoardId) -> Outcome {
+    scene.order(request(scene, board))
+}
+
+fn force(scene: &mut Scene, board: BoardId) -> Outcome {
+    scene.order(Operation::Force {
+        guest: GUEST,
+        board,
+    })
+}
+
+#[test]
+fn only_a_copy_with_all_data_becomes_the_keeper_and_admits_the_other() {
+    let mut scene = stopped(&[SOURCE]);
+    let ran_in = scene.epoch();
+    assert!(scene.0.needs_keeper(GUEST, BoardSet(0)));
+    assert_eq!(keep(&mut scene, DESTINATION), refused(Denied::NoData));
+    assert_eq!(keep(&mut scene, SOURCE), DONE);
+    assert_eq!(scene.0.guest(GUEST).unwrap().phase, Phase::Unowned);
+    assert_eq!(
+        (scene.epoch().0, scene.0.run_epoch(GUEST)),
+        (ran_in.0 + 1, ran_in)
+    );
+    scene.in_sync(&[SOURCE, DESTINATION]);
+    assert_eq!(scene.0.in_sync(GUEST).len(), 2);
+    assert!(!scene.0.needs_keeper(GUEST, BoardSet(0)));
+    assert!(scene.0.needs_keeper(GUEST, BoardSet::of(DESTINATION)));
+}
+
+#[test]
+fn a_keeper_that_has_ended_changes_no_set() {
+    let endings: [fn(&mut Scene); 3] = [
+        |scene| assert_eq!(force(scene, SOURCE), DONE),
+        |scene| scene.0.reform(SOURCE),
+        |scene| {
+            let (guest, epoch, is_outdated) = (GUEST, scene.epoch(), false);
+            scene.order(Operation::EndKeeping {
+                guest,
+                epoch,
+                is_outdated,
+            });
+        },
+    ];
+    for end in endings {
+        let mut scene = stopped(&[SOURCE]);
+        keep(&mut scene, SOURCE);
+        end(&mut scene);
+        assert_eq!(scene.0.keeper(GUEST), None);
+        let before = scene.0.replicas(GUEST).cloned();
+        scene.in_sync(&[SOURCE, DESTINATION]);
+        assert_eq!(scene.0.replicas(GUEST).cloned(), before);
+    }
+}
+
+#[test]
+fn a_start_a_fence_and_a_deletion_end_the_keeper() {
+    let endings: [fn(&mut Scene); 3] = [
+        |scene| {
+            want(scene, Wanted::Running);
+            scene.apply(Command::Place {
+                guest: GUEST,
+                epoch: scene.epoch(),
+                board: SOURCE,
+                tenure: scene.0.tenure(SOURCE),
+                reason: Reason::Placed,
+            });
+            assert_eq!(scene.0.run_epoch(GUEST), scene.epoch());
+        },
+        |scene| scene.fence(SOURCE),
+        |scene| assert_eq!(scene.order(Operation::DeleteGuest { guest: GUEST }), DONE),
+    ];
+    for end in endings {
+        let mut scene = stopped(&[SOURCE]);
+        keep(&mut scene, SOURCE);
+        end(&mut scene);
+        assert_eq!(scene.0.keeper(GUEST), None);
+    }
+}
+
+#[test]
+fn a_request_from_before_a_force_is_refused() {
+    let mut scene = stopped(&[SOURCE]);
+    let earlier = request(&scene, SOURCE);
+    force(&mut scene, SOURCE);
+    assert_eq!(scene.order(earlier), refused(Denied::Outdated));
+}
+
+#[test]
+fn a_copy_that_is_being_overwritten_cannot_be_forced() {
+    let mut scene = stopped(&[SOURCE]);
+    keep(&mut scene, SOURCE);
+    assert_eq!(force(&mut scene, DESTINATION), refused(Denied::NoData));
+    scene.fence(SOURCE);
+    assert_eq!(force(&mut scene, DESTINATION), DONE);
+}
+
+#[test]
+fn an_outdated_copy_is_not_tried_again_until_the_set_changes() {
+    let mut scene = stopped(&[SOURCE, DESTINATION]);
+    keep(&mut scene, SOURCE);
+    let (guest, epoch, is_outdated) = (GUEST, scene.epoch(), true);
+    scene.order(Operation::EndKeeping {
+        guest,
+        epoch,
+        is_outdated,
+    });
+    assert_eq!(keep(&mut scene, SOURCE), refused(Denied::NoData));
+    assert_eq!(keep(&mut scene, DESTINATION), DONE);
+    scene.in_sync(&[DESTINATION, SOURCE]);
+    assert!(scene.0.may_keep(GUEST, SOURCE));
+}
+
+#[test]
+fn an_absent_member_is_replaced_only_after_a_keeper_has_done_without_it() {
+    let mut scene = stopped(&[SOURCE, DESTINATION]);
+    scene.fence(DESTINATION);
+    assert!(
+        !scene.0.needs_keeper(GUEST, BoardSet(0)),
+        "it may be back soon"
+    );
+    assert_eq!(scene.0.vacancy(GUEST).unwrap().board, DESTINATION);
+    let volunteer = |scene: &mut Scene| {
+        let (guest, generation) = (GUEST, scene.0.replicas(GUEST).unwrap().generation);
+        scene.order(Operation::Volunteer {
+            guest,
+            generation,
+            board: THIRD,
+        })
+    };
+    assert_eq!(volunteer(&mut scene), refused(Denied::Outdated));
+    keep(&mut scene, SOURCE);
+    scene.in_sync(&[SOURCE]);
+    assert_eq!(volunteer(&mut scene), DONE);
+    assert_eq!(scene.0.incomplete_copies(GUEST), BoardSet::of(THIRD));
+}
+
+#[test]
+fn a_stopped_guest_keeps_only_a_copy_that_has_all_data() {
+    let mut scene = stopped(&[SOURCE]);
+    let localize = |board| Operation::LocalizeStopped {
+        guest: GUEST,
+        board,
+    };
+    assert_eq!(scene.order(localize(DESTINATION)), refused(Denied::NoData));
+    assert_eq!(scene.order(localize(SOURCE)), DONE);
+    let (guest, to) = (GUEST, THIRD);
+    assert_eq!(scene.order(Operation::ReplicateStopped { guest, to }), DONE);
+    assert_eq!(scene.0.with_data(GUEST), BoardSet::of(SOURCE));
+    assert!(scene.0.needs_keeper(GUEST, BoardSet(0)));
+}
+
+#[test]
+fn a_guest_in_a_reused_slot_has_another_creation_id() {
+    let mut scene = stopped(&[SOURCE]);
+    assert_eq!(
+        (scene.0.creation_id(GUEST), scene.0.has_run(GUEST)),
+        (None, None)
+    );
+    let guest = scene.add("db");
+    let first = scene.0.creation_id(guest).unwrap();
+    assert_eq!(scene.0.has_run(guest), Some(false));
+    scene.order(Operation::DeleteGuest { guest });
+    assert_eq!(scene.add("db"), guest);
+    assert!(scene.0.creation_id(guest).unwrap() > first);
+    assert_eq!(scene.0.named_at(guest), scene.0.creation_id(guest));
+}
+
+#[test]
+fn only_readers_of_version_9_get_keepers_and_creation_ids() {
+    let mut scene = stopped(&[SOURCE]);
+    let guest = scene.add("db");
+    keep(&mut scene, SOURCE);
+    let read_as = |version| {
+        let (mut copy, mut at) = (Scene::new().0, Cursor::START);
+        copy.clear();
+        while at != Cursor::END {
+            let mut buffer = [0; cluster_proto::limits::PAYLOAD];
+            let mut page = Writer::new(&mut buffer);
+            at = scene.0.write_page_for(version, at, &mut page);
+            copy.read_page(page.bytes()).unwrap();
+        }
+        copy
+    };
+    assert_eq!(read_as(9), scene.0);
+    assert_eq!(
+        (read_as(8).keeper(GUEST), read_as(8).creation_id(guest)),
+        (None, None)
+    );
+}

@@ -1,0 +1,92 @@
+//! Something that is wrong with a cluster, in a form that a program can act on without reading its sentence.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::advice::{ActionId, Advice};
+use super::ids::{TroubleId, identifiers};
+
+identifiers! {
+    /// What a [`Trouble`] concerns.
+    SubjectId {
+        /// The whole cluster, or several of its boards.
+        Cluster = "cluster",
+        /// A board or witness.
+        Board = "board",
+        Guest = "guest",
+        Service = "service",
+        Group = "group",
+    }
+}
+
+/// Something that is wrong.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct Trouble {
+    /// Its kind.
+    pub id: TroubleId,
+    /// The kind of thing that it concerns.
+    pub subject: SubjectId,
+    /// The name of that thing; `null` for the whole cluster.
+    pub name: Option<String>,
+    /// The volume, if a board's disk has damage in one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<String>,
+    /// The sentence for people.
+    pub text: String,
+    /// The commands that cure it, or else one that explains it. Empty if it takes a hand on the hardware, or patience.
+    pub advice: Vec<Advice>,
+}
+
+impl Trouble {
+    /// A trouble of the whole cluster.
+    pub fn new(id: TroubleId, text: impl Into<String>) -> Self {
+        Self {
+            id,
+            subject: SubjectId::Cluster,
+            name: None,
+            volume: None,
+            text: text.into(),
+            advice: Vec::new(),
+        }
+    }
+
+    /// Makes it a trouble of the board, guest, service or group with that name.
+    #[must_use]
+    pub fn of(mut self, subject: SubjectId, name: &str) -> Self {
+        (self.subject, self.name) = (subject, Some(name.into()));
+        self
+    }
+
+    /// Adds the commands that cure it.
+    #[must_use]
+    pub(crate) fn advising(mut self, advice: impl IntoIterator<Item = Advice>) -> Self {
+        self.advice.extend(advice);
+        self
+    }
+
+    /// Points to `hearth why` if no command cures it, and that knows its subject.
+    pub(crate) fn or_explained(mut self) -> Self {
+        let is_explained = matches!(
+            self.subject,
+            SubjectId::Guest | SubjectId::Service | SubjectId::Group
+        );
+        if is_explained && self.advice.is_empty() {
+            self.advice
+                .push(Advice::new(ActionId::Explain, self.name.as_deref()));
+        }
+        self
+    }
+
+    /// The name of its subject, if that is of this kind.
+    pub fn concerns(&self, subject: SubjectId) -> Option<&str> {
+        self.name.as_deref().filter(|_| self.subject == subject)
+    }
+}
+
+impl TroubleId {
+    /// A trouble of this kind. It concerns the whole cluster until it is given a [subject](Trouble::of).
+    pub(crate) fn with(self, text: impl Into<String>) -> Trouble {
+        Trouble::new(self, text)
+    }
+}

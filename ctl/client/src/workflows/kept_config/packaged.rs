@@ -1,0 +1,65 @@
+//! The configuration from a board's boot package. It stands in for the kept one until `hearth apply` has stored that.
+
+use cluster_proto::manifest::Digest;
+use cluster_proto::service::diagnostics::Request;
+use cluster_proto::wire::frame::VERSION_9;
+use hearth_pack::packaged_configuration;
+
+use super::references::{self, Role};
+use super::{Bundle, Kept, KeptFile, parse};
+use crate::cluster::connection::template_name;
+use crate::operations::boards::diagnostics;
+use crate::{Client, ClusterView, Result};
+
+/// Reads the configuration from the first board that has an undamaged one.
+pub(super) fn fetch(client: &mut Client, view: &ClusterView) -> Result<Option<Kept>> {
+    let hosts = view
+        .state
+        .boards()
+        .filter(|it| !it.1.witness && view.supports(it.0, VERSION_9));
+    for (board, _) in hosts {
+        let entry = diagnostics::read_pages(client, board, |from| Request::Configuration { from })?;
+        if let Some(json) = packaged_configuration(&entry) {
+            let mut kept = Kept::decode(json.into())?;
+            add_images(&mut kept.bundle, view)?;
+            return Ok(Some(kept));
+        }
+    }
+    Ok(None)
+}
+
+/// Adds the digests of the boot images that the text names, which the cluster state has for each guest and group.
+fn add_images(bundle: &mut Bundle, view: &ClusterView) -> Result<()> {
+    let mut document = parse(&bundle.configuration)?;
+    let names = |key| {
+        let tables = (0..).map_while(|at: usize| document.get(key)?.get(at));
+        Vec::from_iter(tables.map(|it| {
+            it.get("name")
+                .and_then(|name| name.as_str())
+                .unwrap_or_default()
+                .to_owned()
+        }))
+    };
+    let mut machines = names("guest");
+    machines.extend(names("group").iter().map(|it| template_name(it)));
+    references::for_each(&mut document, |position, role, value| {
+        let mut guests = view.state.guests();
+        let guest = guests.find(|it| {
+            machines
+                .get(position)
+                .is_some_and(|name| it.2.spec.name == **name)
+        });
+        let digest = guest.and_then(|(id, _, guest)| match role {
+            Role::Kernel => Some(guest.spec.kernel),
+            Role::Initrd => Some(guest.spec.initrd),
+            Role::Disk(at) => Some(view.state.volumes_of(id).nth(at)?.image),
+            Role::Text | Role::Secret => None,
+        });
+        if let Some((written, digest)) = value.as_str().zip(digest) {
+            bundle
+                .files
+                .insert(written.into(), KeptFile::Image(Digest(digest).to_string()));
+        }
+    });
+    Ok(())
+}
