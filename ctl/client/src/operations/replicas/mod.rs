@@ -275,10 +275,18 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
         return Some(why);
     }
     if awaits_first_resync(view, id) {
-        let others = view.state.replicas(id)?.boards.without(view.owner(id)?);
+        let set = view.state.replicas(id)?;
+        let others = board_names(view, set.boards.without(view.owner(id)?));
+        // Boards report missing volumes only for a guest that has no owner.
+        let advice = match set.in_sync.is_empty() && view.state.is_version_9() {
+            true => format!(
+                ". If that lasts, run `hearth guest stop {} --wait`: `hearth status` then shows what is in the way",
+                view.guest_name(id)
+            ),
+            false => String::new(),
+        };
         return Some(format!(
-            "its volumes are not in sync on {} yet",
-            board_names(view, others)
+            "its volumes are not in sync on {others} yet{advice}"
         ));
     }
     let lagging = Some(view.state.incomplete_copies(id)).filter(|it| !it.is_empty())?;
