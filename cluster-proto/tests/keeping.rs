@@ -235,3 +235,24 @@ fn only_readers_of_version_9_get_keepers_and_creation_ids() {
         (None, None)
     );
 }
+
+#[test]
+fn a_board_that_a_copy_has_left_is_not_reused_once_a_namesake_was_given_up_there() {
+    let mut scene = stopped(&[SOURCE, DESTINATION]);
+    let boards = BoardSet::of(SOURCE) | BoardSet::of(THIRD);
+    scene.order(Operation::Relocate {
+        guest: GUEST,
+        boards,
+    });
+    let guest = scene.add("db");
+    let namesake = Volume {
+        guest,
+        kind: VolumeKind::Local,
+        board: DESTINATION,
+        ..scene.0.volumes_of(GUEST).next().unwrap().clone()
+    };
+    scene.0.create_volume(&namesake).unwrap();
+    assert!(scene.0.has_had_copy(GUEST, DESTINATION));
+    scene.order(Operation::DeleteGuest { guest });
+    assert!(!scene.0.has_had_copy(GUEST, DESTINATION));
+}

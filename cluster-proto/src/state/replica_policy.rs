@@ -3,7 +3,7 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Phase, Reason};
+use super::records::{Denied, Phase, Reason, Volume};
 use super::replica_rules::{Declined, ReplicaObstacle, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, Span};
 
@@ -94,9 +94,29 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     /// Whether `board` has had a copy of a guest's volumes, and may use what is left of it for a new one.
-    pub(crate) fn has_had_copy(&self, id: GuestId, board: BoardId) -> bool {
+    #[must_use]
+    pub fn has_had_copy(&self, id: GuestId, board: BoardId) -> bool {
         self.replicas(id)
             .is_some_and(|it| (it.former | self.additions[id.at()].vacated).has(board))
+    }
+
+    /// Notes that a guest gives up its volumes. They stay on their boards, where they must not pass for what another
+    /// guest has left there under the same name.
+    pub(super) fn protect_released_volumes(&mut self, id: GuestId) {
+        if self.is_successor(id) {
+            return;
+        }
+        for at in 0..self.additions.len() {
+            // G is a small capacity, far below 65,536.
+            let other = GuestId(at as u16);
+            if other == id || self.additions[at].vacated.is_empty() {
+                continue;
+            }
+            let is_namesake = |it: &&Volume| self.volumes_of(other).any(|own| own.name == it.name);
+            let namesakes = self.volumes_of(id).filter(is_namesake);
+            let taken = namesakes.fold(BoardSet(0), |all, it| all | self.boards_of(it));
+            self.additions[at].vacated = self.additions[at].vacated - taken;
+        }
     }
 
     /// The board that measures what a new copy of a guest's volumes takes: the owner, or else the first intact member.

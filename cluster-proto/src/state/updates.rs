@@ -131,6 +131,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     fn promote_successor(&mut self, id: GuestId, by: GuestId) {
         let replicas = self.inherited_set(id, by);
+        self.protect_released_volumes(id);
+        let names = |guest| self.replicated(guest).map(|volume| &volume.name);
+        if !names(id).eq(names(by)) {
+            self.additions[id.at()].vacated = BoardSet(0);
+        }
         let described_home = self.inherit_home(id, by);
         let heir = self.guests[by.at()].guest.take();
         let options = core::mem::replace(&mut self.options[by.at()], GuestOptions::NONE);
@@ -180,6 +185,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Removes a guest with all that is its own: its volumes, its successor, and that it is to be one.
     pub(super) fn remove_guest(&mut self, id: GuestId) {
+        self.protect_released_volumes(id);
         let mut next = Some(id);
         while let Some(id) = next {
             next = core::mem::replace(&mut self.outfits[id.at()], GuestExtensions::NONE).successor;
