@@ -468,6 +468,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         set
     }
 
+    /// The boards that are known to have the new replicated volumes of a guest's successor `id`.
+    #[must_use]
+    pub fn provided_on(&self, id: GuestId) -> BoardSet {
+        let additions = self.additions.get(id.at());
+        additions.map_or(BoardSet(0), |it| it.provided_on)
+    }
+
     /// Records which boards have the new replicated volumes of a guest that is to become a successor. When it takes the
     /// other guest's place, only those stay in the in-sync set.
     ///

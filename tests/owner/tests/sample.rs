@@ -3,7 +3,9 @@
 use std::process::Command;
 
 /// Seeds whose histories keep every rule. Choose new ones after a change to the kinds of step or their weights.
-const SEEDS: [u32; 6] = [5, 6, 9, 18, 19, 24];
+///
+/// In 14 a configuration is pulled before the first `apply`, and in 21 a guest fails over with a pending disk.
+const SEEDS: [u32; 6] = [5, 6, 9, 14, 18, 21];
 
 #[test]
 fn fixed_histories_break_no_rule() {

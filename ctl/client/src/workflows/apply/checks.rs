@@ -14,8 +14,7 @@ use crate::operations::volumes::provision::Absent;
 use crate::plan::executor::refusal;
 use crate::{ClusterView, Code, Error, Result};
 
-/// The board of a guest's local volumes, if it is not the configured one and that matters: when they get further
-/// local volumes beside them, or a second copy while the guest may not run there.
+/// The board of a guest's local volumes, if they are to get a second copy while the guest may not run there.
 fn moved_home(
     now: &FullClusterState,
     guest: GuestId,
@@ -24,14 +23,9 @@ fn moved_home(
 ) -> Option<BoardId> {
     let home = pinned_by_volume(now, guest)?;
     let (has, wants) = (names_of(now, guest), names_of(wanted, id));
-    let (kept, new): (Vec<_>, Vec<_>) = wants.iter().partition(|it| has.contains(it));
     let allowed = wanted.guest(id)?.spec.allowed;
-    let is_wrong = match (wanted.replicas(id), pinned_by_volume(wanted, id)) {
-        (Some(_), _) => !allowed.is_empty() && !allowed.has(home),
-        (None, Some(board)) => !new.is_empty() && now.current_home(guest, board) != board,
-        (None, None) => false,
-    };
-    (is_wrong && !kept.is_empty()).then_some(home)
+    let is_excluded = wanted.replicas(id).is_some() && !allowed.is_empty() && !allowed.has(home);
+    (is_excluded && wants.iter().any(|it| has.contains(it))).then_some(home)
 }
 
 /// Checks that each changed guest will find all of its data on its configured boards.

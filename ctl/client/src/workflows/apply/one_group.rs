@@ -1,6 +1,5 @@
 //! Gives one group of the configuration a new template. Everything else in the cluster stays as it is.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_proto::state::types::Manager;
@@ -10,6 +9,7 @@ use super::groups::{GroupChanges, named};
 use super::runner::Executor;
 use super::types::ApplyRequest;
 use crate::operations::templates;
+use crate::operations::volumes::provision::Provision;
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
@@ -56,8 +56,8 @@ pub fn set(client: &mut Client, plan: &pack::Plan, name: &str) -> Result<()> {
         edition: 0,
         restart: false,
         changes: &changes,
-        placements: &BTreeMap::new(),
+        volumes: &Provision::default(),
         timeout: Duration::from_secs(ApplyRequest::DEFAULT_TIMEOUT_S),
     };
-    executor.run(&[])
+    executor.run()
 }

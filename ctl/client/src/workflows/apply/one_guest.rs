@@ -187,12 +187,12 @@ impl GuestChanges {
     }
 
     /// Makes the changes, and restarts the guest if they need that.
-    pub fn run(self, client: &mut Client) -> Result<()> {
+    pub fn run(mut self, client: &mut Client) -> Result<()> {
         self.plan.keep_boot_images(&client.config().path)?;
         client.notes(self.volumes.effects.iter().map(|it| &it.text));
         client.notes(&self.volumes.notes);
         place_replicas(client, &self.volumes.founding)?;
-        create_missing(client, self.volumes.new)?;
+        create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let mut executor = Executor {
             client,
             plan: &self.plan,
@@ -201,10 +201,10 @@ impl GuestChanges {
             edition: 0,
             restart: self.restart,
             changes: &self.changes,
-            placements: &self.volumes.placements,
+            volumes: &self.volumes,
             timeout: Duration::from_secs(ApplyRequest::DEFAULT_TIMEOUT_S),
         };
-        executor.run(&self.volumes.small)
+        executor.run()
     }
 }
 
@@ -267,7 +267,7 @@ fn further_volumes(
     configured.retain(|it| is_present(it.name()) || is_new(it.name()));
     let may_grow = configured.iter().any(|it| it.is_sized_container_data());
     if !may_grow && !configured.iter().any(|it| is_new(it.name())) {
-        return Ok(Provision::default());
+        return Ok(Provision::unchanged(state));
     }
     let mut found = survey(client, view, &configured, Scope::Listed, &[])?;
     if let Some(loss) = found.losses.first() {

@@ -276,10 +276,10 @@ impl<'a> Prepared<'a> {
             edition,
             restart: request.restart,
             changes: &self.changes,
-            placements: &self.volumes.placements,
+            volumes: &self.volumes,
             timeout: Duration::from_secs(request.timeout_s),
         };
-        executor.run(&self.volumes.small)?;
+        executor.run()?;
         if self
             .changes
             .iter()

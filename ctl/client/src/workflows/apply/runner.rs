@@ -1,7 +1,6 @@
 //! Runs the steps one by one. Each is safe to repeat, so an interrupted `apply` can simply be run again.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
@@ -20,7 +19,9 @@ use crate::operations::boards::drain::shutdown_blockers;
 use crate::operations::guests::stopping;
 use crate::operations::replicas::view_when_verified;
 use crate::operations::volumes::drop_replica::DroppedReplica;
-use crate::operations::volumes::provision::{ChosenBoards, Growth, grow_to_size, record_provided};
+use crate::operations::volumes::provision::{
+    ChosenBoards, Growth, Provision, grow_to_size, record_provided,
+};
 use crate::operations::volumes::relocate::NewReplica;
 use crate::workflows::create::entry::{GuestEntry, Purpose};
 use crate::workflows::create::images::upload_images;
@@ -39,16 +40,19 @@ pub struct Executor<'a> {
     pub edition: u32,
     pub restart: bool,
     pub changes: &'a [Change],
-    /// The boards that were chosen for guests' volumes.
-    pub placements: &'a BTreeMap<String, ChosenBoards>,
+    /// What the survey of the guests' volumes has found and chosen.
+    pub volumes: &'a Provision,
     /// A wait fails when nothing has changed for this long.
     pub timeout: Duration,
 }
 
 impl Executor<'_> {
-    /// Grows the `small` volumes, and then makes all changes.
-    pub fn run(&mut self, small: &[Growth]) -> Result<()> {
-        small.iter().try_for_each(|growth| self.grow(growth))?;
+    /// Grows the volumes that are too small, and then makes all changes.
+    pub fn run(&mut self) -> Result<()> {
+        self.volumes
+            .small
+            .iter()
+            .try_for_each(|growth| self.grow(growth))?;
         for change in self.changes {
             self.check_cancelled()?;
             self.client.step(&change.text);
@@ -165,6 +169,7 @@ impl Executor<'_> {
         let view = self.client.view()?;
         let entry = GuestEntry {
             boards: self
+                .volumes
                 .placements
                 .get(files.guest.name.as_str())
                 .copied()
@@ -297,7 +302,7 @@ impl Executor<'_> {
             all: it.boards,
         });
         let successor = self.create_on(slot, Purpose::Successor(of), pending)?;
-        record_provided(self.client, of, successor)?;
+        record_provided(self.client, (of, successor), &self.volumes.created_on)?;
         Ok(successor)
     }
 

@@ -1,7 +1,11 @@
-//! Lets a guest gain or lose a replicated volume while one of its boards is off. That board catches up by a resync.
+//! Lets a guest gain or lose a replicated volume although one of its boards is off, or fails before the change takes
+//! effect. That board catches up by a resync.
+
+use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::types::{Operation, VolumeKind};
+use hearth_pack::FullClusterState;
 
 use super::survey::Survey;
 use super::types::Configured;
@@ -38,9 +42,37 @@ impl Survey<'_> {
     }
 }
 
-/// Tells the cluster which boards have the volumes of a guest's `successor`, unless all do. The guest would otherwise
-/// wait for the others, to learn which copy is the newest.
-pub fn record_provided(client: &mut Client, guest: GuestId, successor: GuestId) -> Result<()> {
+/// The replicated volumes that a guest would gain from its `successor`.
+fn gained(
+    state: &FullClusterState,
+    guest: GuestId,
+    successor: GuestId,
+) -> impl Iterator<Item = &str> {
+    let names = state.replicated(successor).map(|it| it.name.as_str());
+    names.filter(move |name| state.replicated(guest).all(|it| it.name != *name))
+}
+
+/// The boards that are recorded to have the volumes which pending changes add, by volume.
+pub(super) fn pending_volumes(state: &FullClusterState) -> BTreeMap<String, BoardSet> {
+    let pairs = state
+        .guests()
+        .filter_map(|it| Some((it.0, state.successor(it.0)?)));
+    let volumes = pairs.flat_map(|(guest, successor)| {
+        gained(state, guest, successor).map(move |it| (it.to_owned(), state.provided_on(successor)))
+    });
+    volumes.collect()
+}
+
+/// Tells the cluster which boards have the volumes of a guest's `successor`. When the change takes effect, which may be
+/// in a failover, the guest would otherwise wait for all its boards to learn which copy is the newest.
+///
+/// The guest may then start on any of these boards, and overwrites the other copies. So a board counts only if each
+/// further volume was `created_on` it.
+pub fn record_provided(
+    client: &mut Client,
+    (guest, successor): (GuestId, GuestId),
+    created_on: &BTreeMap<String, BoardSet>,
+) -> Result<()> {
     let view = client.view()?;
     let (state, names) = (&view.state, names_of(&view.state, successor));
     let Some((set, _)) = state.replicas(guest).zip(state.replicas(successor)) else {
@@ -53,8 +85,11 @@ pub fn record_provided(client: &mut Client, guest: GuestId, successor: GuestId) 
     let complete = disks
         .iter()
         .filter(|it| names.iter().all(|name| it.1.volume(name).is_some()));
-    let boards: BoardSet = complete.map(|it| it.0).collect();
-    if boards != set.boards {
+    let complete: BoardSet = complete.map(|it| it.0).collect();
+    let boards = gained(state, guest, successor).fold(complete, |boards, name| {
+        boards & created_on.get(name).copied().unwrap_or(BoardSet(0))
+    });
+    if !boards.is_empty() {
         let guest = successor;
         submit(client, Operation::ProvideVolumes { guest, boards })?;
     }

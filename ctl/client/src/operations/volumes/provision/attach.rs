@@ -34,6 +34,10 @@ impl<'a> Survey<'a> {
         self.refuse_orphans(volume, boards)?;
         let holders = self.holders(boards, name);
         if holders.is_empty() {
+            if volume.origin().is_some() {
+                let answering = boards - self.silent(boards);
+                self.found.created_on.insert(name.to_string(), answering);
+            }
             return Ok(boards);
         }
         let is_unfinished = |it: &BoardId| {
@@ -86,12 +90,15 @@ impl<'a> Survey<'a> {
         Ok(boards)
     }
 
-    /// A further replicated volume goes where the guest's others are, which may have moved since it was created.
+    /// A further volume goes where the guest's others are, which may have moved since it was created.
     fn inherited_boards(&self, volume: &Configured) -> Option<BoardSet> {
         let (state, id) = (&self.view.state, volume.id?);
-        let keeps_one = state.replicated(id).any(|it| !self.is_released(it));
-        let inherits = keeps_one && volume.kind == VolumeKind::Replicated;
-        state.replicas(id).filter(|_| inherits).map(|it| it.boards)
+        let mut others = state.volumes_of(id);
+        others.find(|it| it.kind == volume.kind && !self.is_released(it))?;
+        match volume.kind {
+            VolumeKind::Replicated => state.replicas(id).map(|it| it.boards),
+            _ => Some(BoardSet::of(state.current_home(id, volume.home))),
+        }
     }
 
     /// Checks a volume that passes from one guest to another.

@@ -50,7 +50,7 @@ pub fn survey(
         scope,
         found: Provision {
             compared: compared.to_vec(),
-            ..Provision::default()
+            ..Provision::unchanged(&view.state)
         },
     };
     for volume in configured {

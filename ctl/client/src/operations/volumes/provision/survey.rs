@@ -497,7 +497,8 @@ impl Survey<'_> {
                     self.view.guest_name(volume.guest),
                     self.size_and_boards(boards, &name)
                 );
-                self.effect(&name, None, &text);
+                let pending = state.successor(volume.guest).map(|_| volume.guest);
+                self.effect(&name, pending, &text);
             }
         }
     }

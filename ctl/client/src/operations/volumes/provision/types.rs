@@ -136,6 +136,8 @@ pub struct Provision {
     pub losses: Vec<Loss>,
     /// The copies that have been found identical.
     pub compared: Vec<Compared>,
+    /// The boards on which this or an earlier run creates the volumes that guests gain, by volume.
+    pub created_on: BTreeMap<String, BoardSet>,
     /// Differences that the tool leaves as they are, and what to do about them.
     pub notes: Vec<String>,
     /// True if a guest waits for a template that no board has.
@@ -145,6 +147,14 @@ pub struct Provision {
 }
 
 impl Provision {
+    /// Nothing is to be done to any volume.
+    pub fn unchanged(state: &FullClusterState) -> Self {
+        Self {
+            created_on: super::absent_boards::pending_volumes(state),
+            ..Self::default()
+        }
+    }
+
     /// True if a new volume or a group needs this template.
     pub fn needs_template(&self, name: &str) -> bool {
         self.templates.contains_key(name)
