@@ -17,6 +17,8 @@ use crate::{Client, ClusterView, Code, Error, Result, WithCode as _};
 
 /// The size of [`EMPTY_TEMPLATE`]. Its clones are larger.
 const EMPTY_BYTES: u64 = 1 << 20;
+/// What a pool must have left beside a template that it may never need. One that does need it gets it later.
+const SPARE_BYTES: u64 = 8 << 20;
 
 /// Checks that all boards know container guests.
 pub(crate) fn require_support(view: &ClusterView) -> Result<()> {
@@ -111,18 +113,22 @@ fn add(
     if pools.iter().any(|it| it.1.template(&name).is_some()) {
         return Ok(());
     }
-    let Some((_, emptiest)) = pools.iter().max_by_key(|it| it.1.free_bytes) else {
+    let Some((emptiest, disk)) = pools.iter().max_by_key(|it| it.1.free_bytes) else {
         return Err(Code::Unsupported.error(
             "containers need a pool, and no board that answers has one: see `hearth volume list`",
         ));
     };
     let image = build(client)?;
     let bytes = image.length();
-    emptiest.check_template_space(&name, bytes)?;
+    disk.check_template_space(&name, bytes)?;
     // Pulling may have taken minutes.
     let view = client.view()?;
-    pools.retain(|it| {
-        view.report(it.0).is_some() && it.1.check_template_space(&name, bytes).is_ok()
+    let emptiest = *emptiest;
+    pools.retain(|(board, disk)| {
+        let has_space = disk
+            .check_template_space(&name, bytes + SPARE_BYTES)
+            .is_ok();
+        view.report(*board).is_some() && (has_space || *board == emptiest)
     });
     let target = ImportTarget::Template {
         time: client.unix_ms() / 1000,
