@@ -338,9 +338,7 @@ impl Prepared {
             let manager = Manager::File;
             submit(client, Operation::SetManager { guest, manager })?;
             // Otherwise a configuration that is pulled would remove this guest.
-            if view.state.configuration().is_some() {
-                crate::workflows::kept_config::keep(client);
-            }
+            crate::workflows::kept_config::keep(client);
         }
         let (name, path) = (&self.files.guest.name, path.display());
         let mut images = view.state.images_of(guest);

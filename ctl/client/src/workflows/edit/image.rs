@@ -266,9 +266,7 @@ pub(crate) fn swap_group_image(
         configuration::write(&edited(client)?.0)?;
         let view = client.view()?;
         pins::record(client, &view)?;
-        if view.state.configuration().is_some() {
-            kept_config::keep(client);
-        }
+        kept_config::keep(client);
         Ok(())
     })
 }

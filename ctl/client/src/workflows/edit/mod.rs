@@ -246,9 +246,7 @@ impl EditRequest {
             containers::pins::record(client, &view)?;
             pins::fetch_named(client, &view, file.text())?;
             // Otherwise a configuration that is pulled would undo the change.
-            if view.state.configuration().is_some() {
-                kept_config::keep(client);
-            }
+            kept_config::keep(client);
         }
         if self.is_rename() {
             client.reload_outline()?;

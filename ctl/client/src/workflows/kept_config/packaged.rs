@@ -9,16 +9,20 @@ use super::references::{self, Role};
 use super::{Bundle, Kept, KeptFile, parse};
 use crate::cluster::connection::template_name;
 use crate::operations::boards::diagnostics;
-use crate::{Client, ClusterView, Result};
+use crate::{Client, ClusterView, Code, Result};
 
-/// Reads the configuration from the first board that has an undamaged one.
+/// Reads the configuration from the first board that answers and has an undamaged one.
 pub(super) fn fetch(client: &mut Client, view: &ClusterView) -> Result<Option<Kept>> {
     let hosts = view
         .state
         .boards()
         .filter(|it| !it.1.witness && view.supports(it.0, VERSION_9));
     for (board, _) in hosts {
-        let entry = diagnostics::read_pages(client, board, |from| Request::Configuration { from })?;
+        let request = |from| Request::Configuration { from };
+        let entry = match diagnostics::read_pages(client, board, request) {
+            Err(error) if error.code == Code::Unreachable => continue,
+            entry => entry?,
+        };
         if let Some(json) = packaged_configuration(&entry) {
             let mut kept = Kept::decode(json.into())?;
             add_images(&mut kept.bundle, view)?;
