@@ -394,23 +394,13 @@ pub fn wait_in_sync(
     Ok(Waited::Cancelled(vec![pending]))
 }
 
-/// Lists the guests that have a resync in flight, worded as in the status.
-pub(crate) fn resyncing(view: &ClusterView) -> Vec<String> {
-    let waits = |id| {
-        let lagging = match awaits_first_resync(view, id) {
-            true => view.state.replicas(id)?.boards.without(view.owner(id)?),
-            false => view.state.lagging(id),
-        };
-        lagging
-            .iter()
-            .find(|board| is_member(view, *board) && view.state.obstacle(id, *board).is_none())?;
-        Some(format!(
-            "guest {}: {}",
-            view.guest_name(id),
-            degraded(view, id)?
-        ))
+/// Whether a copy of a running guest's volumes is being resynced.
+pub(crate) fn is_resyncing(view: &ClusterView, id: GuestId) -> bool {
+    let lagging = match view.state.replicas(id).zip(view.owner(id)) {
+        Some((set, owner)) if awaits_first_resync(view, id) => set.boards.without(owner),
+        _ => view.state.lagging(id),
     };
-    view.state.guests().filter_map(|it| waits(it.0)).collect()
+    (lagging.iter()).any(|board| is_member(view, board) && view.state.obstacle(id, board).is_none())
 }
 
 /// Explains which volume or in-sync board an unplaced guest waits for, and what to do if that is gone for good.

@@ -44,7 +44,7 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     assert!(why.contains(catches_up), "{why}");
     assert_eq!(trouble, catches_up);
     let listed = [format!("guest web: {catches_up}")];
-    assert_eq!(resyncing(&scene.0), listed);
+    assert!(is_resyncing(&scene.0, WEB));
     let troubles = ClusterStatus::of("lab", &scene.0).troubles;
     assert!(troubles.contains(&listed[0]), "{troubles:?}");
     assert!(lacks_data(&scene.0, WEB, BETA) && !lacks_data(&scene.0, WEB, ALPHA));
@@ -52,7 +52,7 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     let trouble = explanations(&mut scene).1;
     let out = "1 of 2 copies: beta has not joined the cluster yet";
     assert!(trouble.starts_with(out), "{trouble}");
-    assert!(resyncing(&scene.0).is_empty());
+    assert!(!is_resyncing(&scene.0, WEB));
 
     // Nobody else has what was written since.
     come_back(&mut scene, BETA);
@@ -98,7 +98,7 @@ fn a_guest_is_not_well_until_its_copies_are_in_sync() {
     scene.replicate();
     let not_yet = "its volumes are not in sync on beta yet";
     assert_eq!(explanations(&mut scene).1, not_yet);
-    assert_eq!(resyncing(&scene.0), [format!("guest web: {not_yet}")]);
+    assert!(is_resyncing(&scene.0, WEB));
 
     // The same holds after a power cut.
     scene.in_sync(&[ALPHA, BETA]);

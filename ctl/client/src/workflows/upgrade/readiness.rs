@@ -23,11 +23,13 @@ pub(super) enum Blocker {
     Lasting(String),
     /// It ends by itself, or when another board has been upgraded.
     Passing(String),
+    /// It ends when a replica or a standby is in sync, which may take hours.
+    Resync(String),
 }
 
 impl Blocker {
     pub fn into_text(self) -> String {
-        let (Self::Lasting(text) | Self::Passing(text)) = self;
+        let (Self::Lasting(text) | Self::Passing(text) | Self::Resync(text)) = self;
         text
     }
 }
@@ -80,7 +82,7 @@ fn guest_blocker(
         )));
     }
     if (owner == board || state.in_sync(id).has(board)) && !resync_targets(view, id).is_empty() {
-        return degraded_text(view, id).map(Blocker::Passing);
+        return degraded(view, id);
     }
     // A restarted board's copy does not count while another is in sync, so the guest could not come back here.
     let volume = &state.replicated(id).next()?.name;
@@ -179,14 +181,17 @@ pub(super) fn has_lease(view: &ClusterView, board: BoardId) -> bool {
             .is_some_and(|it| it.status.leaseless_ms == 0)
 }
 
-/// Worded like [`replicas::resyncing`], by which the rollout knows that it may take long.
-fn degraded_text(view: &ClusterView, guest: GuestId) -> Option<String> {
+fn degraded(view: &ClusterView, guest: GuestId) -> Option<Blocker> {
     let why = replicas::degraded(view, guest)?;
-    Some(format!("guest {}: {why}", view.guest_name(guest)))
+    let text = format!("guest {}: {why}", view.guest_name(guest));
+    Some(match replicas::is_resyncing(view, guest) {
+        true => Blocker::Resync(text),
+        false => Blocker::Passing(text),
+    })
 }
 
 /// Lists what worked `before` the restart of `board`, and does not work again yet.
-pub(super) fn unrecovered(before: &ClusterView, now: &ClusterView, board: BoardId) -> Vec<String> {
+pub(super) fn unrecovered(before: &ClusterView, now: &ClusterView, board: BoardId) -> Vec<Blocker> {
     let services = ServiceStatus::all(before, &ServiceReports::default());
     let (mut pending, name) = (recovering(&services, now), now.board_name(board));
     if before.leader.is_some() && now.leader.is_none() {
@@ -200,11 +205,11 @@ pub(super) fn unrecovered(before: &ClusterView, now: &ClusterView, board: BoardI
         pending.push(format!("{name} has no lease yet"));
     }
     let guests = now.state.guests();
-    pending.extend(guests.filter_map(|it| unrecovered_guest(before, now, it.0)));
-    pending
+    let guests = guests.filter_map(|it| unrecovered_guest(before, now, it.0));
+    Vec::from_iter(pending.into_iter().map(Blocker::Passing).chain(guests))
 }
 
-fn unrecovered_guest(before: &ClusterView, now: &ClusterView, id: GuestId) -> Option<String> {
+fn unrecovered_guest(before: &ClusterView, now: &ClusterView, id: GuestId) -> Option<Blocker> {
     let (earlier, guest) = (before.state.guest(id)?, now.state.guest(id)?);
     let name = &guest.spec.name;
     if earlier.spec.name != *name
@@ -215,14 +220,17 @@ fn unrecovered_guest(before: &ClusterView, now: &ClusterView, id: GuestId) -> Op
     }
     if guest.phase != Phase::Running {
         // One that was failing already says nothing about the board.
-        return (earlier.failures == 0)
-            .then(|| format!("guest {name} does not run yet (`hearth why {name}`)"));
+        return (earlier.failures == 0).then(|| {
+            Blocker::Passing(format!(
+                "guest {name} does not run yet (`hearth why {name}`)"
+            ))
+        });
     }
     if now.state.lagging(id).len() > before.state.lagging(id).len() {
-        return degraded_text(now, id);
+        return degraded(now, id);
     }
     let was_protected = obstacles::why(before, id).is_none();
     let why = obstacles::trouble(now, id)
         .filter(|_| was_protected && !obstacles::is_permanent(now, id))?;
-    Some(format!("guest {name}: {why}"))
+    Some(Blocker::Resync(format!("guest {name}: {why}")))
 }

@@ -21,7 +21,6 @@ use crate::operations::boards::drain::{end_drain, shutdown_blockers, start_drain
 use crate::operations::boards::failover::{ArmRequest, set_armed};
 use crate::operations::guests::{health, stopping};
 use crate::operations::protection::obstacles;
-use crate::operations::replicas::resyncing;
 use crate::plan::executor::{Effects, Request};
 use crate::{Client, ClusterView, Code, Error, Result, Waited};
 
@@ -230,18 +229,18 @@ impl Rollout<'_> {
     fn settle(
         &mut self,
         failure: &str,
-        pending: impl Fn(&ClusterView) -> Vec<String>,
+        pending: impl Fn(&ClusterView) -> Vec<Blocker>,
     ) -> Result<End> {
         let started = self.client.stopwatch();
+        let texts =
+            |view: &ClusterView| Vec::from_iter(pending(view).into_iter().map(Blocker::into_text));
         let waited = loop {
-            let waited = self.wait(Some(SETTLE_TIMEOUT), &pending)?;
-            let Waited::TimedOut(troubles) = &waited else {
+            let waited = self.wait(Some(SETTLE_TIMEOUT), &texts)?;
+            if !matches!(waited, Waited::TimedOut(_)) {
                 break waited;
-            };
-            let view = self.client.view()?;
-            let mut copies = resyncing(&view);
-            copies.extend(obstacles::troubles(&view, false));
-            let only_resyncs = troubles.iter().all(|trouble| copies.contains(trouble));
+            }
+            let blockers = pending(&self.client.view()?);
+            let only_resyncs = blockers.iter().all(|it| matches!(it, Blocker::Resync(_)));
             if !only_resyncs || started.elapsed() >= RESYNC_TIMEOUT {
                 break waited;
             }
@@ -369,7 +368,8 @@ impl Rollout<'_> {
             // A drain can take long, and another voter may have failed meanwhile.
             let obstacle = |view: &ClusterView| {
                 unaccepted(view)
-                    .or_else(|| blocker(view, &reachable_state(view), id).map(Blocker::into_text))
+                    .map(Blocker::Lasting)
+                    .or_else(|| blocker(view, &reachable_state(view), id))
             };
             let failure = format!("{} cannot restart", board.name);
             if let End::Stopped(why) =
@@ -498,18 +498,20 @@ fn next(
     view: &ClusterView,
     remaining: &[OutdatedBoard],
     accepted: &[Downtime],
-) -> (usize, Option<String>) {
+) -> (usize, Option<Blocker>) {
     let state = reachable_state(view);
     let obstacle = |board: &OutdatedBoard| {
         if board.holds_up_founding(view) {
             return None;
         }
         if let Some(blocker) = blocker(view, &state, board.id()) {
-            return Some(blocker.into_text());
+            return Some(blocker);
         }
         let (name, all) = (&board.name, downtime::predict(view, &state, board));
         let text = &all.iter().find(|it| !it.is_among(accepted))?.text;
-        Some(format!("if {name} restarts now, {text}. {NEW_PLAN}"))
+        Some(Blocker::Lasting(format!(
+            "if {name} restarts now, {text}. {NEW_PLAN}"
+        )))
     };
     let obstacles = remaining.iter().map(obstacle).enumerate();
     let ranked = obstacles.min_by_key(|(at, obstacle)| {
