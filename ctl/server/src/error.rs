@@ -23,6 +23,9 @@ pub struct ApiError {
     pub task: Option<u32>,
     /// The HTTP status.
     pub status: u16,
+    /// What replaces `trouble` for a token that is limited to some guests, if that names others.
+    #[serde(skip)]
+    pub scoped_trouble: Option<Box<str>>,
 }
 
 impl ApiError {
@@ -33,6 +36,7 @@ impl ApiError {
             problems: Vec::new(),
             task: None,
             status: status.as_u16(),
+            scoped_trouble: None,
         }
     }
 
@@ -92,6 +96,7 @@ impl From<Error> for ApiError {
             Code::DiskFailed | Code::Failed | Code::Unknown => StatusCode::INTERNAL_SERVER_ERROR,
         };
         Self {
+            scoped_trouble: error.message_without_listing().map(Into::into),
             problems: error.problems,
             ..Self::new(status, error.code.as_str(), error.message)
         }

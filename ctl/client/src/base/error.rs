@@ -83,6 +83,9 @@ pub struct Error {
     /// The same mistakes with the file's text, from which a terminal draws annotated excerpts.
     #[serde(skip)]
     mistakes: Option<Box<(Source, Vec<Problem>)>>,
+    /// The part of the message that lists the names which exist.
+    #[serde(skip)]
+    listing: Option<Box<str>>,
 }
 
 /// A mistake in a configuration file. A mistake in an argument has no position.
@@ -110,6 +113,7 @@ impl Error {
             message: message.into(),
             problems: Vec::new(),
             mistakes: None,
+            listing: None,
         }
     }
 
@@ -138,7 +142,22 @@ impl Error {
             message: format!("{path}: {}", messages.join("; ")),
             problems: problems.iter().map(locate).collect(),
             mistakes: Some(Box::new((source, problems))),
+            listing: None,
         }
+    }
+
+    /// Appends a clause that lists the guests or other objects which exist.
+    pub(crate) fn with_listing(mut self, clause: &str) -> Self {
+        let listing = format!("; {clause}");
+        self.message += &listing;
+        self.listing = Some(listing.into());
+        self
+    }
+
+    /// The message without its list of other objects, for a reader who may not see those; `None` if it lists none.
+    #[must_use]
+    pub fn message_without_listing(&self) -> Option<String> {
+        Some(self.message.replace(self.listing.as_deref()?, ""))
     }
 
     /// Replaces the code, for a caller that knows the cause better.

@@ -121,10 +121,8 @@ impl Principal {
 
     /// Drops the list of all guests from the error for an unknown guest or backup, if the token is limited to some.
     pub fn censor(&self, mut error: ApiError) -> ApiError {
-        let starts = ["there is no guest ", "there is no backup of "];
-        if self.is_scoped() && starts.iter().any(|it| error.trouble.starts_with(it)) {
-            let end = error.trouble.find(';').unwrap_or(error.trouble.len());
-            error.trouble.truncate(end);
+        if let Some(trouble) = error.scoped_trouble.take().filter(|_| self.is_scoped()) {
+            error.trouble = trouble.into();
         }
         error
     }

@@ -148,7 +148,9 @@ fn unknown(kind: &str, name: &str, names: &[&str]) -> Error {
         [] => "the cluster has none".to_string(),
         _ => format!("the {kind}s are: {}", names.join(", ")),
     };
-    Code::NotFound.error(format!("there is no {kind} {name}; {known}"))
+    Code::NotFound
+        .error(format!("there is no {kind} {name}"))
+        .with_listing(&known)
 }
 
 /// The name of the hidden guest that a group's members are copies of.

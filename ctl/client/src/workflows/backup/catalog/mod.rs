@@ -359,13 +359,13 @@ impl Catalog {
             .flat_map(|it| it.guest.clone())
             .collect();
         guests.dedup();
-        Code::NotFound.error(match guests.is_empty() {
-            true => format!("there is no backup of {subject}, nor of any guest"),
-            false => format!(
-                "there is no backup of {subject}; there are backups of {}",
-                listed(&guests, "and")
-            ),
-        })
+        let missing = format!("there is no backup of {subject}");
+        match guests.is_empty() {
+            true => Code::NotFound.error(format!("{missing}, nor of any guest")),
+            false => Code::NotFound
+                .error(missing)
+                .with_listing(&format!("there are backups of {}", listed(&guests, "and"))),
+        }
     }
 
     /// A warning if `chosen` hides the backups of an earlier guest or site of the same name.
