@@ -73,7 +73,9 @@ fn refusal(tool: &mut clap::Command, command: &str) -> Option<String> {
 #[test]
 fn all_advice_parses() {
     let mut tool = crate::whole_command_line();
-    let typed = ActionId::ALL.iter().map(|it| Advice::new(*it, Some("web")));
+    let has_subject = |it| !matches!(it, ActionId::Upgrade | ActionId::RepairBackups);
+    let typed =
+        (ActionId::ALL.iter()).map(|it| Advice::new(*it, has_subject(*it).then_some("web")));
     for advice in typed.chain([Advice::new(ActionId::Arm, None)]) {
         let parsed = tool.try_get_matches_from_mut(advice.command.split(' '));
         assert!(parsed.is_ok(), "{advice}: {parsed:?}");

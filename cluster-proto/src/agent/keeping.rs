@@ -72,7 +72,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let request = self.keeper_request(guest, free_slots > 0, host);
             free_slots -= usize::from(matches!(request, Some(Operation::Keep { .. })));
             // Each request has a slot, and one that is left out is repeated.
-            _ = request.map(|it| requests.push(it));
+            if let Some(request) = request {
+                _ = requests.push(request);
+            }
         }
         for request in &requests {
             self.submit_operation(request.clone(), host);

@@ -39,7 +39,7 @@ pub const MANIFEST_ENTRY: &str = "manifest";
 pub const KEY_ENTRY: &str = "key";
 /// Bytes of the cluster's key.
 pub const KEY_BYTES: usize = 32;
-/// The entry of what the manifest has no place for; the last one.
+/// The entry of what the manifest has no place for. It follows the images.
 pub const SETTINGS_ENTRY: &str = "settings";
 /// The name of the entry with the text of the configuration, which a board only passes on to tools.
 pub const CONFIGURATION_ENTRY: &str = "configuration";

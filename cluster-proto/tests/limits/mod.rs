@@ -69,6 +69,12 @@ fn the_base_limits_hold_until_the_last_disk_is_converted() {
     for guest in 0..=BASE_GUESTS {
         assert_eq!(create_guest(&mut rack, guest).is_ok(), guest < BASE_GUESTS);
     }
+    assert_eq!(
+        rack.state().terms.version,
+        6,
+        "earlier releases can still join"
+    );
+    assert_eq!(rack.state().checksum(), rack.state().checksum_for(6));
     for guest in 0..=BASE_REPLICAS {
         assert_eq!(
             create_volume(&mut rack, volume(guest, guest, 0)).is_ok(),
@@ -81,12 +87,7 @@ fn the_base_limits_hold_until_the_last_disk_is_converted() {
             number < BASE_VOLUMES
         );
     }
-    assert_eq!(
-        rack.state().terms.version,
-        6,
-        "earlier releases can still join"
-    );
-    assert_eq!(rack.state().checksum(), rack.state().checksum_for(6));
+    assert!(rack.state().is_version_9(), "stopped guests have replicas");
 
     rack.machines[2].node.report_disk(POOL);
     rack.run_until(|it| it.disks.pools == BoardSet(0b111));

@@ -313,7 +313,8 @@ fn what_a_card_may_do_is_packed_and_shown() {
         let archive = fs::read(folder.path().join("boot.cpio")).unwrap();
         let package = Package::parse(&archive).unwrap();
         let guest = package.manifest().guests().next().unwrap();
-        (guest.nics[0].rules.clone(), packed.to_string(), archive)
+        let rules = guest.nics[0].rules.clone();
+        (rules, packed.to_string(), package_without_text(&folder))
     };
     let (plain, _, archive) = rules("");
     assert!(plain.is_default());

@@ -62,6 +62,18 @@ fn pack_again(folder: &TempDir, board: Option<&str>) -> Result<Packed, Failure> 
     })
 }
 
+/// The folder's boot package up to its last entry, which has the configuration's text as it was written.
+fn package_without_text(folder: &TempDir) -> Vec<u8> {
+    const HEADER_BYTES: usize = 110;
+    let mut archive = fs::read(folder.path().join("boot.cpio")).unwrap();
+    let name = format!("{}\0", cluster_proto::package::CONFIGURATION_ENTRY);
+    let at = archive
+        .windows(name.len())
+        .rposition(|it| it == name.as_bytes());
+    archive.truncate(at.unwrap() - HEADER_BYTES);
+    archive
+}
+
 /// The lines and messages of what is wrong with `text`, in order.
 fn mistakes(text: &str) -> Vec<(Option<usize>, String)> {
     let folder = folder();

@@ -30,7 +30,7 @@ fn the_same_values_give_the_same_package_however_they_are_written() {
         let file = fs::File::options().write(true).open(&path).unwrap();
         file.set_modified(SystemTime::UNIX_EPOCH).unwrap();
         pack_again(&folder, Some("a")).unwrap();
-        fs::read(folder.path().join("boot.cpio")).unwrap()
+        package_without_text(&folder)
     };
     let with_units = [
         "'1.5s'",

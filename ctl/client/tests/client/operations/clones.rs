@@ -131,10 +131,18 @@ fn a_clone_that_is_refused_cancelled_or_fails_leaves_nothing() {
     });
     assert_fails(clone(client, request), Code::DiskFailed);
     assert_eq!(snapshots::list(client, "db").unwrap().snapshots, []);
-    rig.power(BETA, false);
-    assert_fails(clone(client, request), Code::Unreachable);
     assert_eq!(rig.volumes(), before);
     assert_eq!(client.view().unwrap().state.guests().count(), 2);
+}
+
+#[test]
+fn a_guest_is_cloned_while_a_board_with_a_copy_is_off() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.power(BETA, false);
+    clone(client, request!("guest": "db", "name": "test")).unwrap();
+    assert!(rig.volumes().contains(&"alpha/test-data: rows".to_owned()));
+    assert!(rig.runs(cluster_proto::ids::GuestId(2)));
 }
 
 #[test]

@@ -122,7 +122,6 @@ fn a_guest_file_with_firmware_gets_a_delay_unless_it_names_one() {
             policy(client, name),
             format!("failover_delay = \"{seconds}s\"\n")
         );
-        assert_eq!(client.view().unwrap().state.is_version_8(), seconds != 0);
     }
 }
 

@@ -325,6 +325,10 @@ fn downtime(plan: &UpgradePlan) -> Vec<(&str, DowntimeKind, Option<&str>)> {
         .collect()
 }
 
+fn cluster_downtime(plan: &UpgradePlan) -> Vec<(&str, DowntimeKind, Option<&str>)> {
+    Vec::from_iter(downtime(plan).into_iter().filter(|it| it.2.is_none()))
+}
+
 #[track_caller]
 fn completes(plan: UpgradePlan, client: &mut Client, host: &Host<'_>) {
     let report = stored(plan.execute(client, host));
@@ -372,7 +376,6 @@ fn troubles_that_a_restart_does_not_make_worse_block_nothing() {
 fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
     let rig = Rig::start();
     let (client, host) = (&mut rig.connect(), Host::new(&rig, 0));
-    rig.want(DB, Wanted::Stopped);
     let request = request!("all": true);
     rig.power(GAMMA, false);
     let error = plan_upgrade(client, request, &host).unwrap_err();
@@ -396,7 +399,7 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
     apply(&mut rig.client(), false).unwrap();
     let plan = stored(plan_upgrade(&mut rig.client(), request, &host));
     assert_eq!(
-        downtime(&plan),
+        cluster_downtime(&plan),
         ["alpha", "beta"].map(|it| (it, DowntimeKind::ClusterPause, None))
     );
 
@@ -404,7 +407,7 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
     let host = Host::new(&rig, 1);
     let plan = stored(plan_upgrade(&mut rig.client(), request, &host));
     assert_eq!(
-        downtime(&plan),
+        cluster_downtime(&plan),
         ["alpha", "beta"].map(|it| (it, DowntimeKind::ClusterReset, None))
     );
     assert!(plan.preview().destroys[0].contains("founded again"));

@@ -181,7 +181,7 @@ impl Site {
         let guests = Vec::from_iter(state.guests().map(|(id, _, guest)| {
             format!(
                 "{guest:?} {:?} {:?}",
-                state.epoch(id),
+                state.run_epoch(id),
                 state.backup_record(id)
             )
         }));
