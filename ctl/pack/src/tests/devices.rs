@@ -5,7 +5,7 @@ use std::fs;
 use cluster_proto::manifest::{Backing, BoardNumber, Mac, MemoryMib};
 use cluster_proto::package::Package;
 
-use super::{folder, guest_mistake, mistakes, pack};
+use super::{folder, guest_mistake, mistakes, pack, package_without_text};
 use crate::{digest, whole};
 
 /// A cluster of two boards with networks and disks.

@@ -47,6 +47,13 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     assert!(is_resyncing(&scene.0, WEB));
     let troubles = ClusterStatus::of("lab", &scene.0).troubles;
     assert!(troubles.contains(&listed[0]), "{troubles:?}");
+    let details = ClusterStatus::of("lab", &scene.0).trouble_details;
+    let typed = details.iter().find(|it| it.text == listed[0]).unwrap();
+    assert_eq!(
+        (typed.subject.as_str(), typed.name.as_deref()),
+        ("guest", Some("web"))
+    );
+    assert_eq!(typed.advice[0].command, "hearth why web");
     assert!(lacks_data(&scene.0, WEB, BETA) && !lacks_data(&scene.0, WEB, ALPHA));
     scene.fence(BETA);
     let trouble = explanations(&mut scene).1;

@@ -235,7 +235,7 @@ impl Rollout<'_> {
         let texts =
             |view: &ClusterView| Vec::from_iter(pending(view).into_iter().map(Blocker::into_text));
         let waited = loop {
-            let waited = self.wait(Some(SETTLE_TIMEOUT), &texts)?;
+            let waited = self.wait(Some(SETTLE_TIMEOUT), texts)?;
             if !matches!(waited, Waited::TimedOut(_)) {
                 break waited;
             }

@@ -140,6 +140,19 @@ fn damage_that_is_found_while_the_guest_is_stopped_is_repaired_at_its_start() {
 }
 
 #[test]
+fn a_block_that_the_owner_repairs_stays_shared_with_its_snapshot() {
+    let mut lab = Lab::replicated(|_| pool());
+    lab.write(0, 0x77);
+    lab.snapshot(1, "one").unwrap();
+    let stored_at = lab.disk(0).find(&[0x77; 512]);
+    lab.disk(0).rot(0x77);
+    lab.expect(0, 0x77);
+    lab.cluster.run_ms(100);
+    assert_eq!(lab.first_byte(0, "data@one"), Some(0x77));
+    assert_eq!(lab.disk(0).find(&[0x77; 512]), stored_at);
+}
+
+#[test]
 fn a_full_pool_repairs_a_shared_block_and_keeps_its_guest() {
     let mut lab = Lab::replicated(|_| pool());
     lab.write(0, 0x77);

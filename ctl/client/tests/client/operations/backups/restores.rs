@@ -501,3 +501,21 @@ fn a_trial_is_skipped_while_the_cluster_shuts_down() {
         "{tried:?}"
     );
 }
+
+#[test]
+fn the_schedule_does_not_hide_a_guests_backups_behind_a_namesakes() {
+    let old = &mut Site::new();
+    old.back_up("db");
+    let new = &mut Site::attach(Rig::real(GUESTS), old.home.clone(), "");
+    let scheduled = |site: &mut Site| {
+        let plan =
+            hearth_client::backup::plan_scheduled_backups(&mut site.client, vec!["db".into()]);
+        plan.unwrap().execute(&mut site.client).unwrap()
+    };
+    let refused = format!("{:?}", scheduled(new).failed);
+    assert!(refused.contains("`hearth backup run db`"), "{refused}");
+    assert_eq!(new.backups("db").len(), 1);
+    new.back_up("db");
+    assert!(scheduled(new).failed.is_empty());
+    assert_eq!(new.backups("db").len(), 3);
+}
