@@ -198,6 +198,15 @@ fn a_stopped_guest_keeps_only_a_copy_that_has_all_data() {
 }
 
 #[test]
+fn a_successor_that_an_interrupted_tool_has_left_gets_no_keeper() {
+    let mut scene = stopped(&[SOURCE, DESTINATION]);
+    let guest = scene.add("web.next");
+    let volume = scene.0.volumes_of(GUEST).next().unwrap().clone();
+    scene.0.create_volume(&Volume { guest, ..volume }).unwrap();
+    assert!(scene.0.is_kept_by_boards(GUEST) && !scene.0.is_kept_by_boards(guest));
+}
+
+#[test]
 fn a_guest_in_a_reused_slot_has_another_creation_id() {
     let mut scene = stopped(&[SOURCE]);
     assert_eq!(

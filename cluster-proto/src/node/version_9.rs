@@ -4,7 +4,7 @@
 
 use super::{Node, Sink};
 use crate::ids::GuestId;
-use crate::state::types::{Command, Guest, Operation, Phase, Wanted};
+use crate::state::types::{Command, Guest, Operation, Wanted};
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::VERSION_9;
 
@@ -25,10 +25,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 Some(Operation::CreateGuest { .. } | Operation::CreateMachine { .. })
             );
         let has_idle_replicas = |id: GuestId, guest: &Guest| {
-            (guest.wanted, guest.phase) == (Wanted::Stopped, Phase::Unowned)
-                && state.replicas(id).is_some()
-                && !state.is_successor(id)
-                && !state.is_template(id)
+            guest.wanted == Wanted::Stopped && state.has_idle_replicas(id)
         };
         if (is_creation || state.guests().any(|it| has_idle_replicas(it.0, it.2)))
             && self.all_understand(VERSION_9)

@@ -5,7 +5,7 @@
 //! the keeper. A keeper has an ownership epoch of its own, which shuts it out afterwards like any former owner.
 
 use super::ClusterState;
-use super::records::{Denied, Phase};
+use super::records::{Denied, Guest, Phase, SUCCESSOR_SUFFIX};
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId};
 use crate::wire::codec::record;
 
@@ -69,8 +69,15 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Whether the boards look after this guest's replicas although it has no owner.
     #[must_use]
     pub fn is_kept_by_boards(&self, id: GuestId) -> bool {
-        self.is_version_9()
-            && self.guest(id).is_some_and(|it| it.phase == Phase::Unowned)
+        self.is_version_9() && self.has_idle_replicas(id)
+    }
+
+    /// Whether a guest without an owner has replicas of its own. Those of a successor are another guest's, also before
+    /// a tool has said whose.
+    pub(crate) fn has_idle_replicas(&self, id: GuestId) -> bool {
+        let is_idle =
+            |it: &Guest| it.phase == Phase::Unowned && !it.spec.name.ends_with(SUCCESSOR_SUFFIX);
+        self.guest(id).is_some_and(is_idle)
             && self.replicas(id).is_some()
             && !self.is_successor(id)
             && !self.is_template(id)

@@ -6,6 +6,10 @@ use super::class::Class;
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation, Index, MigrationId, Tenure};
 use crate::wire::codec::{choice, record, tagged};
 
+/// Ends the name of a successor: the hidden guest that holds another's next configuration. Configured names have no
+/// dot, so it cannot clash.
+pub const SUCCESSOR_SUFFIX: &str = ".next";
+
 /// A name of a board, guest or volume: at most 63 bytes of UTF-8, as in a manifest.
 pub type Name = String<{ crate::values::Name::MAX_BYTES }, u8>;
 /// A guest's kernel command line: at most 1,024 bytes of UTF-8, as in a manifest.

@@ -71,10 +71,10 @@ fn the_base_limits_hold_until_the_last_disk_is_converted() {
     }
     assert_eq!(
         rack.state().terms.version,
-        6,
+        5,
         "earlier releases can still join"
     );
-    assert_eq!(rack.state().checksum(), rack.state().checksum_for(6));
+    assert_eq!(rack.state().checksum(), rack.state().checksum_for(5));
     for guest in 0..=BASE_REPLICAS {
         assert_eq!(
             create_volume(&mut rack, volume(guest, guest, 0)).is_ok(),

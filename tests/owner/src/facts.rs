@@ -1,7 +1,7 @@
 //! Which guests and boards exist, read from the boards' memory and not through the tool.
 
 use cluster_proto::ids::BoardSet;
-use cluster_proto::state::types::{Phase, VolumeKind, Wanted};
+use cluster_proto::state::types::{Phase, SUCCESSOR_SUFFIX, VolumeKind, Wanted};
 use test_boards::Drive;
 
 use crate::rack;
@@ -71,7 +71,8 @@ impl Facts {
                 };
                 let mut guests = Vec::new();
                 for (id, _, guest) in state.guests() {
-                    let is_hidden = state.is_successor(id) || state.is_template(id);
+                    let is_hidden =
+                        guest.spec.name.ends_with(SUCCESSOR_SUFFIX) || state.is_template(id);
                     let mut volumes = Vec::new();
                     let mut boards = BoardSet(0);
                     for (disk, volume) in (0..).zip(state.volumes_of(id)) {

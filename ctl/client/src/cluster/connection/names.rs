@@ -3,14 +3,12 @@
 use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, ServiceId};
 use cluster_proto::manifest::{self, OutOfRange};
 use cluster_proto::placement::Verdict;
+pub use cluster_proto::state::types::SUCCESSOR_SUFFIX;
 use cluster_proto::state::types::{EventKind, Group, Guest, Name, Service};
 
 use crate::cluster::words;
 use crate::{ClusterView, Code, Error, Result};
 
-/// Ends the name of a successor: the hidden guest that holds another's next configuration. Configured names have no
-/// dot, so it cannot clash.
-pub const SUCCESSOR_SUFFIX: &str = ".next";
 /// The longest name that the cluster state holds.
 const NAME_BYTES: usize = 63;
 
