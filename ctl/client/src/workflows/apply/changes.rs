@@ -75,7 +75,12 @@ pub fn changes(
             spec: &wanted.spec,
             device_spec,
         };
-        all.extend(live_change(&present, &configured, goal.manager));
+        let mut live = live_change(&present, &configured, goal.manager);
+        let restart = restart_change(&present, &configured);
+        // A stopped guest gets its new devices before it is started, so that it does not boot with the old ones.
+        let starts = (has.wanted, wanted.spec.wanted) == (Wanted::Stopped, Wanted::Running)
+            && has.spec.wanted == Wanted::Stopped;
+        all.extend(live.take_if(|_| !starts || restart.is_none()));
         all.extend(policy_change(now, guest, name, goal.state.guest_policy(id)));
         let kind = goal.state.protection_state(id).wanted;
         let mut protection = protection_change(now, guest, name, kind);
@@ -86,7 +91,8 @@ pub fn changes(
         );
         let rules = goal.state.replicas(id).map(|it| it.rules);
         all.extend(rules.and_then(|rules| rules_change(now, guest, name, rules)));
-        all.extend(restart_change(&present, &configured));
+        all.extend(restart);
+        all.extend(live);
         all.extend(protection);
     }
     let groups = GroupChanges::between(now, goal.state);
@@ -302,6 +308,21 @@ mod tests {
             [
                 "guest web: priority 1 -> 9; may run on: everywhere -> alpha, beta; stay false -> true",
                 "guest web: memory 400 MiB -> 500 MiB; vCPUs 1 -> 2; another command line"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_stopped_guest_is_changed_before_it_is_started() {
+        let (mut now, mut goal) = (Scene::new(), Scene::new());
+        let stopped = now.0.state.guests[WEB.at()].guest.as_mut().unwrap();
+        (stopped.wanted, stopped.spec.wanted) = (Wanted::Stopped, Wanted::Stopped);
+        spec(&mut goal).memory_mib = 500;
+        assert_eq!(
+            planned(&now, &goal, None),
+            [
+                "guest web: memory 400 MiB -> 500 MiB",
+                "guest web: is to be running"
             ]
         );
     }

@@ -12,7 +12,7 @@ use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, has_port};
 use super::machine::configured_dependencies;
 use super::step::{Change, Step, not_configured};
 use super::{groups, services};
-use crate::cluster::connection::require_services;
+use crate::cluster::connection::{require_services, successor_name};
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::rehearse;
 use crate::plan::executor::refusal;
@@ -176,7 +176,9 @@ impl Rehearsal<'_> {
     }
 
     fn replace(&mut self, guest: GuestId, name: &str) -> Result<()> {
-        if let Some(guest) = self.state.successor(guest) {
+        // An interrupted run may have left a successor that the guest does not know of.
+        let leftover = (self.state.guests()).find(|it| it.2.spec.name == *successor_name(name));
+        if let Some(guest) = self.state.successor(guest).or(leftover.map(|it| it.0)) {
             self.submit(Operation::DeleteGuest { guest })?;
         }
         let by = self.create(name, Purpose::Successor(guest))?;

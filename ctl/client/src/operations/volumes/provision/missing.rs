@@ -152,6 +152,8 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
         client.notes(note);
         // Another check would read the cluster state and the disks, which takes far longer than creating these.
         let is_checked = matches!(origin, Origin::Zeros | Origin::Template(_));
+        // A board that is to have a replica also creates it by itself, and may be first.
+        let may_exist = origin == Origin::Owner;
         let contents = match origin {
             Origin::Image(image) => Contents::Image(client.open_image(&image, Some(bytes))?),
             Origin::BootEntry(loader) => Contents::Image(fill_temporary(bytes, |to| {
@@ -177,7 +179,10 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
             created.push(spec.name.clone());
             spec.start(client, &view, &boards, Wait::Unlimited)?;
         } else {
-            create_volume(client, spec, &boards)?;
+            match create_volume(client, spec, &boards) {
+                Err(error) if may_exist && error.code == Code::AlreadyExists => {}
+                created => created?,
+            }
         }
     }
     retry_waiting_guests(client, |volume| {
