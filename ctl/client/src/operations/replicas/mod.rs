@@ -394,13 +394,14 @@ pub fn wait_in_sync(
     Ok(Waited::Cancelled(vec![pending]))
 }
 
-/// Whether a copy of a running guest's volumes is being resynced.
-pub(crate) fn is_resyncing(view: &ClusterView, id: GuestId) -> bool {
-    let lagging = match view.state.replicas(id).zip(view.owner(id)) {
+/// The boards in the cluster to which a running guest's volumes are being copied.
+pub(crate) fn resync_targets(view: &ClusterView, id: GuestId) -> BoardSet {
+    let behind = match view.state.replicas(id).zip(view.owner(id)) {
         Some((set, owner)) if awaits_first_resync(view, id) => set.boards.without(owner),
         _ => view.state.lagging(id),
     };
-    (lagging.iter()).any(|board| is_member(view, board) && view.state.obstacle(id, board).is_none())
+    let is_able = |it: &BoardId| is_member(view, *it) && view.state.obstacle(id, *it).is_none();
+    behind.iter().filter(is_able).collect()
 }
 
 /// Explains which volume or in-sync board an unplaced guest waits for, and what to do if that is gone for good.

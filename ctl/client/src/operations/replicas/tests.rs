@@ -44,7 +44,7 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     assert!(why.contains(catches_up), "{why}");
     assert_eq!(trouble, catches_up);
     let listed = [format!("guest web: {catches_up}")];
-    assert!(is_resyncing(&scene.0, WEB));
+    assert_eq!(resync_targets(&scene.0, WEB), BoardSet::of(BETA));
     let troubles = ClusterStatus::of("lab", &scene.0).troubles;
     assert!(troubles.contains(&listed[0]), "{troubles:?}");
     let details = ClusterStatus::of("lab", &scene.0).trouble_details;
@@ -59,7 +59,7 @@ fn who_has_all_data_is_told_and_who_is_missing() {
     let trouble = explanations(&mut scene).1;
     let out = "1 of 2 copies: beta has not joined the cluster yet";
     assert!(trouble.starts_with(out), "{trouble}");
-    assert!(!is_resyncing(&scene.0, WEB));
+    assert!(resync_targets(&scene.0, WEB).is_empty());
 
     // Nobody else has what was written since.
     come_back(&mut scene, BETA);
@@ -105,7 +105,7 @@ fn a_guest_is_not_well_until_its_copies_are_in_sync() {
     scene.replicate();
     let not_yet = "its volumes are not in sync on beta yet";
     assert_eq!(explanations(&mut scene).1, not_yet);
-    assert!(is_resyncing(&scene.0, WEB));
+    assert_eq!(resync_targets(&scene.0, WEB), BoardSet::of(BETA));
 
     // The same holds after a power cut.
     scene.in_sync(&[ALPHA, BETA]);

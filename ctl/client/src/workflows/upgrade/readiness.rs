@@ -159,19 +159,10 @@ pub(super) fn is_indispensable(view: &ClusterView, board: BoardId) -> bool {
     active_voters(view).has(board) && configured_voters(view).len() <= quorum(view).needed
 }
 
-/// The boards to which a guest's volumes are being copied.
+/// The answering boards to which a guest's volumes are being copied.
 pub(super) fn resync_targets(view: &ClusterView, guest: GuestId) -> BoardSet {
-    let state = &view.state;
-    let behind = match (state.replicas(guest), view.owner(guest)) {
-        (Some(set), Some(owner)) if replicas::awaits_first_resync(view, guest) => {
-            set.boards.without(owner)
-        }
-        _ => state.lagging(guest),
-    };
-    let is_able = |it: &BoardId| {
-        state.tenure(*it).0 != 0 && view.is_heard(*it) && state.obstacle(guest, *it).is_none()
-    };
-    behind.iter().filter(is_able).collect()
+    let targets = replicas::resync_targets(view, guest).iter();
+    targets.filter(|it| view.is_heard(*it)).collect()
 }
 
 pub(super) fn has_lease(view: &ClusterView, board: BoardId) -> bool {
@@ -184,9 +175,9 @@ pub(super) fn has_lease(view: &ClusterView, board: BoardId) -> bool {
 fn degraded(view: &ClusterView, guest: GuestId) -> Option<Blocker> {
     let why = replicas::degraded(view, guest)?;
     let text = format!("guest {}: {why}", view.guest_name(guest));
-    Some(match replicas::is_resyncing(view, guest) {
-        true => Blocker::Resync(text),
-        false => Blocker::Passing(text),
+    Some(match replicas::resync_targets(view, guest).is_empty() {
+        false => Blocker::Resync(text),
+        true => Blocker::Passing(text),
     })
 }
 
