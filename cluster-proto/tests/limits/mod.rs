@@ -74,7 +74,7 @@ fn the_base_limits_hold_until_the_last_disk_is_converted() {
         5,
         "earlier releases can still join"
     );
-    assert_eq!(rack.state().checksum(), rack.state().checksum_for(5));
+    assert_eq!(rack.state().checksum(), rack.state().checksum_for(6));
     for guest in 0..=BASE_REPLICAS {
         assert_eq!(
             create_volume(&mut rack, volume(guest, guest, 0)).is_ok(),
