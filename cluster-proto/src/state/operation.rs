@@ -476,7 +476,7 @@ tagged! {
             /// The board whose copy stays.
             board: BoardId,
         },
-        /// Records that only some boards have a successor's new replicated volumes. The others get them by a resync.
+        /// Records which boards have a successor's new replicated volumes. Any others get them by a resync.
         63 => ProvideVolumes {
             /// The successor.
             guest: GuestId,

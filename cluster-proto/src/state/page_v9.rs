@@ -23,7 +23,7 @@ record! {
         life: GuestLife,
         /// What keepers have done since it had an owner.
         keeping: Keeping,
-        /// For a successor: the only boards that have its new replicated volumes. Empty if all have them.
+        /// For a successor: the boards that are known to have its new replicated volumes. Empty if none is recorded.
         provided_on: BoardSet,
         /// The boards from which an operator has moved a copy away. What is left there may become a copy again.
         vacated: BoardSet,

@@ -454,7 +454,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             (set.first, set.forced) = (local.board, true);
         }
         if !names(id).eq(names(by)) {
-            // Without a record, all disks have the new volumes, and decide which copy is the newest.
+            // Without a record the set becomes empty, and the disks decide which copy is the newest.
             let provided_on = self.additions[by.at()].provided_on;
             set.in_sync
                 .retain(|it| is_kept && provided_on.has(it.board));
