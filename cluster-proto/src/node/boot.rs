@@ -60,6 +60,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             mutation: None,
             booted_at: Micros(0),
             listening_since: Micros(0),
+            traffic_at: None,
             old_promises_end: Micros(0),
             now: Micros(0),
             storage_id: StorageId(0),
@@ -169,6 +170,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.mutation = setup.mutation;
         }
         (self.booted_at, self.listening_since) = (now, now);
+        self.traffic_at = None;
         self.now = now;
         for peer in &mut self.peers {
             *peer = Peer::new(setup.pace);

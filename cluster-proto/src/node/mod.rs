@@ -155,6 +155,8 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     booted_at: Micros,
     /// Since when other boards could have been heard: the boot, or when the link came up.
     listening_since: Micros,
+    /// When the board's NIC last received a frame, if the host reports that.
+    traffic_at: Option<Micros>,
     /// When all promises that this board may have given before its reboot have expired.
     old_promises_end: Micros,
     now: Micros,

@@ -237,6 +237,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .iter()
             .map(timeout)
             .fold(self.quorum_timeout(), Span::min);
+        if let Some(since) = self.network_silent_since().filter(|_| !expected.is_empty()) {
+            return since.after(shortest);
+        }
         // A witness is often on a worse link than the boards, and its usual gaps are no outage.
         self.majority_heard_until(&|voter| match self.is_witness(voter) {
             true => timeout(voter),
@@ -278,13 +281,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.cluster_state.board(board).is_some_and(|it| it.witness)
     }
 
-    /// A note for each board that is awaited, or whose guests wait for it.
+    /// A note for each board that is awaited, or whose guests wait for it. The others that were fenced come last, since
+    /// they only tell an operator when their copies are replaced.
     pub(super) fn absence_notes(&self) -> impl Iterator<Item = Note> {
         let millis = |span: Span| u32::try_from(span.0.div_ceil(1_000)).unwrap_or(u32::MAX);
         let is_absent = |board: &BoardId| {
             self.outage.awaited.has(*board) || self.cluster_state.tenure(*board).0 == 0
         };
-        let absent = self.expected_boards().iter().filter(is_absent);
+        let (expected, state) = (self.expected_boards(), &self.cluster_state);
+        let hosts = state
+            .boards()
+            .filter(|it| !it.1.witness && it.1.incarnation.0 != 0);
+        let others = hosts
+            .map(|it| it.0)
+            .collect::<BoardSet>()
+            .without(self.board)
+            - expected;
+        let absent = expected.iter().chain(others.iter()).filter(is_absent);
         absent.map(move |board| Note::Absent {
             board,
             grace_ms: millis(self.outage.grace_left[board.at()]),

@@ -3,13 +3,18 @@
 //!
 //! It therefore listens for other boards before it leads. If it was cut off then and has run alone, it gives way when
 //! it meets the larger cluster.
+//!
+//! It never loses its quorum either, so it tells an outage from a lost board by the network's other traffic.
 
 use super::Node;
-use crate::ids::{BoardSet, Era, Index, Micros, Term};
+use crate::ids::{BoardSet, Era, Index, Micros, Span, Term};
 use crate::limits::{LINK_WAIT, SOLE_VOTER_WAIT};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Role, Status};
 use crate::wire::note::Note;
+
+/// How long a sole voter takes a silent network for an outage. That covers a switch's restart.
+const MAX_NETWORK_SILENCE: Span = Span::millis(120_000);
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
@@ -19,6 +24,25 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if now.since(self.booted_at) < LINK_WAIT {
             self.listening_since = now;
         }
+    }
+
+    /// Says when the board's NIC last received a frame, from anybody. A sole voter that is never told takes every
+    /// silent board for lost.
+    pub fn note_network_traffic(&mut self, at: Micros) {
+        self.traffic_at = Some(at);
+    }
+
+    /// When a sole voter last heard another board, if the whole network has been silent since then.
+    pub(super) fn network_silent_since(&self) -> Option<Micros> {
+        let traffic_at = self.traffic_at.filter(|_| self.is_sole_voter())?;
+        let heard_at = self
+            .peers
+            .iter()
+            .filter_map(|it| it.detector.last())
+            .max()?;
+        // An outage begins up to a heartbeat after the last one, and one more may have been lost.
+        let is_silent = traffic_at <= heard_at.after(Span(2 * self.heartbeat.0));
+        (is_silent && self.now.since(heard_at) < MAX_NETWORK_SILENCE).then_some(heard_at)
     }
 
     /// True if the membership in force, or else that of the package, has no other board.

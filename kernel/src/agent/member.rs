@@ -257,6 +257,7 @@ impl Locked {
         if !net.has_carrier() {
             agent.node_mut().await_link(now_micros());
         }
+        agent.node_mut().note_network_traffic(net.traffic_at());
 
         // Inputs come before timeouts, so that a heartbeat which is already waiting does not count as missed.
         if let Some(sample) = net.take_time() {

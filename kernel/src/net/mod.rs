@@ -41,6 +41,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use cluster_proto::agent::peers::{Destination, Endpoint, Linked};
 use cluster_proto::bulk::frame::{Body, StreamKey};
 use cluster_proto::encryption::Keyring;
+use cluster_proto::ids::Micros;
 use cluster_proto::manifest::Ipv4Cidr;
 use el2_hyp::arch::timer;
 use el2_hyp::balancer::Balancer;
@@ -182,6 +183,8 @@ pub struct Network<N: NicDriver> {
     keyring: &'static Keyring,
     station: Mutex<Station>,
     station_due: AtomicTicks,
+    /// When the NIC behind the switch last received a frame.
+    traffic_at: AtomicTicks,
     /// Set when a frame is put into the station's inbox, or into that for the granted guest.
     woken: WorkSet,
     /// The last NTP reply, until the agent takes it.
@@ -226,6 +229,7 @@ impl<N: NicDriver> Network<N> {
             keyring: leaked_keyring(),
             station: Mutex::new(Station::new(mac.0, addresses.ipv4, queues)),
             station_due: AtomicTicks::new(AT_ONCE),
+            traffic_at: AtomicTicks::new(AT_ONCE),
             woken: WorkSet::new(),
             ntp_sample: Mutex::new(None),
             is_ntp_awaited: AtomicBool::new(false),
@@ -253,6 +257,11 @@ impl<N: NicDriver> Network<N> {
     /// Returns true if the NIC behind the switch has a carrier.
     pub fn has_carrier(&self) -> bool {
         self.nic.as_ref().is_some_and(|nic| nic.has_carrier())
+    }
+
+    /// When that NIC last received a frame.
+    pub(crate) fn traffic_at(&self) -> Micros {
+        Micros(time::microseconds(self.traffic_at.load(Ordering::Relaxed)))
     }
 
     /// The negotiated speed of that NIC, if it reports one.

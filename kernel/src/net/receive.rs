@@ -145,6 +145,9 @@ impl<N: NicDriver> Network<N> {
                     }
                 });
                 coalescer.flush(&batch);
+                if matches!(received, Ok(1..)) {
+                    self.traffic_at.store(now(), Ordering::Relaxed);
+                }
                 received
             }
             Path::Link => ring.receive(RECEIVE_BUDGET, |bytes| self.receive_from_link(host, bytes)),
