@@ -30,7 +30,7 @@ const SPARE_MIB: u32 = 4;
 pub enum Provision {
     /// It is to have them: what it lacks is made.
     Make,
-    /// Whether it could have them. A volume of the same name is in the way.
+    /// Whether it could have them. A volume of the same name is in the way, unless it is empty.
     Offer,
     /// The same of a board that had a copy before, and can use what is left of that.
     OfferAgain,

@@ -155,10 +155,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
             return Err(Denied::Running);
         }
-        match self.is_successor(id) || self.is_template(id) {
-            true => Err(Denied::Invalid),
-            false => Ok(()),
-        }
+        self.has_own_volumes(id)
+            .then_some(())
+            .ok_or(Denied::Invalid)
     }
 
     fn localize_on(&mut self, id: GuestId, owner: BoardId) -> Result<u16, Denied> {
@@ -170,6 +169,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !self.in_sync(id).has(owner) && !self.replicas(id).is_some_and(counts) {
             return Err(Denied::NoData);
         }
+        let former = self
+            .replicas(id)
+            .map_or(BoardSet(0), |it| it.boards | it.former);
+        self.note_vacated(id, former, BoardSet::of(owner));
         let extensions = &mut self.outfits[id.at()];
         extensions.replicas = Replicas::NONE;
         extensions.described_home = Some(described).filter(|it| *it != owner);

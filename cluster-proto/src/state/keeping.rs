@@ -72,13 +72,18 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.is_version_9() && self.has_idle_replicas(id)
     }
 
-    /// Whether a guest without an owner has replicas of its own. Those of a successor are another guest's, also before
-    /// a tool has said whose.
+    /// Whether a guest without an owner has replicas of its own.
     pub(crate) fn has_idle_replicas(&self, id: GuestId) -> bool {
-        let is_idle =
-            |it: &Guest| it.phase == Phase::Unowned && !it.spec.name.ends_with(SUCCESSOR_SUFFIX);
-        self.guest(id).is_some_and(is_idle)
+        self.guest(id).is_some_and(|it| it.phase == Phase::Unowned)
             && self.replicas(id).is_some()
+            && self.has_own_volumes(id)
+    }
+
+    /// False for a group's template, and for a successor. Its volumes are another guest's, also before a tool has said
+    /// whose.
+    pub(super) fn has_own_volumes(&self, id: GuestId) -> bool {
+        let is_named_successor = |it: &Guest| it.spec.name.ends_with(SUCCESSOR_SUFFIX);
+        !self.guest(id).is_some_and(is_named_successor)
             && !self.is_successor(id)
             && !self.is_template(id)
     }
@@ -100,8 +105,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let Some(set) = self.replicas(id).filter(|_| self.is_kept_by_boards(id)) else {
             return false;
         };
-        let is_in = |board: &BoardId| self.tenure(*board).0 != 0;
-        let present: BoardSet = set.boards.iter().filter(is_in).collect();
+        let present = set.boards & self.joined_boards();
         if set.in_sync.is_empty() {
             // Any disk could have the newest copy, unless an operator has chosen one.
             return set.forced || present - missing == set.boards;

@@ -344,10 +344,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// As [`relocate_replicas`](Self::relocate_replicas).
     pub(super) fn relocate(&mut self, id: GuestId, boards: BoardSet) -> Result<u16, Denied> {
         let before = self.relocate_replicas(id, boards)?;
-        if self.is_version_9() {
-            let vacated = &mut self.additions[id.at()].vacated;
-            *vacated = (*vacated | before) - boards;
-        }
+        self.note_vacated(id, before, boards);
         let (what, board) = match (boards - before).iter().next() {
             None => (EventKind::OutOfStep, (before - boards).iter().next()),
             added => (EventKind::Relocated, added),

@@ -106,6 +106,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if let Some(former) = self.successor(id).filter(|former| *former != by) {
             self.remove_guest(former);
         }
+        self.forget_unchecked_copies(id, by);
         self.outfits[id.at()].successor = Some(by);
         self.record_operator_event(EventKind::Revised, None, Some(id));
         if now {
@@ -132,10 +133,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn promote_successor(&mut self, id: GuestId, by: GuestId) {
         let replicas = self.inherited_set(id, by);
         self.protect_released_volumes(id);
-        let names = |guest| self.replicated(guest).map(|volume| &volume.name);
-        if !names(id).eq(names(by)) {
-            self.additions[id.at()].vacated = BoardSet(0);
-        }
+        let before = &self.outfits[id.at()].replicas;
+        let former = (before.boards & self.joined_boards()) | before.former;
+        self.note_vacated(id, former, replicas.boards);
         let described_home = self.inherit_home(id, by);
         let heir = self.guests[by.at()].guest.take();
         let options = core::mem::replace(&mut self.options[by.at()], GuestOptions::NONE);

@@ -6,6 +6,7 @@ use std::fmt::{Arguments, Write as _};
 use el2_hyp::addr::{BLOCK_2M, Pa};
 use el2_hyp::arch::model;
 
+use crate::console::RemoteLog;
 use crate::frame_pool::FramePool;
 use crate::system::{AlertKind, QuiescenceCounters, System};
 use crate::time;
@@ -28,6 +29,8 @@ pub struct Machine {
     pub log: RefCell<String>,
     /// Called instead of an inter-processor interrupt.
     pub on_reschedule: OnceCell<Box<dyn Fn()>>,
+    /// Where a whole board keeps its alerts for `hearth status`.
+    pub remote_log: OnceCell<&'static RemoteLog>,
 }
 
 impl Machine {
@@ -101,6 +104,9 @@ unsafe impl System for Machine {
 
     fn keep_alert(kind: AlertKind, message: Arguments<'_>) {
         Self::log(format_args!("alert {kind:?}: {message}"));
+        if let Some(log) = Self::current().remote_log.get() {
+            log.raise(kind, message);
+        }
     }
 }
 

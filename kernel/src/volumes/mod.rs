@@ -224,7 +224,14 @@ impl<D: DiskDriver> Volumes<D> {
         provision: Provision,
     ) -> Result<(), ReplicaObstacle> {
         let context = self.context.get().ok_or(ReplicaObstacle::NoDisk)?;
-        let task = provision::next_task(context, cluster, board, guest, provision)?;
+        let is_empty = |name: &str| {
+            let ask = |state: &mut State<D>| {
+                let (jobs, host) = (&mut state.pool, &mut BoardHost::new(context));
+                provision::is_empty(&mut PoolRunner { jobs, host }, name)
+            };
+            context.pool.is_present() && self.with_state(ask) == Some(true)
+        };
+        let task = provision::next_task(context, cluster, board, guest, provision, &is_empty)?;
         if let Some(task) = task.filter(|_| {
             provision == Provision::Make && (context.pool.is_present() || self.is_idle())
         }) {

@@ -151,6 +151,7 @@ pub fn next_task(
     id: BoardId,
     guest: GuestId,
     provision: Provision,
+    is_empty: &dyn Fn(&str) -> bool,
 ) -> Result<Option<JobTask>, ReplicaObstacle> {
     let (mut space, mut first) = (Space::of(board)?, None);
     let sizes = state.replicas(guest).map_or(&[][..], |it| &it.sizes);
@@ -161,11 +162,13 @@ pub fn next_task(
         let name = Label::new(&volume.name).ok_or(ReplicaObstacle::NameTaken)?;
         let (stored, bytes) = (stored(board, &name), u64::from(mib) << 20);
         let holder = board.disk.holders().of(&name);
-        if is_anothers(state, id, volume)
-            || stored
-                .as_ref()
-                .is_some_and(|it| !may_overwrite(it, holder, provision))
-        {
+        // Such a volume is left when a board was to get a copy, and has lost that before its first resync.
+        let is_blank = |it: &Stored| {
+            let is_unused = holder.is_none() && !it.is_read_only && !it.has_snapshots;
+            is_unused && it.bytes <= bytes && is_empty(&volume.name)
+        };
+        let is_in_the_way = |it: &Stored| !may_overwrite(it, holder, provision) && !is_blank(it);
+        if is_anothers(state, id, volume) || stored.as_ref().is_some_and(is_in_the_way) {
             return Err(ReplicaObstacle::NameTaken);
         }
         let is_thin = board.pool.is_present() && state.is_thin(volume);
@@ -190,6 +193,17 @@ pub fn next_task(
         });
     }
     Ok(first)
+}
+
+/// Whether the pool has a complete volume of that name without any data.
+pub fn is_empty(jobs: &mut PoolRunner<'_>, name: &str) -> bool {
+    let is_creating = jobs.jobs.is_creating(name);
+    let (pool, figures) = (jobs.host.queue().pool(), &mut jobs.jobs.figures);
+    figures.update(pool);
+    !is_creating
+        && pool
+            .find(name)
+            .is_some_and(|it| figures.used_bytes(pool, it.id) == 0)
 }
 
 /// Whether another guest has a volume of the same name on the board `id`.

@@ -15,7 +15,7 @@ const QUERIES: [&str; 7] = [
     "guest show",
 ];
 /// Commands that cost no data, and leave running guests alone.
-const HARMLESS: [&str; 12] = [
+const HARMLESS: [&str; 13] = [
     "apply",
     "arm",
     "backup run",
@@ -23,6 +23,7 @@ const HARMLESS: [&str; 12] = [
     "config pull",
     "guest revert",
     "guest start",
+    "image add",
     "migrate",
     "protect",
     "undrain",
@@ -54,8 +55,9 @@ impl Owner {
             all: true,
         };
         for line in quoted_commands(sentence) {
+            let line = &self.fill_in_blanks(line);
             let command = self.terminal.command_of(line);
-            if QUERIES.contains(&command.as_str()) || source.starts_with(line) {
+            if QUERIES.contains(&command.as_str()) || source.starts_with(line.as_str()) {
                 continue;
             }
             let has_blanks = line
@@ -69,6 +71,16 @@ impl Owner {
             }
         }
         followed
+    }
+
+    /// Replaces the placeholders for which the owner knows a value: a template's file, and a board with a current copy.
+    fn fill_in_blanks(&self, line: &str) -> String {
+        let forced = line.strip_prefix("volume force ").and_then(|it| it.strip_suffix(" --board BOARD"));
+        let holder = forced.and_then(|name| self.oracle.holders(Facts::read().guest(name)?).pop());
+        match holder {
+            Some(board) => line.replace("BOARD", BOARD_NAMES[board]),
+            None => line.replace("image add base FILE", "image add base seed.img"),
+        }
     }
 
     /// Whether the owner, who knows what the disks hold, runs `line`.

@@ -117,3 +117,29 @@ impl Facts {
         self.guests.iter().find(|it| it.name == name)
     }
 }
+
+/// Ends the log of a failed history with what the pools hold, and what the cluster state says about each guest.
+pub fn print_for_diagnosis() {
+    rack::with(|rack| {
+        let boards = rack.boards_on();
+        for board in &boards {
+            println!("board {board} has {:?}", rack.boards.datasets(*board));
+        }
+        if boards.is_empty() {
+            return;
+        }
+        rack.boards.state(|state| {
+            for (id, _, guest) in state.guests() {
+                let (name, keeper) = (&guest.spec.name, state.keeper(id));
+                let volumes = Vec::from_iter(state.volumes_of(id).map(|it| it.name.as_str()));
+                println!(
+                    "guest {id} is {name}: {:?} on {}, wanted {:?}, keeper {keeper:?}, {volumes:?}, {:?}",
+                    guest.phase,
+                    guest.owner,
+                    guest.wanted,
+                    state.replicas(id)
+                );
+            }
+        });
+    });
+}

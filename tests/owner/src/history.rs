@@ -9,7 +9,7 @@ use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::coverage::Pairs;
-use crate::facts::Facts;
+use crate::facts::{self, Facts};
 use crate::folder;
 use crate::oracle::{Rule, Violation};
 use crate::owner::{Outcome, Owner, Step, Stop};
@@ -65,6 +65,12 @@ pub fn live(order: &Order, root: &Path) -> Report {
         steps: Vec::new(),
     };
     let result = panic::catch_unwind(AssertUnwindSafe(|| history.run(order)));
+    if matches!(result, Ok(Err(_))) {
+        facts::print_for_diagnosis();
+        if let Ok(status) = history.owner.terminal.ask("status") {
+            println!("status: {} {}", status["troubles"], status["notes"]);
+        }
+    }
     let result = result
         .unwrap_or_else(|_| Rule::NothingPanics.broken(&*PANIC.lock().expect("no hook panics")));
     let cpu_time = clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID).expect("Linux has that clock");

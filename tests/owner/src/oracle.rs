@@ -13,7 +13,7 @@ use crate::rack::{self, BOARD_NAMES};
 
 pub type Stamp = u64;
 /// The stamp of an empty volume.
-const NO_STAMP: Stamp = 0;
+pub const NO_STAMP: Stamp = 0;
 /// What a volume holds that was made from `seed.img`, until its guest writes.
 pub const IMAGE_STAMP: Stamp = 1;
 const SECTOR_BYTES: usize = 512;

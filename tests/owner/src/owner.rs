@@ -184,6 +184,11 @@ impl Owner {
         self.boots.remove(&guest.mac);
     }
 
+    /// Unlike [`Self::allow_reboots_if`], this works while the boards have yet to replay their journals.
+    pub fn allow_all_reboots(&mut self) {
+        self.boots.clear();
+    }
+
     pub fn allow_reboots_if(&mut self, may_reboot: impl Fn(&Guest) -> bool) {
         for guest in Facts::read().guests.iter().filter(|it| may_reboot(it)) {
             self.allow_reboot(guest);
@@ -198,7 +203,9 @@ impl Owner {
         self.count_pairs(mishap);
         if let Some(mishap) = mishap {
             self.step.is_disturbed = true;
-            self.allow_reboots_if(|_| mishap == Mishap::PowerCut);
+            if mishap == Mishap::PowerCut {
+                self.allow_all_reboots();
+            }
             if mishap != Mishap::CtrlC {
                 rack::sleep(rack::OUTAGE + REACTION);
             }
@@ -276,6 +283,8 @@ impl Owner {
             self.must_apply_again = notes.any(|it| it.contains("`hearth apply` looks again"));
             let changes =
                 list(&again["changes"]).filter(|it| restart || it["at_next_start"] != true);
+            // `apply` warns if a mishap keeps it from waiting until its uploads are in a pool.
+            let changes = changes.filter(|it| !self.step.is_disturbed || it["kind"] != "image");
             let changes = Vec::from_iter(changes.map(|it| it["change"].to_string()));
             Rule::RequestsKeepTheirWord.ensure(changes.is_empty(), || {
                 format!("a second `hearth apply` would do this: {changes:?}")
@@ -298,7 +307,7 @@ impl Owner {
         edit();
         if restart {
             // The edits of earlier steps that were disturbed are applied too.
-            self.allow_reboots_if(|_| true);
+            self.allow_all_reboots();
         }
         let is_applied = self.apply(restart, is_possible)?;
         if !is_applied && !self.step.is_disturbed {
@@ -331,6 +340,11 @@ impl Owner {
                 self.oracle.exercise(guest, DOUBTFUL_IO_TIMEOUT)?;
             }
         }
+        // The owner of a guest that has just started may have found out only now that a copy needs a resync.
+        if self.fault.is_none() && self.oracle.check_copies(&Facts::read()).is_err() {
+            self.wait_until_well()?;
+            self.oracle.check_copies(&Facts::read())?;
+        }
         self.check_boots()?;
         self.is_settled = true;
         Ok(())
@@ -350,13 +364,18 @@ impl Owner {
             }
             if elapsed >= advice_at {
                 advice_at = elapsed + ADVICE_INTERVAL;
-                for trouble in troubles {
-                    self.terminal.record(format!("status: {trouble}"));
-                    self.follow(&trouble, "status");
-                }
+                self.follow_status();
             }
             // Each question costs as much as several seconds of the boards' time.
             rack::sleep(Duration::from_secs(1) + elapsed / 2);
+        }
+    }
+
+    /// Follows the advice of all troubles.
+    pub fn follow_status(&mut self) {
+        for trouble in self.troubles() {
+            self.terminal.record(format!("status: {trouble}"));
+            self.follow(&trouble, "status");
         }
     }
 
@@ -386,8 +405,11 @@ impl Owner {
                         format!("{} was rebooted or stopped", guest.name)
                     })?;
             }
-            // A guest leaves a full pool by a reboot.
-            if guest.owner.is_some() && guest.boots() > 0 && self.can_carry(&guest) {
+            // A guest leaves a full pool by a reboot, and a board that is off perhaps only after `rejoin_grace`.
+            let is_owner_on = guest
+                .owner
+                .is_some_and(|board| rack::with(|it| it.boards.is_on(board)));
+            if is_owner_on && guest.boots() > 0 && self.can_carry(&guest) {
                 self.boots.insert(guest.mac, guest.boots());
             }
         }

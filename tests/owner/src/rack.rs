@@ -24,6 +24,8 @@ const CARD_BYTES: u64 = 128 << 20;
 const START: Duration = Duration::from_secs(1_800_000_000);
 /// The owner presses Ctrl-C when a command has taken this long. After twice as long it counts as hung.
 const PATIENCE: Duration = Duration::from_secs(150);
+/// The same for an upgrade, which gives each of up to four guests two minutes to shut down. The rig's ignore that.
+const UPGRADE_PATIENCE: Duration = Duration::from_secs(150 + 4 * 120);
 /// How long the network is down in an outage.
 pub const OUTAGE: Duration = Duration::from_secs(8);
 
@@ -47,6 +49,7 @@ pub struct Rack {
     /// A mishap, and how many more datagrams the command sends before it.
     pending_mishap: Option<(Mishap, u32)>,
     command_started_at: Duration,
+    patience: Duration,
 }
 
 /// Calls `action`, which must not run a command.
@@ -82,6 +85,7 @@ impl Rack {
             on_trial: None,
             pending_mishap: None,
             command_started_at: Duration::ZERO,
+            patience: PATIENCE,
         }));
     }
 
@@ -103,7 +107,11 @@ impl Rack {
     }
 
     /// Notes the start of a command. A `mishap` strikes when that has sent so many datagrams.
-    pub fn begin_command(&mut self, mishap: Option<(Mishap, u32)>) {
+    pub fn begin_command(&mut self, line: &str, mishap: Option<(Mishap, u32)>) {
+        self.patience = match line.starts_with("upgrade") {
+            true => UPGRADE_PATIENCE,
+            false => PATIENCE,
+        };
         self.pending_mishap = mishap;
         self.command_started_at = self.boards.now();
     }
@@ -130,8 +138,8 @@ impl Rack {
 
     fn check_patience(&self) {
         let elapsed = self.boards.now() - self.command_started_at;
-        assert!(elapsed < 2 * PATIENCE, "the command ignores Ctrl-C");
-        if elapsed > PATIENCE {
+        assert!(elapsed < 2 * self.patience, "the command ignores Ctrl-C");
+        if elapsed > self.patience {
             embedded::cancel_token().cancel();
         }
     }

@@ -100,7 +100,7 @@ impl Terminal {
     ) -> (Result<Value, Refusal>, Option<rack::Mishap>) {
         let matches = self.parse(line);
         let matches = matches.unwrap_or_else(|error| panic!("`hearth {line}`: {error}"));
-        rack::with(|it| it.begin_command(mishap));
+        rack::with(|it| it.begin_command(line, mishap));
         let outcome = run_parsed(&matches);
         let was_spared = rack::with(rack::Rack::end_command);
         (outcome, mishap.map(|it| it.0).filter(|_| !was_spared))

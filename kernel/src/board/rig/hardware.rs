@@ -76,7 +76,7 @@ impl TestBoard {
         let parts = leak(Board::<ModelCore> {
             cores: part(),
             console: part(),
-            log: part(),
+            log: machine.remote_log.get_or_init(part),
             led: part(),
             wall_clock: part(),
             guests: part(),

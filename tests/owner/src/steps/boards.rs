@@ -54,7 +54,7 @@ pub fn remove(owner: &mut Owner) -> Outcome {
         owner.fault.is_none() && facts.guests.iter().all(|it| !it.has_pending_changes);
     let line = format!("board remove {name}");
     let is_removed = owner.request(&line, is_possible)?;
-    if !is_removed && !crate::folder::has("board", name) {
+    if !is_removed && !crate::folder::has("board", name) && Facts::read().boards.contains(&board) {
         finish_later(owner, &line)?;
     }
     if Facts::read().boards.contains(&board) {
@@ -122,7 +122,7 @@ pub fn renew_key(owner: &mut Owner) -> Outcome {
 
 pub fn shut_down(owner: &mut Owner) -> Outcome {
     let boards = rack::with(|it| it.boards_on());
-    owner.allow_reboots_if(|_| true);
+    owner.allow_all_reboots();
     // `Owner::request` would read the cluster state of boards that are off.
     let (outcome, mishap) = owner
         .terminal

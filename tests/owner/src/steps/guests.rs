@@ -34,14 +34,10 @@ impl NewGuest {
             let contents = [(format!("{name}-data"), [IMAGE_STAMP].into())];
             owner.oracle.expect(&contents.into());
         }
-        let is_off =
-            |board| matches!(owner.fault, Some(Fault::Off { board: it, .. }) if it == board);
-        // A volume with one copy that names no board may be on the first one, so that has to answer. All boards have
-        // to when the cluster gets its first container.
-        let needs_absent_board = copies == 1 && is_off(0)
-            || source == Source::Container
-                && !facts.has_had_containers
-                && facts.boards.iter().any(|it| is_off(*it));
+        // All boards have to answer when the cluster gets its first container.
+        let needs_absent_board = source == Source::Container
+            && !facts.has_had_containers
+            && matches!(owner.fault, Some(Fault::Off { .. }));
         Ok(Self {
             table: folder::guest_table(&name, source, copies, is_stopped),
             is_possible: copies <= owner.usable_boards().len() && !needs_absent_board,

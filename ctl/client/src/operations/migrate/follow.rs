@@ -138,7 +138,7 @@ fn begin(
         downtime,
     } = migration;
     share_cores(client, view, guest, to, None)?;
-    let watched = MigrationWatch::before_order(view, guest, to);
+    let mut watched = MigrationWatch::before_order(view, guest, to);
     let started = client.stopwatch();
     let operation = Operation::Migrate {
         guest,
@@ -158,6 +158,7 @@ fn begin(
         if !(is_drained && to.is_some_and(has_left)) {
             return Err(error);
         }
+        watched.has_left_by_itself = true;
     }
     Ok((Tracker::new(watched, view), started))
 }

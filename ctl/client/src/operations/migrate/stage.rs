@@ -29,6 +29,8 @@ pub struct MigrationWatch {
     id: Option<MigrationId>,
     /// The migration starts after this log index.
     since: Index,
+    /// The guest was on its way already when the order came, perhaps by a start instead of a migration.
+    pub has_left_by_itself: bool,
 }
 
 /// How far a migration is.
@@ -67,6 +69,7 @@ impl MigrationWatch {
             epoch: view.state.epoch(guest),
             id: None,
             since: order.map_or(view.state.index, |order| Index(order.id.0 - 1)),
+            has_left_by_itself: false,
         }
     }
 
@@ -90,7 +93,15 @@ impl MigrationWatch {
             self.identify(view, guest);
         }
         let Some(id) = self.id else {
-            return Stage::Ordered;
+            return match guest.phase {
+                _ if !self.has_left_by_itself => Stage::Ordered,
+                Phase::Starting => Stage::HandedOver,
+                Phase::Running => Stage::Moved,
+                _ => Stage::Ended {
+                    handed: true,
+                    reason: guest.reason,
+                },
+            };
         };
         let runs = guest.phase == Phase::Running;
         if epoch == self.epoch && runs {

@@ -313,9 +313,11 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
             _ if !(view.state.boards()).any(|it| view.state.may_volunteer(id, it.0)) => {
                 ". No other board can hold a copy".into()
             }
-            0 => ". A new copy will be made once a board has space for it, and no unused volume of the same name \
-                  (`hearth volume list`)"
-                .into(),
+            0 => format!(
+                ". A new copy will be made once a board has space for it, and no unused volume of the same name. If \
+                 that lasts, `hearth volume move {}` shows what is in the way",
+                view.guest_name(id)
+            ),
             minutes => format!(". A new copy will be made in {minutes} min"),
         };
         text += &outlook;

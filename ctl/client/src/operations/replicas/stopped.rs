@@ -1,6 +1,7 @@
 //! The copies of a guest that does not run: whether its boards are verifying them, and what to do if they cannot.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::Manager;
 
@@ -37,10 +38,13 @@ pub(crate) fn view_when_verified(client: &mut Client, id: GuestId) -> Result<Clu
 
 /// Describes the copies of a stopped guest that lack its data, or are not known to have it.
 pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<String> {
-    let (state, set) = (&view.state, view.state.replicas(id)?);
+    let state = &view.state;
     if state.is_successor(id) || state.is_template(id) {
         return None;
     }
+    let Some(set) = state.replicas(id) else {
+        return lost_local_volumes(view, id);
+    };
     let is_unused = set.generation == 0 && !set.forced;
     if !state.is_kept_by_boards(id) || is_unused && !awaits_keeper(view, id) {
         return lacking_copies(view, id);
@@ -52,6 +56,19 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
         return Some("its copies are being verified".into());
     }
     view.leader.map(|_| undecided(view, id))
+}
+
+/// Describes the local volumes of a guest that has run, if its board lacks one.
+fn lost_local_volumes(view: &ClusterView, id: GuestId) -> Option<String> {
+    let (state, board) = (&view.state, pinned_by_volume(&view.state, id)?);
+    let holds_data = state.group_of(id).is_none() && state.manager(id) != Manager::Trial;
+    let is_missing = view.volume_report(board).of(id) == Readiness::Missing;
+    (is_missing && holds_data && has_run(state, id) == Some(true)).then(|| {
+        format!(
+            "its volumes are missing on {}. Put that disk back, or restore a backup (`hearth backup list`)",
+            view.board_name(board)
+        )
+    })
 }
 
 /// Explains why no keeper can find the current copy of a guest without an owner, and how to choose one.

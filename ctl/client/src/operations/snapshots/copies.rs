@@ -10,7 +10,7 @@ use storage::dataset_info::MAX_SNAPSHOTS;
 
 use crate::cluster::words::listed;
 use crate::operations::replicas::{
-    awaits_keeper, board_names, boards_of, is_read_only, view_when_verified,
+    awaits_keeper, board_names, boards_of, is_read_only, undecided, view_when_verified,
 };
 use crate::operations::volumes::disks::{disk_of, disks, is_to_run, no_disk};
 use crate::operations::volumes::task::wire_name;
@@ -332,6 +332,10 @@ impl GuestVolumes {
     }
 
     fn undecided(&self) -> Error {
+        if self.view.state.is_kept_by_boards(self.guest) {
+            let why = undecided(&self.view, self.guest);
+            return Code::Conflict.error(format!("guest {}: {why}", self.name));
+        }
         Code::Conflict.error(format!(
             "no copy of the volumes of {0} is known to be the newest: start {0} once, or choose a copy with `hearth \
              volume force`",

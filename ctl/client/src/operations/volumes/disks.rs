@@ -31,6 +31,9 @@ pub fn hosts(view: &ClusterView) -> Vec<BoardId> {
 }
 
 /// The disks of the `named` boards, or of all if there are none. Boards that do not answer are left out.
+///
+/// # Errors
+/// No board answers any more.
 pub fn disks(
     client: &mut Client,
     view: &ClusterView,
@@ -39,7 +42,13 @@ pub fn disks(
     let mut disks = Vec::new();
     for board in hosts(view) {
         if named.is_empty() || named.contains(&board) {
-            disks.extend(disk(client, view, board)?.map(|disk| (board, disk)));
+            let mut found = disk(client, view, board)?;
+            // An outage of the network must not pass for a board that is off, or its volumes would be skipped.
+            let was_online = view.state.disks.pools.has(board) && view.report(board).is_some();
+            if found.is_none() && was_online && client.view()?.report(board).is_some() {
+                found = disk(client, view, board)?;
+            }
+            disks.extend(found.map(|disk| (board, disk)));
         }
     }
     Ok(disks)

@@ -1,6 +1,8 @@
 //! Checks that new and restarted guests will find a board, so that none is stopped only to start nowhere.
 
-use cluster_proto::ids::{BoardSet, GuestId, GuestSet};
+use std::collections::BTreeMap;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES};
 use cluster_proto::placement::{Choice, Verdict, choose, verdict};
 use cluster_proto::state::types::{Image, Phase, Wanted};
@@ -9,6 +11,7 @@ use hearth_pack::FullClusterState;
 use super::groups;
 use super::step::{Change, Step};
 use crate::cluster::standalone::find_guest;
+use crate::operations::volumes::provision::ChosenBoards;
 use crate::{ClusterView, Code, Result};
 
 /// Refuses a configuration that exceeds the base limits while they apply, and names the boards that are the reason.
@@ -40,6 +43,7 @@ pub fn check_capacity(
     view: &ClusterView,
     wanted: &FullClusterState,
     found: &[Change],
+    placements: &BTreeMap<String, ChosenBoards>,
     restart: bool,
 ) -> Result<()> {
     let mut all = view.state.clone();
@@ -66,7 +70,11 @@ pub fn check_capacity(
             | Step::SetGroup {
                 new_template: true, ..
             } => {
-                let configured = reconfigure(&mut all, wanted, name, step, restart);
+                let home = |board| match *step {
+                    Step::Replace { guest, .. } => view.state.current_home(guest, board),
+                    _ => placements.get(name).map_or(board, |it| it.home),
+                };
+                let configured = reconfigure(&mut all, wanted, (name, step), &home, restart);
                 starts.extend(configured.map(|it| (it, matches!(step, Step::Replace { .. }))));
             }
             _ => {}
@@ -100,11 +108,12 @@ fn remove(state: &mut FullClusterState, guests: GuestSet) {
 }
 
 /// Puts a guest into `all` as configured, without an owner. Returns its slot, and whether it is restarted now.
+/// `home` maps a volume's configured board to the one that has it, or gets it.
 fn reconfigure(
     all: &mut FullClusterState,
     wanted: &FullClusterState,
-    name: &str,
-    step: &Step,
+    (name, step): (&str, &Step),
+    home: &dyn Fn(BoardId) -> BoardId,
     restart: bool,
 ) -> Option<(GuestId, bool)> {
     let slot = match step {
@@ -134,8 +143,8 @@ fn reconfigure(
     let volumes = wanted.volumes.iter().flatten();
     for volume in volumes.filter(|it| it.guest == slot) {
         let free = all.volumes.iter_mut().find(|it| it.is_none())?;
-        *free = Some(volume.clone());
-        free.as_mut()?.guest = guest;
+        let placed = free.insert(volume.clone());
+        (placed.guest, placed.board) = (guest, home(volume.board));
     }
     Some((guest, runs && restart))
 }
@@ -198,7 +207,7 @@ mod tests {
             text: String::new(),
             advice: None,
         };
-        let fits = check_capacity(&now.0, &goal.0.state, &[change], restart);
+        let fits = check_capacity(&now.0, &goal.0.state, &[change], &BTreeMap::new(), restart);
         fits.err().map(|error| error.message)
     }
 

@@ -6,12 +6,13 @@
 //! halfway. `runner` runs the steps, with `rollout` for groups and services and `starting` for restarts, and `report`
 //! describes the result. `replace_board` applies only what follows from new hardware, and `one_guest` only what
 //! Kubernetes or an edit asks of a guest. `policies` compares failover delays, checks and the rejoin grace.
-//! `one_group` serves the update of a group of containers.
+//! `one_group` serves the update of a group of containers, and `homes` keeps local volumes where they are.
 
 mod capacity;
 mod changes;
 mod checks;
 mod groups;
+mod homes;
 mod images;
 mod machine;
 pub(crate) mod managers;

@@ -67,7 +67,7 @@ impl GuestChanges {
             return Err(refusal(Code::NotFound, volumes.notes.join("; ")));
         }
         let mut changes = rehearsed(&view, &plan, &wanted, changes, true)?;
-        check_capacity(&view, &wanted, &changes, true)?;
+        check_capacity(&view, &wanted, &changes, &volumes.placements, true)?;
         check_data(&view, &wanted, &changes)?;
         check_volumes(&view, &changes, &volumes.absent)?;
         changes.splice(..0, images::lost(client, &view.state, &plan));
@@ -100,7 +100,7 @@ impl GuestChanges {
         changes.retain(|it| restart || !matches!(it.step, Step::Replace { by: Some(_), .. }));
         let volumes = further_volumes(client, view, &plan, &wanted, guest)?;
         let changes = rehearsed(view, &plan, &wanted, changes, restart)?;
-        check_capacity(view, &wanted, &changes, restart)?;
+        check_capacity(view, &wanted, &changes, &volumes.placements, restart)?;
         check_data(view, &wanted, &changes)?;
         if !restart {
             check_protection(view, &changes)?;

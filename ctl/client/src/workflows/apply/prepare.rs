@@ -6,6 +6,7 @@ use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Manager, Operation, Wanted};
 use cluster_proto::wire::frame::VERSION_6;
+use hearth_common::source::Source;
 use hearth_pack as pack;
 use hearth_pack::{FullClusterState, Lock};
 
@@ -14,6 +15,7 @@ use super::changes::{Goal, changes};
 use super::checks::{
     advise_two_steps, check_data, check_protection, check_removed_boards, check_volumes,
 };
+use super::homes::adopt_present_boards;
 use super::managers::{may_take, unmanaged};
 use super::rehearsal::rehearsed;
 use super::report::{self, boards_where, manual_steps, misplaced, outdated_packages};
@@ -31,8 +33,8 @@ use crate::operations::policy;
 use crate::operations::templates;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::{
-    Compared, Configured, Provision, Scope, create_missing, place_replicas, refuse_unused_pools,
-    survey,
+    Compared, Configured, Provision, Scope, UnboundGuests, create_missing, place_replicas,
+    refuse_unused_pools, survey,
 };
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::{Effects, refusal};
@@ -56,6 +58,8 @@ pub struct Prepared<'a> {
     /// The new contents of `cluster.lock`, if they differ. A refused plan must not reach the file: a board that was
     /// left out by mistake would lose its number.
     new_lock: Option<Lock>,
+    /// The operations that `view` shows as done already. They change nothing that an operator would notice.
+    homes: Vec<Operation>,
     changes: Vec<Change>,
     pub volumes: Provision,
     /// The answer as long as nothing has run.
@@ -73,13 +77,15 @@ impl<'a> Prepared<'a> {
         spared: &[String],
     ) -> Result<Self> {
         let (mut plan, old_lock) = load_configuration(client)?;
-        let view = view_after_loading(client)?;
+        let mut view = view_after_loading(client)?;
         kept_config::check_current(client, &view)?;
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         if replaced.is_none() && !plan.containers().is_empty() {
             containers::templates::require_support(&view).map_err(advise_two_steps)?;
         }
         check_limits(&view, &wanted)?;
+        let unbound = UnboundGuests::read(&Source::read(&client.config().path)?.text);
+        let homes = adopt_present_boards(&mut view, (&plan, &wanted), &unbound);
         let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
         for Change { text, advice, .. } in &mut changes {
             text.extend(advice.iter().map(|it| format!(" ({it})")));
@@ -110,7 +116,8 @@ impl<'a> Prepared<'a> {
         let mut volumes = match replaced {
             Some(board) => only_replacement(&view, board, &mut changes),
             None => {
-                let configured = configured(&view, &plan, &wanted, Manager::File);
+                let mut configured = configured(&view, &plan, &wanted, Manager::File);
+                unbound.release(&mut configured);
                 survey(client, &view, &configured, Scope::AllBut(staying), compared)?
             }
         };
@@ -161,6 +168,7 @@ impl<'a> Prepared<'a> {
             plan,
             wanted,
             new_lock,
+            homes,
             changes,
             volumes,
             report,
@@ -175,7 +183,13 @@ impl<'a> Prepared<'a> {
     fn check(&self, client: &mut Client) -> Result<()> {
         let (view, wanted, changes) = (&self.view, &self.wanted, &self.changes);
         check_releases(client, view)?;
-        check_capacity(view, wanted, changes, self.request.restart)?;
+        check_capacity(
+            view,
+            wanted,
+            changes,
+            &self.volumes.placements,
+            self.request.restart,
+        )?;
         check_data(view, wanted, changes)?;
         check_removed_boards(view, changes)?;
         refuse_unused_pools(client, view, &self.volumes.new)?;
@@ -249,6 +263,9 @@ impl<'a> Prepared<'a> {
         self.plan.keep_boot_images(&path)?;
         if let Some(lock) = &self.new_lock {
             lock.write(&path)?;
+        }
+        for operation in std::mem::take(&mut self.homes) {
+            submit(client, operation)?;
         }
         if self.report.changes.is_empty() {
             // After a power cut, boards show an earlier cluster state until a leader tells them what is committed.

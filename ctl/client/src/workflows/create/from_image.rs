@@ -235,7 +235,7 @@ impl Prepared {
             let lock = Lock::read(&path)?.unwrap_or_default();
             check_known(client, &extended, &lock, &view.state, container)?;
         }
-        let mut volumes = volumes_for(client, &view, &files)?;
+        let mut volumes = volumes_for(client, &view, &files, &alone.text)?;
         if volumes.new.len() != files.new_volumes.len() || !volumes.effects.is_empty() {
             return Err(refusal(
                 Code::Unreachable,

@@ -33,7 +33,7 @@ use crate::operations::guests::lifecycle::wait_running;
 use crate::operations::load::load_guest;
 use crate::operations::policy::{self, DefaultDelay};
 use crate::operations::volumes::provision::{
-    Configured, Growth, Provision, Scope, create_missing, survey,
+    Configured, Growth, Provision, Scope, UnboundGuests, create_missing, survey,
 };
 use crate::operations::why::{self, GuestExplanation};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
@@ -201,7 +201,7 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
         policy.failover_delay_ms = default.delay_ms.unwrap_or(0);
         delay_step = Some(default.step);
     }
-    let volumes = volumes_for(client, &view, &files)?;
+    let volumes = volumes_for(client, &view, &files, &request.table)?;
     Ok(Prepared {
         view,
         files,
@@ -251,14 +251,20 @@ fn check_guest(
 }
 
 /// Creates the guest in a copy of the cluster state, which says where its volumes would be, and checks them there.
-fn volumes_for(client: &mut Client, view: &ClusterView, files: &GuestFiles) -> Result<Provision> {
+fn volumes_for(
+    client: &mut Client,
+    view: &ClusterView,
+    files: &GuestFiles,
+    table: &str,
+) -> Result<Provision> {
     if files.new_volumes.is_empty() {
         return Ok(Provision::default());
     }
     let mut goal = view.state.clone();
     upload_target(view, &spec_of(files)?, &files.all())?;
     let slot = rehearse_guest(&mut goal, files, Purpose::Stopped)?;
-    let configured = Configured::of(&goal, slot, None, &files.guest, &files.new_volumes);
+    let mut configured = Configured::of(&goal, slot, None, &files.guest, &files.new_volumes);
+    UnboundGuests::read(table).release(&mut configured);
     survey(client, view, &configured, Scope::Listed, &[])
 }
 

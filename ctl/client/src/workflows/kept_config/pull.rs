@@ -17,6 +17,7 @@ use super::{Bundle, Kept, KeptFile, packaged, references};
 use crate::cluster::connection::parse_name;
 use crate::operations::firmware::download::{download, download_to};
 use crate::operations::firmware::pins;
+use crate::operations::lock;
 use crate::operations::partial_file::{Access, PartialFile};
 use crate::operations::replicas::board_names;
 use crate::{Client, ClusterConfig, ClusterView, Code, ConfigSource, Environment, Error, Result};
@@ -54,11 +55,7 @@ pub struct Pulled {
 pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     let client = &mut connect(request, &environment)?;
     let view = client.view()?;
-    let packaged = match view.state.configuration() {
-        None => packaged::fetch(client, &view)?,
-        Some(_) => None,
-    };
-    let kept = packaged.map_or_else(|| fetch(client, &view), Ok)?;
+    let kept = fetch_newest(client, &view)?;
     if kept.bundle.secrets.is_some() {
         return pull_shared(request, &kept, environment);
     }
@@ -104,7 +101,41 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     }
     let view = client.view()?;
     pins::record(client, &view)?;
+    take_applied_edition(client, &view)?;
     Ok(answer)
+}
+
+/// The kept configuration, or that of a boot package if it is newer. A command may have ended before it could store its
+/// changes.
+fn fetch_newest(client: &mut Client, view: &ClusterView) -> Result<Kept> {
+    let edition = |kept: &Kept| {
+        let lock: DocumentMut = kept.bundle.lock.as_ref()?.parse().ok()?;
+        lock.get("edition")?.as_integer()
+    };
+    if view.state.configuration().is_none() {
+        return packaged::fetch(client, view)?.map_or_else(|| fetch(client, view), Ok);
+    }
+    let kept = fetch(client, view)?;
+    if kept.bundle.secrets.is_some() || edition(&kept) >= Some(view.state.terms.edition.into()) {
+        return Ok(kept);
+    }
+    let newer = packaged::fetch(client, view)?.filter(|it| edition(it) > edition(&kept));
+    Ok(newer.unwrap_or(kept))
+}
+
+/// Makes a pulled configuration usable although a later one was applied. The cluster has no copy of that one, so each
+/// command would otherwise ask for it in vain.
+fn take_applied_edition(client: &Client, view: &ClusterView) -> Result<()> {
+    let (path, applied) = (&client.config().path, view.state.terms.edition);
+    if let Some(mut lock) = lock::read(path)?.filter(|it| it.edition < applied) {
+        lock.edition = applied;
+        lock.write(path)?;
+        client.note(
+            "the cluster has not stored the last changes to its configuration. `hearth apply --dry-run` shows what this \
+             one would undo",
+        );
+    }
+    Ok(())
 }
 
 /// Starts another folder that shares its configuration with a server guest.

@@ -26,7 +26,7 @@ use types::volume_of;
 pub use absent_boards::record_provided;
 pub use missing::{Growth, Missing, create_missing, grow_to_size, place_replicas};
 pub use other_disks::refuse_unused_pools;
-pub use types::{Absent, ChosenBoards, Compared, Configured, Provision, Scope};
+pub use types::{Absent, ChosenBoards, Compared, Configured, Provision, Scope, UnboundGuests};
 
 /// Works out what it takes to give the guests these volumes. The copies in `compared` are not read again.
 ///

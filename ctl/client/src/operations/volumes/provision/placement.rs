@@ -9,12 +9,12 @@ use el2_hyp::volume::Label;
 use super::missing::{Origin, Placement};
 use super::survey::Survey;
 use super::types::{ChosenBoards, Configured};
-use crate::Result;
 use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{Disk, hosts};
 use crate::operations::volumes::template_copy;
+use crate::{ClusterView, Result};
 
 impl<'a> Survey<'a> {
     /// The boards for a volume of a guest that is new, or whose local volumes become replicated. All its volumes get
@@ -31,7 +31,8 @@ impl<'a> Survey<'a> {
         if volume.id.is_none() && !passed_over.is_empty() {
             // A cluster that is founded again chooses that board, and could take a deleted guest's copy for the newest.
             self.found.notes.push(format!(
-                "{} could not be asked for an earlier volume {}. If `hearth volume list` later shows one there, remove it",
+                "{} could not be asked for an earlier volume {}. If `hearth volume list` later shows one there, export \
+                 what you need of it, and remove it",
                 board_names(self.view, passed_over),
                 volume.name
             ));
@@ -181,12 +182,13 @@ impl<'a> Survey<'a> {
                 .iter()
                 .any(|it| !self.is_released(it));
         let boards = if holders.is_empty() {
-            // Had the guest existed before, a board that answers would have one of its copies. Volumes that the
-            // configuration cannot create may be waiting on one that does not.
+            // Volumes that the configuration cannot create may be waiting on a board that does not answer.
             let silent = self.silent(volume.boards);
             let can_create =
                 volume.id.is_none() && self.siblings(volume).all(|it| it.origin().is_some());
-            if silent == volume.boards || !silent.is_empty() && !can_create {
+            // A board that has yet to join may bring the only copy along, as when a cluster is founded again.
+            let awaits_join = silent.iter().any(|it| !has_ever_joined(self.view, it));
+            if silent == volume.boards && awaits_join || !silent.is_empty() && !can_create {
                 return None;
             }
             self.fill(volume, kept, |it| it.has_pool())
@@ -274,6 +276,12 @@ impl<'a> Survey<'a> {
         let sets = sets.chain(planned.filter(|it| it.len() > 1));
         sets.filter(|it| it.has(board)).count() < state.replica_limit(board)
     }
+}
+
+fn has_ever_joined(view: &ClusterView, board: BoardId) -> bool {
+    view.state
+        .board(board)
+        .is_some_and(|it| it.incarnation.0 != 0)
 }
 
 /// Whether the guest's rules allow a copy on `board`.

@@ -255,6 +255,8 @@ impl Survey<'_> {
             it.kind == VolumeKind::Local && holders.has(it.board) && is_to_run(self.view, it.guest)
         });
         let origin = match holder {
+            // The boards create and resync the missing copies.
+            Some(_) if is_in_use && state.is_version_9() => return Ok(()),
             Some(_) if is_in_use || gains_copies => Some(Origin::Owner),
             Some(board) => Some(Origin::Other(board)),
             None => volume.origin().filter(|_| !is_lost),
@@ -437,7 +439,10 @@ impl Survey<'_> {
         present: Option<&Volume>,
     ) -> Result<()> {
         let name = &volume.name;
-        let sizes = || boards.iter().filter_map(|it| self.size_on(it, name));
+        // A copy that is behind grows with its resync.
+        let behind = present.map(|it| self.view.state.incomplete_copies(it.guest));
+        let current = boards - behind.unwrap_or_default();
+        let sizes = || current.iter().filter_map(|it| self.size_on(it, name));
         let (Some(to), Some(least), Some(most)) =
             (volume.source.size, sizes().min(), sizes().max())
         else {
@@ -458,7 +463,7 @@ impl Survey<'_> {
                 is_online: user
                     .and_then(|it| self.view.owner(it.guest))
                     .is_some_and(|owner| can_grow_online(&self.disks, owner, boards.iter())),
-                boards: boards - self.silent(boards),
+                boards: self.holders(current, name),
                 from: least,
                 to,
             });
@@ -495,7 +500,7 @@ impl Survey<'_> {
                 let text = format!(
                     "guest {} gives it up; it is kept ({}) until `hearth volume remove {name}`",
                     self.view.guest_name(volume.guest),
-                    self.size_and_boards(boards, &name)
+                    self.size_and_boards(state.boards_of(volume), &name)
                 );
                 let pending = state.successor(volume.guest).map(|_| volume.guest);
                 self.effect(&name, pending, &text);

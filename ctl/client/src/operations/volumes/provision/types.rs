@@ -1,12 +1,13 @@
 //! The input and the result of a survey.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::manifest::{self, Backing};
 use cluster_proto::state::types::{BootMethod, SEED_SERIAL, VARIABLES_SERIAL, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
+use toml_edit::DocumentMut;
 
 use super::missing::{Growth, Missing, Origin, Placement};
 use crate::plan::loss::Loss;
@@ -105,6 +106,34 @@ fn volume_name(disk: &manifest::Disk) -> Option<&manifest::Name> {
     match &disk.backing {
         Backing::Local { volume } | Backing::Replicated { volume, .. } => Some(volume),
         _ => None,
+    }
+}
+
+/// The guests whose tables name no `board`. The manifest does not show that once board 0 has been removed.
+pub struct UnboundGuests(BTreeSet<String>);
+
+impl UnboundGuests {
+    /// Reads the `[[guest]]` tables of a configuration.
+    pub fn read(configuration: &str) -> Self {
+        let document: DocumentMut = configuration.parse().unwrap_or_default();
+        let tables = (0..).map_while(|at: usize| document.get("guest")?.get(at));
+        let unbound = tables.filter(|it| it.get("board").is_none());
+        Self(
+            unbound
+                .filter_map(|it| Some(it.get("name")?.as_str()?.into()))
+                .collect(),
+        )
+    }
+
+    pub fn has(&self, guest: &str) -> bool {
+        self.0.contains(guest)
+    }
+
+    /// Lets the survey choose the first board for these guests' volumes.
+    pub fn release(&self, volumes: &mut [Configured]) {
+        for volume in volumes {
+            volume.is_home_named &= !self.has(&volume.guest);
+        }
     }
 }
 
