@@ -81,7 +81,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// False for a group's template, and for a successor. Its volumes are another guest's, also before a tool has said
     /// whose.
-    pub(super) fn has_own_volumes(&self, id: GuestId) -> bool {
+    #[must_use]
+    pub fn has_own_volumes(&self, id: GuestId) -> bool {
         let is_named_successor = |it: &Guest| it.spec.name.ends_with(SUCCESSOR_SUFFIX);
         !self.guest(id).is_some_and(is_named_successor)
             && !self.is_successor(id)

@@ -211,7 +211,7 @@ fn is_anothers(state: &BoardClusterState, id: BoardId, volume: &Volume) -> bool 
     state.volumes.all().any(|it| {
         it.name == volume.name
             && it.guest != volume.guest
-            && !state.is_successor(it.guest)
+            && state.has_own_volumes(it.guest)
             && state.boards_of(it).has(id)
     })
 }

@@ -75,7 +75,9 @@ impl Owner {
 
     /// Replaces the placeholders for which the owner knows a value: a template's file, and a board with a current copy.
     fn fill_in_blanks(&self, line: &str) -> String {
-        let forced = line.strip_prefix("volume force ").and_then(|it| it.strip_suffix(" --board BOARD"));
+        let forced = line
+            .strip_prefix("volume force ")
+            .and_then(|it| it.strip_suffix(" --board BOARD"));
         let holder = forced.and_then(|name| self.oracle.holders(Facts::read().guest(name)?).pop());
         match holder {
             Some(board) => line.replace("BOARD", BOARD_NAMES[board]),

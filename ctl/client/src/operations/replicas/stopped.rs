@@ -39,7 +39,7 @@ pub(crate) fn view_when_verified(client: &mut Client, id: GuestId) -> Result<Clu
 /// Describes the copies of a stopped guest that lack its data, or are not known to have it.
 pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<String> {
     let state = &view.state;
-    if state.is_successor(id) || state.is_template(id) {
+    if !state.has_own_volumes(id) {
         return None;
     }
     let Some(set) = state.replicas(id) else {

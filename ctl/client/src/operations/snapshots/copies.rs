@@ -9,6 +9,7 @@ use el2_hyp::volume::Label;
 use storage::dataset_info::MAX_SNAPSHOTS;
 
 use crate::cluster::words::listed;
+use crate::operations::guests::stopping::stop_command;
 use crate::operations::replicas::{
     awaits_keeper, board_names, boards_of, is_read_only, undecided, view_when_verified,
 };
@@ -231,8 +232,9 @@ impl GuestVolumes {
             .filter(|it| it.phase == Phase::Running);
         if running.is_none() && is_to_run(&self.view, self.guest) {
             return Err(Code::Busy.error(format!(
-                "{0} is neither running nor stopped (see `hearth why {0}`): try again, or stop it first",
-                self.name
+                "{0} is neither running nor stopped (see `hearth why {0}`): try again, or stop it first (`{1}`)",
+                self.name,
+                stop_command(&self.view.state, self.guest)
             )));
         }
         Ok(running.map(|it| it.owner))

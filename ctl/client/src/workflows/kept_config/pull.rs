@@ -128,7 +128,7 @@ fn fetch_newest(client: &mut Client, view: &ClusterView) -> Result<Kept> {
 fn take_applied_edition(client: &Client, view: &ClusterView) -> Result<()> {
     let (path, applied) = (&client.config().path, view.state.terms.edition);
     if let Some(mut lock) = lock::read(path)?.filter(|it| it.edition < applied) {
-        lock.edition = applied;
+        lock.edition = applied.saturating_add(1);
         lock.write(path)?;
         client.note(
             "the cluster has not stored the last changes to its configuration. `hearth apply --dry-run` shows what this \

@@ -217,6 +217,8 @@ impl AddBoard<'_> {
             Vec::from_iter((!has_joined).then(|| format!("waiting for {name} to join")))
         })?;
         if waited == Waited::Complete {
+            // An outage may have spoilt the first attempt, and a pulled configuration would then lack the board.
+            kept_config::keep(client);
             // Its SD card may be from an earlier attempt.
             repack::run(client, self.host, &wanted, edition)?;
             waited = repack::wait_for_voters(client, &wanted)?;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use hearth_client::membership::{NewBoard, plan_add_board, plan_remove_board};
+use hearth_client::migrate::plan_migrate;
 use hearth_client::upgrade::{Loader, OutdatedBoard, UpgradeHost};
 use hearth_client::volumes::plan_copies;
 use hearth_client::{Client, Code, Done, Plan as _, Result};
@@ -231,4 +232,51 @@ fn a_removal_continues_after_a_copy_was_dropped_and_installs_no_untried_settings
     home.remove(client, BETA).unwrap();
     home.assert_voters(1);
     home.assert_data("one.", "more");
+}
+
+/// Two boards, of which beta runs `db`. Only alpha votes.
+fn with_guest_on_the_second_board() -> Home {
+    let home = Home::new();
+    let client = &mut home.rig.connect();
+    home.add(client, BETA).unwrap();
+    let request = request!("guest": "db", "to": "beta", "wait": "unlimited");
+    plan_migrate(client, request)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    home.rig.settle();
+    home
+}
+
+#[test]
+fn a_sole_voter_takes_a_silent_network_for_an_outage() {
+    with_guest_on_the_second_board().rig.boards(|boards| {
+        let boots = boards.drive("db").boots();
+        boards.cut_network(Duration::from_secs(60));
+        boards.sleep(Duration::from_secs(80));
+        assert_eq!(boards.owner("db"), Some(BETA));
+        assert_eq!(boards.drive("db").boots(), boots);
+    });
+}
+
+#[test]
+fn a_sole_voter_that_hears_other_traffic_fails_over_without_a_grace() {
+    with_guest_on_the_second_board().rig.boards(|boards| {
+        let stranger = boards.open_socket();
+        boards.turn_off(BETA);
+        for _ in 0..50 {
+            boards.send(stranger, "10.7.0.1:9".parse().unwrap(), b"chatter");
+            boards.sleep(Duration::from_millis(100));
+        }
+        assert_eq!(boards.owner("db"), Some(ALPHA));
+    });
+}
+
+#[test]
+fn a_sole_voter_does_not_wait_for_ever_on_a_silent_network() {
+    with_guest_on_the_second_board().rig.boards(|boards| {
+        boards.turn_off(BETA);
+        boards.sleep(Duration::from_secs(140));
+        assert_eq!(boards.owner("db"), Some(ALPHA));
+    });
 }

@@ -31,6 +31,7 @@ mod server_guest;
 mod shared_config;
 mod snapshots;
 mod stale_plans;
+mod unusual_states;
 mod upgrade;
 mod used_space;
 mod volumes;

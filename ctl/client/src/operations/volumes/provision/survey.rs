@@ -7,6 +7,7 @@ use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 
 use super::missing::{Growth, Missing, Origin};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
+use crate::cluster::connection::{SUCCESSOR_SUFFIX, successor_name};
 use crate::cluster::words::listed;
 use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::{board_names, holds_image, restore_advice};
@@ -496,7 +497,7 @@ impl Survey<'_> {
             let boards = self.holders(state.boards_of(volume), &name);
             let takes = |it: &Configured| it.name == name && !(it.boards & boards).is_empty();
             let is_unused = self.is_released(volume) && !self.configured.iter().any(takes);
-            if is_unused && !boards.is_empty() && !state.is_successor(volume.guest) {
+            if is_unused && !boards.is_empty() && real_guest(state, volume.guest) == volume.guest {
                 let text = format!(
                     "guest {} gives it up; it is kept ({}) until `hearth volume remove {name}`",
                     self.view.guest_name(volume.guest),
@@ -509,9 +510,18 @@ impl Survey<'_> {
     }
 }
 
-/// If `id` is the pending successor of a guest, returns that guest; otherwise `id`.
+/// If `id` is the successor of a guest, returns that guest; otherwise `id`. An interrupted run may have left one that
+/// only its name ties to the guest.
 pub(super) fn real_guest(state: &FullClusterState, id: GuestId) -> GuestId {
-    let mut guests = state.guests().map(|it| it.0);
-    let predecessor = guests.find(|it| state.successor(*it) == Some(id));
-    predecessor.unwrap_or(id)
+    let name = state.guest(id).map_or("", |it| it.spec.name.as_str());
+    if !name.ends_with(SUCCESSOR_SUFFIX) {
+        return id;
+    }
+    let linked = state.guests().find(|it| state.successor(it.0) == Some(id));
+    let named = || {
+        state
+            .guests()
+            .find(|it| it.0 != id && successor_name(&it.2.spec.name) == name)
+    };
+    linked.or_else(named).map_or(id, |it| it.0)
 }

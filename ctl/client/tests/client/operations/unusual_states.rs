@@ -1,0 +1,149 @@
+//! Ordinary requests in the states in which the owner's simulator has seen them fail, on boards with real pools.
+
+use std::time::Duration;
+
+use cluster_proto::ids::BoardId;
+use cluster_proto::state::types::{Operation, Wanted};
+use hearth_client::apply::plan_apply;
+use hearth_client::volumes::{plan_copies, plan_move};
+use hearth_client::{Client, Code, Plan as _, status};
+use test_boards::Io;
+
+use super::backups::boards::RealBoards;
+use super::rig::*;
+
+const DB_TABLE: &str = "\
+[[guest]]
+name = 'db'
+memory = 16
+kernel = 'disks'
+nic = [{}]
+disk = [{ image = 'rows.img', volume = 'data', size = 2, copies = 2, replace_after = 10 }]
+";
+/// Long enough for `replace_after`, a volunteer's turn and the resync.
+const REBUILD: Duration = Duration::from_secs(40);
+
+/// A cluster whose guest `db` has its copies on alpha and beta.
+fn start() -> (Rig<RealBoards>, Client) {
+    let rig = Rig::real(DB_TABLE);
+    let client = rig.connect();
+    (rig, client)
+}
+
+fn troubles(client: &mut Client) -> String {
+    status::query(client).unwrap().troubles.join("\n")
+}
+
+#[test]
+fn a_lost_copy_is_rebuilt_over_an_empty_leftover() {
+    let (rig, _client) = start();
+    rig.boards(|it| {
+        it.put(GAMMA, "data", b"", 2);
+        it.turn_off(BETA);
+        it.sleep(REBUILD);
+    });
+    assert_eq!(rig.volumes(), ["alpha/data: rows", "gamma/data: rows"]);
+}
+
+#[test]
+fn a_namesake_with_data_is_left_alone_and_status_says_how_to_go_on() {
+    let (rig, mut client) = start();
+    rig.boards(|it| {
+        it.put(GAMMA, "data", b"mine", 2);
+        it.turn_off(BETA);
+        it.sleep(REBUILD);
+    });
+    assert_eq!(rig.volumes(), ["alpha/data: rows", "gamma/data: mine"]);
+    let troubles = troubles(&mut client);
+    assert!(troubles.contains("`hearth volume move db`"), "{troubles}");
+    let plan = plan_move(&mut client, request!("guest": "db")).unwrap();
+    assert_eq!(plan.preview().destroys.len(), 1);
+}
+
+#[test]
+fn a_table_without_a_board_never_gives_its_guest_another_boards_volume() {
+    let (rig, mut client) = start();
+    rig.power(ALPHA, false);
+    rig.boards(|it| it.write("db", 0, b"kept"));
+    let request = request!("name": "data", "copies": 1, "wait": "unlimited");
+    plan_copies(&mut client, request)
+        .unwrap()
+        .execute(&mut client)
+        .unwrap();
+    rig.power(ALPHA, true);
+    let client = &mut rig.client();
+    let guest = client.view().unwrap().guest_named("db").unwrap();
+    // This is the state after the board that the table has implied was removed.
+    rig.submit(Operation::DescribeHome {
+        guest,
+        board: BoardId(GAMMA as u8),
+    });
+    rig.edit(", copies = 2, replace_after = 10", "");
+    assert_eq!(
+        plan_apply(client, request!()).unwrap().preview().steps,
+        [""; 0]
+    );
+    rig.edit("memory = 16", "memory = 18");
+    apply(client, true).unwrap();
+    assert!(
+        rig.boards(|it| it.io("db", Io::Read(0, 512)))
+            .starts_with(b"kept")
+    );
+}
+
+#[test]
+fn a_new_guest_with_one_copy_passes_over_a_first_board_that_is_off() {
+    let (rig, mut client) = start();
+    rig.power(ALPHA, false);
+    rig.add_guest("mail", "image = 'seed.img', volume = 'store'");
+    apply(&mut client, false).unwrap();
+    rig.settle();
+    assert!(rig.boards(|it| it.owner("mail")).is_some());
+    assert_eq!(
+        plan_apply(&mut client, request!()).unwrap().preview().steps,
+        [""; 0]
+    );
+}
+
+#[test]
+fn apply_takes_the_successor_of_an_interrupted_run_for_its_guests_own() {
+    let (rig, mut client) = start();
+    let request = request!("guest": "db", "to": "gamma", "wait": "unlimited");
+    plan_move(&mut client, request)
+        .unwrap()
+        .execute(&mut client)
+        .unwrap();
+    rig.boards(|it| it.delete(BETA, "data"));
+    rig.edit(
+        "replace_after = 10 }",
+        "replace_after = 10 }, { volume = 'logs', size = 1, copies = 2 }",
+    );
+    rig.cancel_at("other disks");
+    assert_fails(apply(&mut client, false), Code::Cancelled);
+    let client = &mut rig.client();
+    let state = client.view().unwrap().state;
+    assert_eq!((state.guests().count(), state.successor(DB)), (2, None));
+    assert_eq!(troubles(client), "");
+    apply(client, true).unwrap();
+    assert_eq!(client.view().unwrap().state.volumes_of(DB).count(), 2);
+}
+
+#[test]
+fn a_stopped_guest_neither_gets_nor_loses_a_local_volume_unnoticed() {
+    let rig = Rig::real(&DB_TABLE.replace(", copies = 2, replace_after = 10", ""));
+    let client = &mut rig.connect();
+    rig.want(DB, Wanted::Stopped);
+    rig.power(ALPHA, false);
+    rig.edit("size = 2 }", "size = 2 }, { volume = 'logs', size = 1 }");
+    assert_fails(apply(client, false), Code::Unreachable);
+
+    rig.power(ALPHA, true);
+    assert_eq!(troubles(client), "");
+    rig.boards(|it| it.delete(ALPHA, "data"));
+    rig.settle();
+    let troubles = troubles(client);
+    assert!(
+        troubles.contains("its volumes are missing on alpha"),
+        "{troubles}"
+    );
+}
