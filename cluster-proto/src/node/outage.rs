@@ -7,7 +7,7 @@
 use super::Node;
 use super::last_outage::LastOutage;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
-use crate::limits::LEASELESS_TIMEOUT;
+use crate::limits::{LEASELESS_TIMEOUT, STEADY};
 use crate::state::membership::reached_by_majority;
 use crate::wire::auth::Authenticator;
 use crate::wire::note::Note;
@@ -25,6 +25,10 @@ pub(super) struct Outage<const B: usize> {
     lost_at: Micros,
     /// The time spent in outages up to `updated_at`.
     total: Span,
+    /// A sole voter's outage may well be a lost board, so the timeouts of its own guests' copies keep running.
+    is_sole_voter: bool,
+    /// The time that a sole voter has spent without contact, since it last had contact for [`STEADY`].
+    recent_silence: Span,
     /// The boards that have some grace left.
     awaited: BoardSet,
     /// The boards that have been heard since `lost_at`.
@@ -42,6 +46,8 @@ impl<const B: usize> Outage<B> {
             contact_until: Micros(0),
             lost_at: now,
             total: Span(0),
+            is_sole_voter: false,
+            recent_silence: Span(0),
             awaited: BoardSet(0),
             heard: BoardSet(0),
             grace_left: [Span(0); B],
@@ -59,6 +65,10 @@ impl<const B: usize> Outage<B> {
         self.awaited
     }
 
+    pub fn recent_silence(&self) -> Span {
+        self.recent_silence
+    }
+
     pub fn last_outage_note(&self, now: Micros) -> Option<Note> {
         self.last.note(now)
     }
@@ -73,6 +83,9 @@ impl<const B: usize> Outage<B> {
     }
 
     fn total_at(&self, now: Micros) -> Span {
+        if self.is_sole_voter {
+            return self.total;
+        }
         let undisturbed = match self.awaited.is_empty() {
             true => self.time_with_quorum(now),
             false => Span(0),
@@ -87,6 +100,10 @@ impl<const B: usize> Outage<B> {
         }
         let elapsed = self.time_with_quorum(now);
         self.total = self.total_at(now);
+        self.recent_silence.0 = match self.is_sole_voter && now.since(self.lost_at) < STEADY {
+            true => self.recent_silence.0 + now.since(self.updated_at).0 - elapsed.0,
+            false => 0,
+        };
         (self.updated_at, self.contact_until) = (now, contact_until);
         for (board, absent_for) in (0..).map(BoardId).zip(&mut self.absent_for) {
             if present.has(board) {
@@ -136,7 +153,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         !self.outage.has_contact(self.now) || !self.outage.awaited.is_empty()
     }
 
-    /// How long this board has been [in outages](Self::is_in_outage) since it booted, as of its last input.
+    /// How long this board has been [in outages](Self::is_in_outage) since it booted, as of its last input. A sole
+    /// voter's do not count.
     #[must_use]
     pub fn outage_time(&self) -> Span {
         self.outage.total_at(self.now)
@@ -154,6 +172,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let fenced = fenced.map(|it| it.0).collect();
         self.outage
             .advance(self.now, contact_until, present, fenced);
+        self.outage.is_sole_voter = self.is_sole_voter();
         let time_for_lease = self.timing.scaled(LEASELESS_TIMEOUT);
         let grace = self.cluster_state.rejoin_grace();
         let grace = match self.cluster_state.is_shutting_down() {
@@ -237,7 +256,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .iter()
             .map(timeout)
             .fold(self.quorum_timeout(), Span::min);
-        if let Some(since) = self.network_silent_since().filter(|_| !expected.is_empty()) {
+        if let Some(since) = self.network_silent_since() {
             return since.after(shortest);
         }
         // A witness is often on a worse link than the boards, and its usual gaps are no outage.

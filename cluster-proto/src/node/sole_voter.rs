@@ -7,13 +7,15 @@
 //! It never loses its quorum either, so it tells an outage from a lost board by the network's other traffic.
 
 use super::Node;
-use crate::ids::{BoardSet, Era, Index, Micros, Span, Term};
+use crate::ids::{BoardId, BoardSet, Era, Index, Micros, Span, Term};
 use crate::limits::{LINK_WAIT, SOLE_VOTER_WAIT};
+use crate::state::types::Board;
 use crate::wire::auth::Authenticator;
 use crate::wire::message::{Role, Status};
 use crate::wire::note::Note;
 
-/// How long a sole voter takes a silent network for an outage. That covers a switch's restart.
+/// How long a sole voter takes a silent network for an outage. That covers a switch's restart. Silences that follow each
+/// other add up, or a poor link could put a failover off for ever.
 const MAX_NETWORK_SILENCE: Span = Span::millis(120_000);
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -32,7 +34,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.traffic_at = Some(at);
     }
 
-    /// When a sole voter last heard another board, if the whole network has been silent since then.
+    /// When a sole voter last heard another board, if the whole network has been silent since then, and a fence would
+    /// cost guests their memory.
     pub(super) fn network_silent_since(&self) -> Option<Micros> {
         let traffic_at = self.traffic_at.filter(|_| self.is_sole_voter())?;
         let heard_at = self
@@ -42,7 +45,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .max()?;
         // An outage begins up to a heartbeat after the last one, and one more may have been lost.
         let is_silent = traffic_at <= heard_at.after(Span(2 * self.heartbeat.0));
-        (is_silent && self.now.since(heard_at) < MAX_NETWORK_SILENCE).then_some(heard_at)
+        let silence = self.now.since(heard_at).max(self.outage.recent_silence());
+        let state = &self.cluster_state;
+        let has_guests = |(board, entry): (BoardId, &Board)| {
+            board != self.board && entry.tenure.0 != 0 && state.owned_by(board).next().is_some()
+        };
+        (is_silent && silence < MAX_NETWORK_SILENCE && state.boards().any(has_guests))
+            .then_some(heard_at)
     }
 
     /// True if the membership in force, or else that of the package, has no other board.

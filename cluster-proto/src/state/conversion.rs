@@ -26,6 +26,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.board(board).ok_or(Denied::NoBoard)?;
         let home = pinned_by_volume(self, id).ok_or(Denied::Invalid)?;
         self.require_version_8();
+        if let Some(by) = self.successor(id).filter(|_| self.is_version_9()) {
+            // It was made for the former description, and has to stay with the volumes too.
+            self.inherit_home(id, by);
+        }
         self.outfits[id.at()].described_home = Some(board).filter(|it| *it != home);
         Ok(id.0)
     }

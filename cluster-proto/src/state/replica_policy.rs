@@ -114,19 +114,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Prepares a guest for the volumes that it gains from its successor `by`. The tool has looked for namesakes of
-    /// those, but not on boards that are out, so what these have no longer counts as the guest's former copy.
-    pub(super) fn forget_unchecked_copies(&mut self, id: GuestId, by: GuestId) {
-        let is_gained = |it: &Volume| self.volumes_of(id).all(|own| own.name != it.name);
-        if self.is_version_9() && self.volumes_of(by).any(is_gained) {
-            let checked = self.joined_boards();
-            let former = &mut self.outfits[id.at()].replicas.former;
-            *former = *former & checked;
-            let vacated = &mut self.additions[id.at()].vacated;
-            *vacated = *vacated & checked;
-        }
-    }
-
     /// Notes that a guest gives up its volumes. They stay on their boards, where they must not pass for what another
     /// guest has left there under the same name.
     pub(super) fn protect_released_volumes(&mut self, id: GuestId) {

@@ -7,7 +7,7 @@ use super::events::EventKind;
 use super::options::GuestOptions;
 use super::page_v9::GuestAdditions;
 use super::policy::GuestPolicy;
-use super::records::{Denied, Guest, Name, Phase, Reason, Wanted};
+use super::records::{Denied, Guest, Name, Phase, Reason, Volume, Wanted};
 use super::settings::{DeviceSpec, GuestExtensions};
 use crate::ids::{BoardSet, GuestId};
 
@@ -106,7 +106,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if let Some(former) = self.successor(id).filter(|former| *former != by) {
             self.remove_guest(former);
         }
-        self.forget_unchecked_copies(id, by);
         self.outfits[id.at()].successor = Some(by);
         self.record_operator_event(EventKind::Revised, None, Some(id));
         if now {
@@ -134,8 +133,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let replicas = self.inherited_set(id, by);
         self.protect_released_volumes(id);
         let before = &self.outfits[id.at()].replicas;
-        let former = (before.boards & self.joined_boards()) | before.former;
-        self.note_vacated(id, former, replicas.boards);
+        self.note_vacated(id, before.boards | before.former, replicas.boards);
+        // What former boards have under a new volume's name may be another guest's.
+        let is_new = |it: &Volume| self.volumes_of(id).all(|own| own.name != it.name);
+        if self.volumes_of(by).any(is_new) {
+            self.additions[id.at()].vacated = BoardSet(0);
+        }
         let described_home = self.inherit_home(id, by);
         let heir = self.guests[by.at()].guest.take();
         let options = core::mem::replace(&mut self.options[by.at()], GuestOptions::NONE);

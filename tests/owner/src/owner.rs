@@ -25,6 +25,10 @@ pub const IO_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for one that may be stuck.
 const DOUBTFUL_IO_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The option for commands that may start a guest. With these boards' `failover_timeout`, a start waits up to 60 s for
+/// an absent copy after a power cut.
+pub const START_TIMEOUT: &str = "--timeout 90";
+
 /// Why a step has ended early.
 pub enum Stop {
     /// It needs something that the cluster does not have now, and has changed nothing.
@@ -275,7 +279,7 @@ impl Owner {
     /// Applies the file. If that succeeds, a second `apply` must have nothing to do but wait for guests' next starts.
     pub fn apply(&mut self, restart: bool, is_possible: bool) -> Outcome<bool> {
         let option = if restart { " --restart" } else { "" };
-        if !self.request(&format!("apply --timeout 40{option}"), is_possible)? {
+        if !self.request(&format!("apply {START_TIMEOUT}{option}"), is_possible)? {
             return Ok(false);
         }
         if let Ok(again) = self.terminal.ask("apply --dry-run") {
@@ -322,7 +326,7 @@ impl Owner {
         if self.fault.is_none() {
             self.wait_until_well()?;
             if std::mem::take(&mut self.must_apply_again)
-                && self.terminal.run("apply --timeout 40").is_ok()
+                && self.terminal.run(&format!("apply {START_TIMEOUT}")).is_ok()
             {
                 self.wait_until_well()?;
             }

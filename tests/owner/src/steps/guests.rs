@@ -5,7 +5,7 @@ use toml_edit::{Table, value};
 use crate::facts::{Facts, Guest};
 use crate::folder::{self, Source};
 use crate::oracle::{IMAGE_STAMP, Rule};
-use crate::owner::{Fault, IO_TIMEOUT, Outcome, Owner, require};
+use crate::owner::{Fault, IO_TIMEOUT, Outcome, Owner, START_TIMEOUT, require};
 
 const MAX_GUESTS: usize = 4;
 const MAX_VOLUMES: usize = 3;
@@ -134,7 +134,7 @@ pub fn update_container(owner: &mut Owner) -> Outcome {
 pub fn start(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|_| true)?;
     let (name, is_possible) = (&guest.name, owner.can_carry(&guest));
-    if owner.request(&format!("guest start {name} --timeout 40"), is_possible)? {
+    if owner.request(&format!("guest start {name} {START_TIMEOUT}"), is_possible)? {
         owner.expect(name, "should run", |it| it.is_wanted)?;
     }
     Ok(())
@@ -147,7 +147,7 @@ fn end(owner: &mut Owner, command: &str, options: &str, runs: bool) -> Outcome {
     let is_possible = owner.can_carry(&guest) && (guest.owner.is_some() || options.is_empty());
     owner.allow_reboot(&guest);
     if owner.request(
-        &format!("guest {command} {name} --timeout 40{options}"),
+        &format!("guest {command} {name} {START_TIMEOUT}{options}"),
         is_possible,
     )? {
         owner.expect(name, "is as asked", |it| {
@@ -182,7 +182,7 @@ pub fn delete_with_volumes(owner: &mut Owner, guest: &Guest) -> Outcome {
     let (name, is_possible) = (&guest.name, owner.fault.is_none());
     owner.allow_reboot(guest);
     owner.step.may_delete.push(guest.mac);
-    let is_deleted = owner.request(&format!("guest stop {name} --timeout 40"), is_possible)?
+    let is_deleted = owner.request(&format!("guest stop {name} {START_TIMEOUT}"), is_possible)?
         && owner.request(&format!("guest delete {name} --volumes"), is_possible)?;
     let exists = Facts::read().guest(name).is_some();
     Rule::RequestsKeepTheirWord

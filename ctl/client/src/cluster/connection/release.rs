@@ -20,6 +20,11 @@ pub(crate) fn require_services(view: &ClusterView, what: &str) -> Result<()> {
 }
 
 impl ClusterView {
+    /// Whether the cluster uses that protocol version, or all its boards could.
+    pub(crate) fn can_use(&self, version: u8) -> bool {
+        self.state.terms.version >= version || self.require_version(version, "").is_ok()
+    }
+
     /// As [`require_services`], for a feature of any protocol version from 7 on.
     pub(crate) fn require_version(&self, version: u8, what: &str) -> Result<()> {
         let (mut earlier, mut silent) = (Vec::new(), Vec::new());

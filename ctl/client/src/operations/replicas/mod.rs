@@ -231,6 +231,14 @@ fn unopened(view: &ClusterView, id: GuestId) -> Option<String> {
     ))
 }
 
+/// The absent members of a guest's in-sync set, if all others have restarted. The leader waits for them for a while.
+pub(crate) fn awaited_members(view: &ClusterView, id: GuestId) -> Option<String> {
+    let away = names(view, view.state.replicas(id)?.members(), |it| {
+        !is_member(view, it)
+    });
+    (view.state.in_sync(id).is_empty() && !away.is_empty()).then(|| listed(&away, "and"))
+}
+
 /// Whether a guest runs, but its owner has yet to establish an in-sync set. A resync of every other copy follows.
 pub(crate) fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
     view.state.guest(id).is_some_and(|guest| {

@@ -71,7 +71,11 @@ pub fn check_capacity(
                 new_template: true, ..
             } => {
                 let home = |board| match *step {
-                    Step::Replace { guest, .. } => view.state.current_home(guest, board),
+                    Step::Replace { guest, .. }
+                        if keeps_a_volume(&view.state, guest, wanted, name) =>
+                    {
+                        view.state.current_home(guest, board)
+                    }
                     _ => placements.get(name).map_or(board, |it| it.home),
                 };
                 let configured = reconfigure(&mut all, wanted, (name, step), &home, restart);
@@ -96,6 +100,19 @@ pub fn check_capacity(
         }
     }
     Ok(())
+}
+
+/// Whether `guest` has one of the volumes that `wanted` gives the guest called `name`.
+fn keeps_a_volume(
+    now: &FullClusterState,
+    guest: GuestId,
+    wanted: &FullClusterState,
+    name: &str,
+) -> bool {
+    let mut configured = find_guest(wanted, name)
+        .into_iter()
+        .flat_map(|it| wanted.volumes_of(it.0));
+    configured.any(|it| now.volumes_of(guest).any(|own| own.name == it.name))
 }
 
 fn remove(state: &mut FullClusterState, guests: GuestSet) {

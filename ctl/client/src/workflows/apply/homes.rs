@@ -10,6 +10,7 @@ use hearth_pack::{self as pack, FullClusterState};
 
 use crate::ClusterView;
 use crate::cluster::standalone::find_guest;
+use crate::cluster::submit::rehearse;
 use crate::operations::volumes::provision::UnboundGuests;
 
 /// Makes `view` take each such guest's present board for the one that its table implies. Returns the operations that
@@ -20,13 +21,10 @@ pub fn adopt_present_boards(
     unbound: &UnboundGuests,
 ) -> Vec<Operation> {
     let mut operations = Vec::new();
-    if view
-        .require_version(VERSION_8, "moved local volumes")
-        .is_err()
-    {
+    if !view.can_use(VERSION_8) {
         return operations;
     }
-    let state = &mut view.state;
+    let (index, state) = (view.state.index, &mut view.state);
     for ((slot, ..), planned) in wanted.guests().zip(&plan.guests) {
         let mut names = [&planned.guest.name].into_iter().chain(&planned.former);
         if unbound.has(planned.guest.name.as_str())
@@ -36,10 +34,14 @@ pub fn adopt_present_boards(
             && let Some(board) =
                 pinned_by_volume(wanted, slot).filter(|it| state.board(*it).is_some())
             && state.current_home(guest, board) != present
+            // Earlier releases would send a pending successor back to the board of the former table.
+            && (state.is_version_9() || state.successor(guest).is_none())
         {
-            state.outfits[guest.at()].described_home = Some(board);
-            operations.push(Operation::DescribeHome { guest, board });
+            let operation = Operation::DescribeHome { guest, board };
+            operations.extend(rehearse(state, operation.clone()).ok().map(|_| operation));
         }
     }
+    // The log has none of these entries yet.
+    state.index = index;
     operations
 }

@@ -85,7 +85,10 @@ impl<'a> Prepared<'a> {
         }
         check_limits(&view, &wanted)?;
         let unbound = UnboundGuests::read(&Source::read(&client.config().path)?.text);
-        let homes = adopt_present_boards(&mut view, (&plan, &wanted), &unbound);
+        let homes = match replaced {
+            None => adopt_present_boards(&mut view, (&plan, &wanted), &unbound),
+            Some(_) => Vec::new(),
+        };
         let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
         for Change { text, advice, .. } in &mut changes {
             text.extend(advice.iter().map(|it| format!(" ({it})")));

@@ -17,9 +17,8 @@ use crate::cluster::words::listed;
 use crate::operations::lock;
 use crate::operations::policy::{Policy, require_support, set};
 use crate::operations::replicas::{board_names, boards_of};
-use crate::operations::volumes::disks::{
-    Disk, disk_of, disks, expected_boards, unused_name, volume_name,
-};
+use crate::operations::volumes::board_choice::{Candidate, rank};
+use crate::operations::volumes::disks::{Disk, disks, expected_boards, unused_name, volume_name};
 use crate::plan::executor::refusal;
 use crate::workflows::clone::addresses::random_mac;
 use crate::workflows::create::entry::check_name;
@@ -215,7 +214,7 @@ impl Editor<'_> {
         if has_pools && disk.iso.is_none() && disk.template.is_none() {
             keys["thin"] = value(true);
         }
-        let copies = self.place_volume(disk.copies, &disks)?;
+        let copies = self.place_volume(disk, &disks)?;
         set(
             &mut keys,
             "copies",
@@ -255,8 +254,8 @@ impl Editor<'_> {
     }
 
     /// Sets the `board` for a further volume, and returns how many copies it gets.
-    fn place_volume(&mut self, wanted: Option<u8>, disks: &[(BoardId, Disk)]) -> Result<u8> {
-        let (state, name) = (&self.view.state, &self.table.name);
+    fn place_volume(&mut self, disk: &NewDisk, disks: &[(BoardId, Disk)]) -> Result<u8> {
+        let (state, name, wanted) = (&self.view.state, &self.table.name, disk.copies);
         if let Some(&volume) = self.table.volumes().first() {
             let copies = self.table.rules.map_or(1, |it| it.copies);
             if wanted.is_some_and(|it| it != copies) {
@@ -272,10 +271,17 @@ impl Editor<'_> {
         }
         let allowed = state.guest(self.guest).map(|it| it.spec.allowed);
         let may_run = |board: &BoardId| allowed.is_some_and(|it| it.is_empty() || it.has(*board));
-        let usable = Vec::from_iter(disks.iter().map(|it| it.0).filter(may_run));
-        let owner = self.view.owner(self.guest);
-        let owner = owner.filter(|it| may_run(it) && disk_of(disks, *it).is_some());
-        let Some(home) = owner.or(usable.first().copied()) else {
+        let needed_bytes = disk
+            .size_mib
+            .map_or(0, |mib| u64::from(mib).saturating_mul(1 << 20));
+        let allowed = disks.iter().filter(|it| may_run(&it.0));
+        let candidates = allowed.map(|it| Candidate::new(it.0, &it.1, needed_bytes));
+        let usable = rank(
+            self.view,
+            candidates,
+            self.view.owner(self.guest).into_iter().collect(),
+        );
+        let Some(&home) = usable.first() else {
             let why = format!(
                 "no board that answers and may run {name} has a disk: see `hearth volume list`"
             );

@@ -71,6 +71,19 @@ struct Kept {
 }
 
 impl Kept {
+    /// The configuration's number according to its lock, or 0.
+    fn edition(&self) -> u32 {
+        let lock: toml_edit::DocumentMut = self
+            .bundle
+            .lock
+            .as_deref()
+            .unwrap_or_default()
+            .parse()
+            .unwrap_or_default();
+        let edition = lock.get("edition").and_then(|it| it.as_integer());
+        edition.and_then(|it| it.try_into().ok()).unwrap_or(0)
+    }
+
     fn decode(bytes: Vec<u8>) -> Result<Self> {
         let bundle = serde_json::from_slice(&bytes)
             .ok()

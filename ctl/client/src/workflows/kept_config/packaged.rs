@@ -11,12 +11,13 @@ use crate::cluster::connection::template_name;
 use crate::operations::boards::diagnostics;
 use crate::{Client, ClusterView, Code, Result};
 
-/// Reads the configuration from the first board that answers and has an undamaged one.
+/// Reads the newest undamaged configuration of the boards that answer.
 pub(super) fn fetch(client: &mut Client, view: &ClusterView) -> Result<Option<Kept>> {
     let hosts = view
         .state
         .boards()
         .filter(|it| !it.1.witness && view.supports(it.0, VERSION_9));
+    let mut newest: Option<Kept> = None;
     for (board, _) in hosts {
         let request = |from| Request::Configuration { from };
         let entry = match diagnostics::read_pages(client, board, request) {
@@ -24,12 +25,16 @@ pub(super) fn fetch(client: &mut Client, view: &ClusterView) -> Result<Option<Ke
             entry => entry?,
         };
         if let Some(json) = packaged_configuration(&entry) {
-            let mut kept = Kept::decode(json.into())?;
-            add_images(&mut kept.bundle, view)?;
-            return Ok(Some(kept));
+            let kept = Kept::decode(json.into())?;
+            newest = newest
+                .filter(|it| it.edition() >= kept.edition())
+                .or(Some(kept));
         }
     }
-    Ok(None)
+    if let Some(kept) = &mut newest {
+        add_images(&mut kept.bundle, view)?;
+    }
+    Ok(newest)
 }
 
 /// Adds the digests of the boot images that the text names, which the cluster state has for each guest and group.

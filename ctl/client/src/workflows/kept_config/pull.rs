@@ -108,18 +108,14 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
 /// The kept configuration, or that of a boot package if it is newer. A command may have ended before it could store its
 /// changes.
 fn fetch_newest(client: &mut Client, view: &ClusterView) -> Result<Kept> {
-    let edition = |kept: &Kept| {
-        let lock: DocumentMut = kept.bundle.lock.as_ref()?.parse().ok()?;
-        lock.get("edition")?.as_integer()
-    };
     if view.state.configuration().is_none() {
         return packaged::fetch(client, view)?.map_or_else(|| fetch(client, view), Ok);
     }
     let kept = fetch(client, view)?;
-    if kept.bundle.secrets.is_some() || edition(&kept) >= Some(view.state.terms.edition.into()) {
+    if kept.bundle.secrets.is_some() || kept.edition() >= view.state.terms.edition {
         return Ok(kept);
     }
-    let newer = packaged::fetch(client, view)?.filter(|it| edition(it) > edition(&kept));
+    let newer = packaged::fetch(client, view)?.filter(|it| it.edition() > kept.edition());
     Ok(newer.unwrap_or(kept))
 }
 

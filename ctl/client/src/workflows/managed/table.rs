@@ -3,7 +3,6 @@
 //! A template comes from outside the site. Wherever `cluster.toml` would take a path, it gets that of a download or of
 //! a temporary file, so that no template can name a file of this machine.
 
-use std::cmp::Reverse;
 use std::io::Write as _;
 use std::path::Path;
 
@@ -24,7 +23,8 @@ use crate::operations::load::with_only_guest;
 use crate::operations::lock;
 use crate::operations::policy::set;
 use crate::operations::replicas::names_of;
-use crate::operations::volumes::disks::{disks, volume_name};
+use crate::operations::volumes::board_choice::{Candidate, rank};
+use crate::operations::volumes::disks::{disk_of, disks, volume_name};
 use crate::plan::executor::refusal;
 use crate::workflows::create::image_table::list;
 use crate::{Client, ClusterView, Code, Error, Result, WithCode as _};
@@ -213,7 +213,8 @@ fn download(client: &Client, image: &Image) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-/// The board for the first copy of a guest's volumes: where they are, or else the one with the most free memory.
+/// The board for the first copy of a guest's volumes: where they are, or else preferably the one with the most free
+/// memory.
 fn home(
     client: &mut Client,
     view: &ClusterView,
@@ -236,17 +237,28 @@ fn home(
     let reserved = template.volumes().filter(|it| !it.thin);
     let reserved_mib: u64 = reserved.filter_map(|it| it.size).map(|it| it.0).sum();
     let disks = disks(client, view, &[])?;
-    let best = disks.iter().min_by_key(|(board, disk)| {
-        Reverse((
-            names.iter().any(|it| disk.volume(it).is_some()),
-            state.tenure(*board).0 != 0 && state.board(*board).is_some_and(|it| !it.drained),
-            disk.free_bytes >> 20 >= reserved_mib,
-            state.bound_to(*board).count() < BOARD_GUESTS,
-            free_mib(state, *board),
-        ))
-    });
-    match best {
-        Some((board, _)) => Ok(Some(*board)),
+    let capacity = |board| {
+        (
+            state.bound_to(board).count() < BOARD_GUESTS,
+            free_mib(state, board),
+        )
+    };
+    let most = disks.iter().map(|it| capacity(it.0)).max();
+    let least_busy = disks
+        .iter()
+        .map(|it| it.0)
+        .filter(|it| Some(capacity(*it)) == most);
+    let needed_bytes = reserved_mib.saturating_mul(1 << 20);
+    let candidates = disks
+        .iter()
+        .map(|it| Candidate::new(it.0, &it.1, needed_bytes));
+    let ranked = rank(view, candidates, least_busy.collect());
+    let has_volume = |board: &&BoardId| {
+        disk_of(&disks, **board)
+            .is_some_and(|disk| names.iter().any(|it| disk.volume(it).is_some()))
+    };
+    match ranked.iter().find(has_volume).or(ranked.first()) {
+        Some(board) => Ok(Some(*board)),
         None => Err(Code::NoSpace.error("no board that answers has a disk for volumes")),
     }
 }

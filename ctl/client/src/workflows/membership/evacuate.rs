@@ -254,7 +254,7 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
             ))
         }
         Some(_) if state.successor(id).is_some() => Some(pending),
-        Some(_) if !is_to_run(view, id) && !state.is_version_9() && view.require_version(VERSION_9, "").is_err() => Some(format!(
+        Some(_) if !is_to_run(view, id) && !view.can_use(VERSION_9) => Some(format!(
             "guest {guest} has volumes on {name}, and until all boards run this release, only a running guest's can \
              move. Run `hearth guest start {guest}` first, or delete it"
         )),

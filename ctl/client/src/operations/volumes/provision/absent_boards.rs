@@ -10,35 +10,69 @@ use hearth_pack::FullClusterState;
 use super::survey::Survey;
 use super::types::Configured;
 use crate::cluster::submit::submit;
-use crate::operations::replicas::{board_names, names_of};
+use crate::operations::guests::past_runs::may_have_run;
+use crate::operations::replicas::{board_names, names_of, undecided};
 use crate::operations::volumes::disks::disks;
-use crate::{Client, Result};
+use crate::plan::executor::refusal;
+use crate::{Client, Code, Error, Result};
 
 impl Survey<'_> {
     /// The boards on which a volume has to be now. Of its `boards`, those that do not answer can get a guest's further
     /// volume later, as long as another one is known to have all of the guest's data.
+    ///
+    /// # Errors
+    /// A guest that has run would get a volume before that can be created. It would pass for a lost one then.
     pub(super) fn without_absent(
         &mut self,
         volume: &Configured,
         boards: BoardSet,
         is_present: bool,
-    ) -> BoardSet {
+    ) -> Result<BoardSet> {
         let (state, silent) = (&self.view.state, self.silent(boards));
-        let has_current_copy = volume.id.is_some_and(|guest| {
-            state.replicas(guest).is_some_and(|it| it.boards == boards)
+        let is_further = !is_present && !silent.is_empty() && volume.origin().is_some();
+        let Some(guest) = volume.id.filter(|_| is_further) else {
+            return Ok(boards);
+        };
+        let is_replicated = volume.kind == VolumeKind::Replicated;
+        let has_current_copy = state.replicas(guest).is_some_and(|set| {
+            let current =
+                state.in_sync(guest) | set.forced.then_some(set.first).into_iter().collect();
+            set.boards == boards
                 && state.replicated(guest).any(|it| !self.is_released(it))
-                && !(state.in_sync(guest) - silent).is_empty()
+                && !(current - silent).is_empty()
         });
-        let is_further = !is_present && volume.kind == VolumeKind::Replicated && has_current_copy;
-        if silent.is_empty() || !is_further || !state.is_version_9() || volume.origin().is_none() {
-            return boards;
+        if !is_replicated || !has_current_copy || !state.is_version_9() {
+            // A running guest's change waits for its next start, and a later run can create the volume before that.
+            let can_wait = is_replicated && self.view.is_owned(guest);
+            let silent = silent & state.board_set();
+            let is_new = self.holders(boards, &volume.name).is_empty();
+            return match is_new && !can_wait && !silent.is_empty() && may_have_run(state, guest) {
+                true => Err(self.unreachable(volume, guest, silent)),
+                false => Ok(boards),
+            };
         }
         if self.holders(boards, &volume.name).is_empty() {
             let later = board_names(self.view, silent);
             let text = format!("{later} gets it later, in place of any unused volume of that name");
             self.effect(&volume.name, None, &text);
         }
-        boards - silent
+        Ok(boards - silent)
+    }
+
+    fn unreachable(&self, volume: &Configured, guest: GuestId, silent: BoardSet) -> Error {
+        let mut why = format!(
+            "the volume {} would be on {}, which does not answer or has no disk: see `hearth volume list`",
+            volume.name,
+            board_names(self.view, silent)
+        );
+        if self.view.state.is_kept_by_boards(guest) && self.view.state.in_sync(guest).is_empty() {
+            why += &format!(
+                ". As for guest {}, {}",
+                volume.guest,
+                undecided(self.view, guest)
+            );
+        }
+        refusal(Code::Unreachable, why)
     }
 }
 

@@ -9,7 +9,6 @@ use hearth_pack::digest;
 use super::missing::Origin;
 use super::survey::{Survey, real_guest};
 use super::types::{Compared, Configured, volume_of};
-use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::{board_names, is_read_only};
 use crate::operations::volumes::disks::VolumeCopy;
 use crate::operations::volumes::read::to_temporary;
@@ -36,7 +35,6 @@ impl<'a> Survey<'a> {
         let holders = self.holders(boards, name);
         if holders.is_empty() {
             if volume.origin().is_some() {
-                self.refuse_unreachable_home(volume, boards)?;
                 let answering = boards - self.silent(boards);
                 self.found.created_on.insert(name.to_string(), answering);
             }
@@ -90,22 +88,6 @@ impl<'a> Survey<'a> {
         let text = format!("guest {guest} gets the existing volume ({existing}){instead}");
         self.effect(name, volume.id, &text);
         Ok(boards)
-    }
-
-    /// A guest that has run must not get a local volume before that is created, or it would pass for a lost one.
-    fn refuse_unreachable_home(&self, volume: &Configured, boards: BoardSet) -> Result<()> {
-        let state = &self.view.state;
-        let silent = self.silent(boards & state.board_set());
-        let has_run = volume.id.is_some_and(|it| may_have_run(state, it));
-        if volume.kind != VolumeKind::Local || !has_run || silent.is_empty() {
-            return Ok(());
-        }
-        let why = format!(
-            "the volume {} would be on {}, which does not answer or has no disk: see `hearth volume list`",
-            volume.name,
-            board_names(self.view, silent)
-        );
-        Err(refusal(Code::Unreachable, why))
     }
 
     /// A further volume goes where the guest's others are, which may have moved since it was created.

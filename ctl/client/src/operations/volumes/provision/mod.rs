@@ -67,7 +67,7 @@ pub fn survey(
                 survey.attach(volume)?
             }
         };
-        let boards = survey.without_absent(volume, boards, present.is_some());
+        let boards = survey.without_absent(volume, boards, present.is_some())?;
         survey.complete(volume, boards, present)?;
         survey.check_size(volume, boards, present)?;
     }

@@ -166,7 +166,7 @@ impl<'a> Survey<'a> {
             && !volume.is_home_named
             && self.siblings(volume).all(|it| it.kind == volume.kind)
             // The cluster has to remember where local volumes are.
-            && (!is_local || self.view.require_version(VERSION_8, "").is_ok());
+            && (!is_local || self.view.can_use(VERSION_8));
         let home = self.disk(volume.home);
         if home.map_or(!can_move, |it| !it.has_pool()) || is_local && !can_move {
             return None;

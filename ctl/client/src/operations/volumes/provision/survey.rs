@@ -458,13 +458,16 @@ impl Survey<'_> {
             ));
         } else if least < to {
             let user = present.or_else(|| self.other_users(volume, boards).first().copied());
+            // A further copy is created at the size of the others.
+            let new = self.found.new.iter().filter(|it| it.name == *name);
+            let new = new.fold(BoardSet(0), |all, it| all | it.boards) & boards;
             self.found.small.push(Growth {
                 name: name.clone(),
                 guest: user.map(|it| it.guest),
                 is_online: user
                     .and_then(|it| self.view.owner(it.guest))
                     .is_some_and(|owner| can_grow_online(&self.disks, owner, boards.iter())),
-                boards: self.holders(current, name),
+                boards: self.holders(current, name) | new,
                 from: least,
                 to,
             });
