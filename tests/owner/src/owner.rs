@@ -171,7 +171,10 @@ impl Owner {
     /// Whether the fault, if there is one, leaves a guest a copy to run on, and space to write.
     pub fn can_carry(&self, guest: &Guest) -> bool {
         match self.fault {
-            Some(Fault::Off { .. }) => !self.oracle.holders(guest).is_empty(),
+            // After an outage, a guest waits for its board during `rejoin_grace`.
+            Some(Fault::Off { board, .. }) => {
+                guest.owner != Some(board) && !self.oracle.holders(guest).is_empty()
+            }
             Some(Fault::Full { board }) => !guest.boards.contains(&board),
             None => true,
         }
@@ -215,7 +218,7 @@ impl Owner {
             }
             outcome = outcome.or_else(|_| self.terminal.run(line));
         }
-        for _ in 0..MAX_ADVICE_ROUNDS {
+        for round in 0..MAX_ADVICE_ROUNDS {
             // The advice for a guest's name that is taken is to delete that guest.
             let is_advice = |it: &&Refusal| !it.message.starts_with("there is a guest");
             let Some(message) = outcome
@@ -226,8 +229,8 @@ impl Owner {
             else {
                 break;
             };
-            if message.contains("try again in 30 s") {
-                rack::sleep(Duration::from_secs(30));
+            if message.contains("try again in 30 s, or in 250 s") {
+                rack::sleep(Duration::from_secs(if round == 0 { 30 } else { 250 }));
                 outcome = self.terminal.run(line);
                 continue;
             }
@@ -380,6 +383,9 @@ impl Owner {
         for trouble in self.troubles() {
             self.terminal.record(format!("status: {trouble}"));
             self.follow(&trouble, "status");
+            if trouble.contains("has to stay up for 5 min") {
+                rack::sleep(Duration::from_secs(5 * 60));
+            }
         }
     }
 

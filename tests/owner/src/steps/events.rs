@@ -196,8 +196,14 @@ pub fn cut_network(owner: &mut Owner) -> Outcome {
 pub fn cut_power(owner: &mut Owner) -> Outcome {
     owner.allow_all_reboots();
     owner.terminal.record("the power is cut");
-    rack::with(rack::Rack::cut_power);
-    rack::sleep(BOOT);
+    rack::with(|rack| {
+        let index = rack.boards.state(|it| it.index);
+        rack.cut_power();
+        rack.boards.sleep(BOOT);
+        // Until there is a leader, the boards show an earlier cluster state. Without a quorum that does not end.
+        rack.boards
+            .wait(BOOT, |it| it.state(|state| state.index >= index));
+    });
     owner.step.leaves = Some(State::PowerCut);
     Ok(())
 }

@@ -241,12 +241,18 @@ pub(crate) fn awaited_members(view: &ClusterView, id: GuestId) -> Option<String>
 
 /// Whether a guest runs, but its owner has yet to establish an in-sync set. A resync of every other copy follows.
 pub(crate) fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
+    // After a change of the guest's volumes, the set has no sizes until an owner has checked its members.
+    let is_unchecked = view.state.is_version_9()
+        && view
+            .state
+            .replicas(id)
+            .is_some_and(|it| it.sizes.is_empty());
     view.state.guest(id).is_some_and(|guest| {
         // An earlier release does that only when the guest uses its disk, which may be never.
         guest.phase == Phase::Running
             && view.supports(guest.owner, POOLS_SINCE)
             && is_member(view, guest.owner)
-            && !view.state.in_sync(id).has(guest.owner)
+            && (is_unchecked || !view.state.in_sync(id).has(guest.owner))
     })
 }
 

@@ -46,7 +46,8 @@ fn query(
 
 pub fn already_claimed() -> Error {
     Code::Busy.error(format!(
-        "somebody else upgrades this cluster, or did until a moment ago: try again in {CLAIM_S} s"
+        "somebody else upgrades this cluster, or did until a moment ago: try again in {CLAIM_S} s, or in \
+         {LONG_CLAIM_S} s if that was cut off while it wrote to a board"
     ))
 }
 

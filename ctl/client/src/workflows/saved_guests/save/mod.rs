@@ -167,6 +167,7 @@ impl SaveRequest {
 /// Returns the owner of a running guest, and a new ID for the stream of its save.
 fn new_stream(view: &ClusterView, name: &str) -> Result<(BoardId, StreamId)> {
     let id = view.guest_named(name)?;
+    view.refuse_if_waiting(id)?;
     let guest = view.state.guest(id);
     let Some(guest) = guest.filter(|guest| guest.phase == Phase::Running) else {
         return Err(Code::Conflict.error(format!(
