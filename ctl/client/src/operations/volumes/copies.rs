@@ -172,6 +172,12 @@ fn prepare(
         (2.., 1) => Transition::KeepOne(check_keep_one(client, view, guest)?),
         (2, 3) => Transition::AddThird(NewReplica::third(client, view, guest, to)?),
         (3, 2) => Transition::DropThird(DroppedReplica::check(client, view, guest, from)?),
+        // The cluster state that boards show meanwhile may be old.
+        _ if view.leader.is_none() => {
+            return Err(
+                Code::NoLeader.error("there is no leader: see `hearth status`, and try again")
+            );
+        }
         _ => Transition::None,
     };
     Ok((guest, transition))

@@ -2,10 +2,20 @@
 
 use cluster_proto::limits::RECOVERY_TIMEOUT;
 
-use super::Quorum;
-use crate::ClusterView;
+use super::{Quorum, quorum};
 use crate::cluster::words::{listed, names_are};
 use crate::operations::boards::quorum::blocked_return;
+use crate::plan::executor::refusal;
+use crate::{ClusterView, Code, Result};
+
+/// Refuses a view without a leader. After a power cut, boards show an earlier cluster state until a leader tells them
+/// what is committed, so a request may only seem to have nothing to do.
+pub(crate) fn require_leader(view: &ClusterView) -> Result<()> {
+    match view.leader {
+        Some(_) => Ok(()),
+        None => Err(refusal(Code::NoLeader, no_leader(view, &quorum(view)))),
+    }
+}
 
 /// Explains why there is no leader, and which voters must return.
 pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {

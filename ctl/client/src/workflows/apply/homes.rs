@@ -24,7 +24,7 @@ pub fn adopt_present_boards(
     if !view.can_use(VERSION_8) {
         return operations;
     }
-    let (index, state) = (view.state.index, &mut view.state);
+    let state = &mut view.state;
     for ((slot, ..), planned) in wanted.guests().zip(&plan.guests) {
         let mut names = [&planned.guest.name].into_iter().chain(&planned.former);
         if unbound.has(planned.guest.name.as_str())
@@ -38,10 +38,14 @@ pub fn adopt_present_boards(
             && (state.is_version_9() || state.successor(guest).is_none())
         {
             let operation = Operation::DescribeHome { guest, board };
-            operations.extend(rehearse(state, operation.clone()).ok().map(|_| operation));
+            // A rehearsal also advances the log, which the view must not do.
+            let mut after = state.clone();
+            if rehearse(&mut after, operation.clone()).is_ok() {
+                state.outfits.clone_from(&after.outfits);
+                state.volumes.clone_from(&after.volumes);
+                operations.push(operation);
+            }
         }
     }
-    // The log has none of these entries yet.
-    state.index = index;
     operations
 }

@@ -37,12 +37,10 @@ use crate::operations::volumes::provision::{
     refuse_unused_pools, survey,
 };
 use crate::operations::volumes::template_copy;
-use crate::plan::executor::{Effects, refusal};
-use crate::queries::status::leaderless::no_leader;
-use crate::queries::status::quorum;
-
+use crate::plan::executor::Effects;
 use crate::plan::loss::{Loss, LossKind};
 use crate::queries::status::encryption::has_other_setting;
+use crate::queries::status::leaderless::require_leader;
 use crate::workflows::{kept_config, managed};
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
@@ -271,13 +269,7 @@ impl<'a> Prepared<'a> {
             submit(client, operation)?;
         }
         if self.report.changes.is_empty() {
-            // After a power cut, boards show an earlier cluster state until a leader tells them what is committed.
-            if self.view.leader.is_none() {
-                return Err(refusal(
-                    Code::NoLeader,
-                    no_leader(&self.view, &quorum(&self.view)),
-                ));
-            }
+            require_leader(&self.view)?;
             containers::cleanup::remove_unused(client, &self.view.state);
             return Ok(self.report);
         }

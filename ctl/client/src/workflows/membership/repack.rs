@@ -15,8 +15,7 @@ use crate::operations::guests::addresses::kernel_address;
 use crate::operations::load::check_configuration;
 use crate::operations::lock;
 use crate::plan::executor::refusal;
-use crate::queries::status::leaderless::no_leader;
-use crate::queries::status::quorum;
+use crate::queries::status::leaderless::require_leader;
 use crate::workflows::create::configuration;
 use crate::workflows::kept_config;
 use crate::workflows::upgrade::{Installer, UpgradeHost};
@@ -59,9 +58,7 @@ pub fn check(
             return Err(refusal(Code::AlreadyExists, why));
         }
     }
-    if view.leader.is_none() {
-        return Err(refusal(Code::NoLeader, no_leader(view, &quorum(view))));
-    }
+    require_leader(view)?;
     if lock.edition < view.state.terms.edition {
         let why =
             "a newer configuration than this one has been applied. `hearth config pull` gets it";

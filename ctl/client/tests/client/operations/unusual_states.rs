@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
-use hearth_client::volumes::{plan_copies, plan_move};
+use hearth_client::volumes::{plan_copies, plan_create, plan_move};
 use hearth_client::{Client, Code, Plan as _, status};
 use test_boards::Io;
 
@@ -27,6 +27,9 @@ const REBUILD: Duration = Duration::from_secs(40);
 fn start() -> (Rig<RealBoards>, Client) {
     let rig = Rig::real(DB_TABLE);
     let client = rig.connect();
+    // The cluster begins to use the newest protocol version when a guest with copies is stopped.
+    rig.want(DB, Wanted::Stopped);
+    rig.want(DB, Wanted::Running);
     (rig, client)
 }
 
@@ -36,9 +39,13 @@ fn troubles(client: &mut Client) -> String {
 
 #[test]
 fn a_lost_copy_is_rebuilt_over_an_empty_leftover() {
-    let (rig, _client) = start();
+    let (rig, mut client) = start();
+    let request = request!("name": "data", "bytes": MIB, "boards": ["gamma"]);
+    plan_create(&mut client, request)
+        .unwrap()
+        .execute(&mut client)
+        .unwrap();
     rig.boards(|it| {
-        it.put(GAMMA, "data", b"", 2);
         it.turn_off(BETA);
         it.sleep(REBUILD);
     });
@@ -118,11 +125,21 @@ fn apply_takes_the_successor_of_an_interrupted_run_for_its_guests_own() {
         "replace_after = 10 }",
         "replace_after = 10 }, { volume = 'logs', size = 1, copies = 2 }",
     );
-    rig.cancel_at("other disks");
-    assert_fails(apply(&mut client, false), Code::Cancelled);
-    let client = &mut rig.client();
+    // The run has ended before it could link the successor, whose copies are still on the default boards.
+    let client = &mut client;
     let state = client.view().unwrap().state;
-    assert_eq!((state.guests().count(), state.successor(DB)), (2, None));
+    let mut spec = state.guest(DB).unwrap().spec.clone();
+    (spec.name, spec.wanted) = ("db.next".try_into().unwrap(), Wanted::Stopped);
+    rig.submit(Operation::CreateGuest { spec });
+    for name in ["data", "logs"] {
+        let mut volume = state.volumes_of(DB).next().unwrap().clone();
+        (volume.guest, volume.name) = (GuestId(1), name.try_into().unwrap());
+        rig.submit(Operation::CreateVolume { volume });
+    }
+    assert_eq!(
+        client.view().unwrap().state.volumes_of(GuestId(1)).count(),
+        2
+    );
     assert_eq!(troubles(client), "");
     apply(client, true).unwrap();
     assert_eq!(client.view().unwrap().state.volumes_of(DB).count(), 2);
