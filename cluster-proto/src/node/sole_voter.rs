@@ -14,8 +14,8 @@ use crate::wire::auth::Authenticator;
 use crate::wire::message::{Role, Status};
 use crate::wire::note::Note;
 
-/// How long a sole voter takes a silent network for an outage. That covers a switch's restart. Silences that follow each
-/// other add up, or a poor link could put a failover off for ever.
+/// How long a sole voter takes a silent network for an outage. That covers a switch's restart. Silences that follow
+/// each other add up, or a poor link could put a failover off for ever.
 const MAX_NETWORK_SILENCE: Span = Span::millis(120_000);
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>

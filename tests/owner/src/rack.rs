@@ -23,9 +23,10 @@ const CARD_BYTES: u64 = 128 << 20;
 /// The time of day at which every history begins, since 1970.
 const START: Duration = Duration::from_secs(1_800_000_000);
 /// The owner presses Ctrl-C when a command has taken this long. After twice as long it counts as hung.
-const PATIENCE: Duration = Duration::from_secs(150);
-/// The same for an upgrade, which gives each of up to four guests two minutes to shut down. The rig's ignore that.
-const UPGRADE_PATIENCE: Duration = Duration::from_secs(150 + 4 * 120);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
+/// The same for an upgrade. The rig's guests ignore their power buttons, so it may wait out an earlier request of
+/// 15 min, and two minutes for each of four guests.
+const UPGRADE_TIMEOUT: Duration = Duration::from_secs(150 + 15 * 60 + 4 * 120);
 /// How long the network is down in an outage.
 pub const OUTAGE: Duration = Duration::from_secs(8);
 
@@ -49,7 +50,7 @@ pub struct Rack {
     /// A mishap, and how many more datagrams the command sends before it.
     pending_mishap: Option<(Mishap, u32)>,
     command_started_at: Duration,
-    patience: Duration,
+    timeout: Duration,
 }
 
 /// Calls `action`, which must not run a command.
@@ -85,7 +86,7 @@ impl Rack {
             on_trial: None,
             pending_mishap: None,
             command_started_at: Duration::ZERO,
-            patience: PATIENCE,
+            timeout: COMMAND_TIMEOUT,
         }));
     }
 
@@ -108,9 +109,9 @@ impl Rack {
 
     /// Notes the start of a command. A `mishap` strikes when that has sent so many datagrams.
     pub fn begin_command(&mut self, line: &str, mishap: Option<(Mishap, u32)>) {
-        self.patience = match line.starts_with("upgrade") {
-            true => UPGRADE_PATIENCE,
-            false => PATIENCE,
+        self.timeout = match line.starts_with("upgrade") {
+            true => UPGRADE_TIMEOUT,
+            false => COMMAND_TIMEOUT,
         };
         self.pending_mishap = mishap;
         self.command_started_at = self.boards.now();
@@ -136,10 +137,10 @@ impl Rack {
         }
     }
 
-    fn check_patience(&self) {
+    fn check_timeout(&self) {
         let elapsed = self.boards.now() - self.command_started_at;
-        assert!(elapsed < 2 * self.patience, "the command ignores Ctrl-C");
-        if elapsed > self.patience {
+        assert!(elapsed < 2 * self.timeout, "the command ignores Ctrl-C");
+        if elapsed > self.timeout {
             embedded::cancel_token().cancel();
         }
     }
@@ -187,7 +188,7 @@ impl Clock for Virtual {
     }
 
     fn sleep(&self, duration: Duration) {
-        with(|rack| rack.check_patience());
+        with(|rack| rack.check_timeout());
         sleep(duration);
     }
 }
@@ -214,7 +215,7 @@ impl Wire for Socket {
 
     fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
         Ok(with(|rack| {
-            rack.check_patience();
+            rack.check_timeout();
             rack.boards.receive(self.port, timeout)
         }))
     }

@@ -127,8 +127,8 @@ fn take_applied_edition(client: &Client, view: &ClusterView) -> Result<()> {
         lock.edition = applied.saturating_add(1);
         lock.write(path)?;
         client.note(
-            "the cluster has not stored the last changes to its configuration. `hearth apply --dry-run` shows what this \
-             one would undo",
+            "the cluster has not stored the last changes to its configuration. `hearth apply --dry-run` shows what \
+             this one would undo",
         );
     }
     Ok(())

@@ -440,9 +440,12 @@ impl Survey<'_> {
         present: Option<&Volume>,
     ) -> Result<()> {
         let name = &volume.name;
-        // A copy that is behind grows with its resync.
+        // A copy that is behind grows with its resync, unless no other one answers.
         let behind = present.map(|it| self.view.state.incomplete_copies(it.guest));
-        let current = boards - behind.unwrap_or_default();
+        let current = Some(boards - behind.unwrap_or_default());
+        let current = current
+            .filter(|it| !self.holders(*it, name).is_empty())
+            .unwrap_or(boards);
         let sizes = || current.iter().filter_map(|it| self.size_on(it, name));
         let (Some(to), Some(least), Some(most)) =
             (volume.source.size, sizes().min(), sizes().max())
