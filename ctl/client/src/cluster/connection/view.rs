@@ -118,6 +118,12 @@ impl ClusterView {
         self.report(board).is_some() || echoes.any(|echo| echo.board == board && echo.heard)
     }
 
+    /// Whether `board` has ever joined the cluster, even if it is offline now.
+    pub(crate) fn has_ever_joined(&self, board: BoardId) -> bool {
+        let entry = self.state.board(board);
+        entry.is_some_and(|it| it.incarnation.0 != 0)
+    }
+
     /// Which volumes of unplaced guests `board` reports as missing or unused.
     pub fn volume_report(&self, board: BoardId) -> VolumeReport {
         let mut report = VolumeReport::READY;

@@ -26,65 +26,64 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         1 => " after it failed once".into(),
         times => format!(" after it failed {times} times"),
     };
-    Some(
-        match (guest.wanted, guest.phase) {
-            _ if let Some(wait) = view.failover_wait(id) => {
-                // This wait has no end, so it must raise the alerts of a guest that is down.
-                match view.state.awaits_board(id) && pinned_by_volume(&view.state, id).is_some() {
-                    true => TroubleId::Unplaceable.with(wait),
-                    false => TroubleId::BoardSilent.with(wait),
-                }
+    Some(match (guest.wanted, guest.phase) {
+        _ if let Some(wait) = view.failover_wait(id) => {
+            // This wait has no end, so it must raise the alerts of a guest that is down.
+            match view.state.awaits_board(id) && pinned_by_volume(&view.state, id).is_some() {
+                true => TroubleId::Unplaceable.with(wait),
+                false => TroubleId::BoardSilent.with(wait),
             }
-            (Wanted::Running, Phase::Running)
-                if view.leader.is_some() && !view.is_heard(guest.owner) =>
-            {
-                TroubleId::BoardSilent.with(format!("its board, {}, is offline", owner()))
+        }
+        (Wanted::Running, Phase::Running)
+            if view.leader.is_some() && !view.is_heard(guest.owner) =>
+        {
+            TroubleId::BoardSilent.with(format!("its board, {}, is offline", owner()))
+        }
+        (Wanted::Running, Phase::Running)
+            if view.leader.is_none()
+                && view
+                    .report(guest.owner)
+                    .is_some_and(|it| it.status.leaseless_ms > 0) =>
+        {
+            TroubleId::NoLeader.with(format!("paused until {} reaches a quorum", owner()))
+        }
+        (Wanted::Running, Phase::Running) if view.state.is_shutting_down() => {
+            TroubleId::Stopping.with("shutting down with the cluster")
+        }
+        (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
+            Some(text) => TroubleId::ReplicasDegraded.with(text),
+            None if let Some(text) = obstacles::trouble(view, id) => {
+                TroubleId::Unprotected.with(text)
             }
-            (Wanted::Running, Phase::Running)
-                if view.leader.is_none()
-                    && view
-                        .report(guest.owner)
-                        .is_some_and(|it| it.status.leaseless_ms > 0) =>
-            {
-                TroubleId::NoLeader.with(format!("paused until {} reaches a quorum", owner()))
-            }
-            (Wanted::Running, Phase::Running) if view.state.is_shutting_down() => {
-                TroubleId::Stopping.with("shutting down with the cluster")
-            }
-            (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
-                Some(text) => TroubleId::ReplicasDegraded.with(text),
-                None if let Some(text) = obstacles::trouble(view, id) => {
-                    TroubleId::Unprotected.with(text)
-                }
-                None => TroubleId::CheckFailing.with(checks::trouble(view, id)?),
-            },
-            (Wanted::Stopped, Phase::Unowned) => {
-                TroubleId::ReplicasDegraded.with(replicas::degraded_while_stopped(view, id)?)
-            }
-            (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&view.state, id) => {
-                TroubleId::ImageLost.with(lost)
-            }
-            (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
-                TroubleId::Restoring.with(format!("being restored from a file on {}", owner()))
-            }
-            (_, Phase::Starting) if view.has_failed_over(id) => {
-                TroubleId::FailingOver.with(format!("resumes from its standby on {}", owner()))
-            }
-            (_, Phase::Starting) => {
-                TroubleId::Starting.with(format!("starting on {}{failed}", owner()))
-            }
-            // Groups stop members in normal operation.
-            (_, Phase::Leaving) if view.is_retiring(id) => return None,
-            (_, Phase::Leaving) => TroubleId::Stopping.with(format!(
-                "leaving {}: {}",
-                owner(),
-                words::cause(guest.cause())
-            )),
-            (Wanted::Stopped, Phase::Running) => {
-                TroubleId::Stopping.with(format!("still running on {}", owner()))
-            }
-            (Wanted::Running, Phase::Unowned) => {
-                match view.prefer_steady(id, choose(&view.state, id)) {
+            None => TroubleId::CheckFailing.with(checks::trouble(view, id)?),
+        },
+        (Wanted::Stopped, Phase::Unowned) => {
+            TroubleId::ReplicasDegraded.with(replicas::degraded_while_stopped(view, id)?)
+        }
+        (Wanted::Running, _) if let Some(lost) = lost_images::trouble(&view.state, id) => {
+            TroubleId::ImageLost.with(lost)
+        }
+        (_, Phase::Starting) if matches!(guest.origin, Origin::Restored { .. }) => {
+            TroubleId::Restoring.with(format!("being restored from a file on {}", owner()))
+        }
+        (_, Phase::Starting) if view.has_failed_over(id) => {
+            TroubleId::FailingOver.with(format!("resumes from its standby on {}", owner()))
+        }
+        (_, Phase::Starting) => {
+            TroubleId::Starting.with(format!("starting on {}{failed}", owner()))
+        }
+        // Groups stop members in normal operation.
+        (_, Phase::Leaving) if view.is_retiring(id) => return None,
+        (_, Phase::Leaving) => TroubleId::Stopping.with(format!(
+            "leaving {}: {}",
+            owner(),
+            words::cause(guest.cause())
+        )),
+        (Wanted::Stopped, Phase::Running) => {
+            TroubleId::Stopping.with(format!("still running on {}", owner()))
+        }
+        (Wanted::Running, Phase::Unowned) => {
+            match view.prefer_steady(id, choose(&view.state, id)) {
                 _ if view.state.is_shutting_down() => {
                     TroubleId::AwaitingPlacement.with("off, since the cluster is shutting down")
                 }
@@ -101,7 +100,8 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
                 }
                 Choice::Board(board) if let Some(away) = replicas::awaited_members(view, id) => {
                     TroubleId::AwaitingPlacement.with(format!(
-                        "about to start on {}{failed}, after a short wait for {away}, whose copy may be newer",
+                        "about to start on {}{failed}, after a short wait for {away}, whose copy \
+                         may be newer",
                         view.board_name(board)
                     ))
                 }
@@ -120,9 +120,8 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
                     guest.spec.name
                 )),
             }
-            }
-        },
-    )
+        }
+    })
 }
 
 /// Describes the verdict of the board that comes closest to being able to run a guest.

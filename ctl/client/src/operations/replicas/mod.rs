@@ -1,5 +1,6 @@
 //! Guests' replicated volumes: which replicas are in sync, and which board a guest waits for.
 
+mod blocked;
 mod lookup;
 mod stopped;
 #[cfg(test)]
@@ -14,7 +15,7 @@ use cluster_proto::placement::Verdict;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
-use cluster_proto::state::types::{self, Phase, Reason, ReplicaObstacle, VolumeKind, Wanted};
+use cluster_proto::state::types::{self, Phase, ReplicaObstacle, Wanted};
 use cluster_proto::wire::codec::whole;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,7 @@ use crate::cluster::words::listed;
 use crate::operations::guests::silent::ask_owners;
 use crate::{Client, ClusterView, Code, Result, Waited};
 
+pub(crate) use blocked::{restore_advice, why_waiting};
 pub(crate) use lookup::{board_names, boards_of, holds_image, is_read_only, names_of};
 pub(crate) use stopped::{awaits_keeper, degraded_while_stopped, undecided, view_when_verified};
 pub(crate) use waiting::before_placement;
@@ -420,100 +422,7 @@ pub(crate) fn resync_targets(view: &ClusterView, id: GuestId) -> BoardSet {
     behind.iter().filter(is_able).collect()
 }
 
-/// Explains which volume or in-sync board an unplaced guest waits for, and what to do if that is gone for good.
-pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
-    let guest = view.state.guest(id)?;
-    if (guest.wanted, guest.phase) != (Wanted::Running, Phase::Unowned) {
-        return None;
-    }
-    if let Some(waits) = before_placement(view, id) {
-        return Some(waits);
-    }
-    let is_new = view
-        .state
-        .replicas(id)
-        .is_none_or(|it| it.in_sync.is_empty());
-    if guest.reason == Reason::NoVolume && is_new {
-        let volumes = view.state.volumes.iter().flatten();
-        let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
-        let names: Vec<_> = kept.map(|it| it.name.to_string()).collect();
-        let board = view.board_name(guest.owner);
-        if let Some(advice) = restore_advice(view, id) {
-            let names = listed(&names, "and");
-            return Some(format!(
-                "it waits for its volumes: {board} does not have {names}. {advice}"
-            ));
-        }
-        return Some(match &names[..] {
-            [name] => format!(
-                "it waits for its volume: {board} has no {name}. If the guest had one before, put its disk back or \
-                 restore a backup. Otherwise create an empty one with `hearth volume create {name} --size SIZE`"
-            ),
-            _ => format!(
-                "it waits for its volumes: {board} lacks one of {} (`hearth volume list`). Restore a backup, or \
-                 create an empty one with `hearth volume create NAME --size SIZE`",
-                listed(&names, "and")
-            ),
-        });
-    }
-    let known = view.state.replicas(id)?;
-    let with_data = view.state.with_data(id);
-    let away = names(view, with_data, |board| !is_member(view, board));
-    let others = names(view, known.boards, |board| board != guest.owner);
-    let refused = view.board_name(guest.owner);
-    let (waits, gone, older) = if away.len() == with_data.len() {
-        let away = listed(&away, "or");
-        let waits = format!("it waits for {away}: no online board has all of its data");
-        let older = names(view, known.boards, |board| is_member(view, board));
-        // A board that is heard is about to join, and nobody should give up its data.
-        let is_joining = with_data.iter().any(|board| view.is_heard(board));
-        (
-            waits,
-            away,
-            older.into_iter().next().filter(|_| !is_joining),
-        )
-    } else if !matches!(guest.reason, Reason::OldVolumes | Reason::NoVolume) {
-        return None;
-    } else if known.in_sync.is_empty() && known.boards.iter().all(|it| is_member(view, it)) {
-        // The guest is tried on each board in turn, so the last one that refused may well have the oldest copy.
-        let name = &guest.spec.name;
-        return Some(format!(
-            "no copy of its volumes is known to be the newest. If disks have changed boards, change them back. \
-             Otherwise look at each copy (`hearth volume export VOLUME FILE --board BOARD`), and choose one with \
-             `hearth volume force {name} --board BOARD`"
-        ));
-    } else if known.in_sync.is_empty() {
-        let others = listed(&others, "and");
-        let waits = format!(
-            "it waits for {others}: the copy of its volumes on {refused} is not known to be the newest"
-        );
-        (waits, others, Some(refused))
-    } else {
-        let waits =
-            format!("the disk of {refused} was swapped or rolled back, and lacks some of its data");
-        (waits, "that".into(), others.into_iter().next())
-    };
-    let force = older.map(|board| {
-        let name = &guest.spec.name;
-        format!(
-            "; if {gone} is gone for good, `hearth volume force {name} --board {board}` starts it from the copy there"
-        )
-    });
-    Some(waits + &force.unwrap_or_default())
-}
-
 /// Whether a guest has replicated volumes, and `board` is not known to be in sync.
 pub(crate) fn lacks_data(view: &ClusterView, id: GuestId, board: BoardId) -> bool {
     view.state.replicas(id).is_some() && sync_state(view, id, board) != SyncState::Current
-}
-
-/// What to do for a guest whose volumes are missing, if it has a backup.
-pub(crate) fn restore_advice(view: &ClusterView, id: GuestId) -> Option<String> {
-    let has_backup = view.state.backup_record(id).succeeded_at != 0;
-    has_backup.then(|| {
-        format!(
-            "If its disk cannot be put back, `hearth backup restore {}` restores its last backup",
-            view.guest_name(id)
-        )
-    })
 }

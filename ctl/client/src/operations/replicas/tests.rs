@@ -1,7 +1,7 @@
 //! What the status and the explanation of a guest say about its replicas.
 
 use cluster_proto::ids::{Incarnation, Tenure};
-use cluster_proto::state::types::{Observation, Operation};
+use cluster_proto::state::types::{Observation, Operation, Reason};
 
 use super::*;
 use crate::operations::why;

@@ -15,7 +15,7 @@ pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<String
     let holders = boards.filter(|it| keeps_volumes(state, id, *it) && state.has_data_on(id, *it));
     let (inside, outside): (Vec<_>, Vec<_>) = holders.partition(|it| is_member(view, *it));
     if inside.is_empty() {
-        let is_new = |board: &BoardId| !was_member(view, *board);
+        let is_new = |board: &BoardId| !view.has_ever_joined(*board);
         let are_new = !outside.is_empty() && outside.iter().all(is_new);
         return are_new.then(|| to_join(view, &outside));
     }
@@ -30,11 +30,6 @@ pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<String
         }
     }
     Some(for_volumes(view, id, &lacking))
-}
-
-fn was_member(view: &ClusterView, board: BoardId) -> bool {
-    let entry = view.state.board(board);
-    entry.is_some_and(|it| it.incarnation.0 != 0)
 }
 
 fn names(view: &ClusterView, boards: &[BoardId]) -> String {
@@ -52,7 +47,7 @@ fn for_board(view: &ClusterView, id: GuestId, away: BoardId, here: BoardId) -> S
         "{}: the first use of its volumes needs every copy",
         to_join(view, &[away])
     );
-    if view.is_heard(away) || !was_member(view, away) {
+    if view.is_heard(away) || !view.has_ever_joined(away) {
         return waits;
     }
     format!(

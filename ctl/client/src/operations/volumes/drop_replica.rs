@@ -92,8 +92,8 @@ pub(super) fn choose_from(
     obstacle(view, guest, replicas, from).map_or(Ok(from), |why| Err(Code::Conflict.error(why)))
 }
 
-/// The replica to drop by default: one that is offline or out of sync, or else one that is neither the
-/// owner's nor the standby's. A tie between two gives `None`; among three the last board loses.
+/// The replica to drop by default: one that is offline or out of sync, or else one that is neither the owner's nor the
+/// standby's. A tie between two gives `None`; among three the last board loses.
 fn least_valuable(view: &ClusterView, id: GuestId, replicas: &Replicas) -> Option<BoardId> {
     let owner = view.owner(id);
     let is_out = |board: &BoardId| view.state.tenure(*board).0 == 0 || !view.is_heard(*board);

@@ -4,7 +4,8 @@
 //! an old snapshot, so every decision is made for one guest and its boards. [`types`] has the input and the result of
 //! the [`mod@survey`], which changes nothing. [`attach`] is its part for volumes that a guest does not have yet,
 //! [`placement`] chooses their boards, [`boot`] inspects their images, and [`missing`] creates and grows volumes.
-//! [`other_disks`] looks for them on disks that their boards do not use, and [`absent_boards`] does without a board.
+//! [`space`] checks that they fit, [`other_disks`] looks for them on disks that their boards do not use, and
+//! [`absent_boards`] does without a board.
 
 mod absent_boards;
 mod attach;
@@ -12,6 +13,7 @@ mod boot;
 mod missing;
 mod other_disks;
 mod placement;
+mod space;
 mod survey;
 mod types;
 

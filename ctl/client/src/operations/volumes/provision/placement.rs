@@ -14,7 +14,7 @@ use crate::operations::replicas::board_names;
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{Disk, hosts};
 use crate::operations::volumes::template_copy;
-use crate::{ClusterView, Result};
+use crate::Result;
 
 impl<'a> Survey<'a> {
     /// The boards for a volume of a guest that is new, or whose local volumes become replicated. All its volumes get
@@ -187,7 +187,7 @@ impl<'a> Survey<'a> {
             let can_create =
                 volume.id.is_none() && self.siblings(volume).all(|it| it.origin().is_some());
             // A board that has yet to join may bring the only copy along, as when a cluster is founded again.
-            let awaits_join = silent.iter().any(|it| !has_ever_joined(self.view, it));
+            let awaits_join = silent.iter().any(|it| !self.view.has_ever_joined(it));
             if silent == volume.boards && awaits_join || !silent.is_empty() && !can_create {
                 return None;
             }
@@ -276,12 +276,6 @@ impl<'a> Survey<'a> {
         let sets = sets.chain(planned.filter(|it| it.len() > 1));
         sets.filter(|it| it.has(board)).count() < state.replica_limit(board)
     }
-}
-
-fn has_ever_joined(view: &ClusterView, board: BoardId) -> bool {
-    view.state
-        .board(board)
-        .is_some_and(|it| it.incarnation.0 != 0)
 }
 
 /// Whether the guest's rules allow a copy on `board`.
