@@ -57,6 +57,10 @@ pub trait PoolAccess {
     }
     /// Reports what has become of a damaged block of the dataset with this name.
     fn report_damage(&mut self, dataset: &str, block: u64, damage: Damage);
+    /// Whether the block with which these sectors begin is listed as damaged.
+    fn is_listed_as_damaged(&mut self, _block: Sectors) -> bool {
+        false
+    }
     /// Reports that the blocks among these sectors that are listed as damaged have been repaired.
     fn note_repaired(&mut self, sectors: Sectors);
     /// Reports that these sectors are being overwritten.
@@ -118,6 +122,8 @@ pub struct PoolStore<A> {
     ring_transfers: Vec<RingTransfer>,
     /// The request that last rewrote a damaged block. The owner reports that repair itself.
     last_rewrite: Option<Tag>,
+    /// The update that is repairing a follower's block. Later ones wait, since it may yet have to write elsewhere.
+    follower_repair: Option<Tag>,
     guest_reads: GuestReads,
     completions: VecDeque<StoreCompletion>,
     /// After an update has found the pool full: the least headroom since.
@@ -174,6 +180,7 @@ impl<A: PoolAccess> PoolStore<A> {
             finished_prune: None,
             ring_transfers: Vec::new(),
             last_rewrite: None,
+            follower_repair: None,
             guest_reads: GuestReads::default(),
             completions: VecDeque::with_capacity(MAX_STORE_REQUESTS),
             space_when_full: None,
@@ -371,6 +378,7 @@ impl<A: PoolAccess> Store for PoolStore<A> {
         self.is_disk_lost = true;
         self.guest_reads = GuestReads::default();
         self.ring_transfers.clear();
+        self.follower_repair = None;
         self.completions.clear();
     }
 }

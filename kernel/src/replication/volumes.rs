@@ -60,6 +60,25 @@ impl<D: DiskDriver> GroupDisk<D> {
         }
     }
 
+    /// Calls `visit` with the dataset's name and the number of each unrepaired block among these sectors.
+    fn for_each_listed_block(&self, sectors: Sectors, visit: &mut dyn FnMut(&str, u64)) {
+        let first = sectors.first.div_ceil(BLOCK_SECTORS);
+        let end = (sectors.first + u64::from(sectors.count)) / BLOCK_SECTORS;
+        let damage = self.parts.disk.damage();
+        damage.for_each_unrepaired(&mut |finding| {
+            let blocks = first.max(finding.first)..end.min(finding.blocks().end);
+            let is_listed = !blocks.is_empty()
+                && self.parts.pool.lock().is_some_and(|queue| {
+                    let dataset = queue.pool().get(sectors.dataset);
+                    // A name that was cut short may be another snapshot's.
+                    dataset.is_ok_and(|it| it.properties.name == finding.volume.as_str())
+                });
+            if is_listed {
+                blocks.for_each(|block| visit(&finding.volume, block));
+            }
+        });
+    }
+
     /// Tells the operator about a damaged block.
     #[cold]
     pub fn report_block(&self, dataset: &str, block: u64, damage: Damage) {
@@ -104,26 +123,16 @@ impl<D: DiskDriver> PoolAccess for GroupDisk<D> {
         self.report_block(dataset, block, damage);
     }
 
+    fn is_listed_as_damaged(&mut self, block: Sectors) -> bool {
+        let mut is_listed = false;
+        self.for_each_listed_block(block, &mut |_, _| is_listed = true);
+        is_listed
+    }
+
     fn note_repaired(&mut self, sectors: Sectors) {
-        let first = sectors.first.div_ceil(BLOCK_SECTORS);
-        let end = (sectors.first + u64::from(sectors.count)) / BLOCK_SECTORS;
-        self.parts
-            .disk
-            .damage()
-            .for_each_unrepaired(&mut |finding| {
-                let blocks = first.max(finding.first)..end.min(finding.blocks().end);
-                let is_listed = !blocks.is_empty()
-                    && self.parts.pool.lock().is_some_and(|queue| {
-                        let dataset = queue.pool().get(sectors.dataset);
-                        // A name that was cut short may be another snapshot's.
-                        dataset.is_ok_and(|it| it.properties.name == finding.volume.as_str())
-                    });
-                if is_listed {
-                    blocks.for_each(|block| {
-                        self.report_block(&finding.volume, block, Damage::Repaired)
-                    });
-                }
-            });
+        self.for_each_listed_block(sectors, &mut |dataset, block| {
+            self.report_block(dataset, block, Damage::Repaired);
+        });
     }
 
     fn clear_damage(&mut self, range: SectorRange) {

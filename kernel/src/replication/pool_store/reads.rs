@@ -132,6 +132,41 @@ impl<A: PoolAccess> PoolStore<A> {
         true
     }
 
+    /// Takes a write that brings a follower the right bytes for a damaged block, and repairs the block in place.
+    /// Returns whether that has started, or `None` if this is an ordinary write.
+    #[cold]
+    pub(super) fn repair_for_follower(
+        &mut self,
+        tag: Tag,
+        sectors: Sectors,
+        at: usize,
+    ) -> Option<bool> {
+        let is_block = u64::from(sectors.count) == BLOCK_SECTORS
+            && sectors.first.is_multiple_of(BLOCK_SECTORS);
+        (is_block && self.access.is_listed_as_damaged(sectors)).then_some(())?;
+        // An earlier update may be about to change the block, and with it the checksum that these bytes must match.
+        if self.access.lock().0.outstanding(self.update_client) > 0 {
+            return Some(false);
+        }
+        match self.repair_in_place(sectors, at) {
+            Ok(()) => {}
+            Err(Error::Busy) => {
+                self.is_awaited = true;
+                return Some(false);
+            }
+            Err(_) => return None,
+        }
+        self.follower_repair = Some(tag);
+        self.ring_transfers.push(RingTransfer {
+            tag,
+            sectors,
+            at,
+            is_heal: false,
+            step: Step::RepairingVolume,
+        });
+        Some(true)
+    }
+
     /// Starts to write a volume's block to new space. Returns false if the queue is busy.
     #[cold]
     fn relocate(&mut self, tag: Tag, sectors: Sectors, at: usize) -> bool {
@@ -184,6 +219,7 @@ impl<A: PoolAccess> PoolStore<A> {
                 continue;
             };
             self.ring_transfers.swap_remove(index);
+            self.follower_repair.take_if(|it| *it == tag);
             let first = sectors.first / BLOCK_SECTORS;
             // An owner reports a volume's bad block itself, when it knows whether that could be repaired.
             let is_left_to_owner =

@@ -25,9 +25,14 @@ impl<A: PoolAccess> PoolStore<A> {
         stamp: Option<u64>,
     ) -> bool {
         let (sectors, id) = (self.sectors(run), Purpose::Protocol.id(tag.0));
-        let (mut queue, ring) = self.access.lock();
         // What a follower writes outside a history is a copy of the owner's data.
         let is_repair = stamp.is_none() && !self.is_owner;
+        if is_repair
+            && let Some(has_started) = at.and_then(|at| self.repair_for_follower(tag, sectors, at))
+        {
+            return has_started;
+        }
+        let (mut queue, ring) = self.access.lock();
         let stamp = stamp.unwrap_or_else(|| catalog::outside_stamp(queue.pool(), sectors.dataset));
         let submitted = match at {
             Some(at) => queue.write(
@@ -69,6 +74,9 @@ impl<A: PoolAccess> PoolStore<A> {
 
 impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
     fn update(&mut self, tag: Tag, update: Update<'_>) -> bool {
+        if self.follower_repair.is_some() {
+            return false;
+        }
         let id = Purpose::Protocol.id(tag.0);
         match update {
             Update::Write { run, at, stamp } => self.update_data(tag, run, Some(at), stamp),

@@ -371,6 +371,11 @@ impl PoolAccess for PoolDisk {
 
     fn report_damage(&mut self, _: &str, _: u64, _: Damage) {}
 
+    /// Any block may be listed, so that repairs in place meet the guest's writes as often as possible.
+    fn is_listed_as_damaged(&mut self, _: Sectors) -> bool {
+        true
+    }
+
     fn note_repaired(&mut self, _: Sectors) {}
 
     fn clear_damage(&mut self, _: SectorRange) {}

@@ -153,6 +153,24 @@ fn a_block_that_the_owner_repairs_stays_shared_with_its_snapshot() {
 }
 
 #[test]
+fn a_block_that_a_follower_repairs_stays_shared_with_its_snapshot() {
+    let mut lab = Lab::replicated(|_| pool());
+    lab.write(0, 0x77);
+    lab.snapshot(1, "one").unwrap();
+    lab.disk(1).rot(0x77);
+    let parts = lab.cluster.boards[1].parts;
+    parts.pool.start_check(Some("data"));
+    lab.cluster.run_until("the block is repaired", |_| {
+        let findings = parts.damage.page(0).findings;
+        !findings.is_empty() && findings.iter().all(|it| it.outcome == Outcome::Repaired)
+    });
+    lab.cluster.run_ms(100);
+    let found = ["data@one", "data"].map(|it| lab.first_byte(1, it));
+    assert_eq!(found, [Some(0x77); 2]);
+    assert_eq!(lab.disk(1).find(&[0x77; 512]).len(), BLOCK_BYTES / 512);
+}
+
+#[test]
 fn a_full_pool_repairs_a_shared_block_and_keeps_its_guest() {
     let mut lab = Lab::replicated(|_| pool());
     lab.write(0, 0x77);
