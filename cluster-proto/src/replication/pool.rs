@@ -149,6 +149,13 @@ pub trait PoolVolumes {
     /// up no other kind of request.
     fn update(&mut self, tag: Tag, update: Update<'_>) -> bool;
 
+    /// Starts an update that writes bytes which the volume should have already, from offset `at` of the ring buffer.
+    /// No other update is in flight. A damaged block may be repaired in place, which keeps it shared with snapshots.
+    fn rewrite(&mut self, tag: Tag, run: SectorRange, at: usize) -> bool {
+        let stamp = None;
+        self.update(tag, Update::Write { run, at, stamp })
+    }
+
     /// Says whether the reads and writes that start from now on can wait for those of guests.
     fn set_background(&mut self, _is_background: bool) {}
 

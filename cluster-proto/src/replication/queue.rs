@@ -118,6 +118,8 @@ pub(super) enum Action {
     /// It does not.
     None,
     Write,
+    /// A write of bytes that this replica should have already, since it is in sync.
+    Rewrite,
     Discard,
     /// A block in a pool becomes lost, unless it has this checksum.
     Lose {

@@ -62,6 +62,8 @@ impl<T> RequestQueue<T> {
             Action::Write => {
                 may_start && board.pool()?.update(tag, Update::Write { run, at, stamp })
             }
+            // An earlier update may be about to change the block.
+            Action::Rewrite => is_idle && board.pool()?.rewrite(tag, run, at),
             Action::Discard => {
                 may_start && board.pool()?.update(tag, Update::Discard { run, stamp })
             }

@@ -123,7 +123,7 @@ pub struct PoolStore<A> {
     /// The request that last rewrote a damaged block. The owner reports that repair itself.
     last_rewrite: Option<Tag>,
     /// The update that is repairing a follower's block. Later ones wait, since it may yet have to write elsewhere.
-    follower_repair: Option<Tag>,
+    follower_repair: Option<(Tag, SectorRange)>,
     guest_reads: GuestReads,
     completions: VecDeque<StoreCompletion>,
     /// After an update has found the pool full: the least headroom since.
@@ -398,7 +398,7 @@ impl<A: PoolAccess> Board for PoolStore<A> {
     fn submit(&mut self, tag: Tag, operation: Operation, range: SectorRange, at: usize) -> bool {
         match operation {
             Operation::Read => self.read_to_ring(tag, self.sectors(range), at),
-            Operation::Write => self.rewrite(tag, range, at),
+            Operation::Write => self.repair_for_owner(tag, range, at),
         }
     }
 

@@ -161,7 +161,8 @@ impl Pool {
 
     /// True while a checkpoint runs.
     #[inline]
-    pub(crate) fn is_applying(&self) -> bool {
+    #[must_use]
+    pub fn is_applying(&self) -> bool {
         !self.checkpoint.is_idle()
     }
 

@@ -83,12 +83,11 @@ impl ReplicaState {
         match record {
             Record::Hello { .. } => Err(Malformed::Range),
             Record::Write { run, position } => {
-                self.push_action(
-                    run,
-                    run.bytes(),
-                    Action::Write,
-                    RequestKind::Write { received: 0 },
-                )?;
+                let action = match position {
+                    None if self.is_in_history && !self.is_resyncing => Action::Rewrite,
+                    _ => Action::Write,
+                };
+                self.push_action(run, run.bytes(), action, RequestKind::Write { received: 0 })?;
                 self.note_write(board, run, position);
                 (self.is_partial, self.next_position) = (true, position);
                 self.fill(board, payload)

@@ -5,7 +5,7 @@ use core::task::Poll;
 
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::repair::VOID_CHECKSUM;
-use cluster_proto::replication::{Damage, NO_CHECKSUM, SECTOR, Tag};
+use cluster_proto::replication::{BLOCK, Damage, NO_CHECKSUM, SECTOR, Tag};
 use storage::requests::{BLOCK_SECTORS, Client, Completion, MAX_TRANSFER_BYTES, Requests, Sectors};
 use storage::{Error, StoredChecksum};
 
@@ -110,9 +110,9 @@ impl<A: PoolAccess> PoolStore<A> {
         true
     }
 
-    /// Starts to write a volume's damaged block again.
+    /// Starts to write a damaged block of the owner's volume again.
     #[cold]
-    pub(super) fn rewrite(&mut self, tag: Tag, block: SectorRange, at: usize) -> bool {
+    pub(super) fn repair_for_owner(&mut self, tag: Tag, block: SectorRange, at: usize) -> bool {
         let sectors = self.sectors(block);
         let step = match self.repair_in_place(sectors, at) {
             Ok(()) => Step::RepairingVolume,
@@ -132,22 +132,18 @@ impl<A: PoolAccess> PoolStore<A> {
         true
     }
 
-    /// Takes a write that brings a follower the right bytes for a damaged block, and repairs the block in place.
-    /// Returns whether that has started, or `None` if this is an ordinary write.
+    /// Starts to repair a follower's damaged block in place. Returns whether that has started, or `None` if these
+    /// sectors need an ordinary write.
     #[cold]
     pub(super) fn repair_for_follower(
         &mut self,
         tag: Tag,
-        sectors: Sectors,
+        block: SectorRange,
         at: usize,
     ) -> Option<bool> {
-        let is_block = u64::from(sectors.count) == BLOCK_SECTORS
-            && sectors.first.is_multiple_of(BLOCK_SECTORS);
+        let sectors = self.sectors(block);
+        let is_block = block.is_aligned() && block.bytes() == BLOCK;
         (is_block && self.access.is_listed_as_damaged(sectors)).then_some(())?;
-        // An earlier update may be about to change the block, and with it the checksum that these bytes must match.
-        if self.access.lock().0.outstanding(self.update_client) > 0 {
-            return Some(false);
-        }
         match self.repair_in_place(sectors, at) {
             Ok(()) => {}
             Err(Error::Busy) => {
@@ -156,7 +152,7 @@ impl<A: PoolAccess> PoolStore<A> {
             }
             Err(_) => return None,
         }
-        self.follower_repair = Some(tag);
+        self.follower_repair = Some((tag, block));
         self.ring_transfers.push(RingTransfer {
             tag,
             sectors,
@@ -191,8 +187,28 @@ impl<A: PoolAccess> PoolStore<A> {
                 step,
                 at,
             } = self.ring_transfers[index];
-            if matches!(step, Step::MustRelocate) && self.relocate(tag, sectors, at) {
-                self.ring_transfers[index].step = Step::Relocating;
+            // A checkpoint may have copied the bad bytes, and a read would not see that until it has committed.
+            let must_relocate = match step {
+                Step::RepairingVolume => {
+                    let (queue, _) = self.access.lock();
+                    !queue.pool().is_repairing() && queue.pool().is_applying()
+                }
+                _ => matches!(step, Step::MustRelocate),
+            };
+            if must_relocate {
+                self.ring_transfers[index].step = Step::MustRelocate;
+                match self.follower_repair.filter(|it| it.0 == tag) {
+                    // As an ordinary update, it waits if the pool is full.
+                    Some((_, block)) if self.update_data(tag, block, Some(at), None) => {
+                        self.follower_repair = None;
+                        self.ring_transfers.swap_remove(index);
+                    }
+                    None if self.relocate(tag, sectors, at) => {
+                        self.ring_transfers[index].step = Step::Relocating;
+                    }
+                    _ => {}
+                }
+                continue;
             }
             if let Step::Repairing | Step::RepairingVolume = step {
                 let (mut queue, _) = self.access.lock();
@@ -219,7 +235,7 @@ impl<A: PoolAccess> PoolStore<A> {
                 continue;
             };
             self.ring_transfers.swap_remove(index);
-            self.follower_repair.take_if(|it| *it == tag);
+            self.follower_repair.take_if(|it| it.0 == tag);
             let first = sectors.first / BLOCK_SECTORS;
             // An owner reports a volume's bad block itself, when it knows whether that could be repaired.
             let is_left_to_owner =

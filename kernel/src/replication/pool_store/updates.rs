@@ -17,7 +17,7 @@ use super::{PoolAccess, PoolStore, Prune, Purpose, catalog};
 impl<A: PoolAccess> PoolStore<A> {
     /// Submits a write from offset `at` of the ring, or without one a discard.
     #[inline]
-    fn update_data(
+    pub(super) fn update_data(
         &mut self,
         tag: Tag,
         run: SectorRange,
@@ -25,14 +25,9 @@ impl<A: PoolAccess> PoolStore<A> {
         stamp: Option<u64>,
     ) -> bool {
         let (sectors, id) = (self.sectors(run), Purpose::Protocol.id(tag.0));
+        let (mut queue, ring) = self.access.lock();
         // What a follower writes outside a history is a copy of the owner's data.
         let is_repair = stamp.is_none() && !self.is_owner;
-        if is_repair
-            && let Some(has_started) = at.and_then(|at| self.repair_for_follower(tag, sectors, at))
-        {
-            return has_started;
-        }
-        let (mut queue, ring) = self.access.lock();
         let stamp = stamp.unwrap_or_else(|| catalog::outside_stamp(queue.pool(), sectors.dataset));
         let submitted = match at {
             Some(at) => queue.write(
@@ -123,6 +118,12 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
                 self.update_catalog(Purpose::Growth.id(tag.0), Box::new(grow))
             }
         }
+    }
+
+    #[cold]
+    fn rewrite(&mut self, tag: Tag, run: SectorRange, at: usize) -> bool {
+        self.repair_for_follower(tag, run, at)
+            .unwrap_or_else(|| self.update_data(tag, run, Some(at), None))
     }
 
     #[cold]
