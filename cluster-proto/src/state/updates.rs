@@ -7,7 +7,7 @@ use super::events::EventKind;
 use super::options::GuestOptions;
 use super::page_v9::GuestAdditions;
 use super::policy::GuestPolicy;
-use super::records::{Denied, Guest, Name, Phase, Reason, Volume, Wanted};
+use super::records::{Denied, Guest, Name, Phase, Reason, Volume, VolumeKind, Wanted};
 use super::settings::{DeviceSpec, GuestExtensions};
 use crate::ids::{BoardSet, GuestId};
 
@@ -123,10 +123,22 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             let ended = |guest: &Guest| guest.phase == Phase::Unowned;
             if let Some(by) = self.successor(id)
                 && self.guest(id).is_some_and(ended)
+                && !self.would_strand(id, by)
             {
                 self.promote_successor(id, by);
             }
         }
+    }
+
+    /// Whether a guest could fail over as it is, but not with the new volumes of its successor `by`, because no board
+    /// that is in sync has those. The change then waits for a later start.
+    fn would_strand(&self, id: GuestId, by: GuestId) -> bool {
+        let (in_sync, provided_on) = (self.in_sync(id), self.provided_on(by));
+        let is_wanted = |guest: &Guest| guest.wanted == Wanted::Running;
+        !provided_on.is_empty()
+            && !in_sync.is_empty()
+            && (in_sync & provided_on).is_empty()
+            && self.guest(id).is_some_and(is_wanted)
     }
 
     fn promote_successor(&mut self, id: GuestId, by: GuestId) {
@@ -134,8 +146,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.protect_released_volumes(id);
         let before = &self.outfits[id.at()].replicas;
         self.note_vacated(id, before.boards | before.former, replicas.boards);
-        // What former boards have under a new volume's name may be another guest's.
-        let is_new = |it: &Volume| self.volumes_of(id).all(|own| own.name != it.name);
+        // What former boards have under the name of a volume that they never had may be another guest's.
+        let is_replicated = |it: &Volume| it.kind == VolumeKind::Replicated;
+        let had_replicas = self.volumes_of(id).any(is_replicated);
+        let is_new = |it: &Volume| {
+            let mut own = self.volumes_of(id).filter(|own| own.name == it.name);
+            !own.any(|own| is_replicated(own) || !had_replicas || !is_replicated(it))
+        };
         if self.volumes_of(by).any(is_new) {
             self.additions[id.at()].vacated = BoardSet(0);
         }

@@ -146,6 +146,25 @@ fn apply_takes_the_successor_of_an_interrupted_run_for_its_guests_own() {
 }
 
 #[test]
+fn a_pending_disk_that_only_the_owner_has_does_not_prevent_a_failover() {
+    let (rig, mut client) = start();
+    let owner = rig.boards(|it| it.owner("db")).unwrap();
+    let other = ALPHA + BETA - owner;
+    rig.edit("replace_after = 10", "replace_after = 600");
+    apply(&mut client, false).unwrap();
+    rig.power(other, false);
+    let disk = "{ volume = 'logs', size = 1, copies = 2, replace_after = 600 }";
+    rig.edit("= 600 }", &format!("= 600 }}, {disk}"));
+    apply(&mut client, false).unwrap();
+    rig.power(other, true);
+    rig.boards(|it| it.sleep(REBUILD));
+    rig.power(owner, false);
+    rig.boards(|it| it.sleep(REBUILD));
+    assert_eq!(rig.boards(|it| it.owner("db")), Some(other));
+    assert!(client.view().unwrap().state.successor(DB).is_some());
+}
+
+#[test]
 fn a_stopped_guest_neither_gets_nor_loses_a_local_volume_unnoticed() {
     let rig = Rig::real(&DB_TABLE.replace(", copies = 2, replace_after = 10", ""));
     let client = &mut rig.connect();
