@@ -1,6 +1,7 @@
 //! Explains why a guest that should run has no owner: its volumes are missing, or no copy is known to be current.
 
 use cluster_proto::ids::GuestId;
+use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Phase, Reason, VolumeKind, Wanted};
 
 use super::{before_placement, is_member, names};
@@ -20,7 +21,9 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
         .state
         .replicas(id)
         .is_none_or(|it| it.in_sync.is_empty());
-    if guest.reason == Reason::NoVolume && is_new {
+    let lacks_volume = |board| view.volume_report(board).of(id) == Readiness::Missing;
+    let is_nowhere = (view.state.replicas(id)).is_some_and(|it| it.boards.iter().all(lacks_volume));
+    if guest.reason == Reason::NoVolume && (is_new || is_nowhere) {
         let volumes = view.state.volumes.iter().flatten();
         let kept = volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral);
         let names: Vec<_> = kept.map(|it| it.name.to_string()).collect();
@@ -54,11 +57,10 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
         let older = names(view, known.boards, |board| is_member(view, board));
         // A board that is heard is about to join, and nobody should give up its data.
         let is_joining = with_data.iter().any(|board| view.is_heard(board));
-        (
-            waits,
-            away,
-            older.into_iter().next().filter(|_| !is_joining),
-        )
+        // Before the first resync the other copies are empty.
+        let has_older_data = known.generation != 0 || !known.forced;
+        let older = older.into_iter().next();
+        (waits, away, older.filter(|_| has_older_data && !is_joining))
     } else if !matches!(guest.reason, Reason::OldVolumes | Reason::NoVolume) {
         return None;
     } else if known.in_sync.is_empty() && known.boards.iter().all(|it| is_member(view, it)) {

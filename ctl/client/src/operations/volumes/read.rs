@@ -140,8 +140,9 @@ fn request(
     let started = client.stopwatch();
     while started.elapsed() < TIMEOUT {
         client.send(board, message)?;
-        let sent = client.stopwatch();
-        while let Some(left) = RETRANSMIT_INTERVAL.checked_sub(sent.elapsed()) {
+        let retransmission = client.deadline(RETRANSMIT_INTERVAL);
+        while !retransmission.has_passed() {
+            let left = retransmission.remaining();
             let Some((from, bytes)) = client.receive(left)? else {
                 continue;
             };

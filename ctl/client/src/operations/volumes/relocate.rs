@@ -152,8 +152,8 @@ impl NewReplica {
         let disks = counted_disks(client, view, &replicas::names_of(&view.state, guest))?;
         let Some(to) = to.or_else(|| best_other_board(view, guest, replicas, &disks)) else {
             return Err(Code::NoSpace.error(format!(
-                "no other board may run {guest_name}, answers and has a disk with volumes: \
-                 see `hearth volume list`"
+                "no board can take a copy of {guest_name}: each has one already, is offline, has no disk or may not \
+                 run that guest (`hearth volume list`)"
             )));
         };
         let new = view.board_name(to);

@@ -165,6 +165,14 @@ impl<'a> Survey<'a> {
         }
     }
 
+    /// The boards that a pending change has chosen for a volume which the guest does not have yet.
+    fn pending_copies(&self, volume: &Configured) -> BoardSet {
+        let (state, name) = (&self.view.state, &volume.name);
+        let guest = volume.id.filter(|it| volume_of(state, *it, name).is_none());
+        let pending = guest.and_then(|it| volume_of(state, state.successor(it)?, name));
+        pending.map_or(BoardSet(0), |it| state.boards_of(it))
+    }
+
     /// Refuses while a board outside `boards` has a volume of that name that no guest will have: it may be the one
     /// that is meant.
     pub(super) fn refuse_orphans(&self, volume: &Configured, boards: BoardSet) -> Result<()> {
@@ -173,10 +181,16 @@ impl<'a> Survey<'a> {
         if volume.is_container && hearth_pack::container::is_image_volume(name.as_str()) {
             return Ok(());
         }
+        let pending = self.pending_copies(volume);
+        let keeps_pending_copy = !self.holders(boards & pending, name).is_empty();
         for (board, disk) in self.disks.iter().filter(|it| !boards.has(it.0)) {
             let Some(found) = disk.volume(name) else {
                 continue;
             };
+            // The guest's copies have moved since, and it has never written to a volume that it has yet to get.
+            if pending.has(*board) && (keeps_pending_copy || found.used_bytes == Some(0)) {
+                continue;
+            }
             let users = self.other_users(volume, BoardSet::of(*board));
             let is_wanted = |it: &Configured| it.name == *name && it.boards.has(*board);
             let is_orphan = match users.is_empty() {

@@ -8,6 +8,7 @@ use el2_hyp::volume::Label;
 use hearth_pack::container::is_clone_of;
 use hearth_pack::{ImageSource, Size, boot};
 
+use super::types::volume_of;
 use crate::cluster::submit::submit;
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::create::{
@@ -232,10 +233,14 @@ impl Growth {
 /// Grows a volume to its configured `size`. Unless that is done online, its guest must have been stopped.
 pub fn grow_to_size(client: &mut Client, growth: &Growth) -> Result<()> {
     let (view, mib) = (client.view()?, mib(growth.to)?);
+    let mut unused = growth.boards;
     if let Some(guest) = growth.guest.filter(|_| growth.is_online) {
-        return grow_online(client, guest, &growth.name, mib);
+        grow_online(client, guest, &growth.name, mib)?;
+        // That leaves the copies which a pending change has created.
+        let volume = volume_of(&view.state, guest, &growth.name);
+        unused = unused - volume.map_or(unused, |it| view.state.boards_of(it));
     }
-    for board in growth.boards.iter() {
+    for board in unused.iter() {
         run_when_released(client, &view, board, || {
             Job::new(&growth.name, mib, Task::Grow)
         })?;

@@ -9,12 +9,12 @@ use el2_hyp::volume::Label;
 use super::missing::{Origin, Placement};
 use super::survey::Survey;
 use super::types::{ChosenBoards, Configured};
+use crate::Result;
 use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{Disk, hosts};
 use crate::operations::volumes::template_copy;
-use crate::Result;
 
 impl<'a> Survey<'a> {
     /// The boards for a volume of a guest that is new, or whose local volumes become replicated. All its volumes get
