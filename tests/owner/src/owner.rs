@@ -86,6 +86,10 @@ pub struct Owner {
     pub is_settled: bool,
     /// An `apply` has left volumes for a later one to create.
     must_apply_again: bool,
+    /// The file has an edit whose `apply` was disturbed and has failed. It may be impossible until the fault ends.
+    has_unapplied_edit: bool,
+    /// The last `apply` was disturbed, so the cluster may keep an earlier version of the file.
+    pub may_pull_old_file: bool,
     pub has_backups: bool,
     pub has_template: bool,
     /// An image of each board's card from some earlier time.
@@ -124,6 +128,8 @@ impl Owner {
             fault: None,
             is_settled: false,
             must_apply_again: false,
+            has_unapplied_edit: false,
+            may_pull_old_file: false,
             has_backups,
             has_template: false,
             old_cards: BTreeMap::new(),
@@ -282,7 +288,22 @@ impl Owner {
     /// Applies the file. If that succeeds, a second `apply` must have nothing to do but wait for guests' next starts.
     pub fn apply(&mut self, restart: bool, is_possible: bool) -> Outcome<bool> {
         let option = if restart { " --restart" } else { "" };
-        if !self.request(&format!("apply {START_TIMEOUT}{option}"), is_possible)? {
+        let is_possible = is_possible && !(self.has_unapplied_edit && self.fault.is_some());
+        let line = format!("apply {START_TIMEOUT}{option}");
+        let is_waiting = |it: &Guest| it.is_wanted && it.owner.is_none();
+        let waiting = Facts::read().guests.into_iter().filter(is_waiting);
+        let waiting = Vec::from_iter(waiting.map(|it| it.name));
+        if !self.request(&line, is_possible)? {
+            self.has_unapplied_edit |= self.step.is_disturbed;
+            self.may_pull_old_file |= self.step.is_disturbed;
+            return Ok(false);
+        }
+        self.has_unapplied_edit = false;
+        self.may_pull_old_file = self.step.is_disturbed;
+        // `apply` says that it leaves the growth of a guest that is about to start to a later run.
+        let facts = Facts::read();
+        let has_started = |name: &String| facts.guest(name).is_some_and(|it| it.owner.is_some());
+        if !restart && waiting.iter().any(has_started) && !self.request(&line, is_possible)? {
             return Ok(false);
         }
         if let Ok(again) = self.terminal.ask("apply --dry-run") {

@@ -27,6 +27,8 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(150);
 /// The same for an upgrade. The rig's guests ignore their power buttons, so it may wait out an earlier request of
 /// 15 min, and two minutes for each of four guests.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(150 + 15 * 60 + 4 * 120);
+/// A command that polls this often in a row without waiting counts as hung.
+const MAX_EMPTY_POLLS: u32 = 1_000_000;
 /// How long the network is down in an outage.
 pub const OUTAGE: Duration = Duration::from_secs(8);
 
@@ -196,12 +198,17 @@ impl Clock for Virtual {
 impl Transport for Virtual {
     fn open(&self) -> Result<Box<dyn Wire + Send>> {
         let port = with(|it| it.boards.open_socket());
-        Ok(Box::new(Socket { port }))
+        Ok(Box::new(Socket {
+            port,
+            empty_polls: 0,
+        }))
     }
 }
 
 struct Socket {
     port: u16,
+    /// How often in a row it was asked for a datagram without a timeout, and had none.
+    empty_polls: u32,
 }
 
 impl Wire for Socket {
@@ -216,7 +223,14 @@ impl Wire for Socket {
     fn receive(&mut self, timeout: Duration) -> io::Result<Option<(SocketAddrV4, Vec<u8>)>> {
         Ok(with(|rack| {
             rack.check_timeout();
-            rack.boards.receive(self.port, timeout)
+            let received = rack.boards.receive(self.port, timeout);
+            // Virtual time stands still in such a loop, so no timeout would end it.
+            self.empty_polls = match received {
+                None if timeout.is_zero() => self.empty_polls + 1,
+                _ => 0,
+            };
+            assert!(self.empty_polls < MAX_EMPTY_POLLS, "the command spins");
+            received
         }))
     }
 }

@@ -6,7 +6,7 @@ use super::guests::change_by_file;
 use crate::facts::{Facts, Guest};
 use crate::folder;
 use crate::oracle::{Contents, Rule};
-use crate::owner::{Outcome, Owner, require};
+use crate::owner::{Fault, Outcome, Owner, require};
 use crate::rack::{self, BOARD_NAMES};
 
 /// The names under which [`Owner::kept`] has a guest's newest backup and its saved file. No snapshot can have them.
@@ -74,8 +74,16 @@ pub fn move_copy(owner: &mut Owner) -> Outcome {
     if guest.owner.is_none() && owner.fault.is_none() {
         line += &format!(" --from {}", BOARD_NAMES[owner.pick(guest.boards.clone())?]);
     }
-    if owner.request(&line, has_spare && owner.can_carry(&guest))? && owner.is_calm() {
+    // The boards may give the spare board the copy of one that is off, even while the command looks at them.
+    let is_vacant =
+        matches!(owner.fault, Some(Fault::Off { board, .. }) if guest.boards.contains(&board));
+    let is_possible = has_spare && owner.can_carry(&guest);
+    if owner.request(&line, is_possible && !is_vacant)? && owner.is_calm() {
         owner.expect(&guest.name, "has a copy on another board", |it| {
+            it.boards != guest.boards
+        })?;
+    } else if is_possible && owner.is_calm() {
+        owner.expect(&guest.name, "is refused only if its copy has moved", |it| {
             it.boards != guest.boards
         })?;
     }

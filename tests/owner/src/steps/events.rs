@@ -59,8 +59,11 @@ pub fn leave_off(owner: &mut Owner) -> Outcome {
     owner.terminal.record("a minute passes");
     rack::sleep(Duration::from_secs(REPLACE_AFTER_S.into()) + REBUILD);
     for guest in Facts::read().guests {
-        let is_due =
-            guest.replace_after_s == Some(REPLACE_AFTER_S) && guest.copies() < before.boards.len();
+        // A second copy that was only a pending change cannot be made without the first.
+        let had_copies = before.guest(&guest.name).is_some_and(|it| it.copies() > 1);
+        let is_due = guest.replace_after_s == Some(REPLACE_AFTER_S)
+            && had_copies
+            && guest.copies() < before.boards.len();
         let has_namesake = |board: &usize| {
             let mut stamps = guest
                 .volumes
@@ -213,12 +216,21 @@ pub fn lose_folder(owner: &mut Owner) -> Outcome {
     owner
         .terminal
         .record("the folder is lost, except for its keys");
+    let guests = Facts::read().guests.into_iter();
+    let remembered = guests.filter_map(|it| Some((folder::table_of(&it.name)?, it.name)));
+    let remembered = Vec::from_iter(remembered.filter(|_| owner.may_pull_old_file));
     owner.folder.lose();
     owner.request(
         &format!("config pull home --from 10.7.0.{}", board + 1),
         true,
     )?;
     folder::write_downloads();
+    // `config pull` has warned of that, and `apply --dry-run` would name the guests that it removes.
+    for (table, name) in remembered {
+        if !folder::has("guest", &name) {
+            folder::append(&table);
+        }
+    }
     // What the cluster keeps is the file as it was last applied.
     let facts = Facts::read();
     for name in folder::guest_names()
