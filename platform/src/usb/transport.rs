@@ -20,6 +20,8 @@ use crate::pci::sleep;
 pub const COMMAND_TIMEOUT_US: u64 = 12_000_000;
 /// The longest write whose status is asked for early. QEMU stalls that request while it cannot buffer all the data.
 const EARLY_STATUS_BYTES: u32 = 64 << 10;
+/// How often one command is continued after a transaction error. Linux allows as many for an endpoint.
+const MAX_TRANSACTION_RETRIES: u8 = 4;
 const RESET: Request = Request(0x21, 0xff);
 /// Some bridges acknowledge a reset before they have finished it.
 const RESET_PAUSE_US: u64 = 100_000;
@@ -76,6 +78,8 @@ pub struct Transport<H> {
     pub has_wrong_residues: bool,
     /// When the last command began.
     pub started_at: u64,
+    /// The tag of the last command that met a transaction error, and how often it was continued.
+    retries: (u32, u8),
 }
 
 impl<H: Host> Transport<H> {
@@ -87,6 +91,7 @@ impl<H: Host> Transport<H> {
             overlaps: false,
             has_wrong_residues: false,
             started_at: 0,
+            retries: (0, 0),
         }
     }
 
@@ -119,15 +124,21 @@ impl<H: Host> Transport<H> {
             } else {
                 PipeId::Out
             };
-            let waiting = self.device.wait(self.deadline(), |pipes| {
-                if !pipes.has_followed_up(pipe) {
-                    return stage_end(pipes, pipe);
+            let end = loop {
+                let waiting = self.device.wait(self.deadline(), |pipes| {
+                    if !pipes.has_followed_up(pipe) {
+                        return stage_end(pipes, pipe);
+                    }
+                    is_status_asked = true;
+                    status_end(pipes, self.tag, &mut status)?;
+                    Ok(Some(StageEnd::Moved(length as usize)))
+                });
+                match waiting.await {
+                    Ok(end) => break end,
+                    Err(error) => self.retry_transaction(error).await?,
                 }
-                is_status_asked = true;
-                status_end(pipes, self.tag, &mut status)?;
-                Ok(Some(StageEnd::Moved(length as usize)))
-            });
-            match waiting.await? {
+            };
+            match end {
                 StageEnd::Moved(moved) => bytes = moved,
                 StageEnd::Stalled => self.clear_stall(pipe).await?,
             }
@@ -149,10 +160,16 @@ impl<H: Host> Transport<H> {
                     Ok(())
                 })?;
             }
-            let waiting = self.device.wait(self.deadline(), |pipes| {
-                status_end(pipes, self.tag, &mut status)
-            });
-            match waiting.await? {
+            let end = loop {
+                let waiting = self.device.wait(self.deadline(), |pipes| {
+                    status_end(pipes, self.tag, &mut status)
+                });
+                match waiting.await {
+                    Ok(end) => break end,
+                    Err(error) => self.retry_transaction(error).await?,
+                }
+            };
+            match end {
                 StageEnd::Stalled => self.clear_stall(PipeId::In).await?,
                 StageEnd::Moved(0) => {}
                 StageEnd::Moved(_) => {
@@ -171,10 +188,24 @@ impl<H: Host> Transport<H> {
         self.started_at + COMMAND_TIMEOUT_US
     }
 
-    async fn start_data_after_command(&self, data: &Data<'_>) -> Result<(), Error> {
-        self.device
-            .wait(self.deadline(), |pipes| pipes.outcome(PipeId::Out))
-            .await?;
+    /// Continues the command if `error` is a lost packet, and otherwise returns that. Unlike a [reset](Self::reset), it
+    /// cannot empty the disk's cache.
+    async fn retry_transaction(&mut self, error: Error) -> Result<(), Error> {
+        let (tag, count) = self.retries;
+        let count = if tag == self.tag { count } else { 0 };
+        self.retries = (self.tag, count + 1);
+        let may_retry = count < MAX_TRANSACTION_RETRIES && matches!(error, Error::Transfer(_));
+        match may_retry && self.device.retry_transaction().await? {
+            true => Ok(()),
+            false => Err(error),
+        }
+    }
+
+    async fn start_data_after_command(&mut self, data: &Data<'_>) -> Result<(), Error> {
+        let command_end = |pipes: &mut Pipes<'_, H>| pipes.outcome(PipeId::Out);
+        while let Err(error) = self.device.wait(self.deadline(), command_end).await {
+            self.retry_transaction(error).await?;
+        }
         self.device.with_pipes(|pipes| {
             match *data {
                 Data::None => {}

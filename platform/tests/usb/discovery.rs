@@ -55,6 +55,13 @@ fn missing_link_or_firmware_is_reported_and_retried() {
 }
 
 #[test]
+fn firmware_that_reports_no_version_is_used() {
+    let rig = Rig::new(DIRECT);
+    rig.machine().pcie.firmware = Some(0);
+    rig.round_trip(&mut rig.disk(), 0);
+}
+
+#[test]
 fn slowly_starting_firmware_is_awaited() {
     let rig = Rig::new(DIRECT);
     rig.machine().pcie.firmware_start_us = 80 * MS;

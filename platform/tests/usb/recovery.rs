@@ -9,7 +9,7 @@ use crate::model::{SECOND, drive};
 use crate::rig::{DIRECT, Rig, SOCKETS, pattern};
 
 /// The glitches that a retry cures, if need be after reset recovery.
-pub const TRANSIENT: [Glitch; 18] = [
+pub const TRANSIENT: [Glitch; 21] = [
     Glitch::Refuse(Stage::Command, Refusal::Stall),
     Glitch::Refuse(Stage::Command, Refusal::Silence),
     Glitch::Refuse(Stage::Command, Refusal::Nak),
@@ -20,6 +20,9 @@ pub const TRANSIENT: [Glitch; 18] = [
     Glitch::Refuse(Stage::Status, Refusal::Silence),
     Glitch::Refuse(Stage::Status, Refusal::Nak),
     Glitch::Refuse(Stage::Status, Refusal::Babble),
+    Glitch::Noise(Stage::Command),
+    Glitch::Noise(Stage::Data),
+    Glitch::Noise(Stage::Status),
     Glitch::Delay(8 * SECOND),
     Glitch::Delay(COMMAND_TIMEOUT_US + SECOND),
     Glitch::PhaseError,
@@ -89,6 +92,43 @@ fn glitches_are_retried_on_a_root_port() {
 fn glitches_are_retried_behind_a_hub_and_its_translator() {
     retries_transient_glitches(1, Shortfall::Padding);
     retries_transient_glitches(2, Shortfall::ShortPacket);
+}
+
+#[test]
+fn a_lost_packet_is_retried_without_a_reset_that_could_empty_the_cache() {
+    for socket in [DIRECT, SOCKETS[1], SOCKETS[3]] {
+        let rig = Rig::new(socket);
+        rig.bridge(|it| it.reset_loses_cache = true);
+        let mut disk = rig.disk();
+        // After the first reset, the driver queues each stage by itself.
+        for is_after_reset in [false, true] {
+            if is_after_reset {
+                rig.bridge(|it| it.glitches.push_back(Glitch::PhaseError));
+                rig.round_trip(&mut disk, 0);
+            }
+            for stage in [Stage::Command, Stage::Data, Stage::Status] {
+                let (glitch, data) = (
+                    Glitch::Refuse(stage, Refusal::Silence),
+                    pattern(rig.now(), 1024),
+                );
+                assert_eq!(rig.write(&mut disk, 0, &data), Ok(Ok(())));
+                rig.bridge(|it| it.glitches.extend([glitch; 3]));
+                assert_eq!(rig.write(&mut disk, 2, &data), Ok(Ok(())), "{stage:?}");
+                assert!(rig.read(&mut disk, 0, 2048) == Ok(Ok(data.repeat(2))));
+                assert_eq!(rig.flush(&mut disk), Ok(Ok(())), "{stage:?}");
+                assert!(rig.medium(0, 4) == data.repeat(2));
+            }
+        }
+    }
+}
+
+#[test]
+fn lasting_noise_with_unflushed_writes_is_a_fault() {
+    let rig = Rig::new(DIRECT);
+    let mut disk = rig.disk();
+    assert_eq!(rig.write(&mut disk, 0, &[1; 512]), Ok(Ok(())));
+    rig.bridge(|it| it.glitches.push_back(Glitch::Noise(Stage::Data)));
+    assert_eq!(rig.write(&mut disk, 1, &[1; 512]), Err(Fault::Reset));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::pipe::{FollowUp, Pipe, PipeId, Progress};
 use super::registers::Registers;
 use super::slot::{Route, Slot, SlotId};
 use super::state::State;
-use super::trb::{Trb, code, kind};
+use super::trb::{self, Trb, code, kind};
 use super::{Controller, ready};
 use crate::device::Host;
 use crate::usb::Error;
@@ -308,6 +308,34 @@ impl<H: Host> Device<H> {
             Ok(Trb::command(kind, id.number, pipe.context_index(), pointer))
         };
         self.controller.command(&build).await.map(drop)
+    }
+
+    /// Continues the bulk transfer that a transaction error has halted, without involving the device (section 4.6.8.1).
+    /// Returns false if there is none, or if a hub translates for the device, since that may hold half a transaction.
+    pub async fn retry_transaction(&self) -> Result<bool, Error> {
+        const HALTED: Progress = Progress::Halted(Error::Transfer(code::TRANSACTION_ERROR));
+        let halted = self.with_pipes(|pipes| {
+            let halted = BULK.into_iter().find(|it| pipes.progress(*it) == HALTED);
+            Ok(halted.filter(|_| pipes.slot.route.translator.is_none()))
+        })?;
+        let (id, Some(pipe)) = (self.id, halted) else {
+            return Ok(false);
+        };
+        let reset = |state: &mut State| {
+            let endpoint = state.slot(id)?.pipe(pipe).context_index();
+            let mut command = Trb::command(kind::RESET_ENDPOINT, id.number, endpoint, 0);
+            command.control |= trb::PRESERVE_TRANSFER_STATE;
+            Ok(command)
+        };
+        self.controller.command(&reset).await?;
+        self.with_pipes(|pipes| {
+            let pipe = pipes.slot.pipe(pipe);
+            pipe.progress = Progress::Pending;
+            pipes
+                .registers
+                .ring_doorbell(id.number, pipe.context_index());
+            Ok(true)
+        })
     }
 
     /// Ends a pipe's DMA, if need be by shutting the controller down.

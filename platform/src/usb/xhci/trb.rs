@@ -10,6 +10,8 @@ pub const EVENT: u32 = 1 << 5;
 pub const IMMEDIATE: u32 = 1 << 6;
 /// The event raises no interrupt, unless it reports an error.
 pub const NO_INTERRUPT: u32 = 1 << 9;
+/// Of a Reset Endpoint command: the data toggle and the position within the transfer stay.
+pub const PRESERVE_TRANSFER_STATE: u32 = 1 << 9;
 /// Of a data or status stage.
 pub const STAGE_IN: u32 = 1 << 16;
 /// Of a setup stage.
@@ -45,6 +47,7 @@ pub mod kind {
 /// The completion codes.
 pub mod code {
     pub const SUCCESS: u8 = 1;
+    pub const TRANSACTION_ERROR: u8 = 4;
     pub const STALL: u8 = 6;
     pub const NO_SLOTS: u8 = 9;
     pub const SHORT_PACKET: u8 = 13;

@@ -8,7 +8,7 @@ use crate::tree::PciKind;
 use crate::usb::Error;
 
 const ID: [u16; 2] = [0x1106, 0x3483];
-/// In configuration space. It is zero without a firmware.
+/// In configuration space. It is zero until a firmware runs, and may stay so.
 const FIRMWARE_VERSION: usize = 0x50;
 const FIRST_WITH_SOUND_SPLITS: u32 = 0x01_38c0;
 const LOAD_TIMEOUT_US: u64 = 2_000_000;
@@ -32,9 +32,13 @@ pub async fn prepare<B: Board>(
     if function.id() != ID {
         return Ok(Quirks::default());
     }
+    let mut answer = Poll::Pending;
     if bridge == PciKind::Bcm2711 {
         // A refusal is no failure, since on early boards the VL805 has an EEPROM of its own.
-        let has_answered = || board.load_vl805_firmware(function.ecam_offset()) != Poll::Pending;
+        let has_answered = || {
+            answer = board.load_vl805_firmware(function.ecam_offset());
+            answer.is_ready()
+        };
         if !wait_until(&function.host, LOAD_TIMEOUT_US, has_answered).await {
             return Err(Error::NoFirmware);
         }
@@ -43,11 +47,10 @@ pub async fn prepare<B: Board>(
         sleep(&function.host, START_US).await;
     }
     let version = || function.read_configuration(FIRMWARE_VERSION);
-    if !wait_until(&function.host, LOAD_TIMEOUT_US, || {
-        !matches!(version(), 0 | u32::MAX)
-    })
-    .await
-    {
+    let has_version = || !matches!(version(), 0 | u32::MAX);
+    let runs = wait_until(&function.host, LOAD_TIMEOUT_US, has_version).await
+        || answer == Poll::Ready(true) && version() == 0;
+    if !runs {
         return Err(Error::NoFirmware);
     }
     Ok(Quirks {

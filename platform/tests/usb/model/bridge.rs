@@ -38,6 +38,8 @@ impl Shortfall {
 pub enum Glitch {
     /// One transaction is refused. A NAK lasts until reset recovery.
     Refuse(Stage, Refusal),
+    /// Every packet of a stage is lost, until reset recovery.
+    Noise(Stage),
     /// The bridge hangs until its port is reset.
     Crash,
     /// The command takes this many microseconds.
@@ -125,12 +127,17 @@ impl Bridge {
                 if refusal != Refusal::Nak {
                     command.glitch = None;
                 }
+                if (stage, refusal) == (Stage::Command, Refusal::Silence) {
+                    // The bridge has not seen the wrapper.
+                    command.tag.clear();
+                }
                 if (stage, refusal) == (Stage::Data, Refusal::Stall) {
                     (command.stage, command.status) = (Stage::Status, 1);
                     self.drive.sense = drive::ABORTED;
                 }
                 Err(refusal)
             }
+            Some(Glitch::Noise(stage)) if stage == command.stage => Err(Refusal::Silence),
             Some(Glitch::Crash) => Err(Refusal::Nak),
             _ if now < command.ready_at => Err(Refusal::Nak),
             _ => Ok(()),
