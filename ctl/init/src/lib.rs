@@ -8,12 +8,13 @@
 //! - `storage` turns the disks into the container's root.
 //! - `container` starts processes in it, and checks its health.
 //! - `log` keeps their output.
-//! - `agent` answers the board.
+//! - `agent` answers the board, and `clock` follows its time.
 //! - `sys` has all `unsafe` code, and `support` small helpers.
 
 #![deny(unsafe_code)]
 
 mod agent;
+mod clock;
 mod container;
 mod lifecycle;
 mod log;

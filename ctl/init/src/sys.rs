@@ -47,6 +47,17 @@ pub fn send_signal(pid: Pid, signal: i32) -> io::Result<()> {
     Ok(())
 }
 
+/// Has the clock gain or lose so many microseconds, by 500 each second. That replaces what is left of the last call.
+pub fn slew_clock(offset_us: i64) -> io::Result<()> {
+    // SAFETY: `timex` has only integers, for which zero is valid.
+    let mut request: nix::libc::timex = unsafe { std::mem::zeroed() };
+    request.modes = nix::libc::ADJ_OFFSET_SINGLESHOT;
+    request.offset = offset_us;
+    // SAFETY: `adjtimex` accesses only `request`, and keeps no pointer to it.
+    Errno::result(unsafe { nix::libc::adjtimex(&raw mut request) })?;
+    Ok(())
+}
+
 /// What a child does between `fork` and `exec`, besides starting a session.
 pub struct ChildSetup {
     /// Only a member of a PID namespace can mount its `/proc`.

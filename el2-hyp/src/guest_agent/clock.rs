@@ -85,6 +85,17 @@ impl Session {
         self.clock.is_some()
     }
 
+    /// Tells a container's init the time, so that it can correct its drift. Returns false if that has to wait. The init
+    /// of an earlier release answers with an error, which is ignored.
+    pub fn tell_time(&mut self, time: RealTime) -> bool {
+        let is_free =
+            self.phase == Phase::Idle && self.obstacle().is_none() && self.clock.is_none();
+        if is_free {
+            self.begin(Command::TellTime(time.unix_ms));
+        }
+        is_free
+    }
+
     /// Takes the next step of a check, unless the agent is absent or is needed for something else. It is to be called
     /// after [`poll`](Self::poll).
     pub fn poll_clock(&mut self, time: RealTime) -> Option<ClockOutcome> {

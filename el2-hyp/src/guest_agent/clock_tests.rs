@@ -81,6 +81,27 @@ impl Scene {
 }
 
 #[test]
+fn an_init_is_told_the_time_only_while_nothing_else_is_going_on() {
+    let mut scene = Scene::behind_by(0);
+    let time = RealTime {
+        unix_ms: u64::MAX,
+        max_error_ms: 0,
+    };
+    assert!(!scene.session.tell_time(time));
+    scene.finish();
+    assert!(scene.session.tell_time(time));
+    scene.agent.answer(&mut scene.session);
+    let command = r#"{"execute":"hearth-time","arguments":{"unix_ms":18446744073709551615}}"#;
+    assert_eq!(scene.session.output().trim_ascii_end(), command.as_bytes());
+    scene.agent.serve(&mut scene.session);
+    assert!(!scene.session.poll(scene.now_ms));
+
+    assert!(scene.session.tell_time(time));
+    assert_eq!(scene.complete(Request::Freeze(1)), Status::Done);
+    assert!(!scene.session.tell_time(time));
+}
+
+#[test]
 fn only_a_clock_that_is_certainly_behind_is_set() {
     for (lag_ms, max_error_ms, is_set) in [
         (CLOCK_TOLERANCE_MS, 0, false),

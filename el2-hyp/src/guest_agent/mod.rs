@@ -9,7 +9,8 @@
 //!
 //! A check of the guest's clock (`clock`) runs only while nothing else does, and gives way to any request.
 //!
-//! The init of a container guest knows two more commands: `health` asks for its verdict, and `stream` relays messages.
+//! The init of a container guest knows three more commands: `health` asks for its verdict, `stream` relays messages,
+//! and `clock` tells it the time.
 
 mod clock;
 #[cfg(test)]
@@ -115,6 +116,8 @@ enum Command {
     Thaw,
     ReadClock,
     SetClock,
+    /// With milliseconds since 1970.
+    TellTime(u64),
     Health,
     Stream,
 }
@@ -138,7 +141,13 @@ impl Phase {
     }
 
     fn is_about_clock(self) -> bool {
-        self.is_about(Command::ReadClock) || self.is_about(Command::SetClock)
+        let (Self::Syncing(command) | Self::Executing(command)) = self else {
+            return false;
+        };
+        matches!(
+            command,
+            Command::ReadClock | Command::SetClock | Command::TellTime(_)
+        )
     }
 }
 
@@ -414,6 +423,7 @@ impl Session {
             Command::Thaw => "guest-fsfreeze-thaw",
             Command::ReadClock => "guest-get-time",
             Command::SetClock => "guest-set-time",
+            Command::TellTime(_) => "hearth-time",
             Command::Health => "hearth-health",
             // The relay has the whole line.
             Command::Stream => return self.enter(Phase::Executing(command), &[]),
@@ -423,6 +433,10 @@ impl Session {
             (Command::Freeze, _) => self.thaw_attempts = THAW_ATTEMPTS,
             (Command::SetClock, Some(check)) => {
                 write!(text, r#","arguments":{{"time":{}}}"#, check.begin_attempt())
+                    .expect("every command fits");
+            }
+            (Command::TellTime(unix_ms), _) => {
+                write!(text, r#","arguments":{{"unix_ms":{unix_ms}}}"#)
                     .expect("every command fits");
             }
             _ => {}
@@ -464,7 +478,7 @@ impl Session {
                 self.become_idle();
             }
             Phase::Executing(Command::Health) => self.finish_health(health::verdict(&self.line)),
-            Phase::Executing(Command::SetClock) => self.become_idle(),
+            Phase::Executing(Command::SetClock | Command::TellTime(_)) => self.become_idle(),
             Phase::Executing(Command::Freeze) => self.finish_freeze(is_success),
             Phase::Executing(Command::Thaw) => self.finish_thaw(is_success),
             _ => {}

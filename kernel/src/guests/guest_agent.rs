@@ -5,11 +5,11 @@ use cluster_proto::service::guest_agent::{
     GuestAgentCommand, GuestAgentReply, GuestAgentRequest, GuestAgentStatus, MessagePart,
     PAGE_BYTES,
 };
-use el2_hyp::guest::Guest;
 use el2_hyp::guest_agent::{ClockOutcome, MESSAGE_PAGE_BYTES, Request, Session, Status};
 use el2_hyp::host::Host;
 
 use super::host::GuestHost;
+use super::slot::GuestSlot;
 use super::table::Guests;
 use crate::time::{self, Ticks};
 use crate::{info, warn};
@@ -20,18 +20,23 @@ const POLL_US: u64 = 250_000;
 const CLOCK_POLL_US: u64 = 1_000_000;
 /// A guest's counter runs while it is suspended, but not every kernel accounts for a gap of this length.
 const LONG_PAUSE_US: u64 = 5_000_000;
+/// How often a container's init is told the time. At a crystal's tolerance its clock drifts by 13 ms meanwhile.
+const TELL_TIME_US: u64 = 64_000_000;
 
 /// Notices when a running guest may have lost time.
 pub(super) struct LostTime {
     suspended_at: Ticks,
     /// The agent's session has yet to be told.
     is_suspected: bool,
+    /// When a container is next told the time.
+    tell_at: Ticks,
 }
 
 impl LostTime {
     pub const NONE: Self = Self {
         suspended_at: Ticks(0),
         is_suspected: false,
+        tell_at: Ticks(0),
     };
 
     /// A record does not tell how old it is: it may come from a file, a standby, or a migration that an outage has
@@ -124,9 +129,15 @@ impl Guests {
     }
 }
 
-/// Handles the session's timeouts, and checks the guest's clock if it may have lost time. Returns when that is due
-/// again.
-pub(super) fn poll(host: &impl GuestHost, guest: &Guest, lost: &mut LostTime) -> Option<Ticks> {
+/// Handles the session's timeouts, checks the guest's clock if it may have lost time, and tells a container the time.
+/// Returns when that is due again.
+pub(super) fn poll(host: &impl GuestHost, slot: &GuestSlot, lost: &mut LostTime) -> Option<Ticks> {
+    let (guest, is_container) = (&slot.guest, slot.source().guest.is_container());
+    let is_time_due = is_container && time::now() >= lost.tell_at;
+    if is_time_due {
+        // An init that is busy gets the next one.
+        lost.tell_at = time::after_us(TELL_TIME_US);
+    }
     let is_suspected = core::mem::take(&mut lost.is_suspected);
     // A command could wake a sleeping guest.
     let real_time = host.real_time().filter(|_| !guest.is_asleep());
@@ -137,6 +148,9 @@ pub(super) fn poll(host: &impl GuestHost, guest: &Guest, lost: &mut LostTime) ->
         }
         session.poll(now_ms);
         outcome = real_time.and_then(|it| session.poll_clock(it));
+        if let Some(time) = real_time.filter(|_| is_time_due) {
+            session.tell_time(time);
+        }
         // That may have begun a command.
         delay_us = match session.poll(now_ms) {
             true => Some(POLL_US),
@@ -156,7 +170,11 @@ pub(super) fn poll(host: &impl GuestHost, guest: &Guest, lost: &mut LostTime) ->
         }
         None => {}
     }
-    delay_us.map(time::after_us)
+    let deadlines = [
+        delay_us.map(time::after_us),
+        is_container.then_some(lost.tell_at),
+    ];
+    deadlines.into_iter().flatten().min()
 }
 
 fn wire_status(status: Status) -> GuestAgentStatus {

@@ -80,7 +80,7 @@ impl Guests {
             .observe(&slot.guest, || host.console_position(slot.guest.id));
         let silence = lifecycle.silence.poll(&slot.guest.name);
         let watchdog = self.poll_watchdog(host, slot, &mut lifecycle);
-        let agent = guest_agent::poll(host, &slot.guest, &mut lifecycle.lost_time);
+        let agent = guest_agent::poll(host, slot, &mut lifecycle.lost_time);
         let alarm = slot.guest.poll_alarm(host).map(Ticks);
         let announces = lifecycle.announcements.take_due();
         let announcement = lifecycle.announcements.next_due();

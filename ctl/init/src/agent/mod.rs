@@ -11,13 +11,13 @@ use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use hearth_init_protocol::stream::{self, Changes, Health, Reply, Request, State};
 use nix::poll::{PollFd, PollFlags, ppoll};
-use nix::time::{ClockId, clock_settime};
 use serde_json::{Value, json};
 
+use crate::clock;
 use crate::container::Container;
 use crate::container::health::Verdict;
 use crate::log::Log;
@@ -80,23 +80,18 @@ impl Agent {
     }
 
     fn execute(&mut self, name: &str, arguments: &Value) -> io::Result<Value> {
+        let number = |key: &str| arguments[key].as_u64().ok_or(io::ErrorKind::InvalidInput);
         match name {
             "guest-network-get-interfaces" => interfaces(),
             // Both return the number of file systems.
             "guest-fsfreeze-freeze" => self.data.freeze().map(|()| json!(1)),
             "guest-fsfreeze-thaw" => self.data.thaw().map(|()| json!(1)),
-            "guest-get-time" => Ok(json!(
-                UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos() as u64
-            )),
+            "guest-get-time" => Ok(json!(clock::now().as_nanos() as u64)),
             "guest-set-time" => {
-                let nanoseconds = arguments["time"]
-                    .as_u64()
-                    .ok_or(io::ErrorKind::InvalidInput)?;
-                clock_settime(
-                    ClockId::CLOCK_REALTIME,
-                    Duration::from_nanos(nanoseconds).into(),
-                )?;
-                Ok(json!({}))
+                clock::set(Duration::from_nanos(number("time")?)).map(|()| json!({}))
+            }
+            "hearth-time" => {
+                clock::follow(Duration::from_millis(number("unix_ms")?)).map(|()| json!({}))
             }
             // A container that has ended gets no verdict: its guest is about to power off.
             "hearth-health" => Ok(json!(self.state().map_or(Health::Starting, |it| {
