@@ -154,12 +154,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.localize_on(id, board)
     }
 
-    /// Checks that a guest has no owner, and has volumes of its own.
+    /// Checks that a guest has no owner and no successor, and has volumes of its own.
     fn require_settled_stop(&self, id: GuestId) -> Result<(), Denied> {
         if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
             return Err(Denied::Running);
         }
-        self.has_own_volumes(id)
+        (self.has_own_volumes(id) && self.successor(id).is_none())
             .then_some(())
             .ok_or(Denied::Invalid)
     }

@@ -130,15 +130,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Whether a guest could fail over as it is, but not with the new volumes of its successor `by`, because no board
-    /// that is in sync has those. The change then waits for a later start.
+    /// Whether a guest could start as it is, but not with the new volumes of its successor `by`, because no board with
+    /// its data has those. The change then waits for a later start.
     fn would_strand(&self, id: GuestId, by: GuestId) -> bool {
-        let (in_sync, provided_on) = (self.in_sync(id), self.provided_on(by));
-        let is_wanted = |guest: &Guest| guest.wanted == Wanted::Running;
-        !provided_on.is_empty()
-            && !in_sync.is_empty()
-            && (in_sync & provided_on).is_empty()
-            && self.guest(id).is_some_and(is_wanted)
+        let provided_on = self.provided_on(by);
+        !provided_on.is_empty() && (self.with_data(id) & provided_on).is_empty()
     }
 
     fn promote_successor(&mut self, id: GuestId, by: GuestId) {

@@ -266,6 +266,10 @@ impl Executor<'_> {
 
     fn replace(&mut self, guest: GuestId, by: Option<GuestId>, name: &str) -> Result<()> {
         let now = self.restart;
+        if let Some(by) = by {
+            // This run may have created its volumes again, because the boards that had them are gone.
+            record_provided(self.client, (guest, by), &self.volumes.created_on)?;
+        }
         let by = match by {
             Some(_) if !now => return Ok(()),
             Some(by) => by,

@@ -162,6 +162,12 @@ fn a_pending_disk_that_only_the_owner_has_does_not_prevent_a_failover() {
     rig.boards(|it| it.sleep(REBUILD));
     assert_eq!(rig.boards(|it| it.owner("db")), Some(other));
     assert!(client.view().unwrap().state.successor(DB).is_some());
+
+    rig.want(DB, Wanted::Stopped);
+    rig.want(DB, Wanted::Running);
+    assert_eq!(rig.boards(|it| it.owner("db")), Some(other));
+    apply(&mut client, true).unwrap();
+    assert_eq!(client.view().unwrap().state.volumes_of(DB).count(), 2);
 }
 
 #[test]

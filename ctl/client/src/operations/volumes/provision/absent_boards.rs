@@ -123,7 +123,7 @@ pub fn record_provided(
     let boards = gained(state, guest, successor).fold(complete, |boards, name| {
         boards & created_on.get(name).copied().unwrap_or(BoardSet(0))
     });
-    if !boards.is_empty() {
+    if !(boards - state.provided_on(successor)).is_empty() {
         let guest = successor;
         submit(client, Operation::ProvideVolumes { guest, boards })?;
     }
