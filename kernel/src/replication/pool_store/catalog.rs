@@ -102,6 +102,12 @@ impl Headroom {
         }
     }
 
+    /// Whether a small write is safe from finding the pool full, even beside the guests' writes in flight.
+    pub fn is_ample(self) -> bool {
+        const AMPLE_BYTES: i64 = 16 << 20;
+        self.bytes >= AMPLE_BYTES
+    }
+
     /// The lesser of each.
     pub fn least(self, other: Self) -> Self {
         Self {

@@ -187,11 +187,15 @@ impl<A: PoolAccess> PoolStore<A> {
                 step,
                 at,
             } = self.ring_transfers[index];
-            // A checkpoint may have copied the bad bytes, and a read would not see that until it has committed.
+            // A checkpoint may have copied the bad bytes, and a read would not see that until it has committed. A full
+            // pool leaves that case to the next scrub.
             let must_relocate = match step {
                 Step::RepairingVolume => {
                     let (queue, _) = self.access.lock();
-                    !queue.pool().is_repairing() && queue.pool().is_applying()
+                    let pool = queue.pool();
+                    !pool.is_repairing()
+                        && pool.is_applying()
+                        && catalog::Headroom::of(pool).is_ample()
                 }
                 _ => matches!(step, Step::MustRelocate),
             };
