@@ -1,7 +1,7 @@
 //! Keeps the guest's clock with the board's, which tells the time about once a minute.
 //!
-//! A message may be late, but never early. So a clock that seems behind is behind, while one that seems ahead may be
-//! right. It never goes back, since programs rely on that.
+//! It only slews. Programs rely on a clock that never goes back, so a step towards a wrong time could not be undone.
+//! After a pause the board sets the clock with a command of its own.
 
 use std::io;
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,26 +10,12 @@ use nix::time::{ClockId, clock_settime};
 
 use crate::sys;
 
-/// A clock that is further behind is set. Slewing would take more than half an hour.
-const MAX_LAG_US: i64 = 1_000_000;
 /// The most that one message slews the clock, which bounds the harm of a late one. Linux needs 128 s for that.
 const MAX_SLEW_US: i64 = 64_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Correction {
-    Set,
-    /// By so many microseconds.
-    Slew(i64),
-}
-
-impl Correction {
-    /// `lag_us` is negative for a clock that is ahead.
-    fn for_lag(lag_us: i64) -> Self {
-        match lag_us > MAX_LAG_US {
-            true => Self::Set,
-            false => Self::Slew(lag_us.clamp(-MAX_SLEW_US, MAX_SLEW_US)),
-        }
-    }
+/// How far to slew a clock that is `lag_us` behind, or ahead if that is negative.
+fn correction_us(lag_us: i64) -> i64 {
+    lag_us.clamp(-MAX_SLEW_US, MAX_SLEW_US)
 }
 
 /// The guest's time since 1970.
@@ -45,10 +31,7 @@ pub fn set(time: Duration) -> io::Result<()> {
 /// Moves the clock towards the board's time since 1970.
 pub fn follow(board_time: Duration) -> io::Result<()> {
     let micros = |time: Duration| i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-    match Correction::for_lag(micros(board_time) - micros(now())) {
-        Correction::Set => set(board_time),
-        Correction::Slew(offset_us) => sys::slew_clock(offset_us),
-    }
+    sys::slew_clock(correction_us(micros(board_time) - micros(now())))
 }
 
 #[cfg(test)]
@@ -67,10 +50,7 @@ mod tests {
             // Some messages are lost, and some have waited while the guest was paused.
             let delay_us = if number % 97 == 0 { 4_000_000 } else { 2_000 };
             if number % 7 != 0 {
-                match Correction::for_lag(-ahead_us - delay_us) {
-                    Correction::Set => (ahead_us, unslewed_us) = (-delay_us, 0),
-                    Correction::Slew(offset_us) => unslewed_us = offset_us,
-                }
+                unslewed_us = correction_us(-ahead_us - delay_us);
             }
             let slewed_us = unslewed_us.clamp(-SLEW_PPM * INTERVAL_S, SLEW_PPM * INTERVAL_S);
             unslewed_us -= slewed_us;
@@ -84,17 +64,9 @@ mod tests {
 
     #[test]
     fn a_drifting_clock_stays_within_a_fifth_of_a_second_for_a_year() {
-        for (drift_ppm, ahead_us) in [(200, 900_000), (-200, -900_000), (0, -40_000_000)] {
+        for (drift_ppm, ahead_us) in [(200, 900_000), (-200, -900_000)] {
             let error_us = largest_error_us(drift_ppm, ahead_us);
             assert!(error_us < 200_000, "{error_us} us at {drift_ppm} ppm");
         }
-    }
-
-    #[test]
-    fn a_clock_that_is_far_ahead_is_not_set_back() {
-        assert_eq!(
-            Correction::for_lag(-i64::MAX),
-            Correction::Slew(-MAX_SLEW_US)
-        );
     }
 }
