@@ -148,6 +148,8 @@ fn reads_flushes_and_discards_pass_a_waiting_write_and_make_space_for_it() {
 #[test]
 fn a_guest_stays_between_two_full_pools_and_goes_to_the_one_that_gets_space() {
     let mut lab = Lab::with_ballast(&[replicated("data")]);
+    // Otherwise the third board would take a copy over.
+    lab.fill(2);
     let _ = lab.overfill(&[0, 1]);
     lab.cluster.run_ms(5_000);
     assert!(lab.is_waiting() && lab.departures().is_empty());
