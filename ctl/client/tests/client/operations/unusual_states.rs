@@ -113,6 +113,27 @@ fn a_new_guest_with_one_copy_passes_over_a_first_board_that_is_off() {
 }
 
 #[test]
+fn a_new_guest_on_extents_passes_over_a_board_that_is_off() {
+    let rig = Rig::start();
+    let client = &mut rig.connect();
+    rig.add_guest("logs", "volume = 'lines', size = 1");
+    apply(client, false).unwrap();
+    // This makes the cluster use protocol version 8, without which the absent board might be of an earlier release.
+    let guest = client.view().unwrap().guest_named("logs").unwrap();
+    let board = BoardId(ALPHA as u8);
+    let describe_home = Operation::DescribeHome { guest, board };
+    rig.fake.cluster.lock().submit(describe_home);
+    rig.settle();
+    rig.power(ALPHA, false);
+    rig.add_guest("mail", "volume = 'inbox', size = 1, copies = 2");
+    apply(client, false).unwrap();
+    let volumes = rig.volumes();
+    let holders = volumes.iter().filter_map(|it| it.split_once("/inbox:"));
+    let holders = Vec::from_iter(holders.map(|it| it.0));
+    assert_eq!(holders, ["beta", "gamma"], "{volumes:?}");
+}
+
+#[test]
 fn apply_takes_the_successor_of_an_interrupted_run_for_its_guests_own() {
     let (rig, mut client) = start();
     let request = request!("guest": "db", "to": "gamma", "wait": "unlimited");

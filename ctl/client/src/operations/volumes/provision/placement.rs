@@ -168,7 +168,12 @@ impl<'a> Survey<'a> {
             // The cluster has to remember where local volumes are.
             && (!is_local || self.view.can_use(VERSION_8));
         let home = self.disk(volume.home);
-        if home.map_or(!can_move, |it| !it.has_pool()) || is_local && !can_move {
+        // Copies on extents go to the default boards, unless one of those is off.
+        let must_avoid_board = !self.silent(volume.boards).is_empty()
+            && !self.view.state.disks.has_raised_limits
+            && self.view.can_use(VERSION_8);
+        let suits = |disk: &Disk| disk.has_pool() || must_avoid_board;
+        if home.map_or(!can_move, |it| !suits(it)) || is_local && !can_move {
             return None;
         }
         let kept = BoardSet::from_iter((!can_move).then_some(volume.home));
@@ -191,7 +196,7 @@ impl<'a> Survey<'a> {
             if silent == volume.boards && awaits_join || !silent.is_empty() && !can_create {
                 return None;
             }
-            self.fill(volume, kept, |it| it.has_pool())
+            self.fill(volume, kept, suits)
         } else if !is_local && !is_anothers && holders.iter().all(|it| may_have_copy(volume, it)) {
             // Volumes that exist stay where they are, also those of an interrupted run.
             holders
