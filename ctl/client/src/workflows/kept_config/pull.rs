@@ -106,13 +106,13 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
 }
 
 /// The kept configuration, or that of a boot package if it is newer. A command may have ended before it could store its
-/// changes.
+/// changes, and an upgrade may pack an edition that was never applied.
 fn fetch_newest(client: &mut Client, view: &ClusterView) -> Result<Kept> {
     if view.state.configuration().is_none() {
         return packaged::fetch(client, view)?.map_or_else(|| fetch(client, view), Ok);
     }
     let kept = fetch(client, view)?;
-    if kept.bundle.secrets.is_some() || kept.edition() >= view.state.terms.edition {
+    if kept.bundle.secrets.is_some() {
         return Ok(kept);
     }
     let newer = packaged::fetch(client, view)?.filter(|it| it.edition() > kept.edition());
