@@ -139,6 +139,8 @@ pub const FORWARDS: usize = 8;
 pub const DISK_STALL: Span = Span::millis(8_000);
 /// How long one step on a disk is waited for: a stall, and the commands that have queued up behind it.
 pub const DISK_TIMEOUT: Span = Span(DISK_STALL.0 + Span::millis(2_000).0);
+/// How long requests wait for a disk that is away or answers nothing, before they fail.
+pub const DISK_ABSENCE: Span = Span::millis(120_000);
 /// How long a voter without which there is no majority waits for its failed disk. Nothing commits meanwhile.
 pub const JOURNAL_GRACE: Span = Span(STALLS_IN_A_ROW * DISK_TIMEOUT.0);
 /// A wait for several steps, each of which may meet a stall of its own, takes at most this many timeouts.

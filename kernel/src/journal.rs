@@ -27,7 +27,7 @@ use crate::disk::{
     BoardDisk, BoardIo, BootError, DiskDriver, DmaBuffer, HANG_TIMEOUT_US, IoResult,
 };
 use crate::time::{self, Ticks};
-use crate::{info, random, warn};
+use crate::{alert, info, random, warn};
 
 const _: () = assert!(JOURNAL_SECTORS == AREA_SECTORS as u64);
 const _: () = assert!(storage::label::JOURNAL_AREA_BYTES >= LARGE_AREA_BYTES as u64);
@@ -154,7 +154,7 @@ impl<D: DiskDriver> DiskJournal<D> {
         // An unreadable area may have held the newest journal.
         let found = if is_readable { found } else { Found::Damaged };
         if matches!(found, Found::Damaged) {
-            // A new journal replaces it, and rewriting often repairs a sector. If not, `give_up` corrects this report.
+            // A new journal replaces it, and rewriting often repairs a sector. If not, a failed write corrects this report.
             disk.damage().metadata_repaired(Subject::Journal);
         }
         recover(found, has_moved);
@@ -304,6 +304,13 @@ impl<D: DiskDriver> OpenJournal<D> {
                     })
                 }
                 Step::Writing(_) | Step::Flushing(_) if time::now() > self.deadline => {
+                    // Only a disk with a pool is watched, and so has an alert already.
+                    if !self.disk.has_large_journal() {
+                        alert!(
+                            Journal,
+                            "the disk does not answer, so this board keeps no journal. Restart it"
+                        );
+                    }
                     return self.give_up(&"the disk does not answer");
                 }
                 Step::Writing(_) | Step::Flushing(_) | Step::Lost { .. } => return,
@@ -315,7 +322,7 @@ impl<D: DiskDriver> OpenJournal<D> {
                 }
                 // The next completion frees a slot and polls again.
                 Err(SubmitError::Full) => return,
-                Err(_) => return self.give_up(&"the disk refuses the request"),
+                Err(_) => return self.give_up_as_damaged(&"the disk refuses the request"),
             }
         }
     }
@@ -343,7 +350,7 @@ impl<D: DiskDriver> OpenJournal<D> {
         };
         self.failures += u32::from(result.is_err());
         if self.failures == MAX_FAILURES {
-            self.give_up(&"the disk failed");
+            self.give_up_as_damaged(&"the disk failed");
         }
     }
 
@@ -370,16 +377,21 @@ impl<D: DiskDriver> OpenJournal<D> {
         // During a recovery the agent still takes the journal for lost.
         let is_reported = core::mem::replace(&mut self.recovery, Recovery::None) != Recovery::None;
         self.step = Step::Lost { is_reported };
+    }
+
+    #[cold]
+    fn give_up_as_damaged(&mut self, reason: &dyn Display) {
         // A disk that is lost has an alert of its own, and may only have been unplugged.
-        if !self.disk.is_lost() {
+        if !self.disk.is_lost() && !matches!(self.step, Step::Lost { .. }) {
             self.is_damaged = true;
             self.disk.damage().metadata_damaged(Subject::Journal);
         }
+        self.give_up(reason);
     }
 
     /// Gives the journal up for good.
     fn overflow(&mut self, reason: &dyn Display) {
-        self.give_up(reason);
+        self.give_up_as_damaged(reason);
         self.interrupted = None;
     }
 }

@@ -1,6 +1,7 @@
 //! The capacities of one board, and the protocol's types at the sizes that a board uses.
 
 use cluster_proto::agent::Agent;
+use cluster_proto::bulk;
 use cluster_proto::limits::{BOARD_GUESTS, BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::state::ClusterState;
 use cluster_proto::wire::auth::ClusterKey;
@@ -14,6 +15,12 @@ const _: () = assert!(
     MAX_BOARD_GUESTS <= u16::BITS as usize,
     "a set of slots is a u16"
 );
+
+/// After how many chunks a stream begins its next lap. Boards on fake hardware get there after 256 KiB.
+pub(crate) const LAP_CHUNKS: u32 = match cfg!(any(test, feature = "testing")) {
+    true => bulk::MIN_LAP_CHUNKS,
+    false => bulk::LAP_CHUNKS,
+};
 
 /// A board's copy of the replicated cluster state.
 pub type BoardClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;

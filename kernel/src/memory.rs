@@ -11,6 +11,8 @@ use crate::system::{hearth_add_to_heap, hearth_frames};
 
 /// The size of the heap at boot.
 pub const HEAP_BYTES: usize = 4 << 20;
+/// The block sizes of the heap's buddy allocator. The largest is 32 MiB, for the allocation bitmap of the largest pool.
+pub const HEAP_ORDERS: usize = 26;
 /// Frames in a MiB.
 pub const FRAMES_PER_MIB: usize = (1 << 20) / PAGE_SIZE as usize;
 /// Frames that [`Owned`] buffers leave free for guests' page tables.

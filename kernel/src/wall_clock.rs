@@ -1,10 +1,10 @@
 //! The time of day that the board gives its guests.
 //!
 //! The best source is the cluster's agreed time, or an NTP server for a standalone board. Until then the board uses
-//! its real-time clock, but never a time before its boot package was made. That is only a guess, so no running
-//! guest's clock is set from it.
+//! its real-time clock or else the last time that it has stored, but never a time before its boot package was made.
+//! That is only a guess, so no running guest's clock is set from it.
 
-use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use core::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use cluster_proto::ids::{Micros, Span};
 use el2_hyp::guest_agent::RealTime;
@@ -25,6 +25,25 @@ pub struct TimeSample {
     pub unix_ms: u64,
 }
 
+/// A time of day that a board has stored for its next boot. Both are seconds since 1970.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LastTime {
+    pub seconds: u32,
+    /// The date of the boot package that the board ran then.
+    pub package_date: u32,
+}
+
+impl LastTime {
+    /// The time at which a boot with a package of that date starts. An earlier date than before may correct a wrong
+    /// one, from which a board without any source of time could not recover otherwise.
+    pub fn for_package(self, package_date: u32) -> u32 {
+        match package_date < self.package_date {
+            true => package_date,
+            false => self.seconds.max(package_date),
+        }
+    }
+}
+
 /// The offset from the monotonic clock to the time of day.
 pub struct WallClock {
     /// The Unix time at which the counter was zero.
@@ -32,6 +51,9 @@ pub struct WallClock {
     /// When a source was last heard, by the monotonic clock. Another board may have heard it before this one booted.
     heard_at_ms: AtomicI64,
     follows_cluster: AtomicBool,
+    package_date: AtomicU32,
+    /// The real-time clock had a plausible time at boot.
+    has_real_time_clock: AtomicBool,
 }
 
 impl Default for WallClock {
@@ -47,12 +69,37 @@ impl WallClock {
             offset_ms: AtomicU64::new(0),
             heard_at_ms: AtomicI64::new(NEVER),
             follows_cluster: AtomicBool::new(false),
+            package_date: AtomicU32::new(0),
+            has_real_time_clock: AtomicBool::new(false),
         }
     }
 
     /// Sets the clock at boot. Both times are seconds since 1970.
     pub fn initialise(&self, real_time_clock: Option<u32>, package_date: u32) {
-        let seconds = real_time_clock.unwrap_or(0).max(package_date);
+        let plausible = real_time_clock.filter(|it| *it >= package_date);
+        self.package_date.store(package_date, Ordering::Relaxed);
+        self.has_real_time_clock
+            .store(plausible.is_some(), Ordering::Relaxed);
+        self.guess(plausible.unwrap_or(package_date));
+    }
+
+    /// Continues from the time that an earlier boot has stored, unless a real-time clock knows better.
+    pub(crate) fn recall(&self, stored: LastTime) {
+        let seconds = stored.for_package(self.package_date.load(Ordering::Relaxed));
+        if seconds > self.seconds() && !self.has_real_time_clock.load(Ordering::Relaxed) {
+            self.guess(seconds);
+        }
+    }
+
+    /// What to store for the next boot.
+    pub(crate) fn last_time(&self) -> LastTime {
+        LastTime {
+            seconds: self.seconds(),
+            package_date: self.package_date.load(Ordering::Relaxed),
+        }
+    }
+
+    fn guess(&self, seconds: u32) {
         self.set_offset(TimeSample {
             at: now_micros(),
             unix_ms: u64::from(seconds) * 1_000,
@@ -131,6 +178,27 @@ mod tests {
         clock.set(sample(3_000));
         clock.set_from_ntp(sample(4_000));
         assert_eq!(clock.seconds(), 3_000);
+    }
+
+    #[test]
+    fn the_stored_time_gives_way_to_a_real_time_clock_and_to_an_earlier_package() {
+        let stored = LastTime {
+            seconds: 9_000,
+            package_date: 2_000,
+        };
+        for (real_time_clock, package_date, expected) in [
+            (None, 2_000, 9_000),
+            (None, 3_000, 9_000),
+            (None, 10_000, 10_000),
+            (Some(5), 2_000, 9_000),
+            (Some(4_000), 2_000, 4_000),
+            (None, 1_000, 1_000),
+        ] {
+            let clock = WallClock::new();
+            clock.initialise(real_time_clock, package_date);
+            clock.recall(stored);
+            assert_eq!((clock.seconds(), clock.real_time()), (expected, None));
+        }
     }
 
     #[test]

@@ -241,6 +241,14 @@ impl Journal {
         true
     }
 
+    /// The end of the sectors that may have been written.
+    pub fn issued(&self) -> Mark {
+        match self.phase {
+            Phase::Idle => self.encoded,
+            _ => self.target,
+        }
+    }
+
     pub fn is_writing(&self) -> bool {
         self.requests > 0 && self.phase != Phase::Flushing
     }

@@ -63,5 +63,5 @@ pub use pool::{
     ReopenError, Reopening, Rollback, ScrubCursor, ScrubScope, Scrubbed, Snapshot, StoredChecksum,
     Update, Usage, Write,
 };
-pub use pool::{Backlog, Forecast};
+pub use pool::{Backlog, DiskIdentity, Forecast};
 pub use record::Lsn;

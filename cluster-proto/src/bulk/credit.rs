@@ -24,6 +24,13 @@ impl Credit {
         limit: u32::MAX,
     };
 
+    /// Follows the chunk numbers, which have gone back by so much for a new lap.
+    pub fn rewind(&mut self, chunks: u32) {
+        if self.limit != u32::MAX {
+            self.limit = self.limit.saturating_sub(chunks);
+        }
+    }
+
     pub fn to_bytes(self) -> [u8; Self::BYTES] {
         let mut bytes = [KIND; Self::BYTES];
         bytes[1..9].copy_from_slice(&self.sequence.to_le_bytes());

@@ -16,7 +16,8 @@
 //!
 //! The tag covers the header and the body's [digest](super::digest). Its key is derived from the cluster key for this
 //! stream alone ([`migration_key`]), so frames of other streams and eras are rejected. A [local](StreamKey::local)
-//! stream's tags are zero. [`encryption`](crate::encryption) has a second form of these frames.
+//! stream's tags are zero. The stream's [lap](super::lap) is added to the cluster's tag there, by exclusive or.
+//! [`encryption`](crate::encryption) has a second form of these frames.
 
 use unaligned::{PAIR_BYTES, Pair, load, store};
 
@@ -195,6 +196,7 @@ impl StreamSecret {
             name,
             cluster: self.cluster,
             addressee: Addressee::Nobody,
+            lap: 0,
             secret: Some((
                 migration_key(&self.key, era, name.guest, name.id),
                 self.digest.clone(),
@@ -209,6 +211,7 @@ pub struct StreamKey {
     name: StreamId,
     cluster: u32,
     addressee: Addressee,
+    lap: u32,
     /// `None` for a local stream.
     secret: Option<(IncarnationKey, Digest)>,
 }
@@ -251,6 +254,7 @@ impl StreamKey {
             name,
             cluster: 0,
             addressee: Addressee::Nobody,
+            lap: 0,
             secret: None,
         }
     }
@@ -267,10 +271,32 @@ impl StreamKey {
         self.addressee
     }
 
-    /// A secret that only this stream has, in this era and under this cluster key. It is zero for a local stream.
+    /// A secret that only this lap of this stream has, in this era and under this cluster key. It is zero for a local
+    /// stream.
     #[inline(always)]
     pub(crate) fn binding(&self) -> Pair {
-        self.secret.as_ref().map_or([0; 2], |it| load(&it.0.0))
+        let [low, high] = self.secret.as_ref().map_or([0; 2], |it| load(&it.0.0));
+        [low ^ u64::from(self.lap), high]
+    }
+
+    /// Changes to the stream's next lap. Frames of other laps are rejected, and [digests](Self::digest) stay the same.
+    pub fn begin_lap(&mut self) {
+        self.lap += 1;
+    }
+
+    /// Like [`begin_lap`](Self::begin_lap), but only if a frame `is_authentic` in that lap. Returns whether it is.
+    #[cold]
+    pub fn begin_lap_if(&mut self, is_authentic: impl FnOnce(&Self) -> bool) -> bool {
+        self.lap += 1;
+        let has_begun = is_authentic(self);
+        self.lap -= u32::from(!has_begun);
+        has_begun
+    }
+
+    /// The header as the tag covers it.
+    #[inline(always)]
+    fn with_lap(&self, [first, epoch, id, end]: [u64; 4]) -> [u64; 4] {
+        [first ^ u64::from(self.lap) << 32, epoch, id, end]
     }
 
     /// Whether the stream never leaves its board.
@@ -341,7 +367,7 @@ impl StreamKey {
         store(&mut to[PAIR_BYTES..], [header[2], header[3]]);
         let (body, after) = to[HEADER..].split_at_mut(bytes.len());
         let tag = match &self.secret {
-            Some((key, digest)) => frame_tag(key, &header, digest.copy(body, bytes)),
+            Some((key, digest)) => frame_tag(key, &self.with_lap(header), digest.copy(body, bytes)),
             None => {
                 body.copy_from_slice(bytes);
                 [0; 2]
@@ -374,7 +400,7 @@ impl StreamKey {
             return None;
         }
         let right = match &self.secret {
-            Some((key, digest)) => frame_tag(key, &words, digest.of(body)),
+            Some((key, digest)) => frame_tag(key, &self.with_lap(words), digest.of(body)),
             None => [0; 2],
         };
         let (its, number) = (load(its), end as u32);

@@ -7,6 +7,7 @@
 //! - [`Sender`] and [`Receiver`] are its two ends. Credits let a slow sink hold the sender back.
 //! - [`SendWindow`] does retransmission, congestion control and path probing, and [`ReceiveWindow`] restores the order.
 //!   Volume replication uses these two directly.
+//! - A stream that never ends runs in laps of [`LAP_CHUNKS`].
 //! - [`frame`] is the wire format, and [`digest`] the hash that makes a frame cheap to authenticate.
 //!
 //! ```
@@ -28,6 +29,7 @@ pub(crate) mod credit;
 pub mod digest;
 pub mod frame;
 mod io;
+mod lap;
 mod receive_window;
 mod receiver;
 mod send_window;
@@ -37,6 +39,7 @@ mod tag;
 mod tests;
 
 pub use io::{Sink, Source, Transport};
+pub use lap::{LAP_CHUNKS, MIN_LAP_CHUNKS};
 pub use receive_window::ReceiveWindow;
 pub use receiver::Receiver;
 pub use send_window::SendWindow;

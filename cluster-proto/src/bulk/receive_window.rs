@@ -1,6 +1,7 @@
 //! The receive window: it reassembles fragments, drops duplicates and puts chunks back in order.
 
 use super::frame::{Body, Fragment};
+use super::lap::{LAP_START, MIN_LAP_CHUNKS, OPENING_NUMBERS};
 use super::{Ack, Chunk, MAX_RING, ReceiverStatus, Sink};
 
 const _: () = assert!(MAX_RING <= u128::BITS as usize);
@@ -22,6 +23,19 @@ impl<R> ReceiveWindow<R> {
             beyond: self.buffered >> 1,
             verdict: status,
         }
+    }
+
+    /// Whether a chunk with this number can only belong to the next [lap](super::lap).
+    #[inline]
+    pub(crate) fn opens_lap(&self, number: u32) -> bool {
+        OPENING_NUMBERS.contains(&number) && self.next >= MIN_LAP_CHUNKS
+    }
+
+    /// Begins the next lap, and returns by how much the numbers have gone back. The sender has had all its chunks
+    /// acknowledged, so none is buffered.
+    pub(crate) fn begin_lap(&mut self) -> u32 {
+        self.buffered = 0;
+        core::mem::replace(&mut self.next, LAP_START).saturating_sub(LAP_START)
     }
 
     pub(super) fn into_ring(self) -> R {

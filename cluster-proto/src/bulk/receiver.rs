@@ -58,6 +58,18 @@ impl<R: AsMut<[Chunk]>> Receiver<R> {
         self.feed(sink, |window, sink| window.receive_into(body, sink))
     }
 
+    /// Whether a chunk with this number can only belong to the sender's next lap. Call [`begin_lap`](Self::begin_lap)
+    /// if its frame is [authentic in that lap](super::frame::StreamKey::begin_lap_if).
+    #[inline]
+    pub fn opens_lap(&self, number: u32) -> bool {
+        self.window.opens_lap(number)
+    }
+
+    /// Follows the sender into its next lap.
+    pub fn begin_lap(&mut self) {
+        self.credit.rewind(self.window.begin_lap());
+    }
+
     /// Gives `sink` the chunks that have waited for it, and renews the credit. Call it when the sink's
     /// [capacity](Sink::capacity) has grown.
     ///

@@ -9,6 +9,7 @@
 //! later.
 
 use super::frame::{Body, Fragment};
+use super::lap::{LAP_START, MIN_LAP_CHUNKS};
 use super::{
     Ack, CHUNK, Chunk, MAX_RING, MIN_WINDOW, PROBE_LENGTHS, ReceiverStatus, SAFE_CHUNK,
     TARGET_DELAY,
@@ -137,6 +138,23 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> SendWindow<R> {
     /// The number of the next chunk.
     pub fn next(&self) -> u32 {
         self.next
+    }
+
+    /// Whether a lap of `lap_chunks` has ended.
+    #[inline]
+    pub(crate) fn is_lap_over(&self, lap_chunks: u32) -> bool {
+        self.next >= lap_chunks && self.next >= MIN_LAP_CHUNKS
+    }
+
+    /// Begins the next [lap](super::lap), and returns by how much the numbers have gone back. All chunks must be
+    /// acknowledged.
+    pub(crate) fn begin_lap(&mut self) -> u32 {
+        assert!(self.is_all_acked());
+        let rewound = self.next - LAP_START;
+        self.first = LAP_START;
+        self.next = LAP_START;
+        self.orderly_from = 0;
+        rewound
     }
 
     /// When the receiver last showed that the stream is alive. While chunks are in flight, only an ack that reports

@@ -4,7 +4,7 @@
 //! which its *sink*, the consumer of the bytes, has no room.
 
 use super::credit::Credit;
-use super::frame::Body;
+use super::frame::{Body, StreamKey};
 use super::{BATCH, Chunk, ReceiverStatus, SendWindow, Source, Transport};
 use crate::ids::{Micros, Span};
 
@@ -12,7 +12,7 @@ use crate::ids::{Micros, Span};
 const ACK_REQUEST_INTERVAL: Span = Span::millis(20);
 /// How soon a full transmit queue is tried again, in microseconds.
 const TRANSPORT_RETRY: Span = Span(250);
-/// The number of chunks after which a stream has to be replaced, well before the numbers wrap: about 6 TB.
+/// The number of chunks after which a stream without laps has to be replaced, well before the numbers wrap: about 6 TB.
 const MAX_CHUNKS: u32 = u32::MAX - (1 << 16);
 
 /// What one [`Sender::poll`] has sent.
@@ -211,6 +211,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Sender<R> {
     /// True if the path seems to have lost a chunk. A board with two networks then uses both for a while.
     pub fn has_lost(&self, now: Micros) -> bool {
         !self.is_blocked() && self.window.has_lost(now)
+    }
+
+    /// Begins the next lap, also for the stream's `key`, if `lap_chunks` have been sent and all are acknowledged. Call
+    /// it just before sending more, since the receiver's acks are rejected until it has had a chunk of that lap.
+    #[inline]
+    pub fn begin_lap_if_due(&mut self, key: &mut StreamKey, lap_chunks: u32) {
+        if self.window.is_lap_over(lap_chunks) && self.window.is_all_acked() {
+            self.credit.rewind(self.window.begin_lap());
+            key.begin_lap();
+        }
     }
 
     /// True if the stream is running out of chunk numbers, and has to be replaced by a new one.

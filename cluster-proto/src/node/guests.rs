@@ -171,7 +171,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             (_, Origin::Kept {}) => Some(Reason::Crashed),
             // The copy was destroyed when this board dropped its journal. A guest starts once per epoch, so it needs a
             // new one.
-            (Some(Phase::Running), _) => Some(Reason::Crashed),
+            (Some(Phase::Running), _) => Some(Reason::Reformed),
             _ => None,
         };
         if let Some(reason) = gone {

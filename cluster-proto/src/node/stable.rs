@@ -173,13 +173,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         let others = || self.config.members().filter(|slot| slot.1 != self.board);
         let heard = || others().filter(|slot| self.hears(self.board, slot.1));
-        let remember =
-            heard().filter(|&(_, board, storage_id)| self.has_storage_id(board, storage_id));
         let is_led = self.role == Role::Leader
             || self.now.since(self.leader_heard) < self.timing.era_timeout();
         let all_are_there = heard().count() == others().count();
         let may_wait = self.now < self.stable.awaited_until || !all_are_there && is_led;
-        if remember.count() < self.config.majority() && may_wait {
+        if !self.are_others_a_majority() && may_wait {
             return;
         }
         self.journaled = false;
@@ -188,6 +186,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.role != Role::Follower {
             self.become_follower(self.term, None, out);
         }
+    }
+
+    /// Whether a majority of voters is heard without this one.
+    fn are_others_a_majority(&self) -> bool {
+        let others = self.config.members().filter(|&(_, board, storage_id)| {
+            board != self.board
+                && self.hears(self.board, board)
+                && self.has_storage_id(board, storage_id)
+        });
+        others.count() >= self.config.majority()
+    }
+
+    /// Whether this board can restart without taking the cluster's quorum away.
+    #[must_use]
+    pub fn is_dispensable(&self) -> bool {
+        !self.has_had_leader() || self.are_others_a_majority()
     }
 
     /// Up to where this voter's log outlives it, or is all that there is of it.

@@ -106,6 +106,20 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.replica.begin();
     }
 
+    /// See [`Receiver::opens_lap`](crate::bulk::Receiver::opens_lap).
+    #[must_use]
+    #[inline]
+    pub fn opens_lap(&self, number: u32) -> bool {
+        (self.incoming.as_ref()).is_some_and(|it| it.opens_lap(number))
+    }
+
+    /// Follows the owner into its stream's next lap.
+    pub fn begin_lap(&mut self) {
+        if let Some(incoming) = &mut self.incoming {
+            self.credit.rewind(incoming.begin_lap());
+        }
+    }
+
     /// Closes the stream. Complete writes still reach the disk.
     pub fn end(&mut self) {
         self.incoming = None;

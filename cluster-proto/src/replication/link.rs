@@ -6,7 +6,7 @@ use super::record::{DIGEST, EXTENDED, HEAD, Record};
 use super::tombstones::Tombstones;
 use super::{BLOCKS, Board};
 use crate::bulk::credit::Credit;
-use crate::bulk::frame::Body;
+use crate::bulk::frame::{Body, StreamKey};
 use crate::bulk::{Ack, Chunk, MAX_RING, SAFE_CHUNK, SendWindow};
 use crate::ids::{Incarnation, Micros, Span};
 use crate::manifest::MAX_GUEST_VOLUMES;
@@ -15,8 +15,6 @@ use crate::manifest::MAX_GUEST_VOLUMES;
 const BATCH: usize = 32;
 /// The most records in flight.
 const MAX_UNACKED: usize = MAX_RING.next_power_of_two();
-/// A stream is replaced by a new one at this chunk number.
-const LAST_CHUNK: u32 = 1 << 31;
 /// How often the follower is asked for its status while no chunk is in flight.
 const STATUS_INTERVAL: Span = Span::millis(10);
 /// The longest payload that is copied along with its header instead of being read from the ring buffer.
@@ -88,10 +86,19 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
         link
     }
 
-    /// Whether the stream has to be replaced before its chunk numbers wrap.
+    /// Begins the next lap, also for the stream's `key`, once `lap_chunks` have been sent. Call it between two records.
+    /// Returns false while the next record has to wait for the last acks of the old lap.
     #[inline]
-    pub fn is_exhausted(&self) -> bool {
-        self.window.next() >= LAST_CHUNK
+    pub fn keep_lap(&mut self, key: &mut StreamKey, lap_chunks: u32) -> bool {
+        if !self.window.is_lap_over(lap_chunks) {
+            return true;
+        }
+        let has_ended = self.is_all_acked() && self.sent.len() == 0;
+        if has_ended {
+            self.credit.rewind(self.window.begin_lap());
+            key.begin_lap();
+        }
+        has_ended
     }
 
     /// Whether every record has been sent and acknowledged.

@@ -344,7 +344,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let takes = takes && !(stream.is_full && has_told_all);
             let is_replicated = incarnation == Some(stream.link.to);
             let is_slow = stream.has_timed_out(now, self.membership.timeout);
-            let is_over = stream.link.is_exhausted() || self.membership.given_up.has(stream.board);
+            let is_over = self.membership.given_up.has(stream.board);
             if !takes || !is_replicated || is_slow || is_over {
                 // One that has answered, and was sent nothing since, is only asked anew: two have to be heard at the
                 // same time.

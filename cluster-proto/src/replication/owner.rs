@@ -22,8 +22,8 @@ use super::resync::Barrier;
 use super::summary::ReplicaSummary;
 use super::volume_change::ChangeStep;
 use super::{Board, PEERS, Position, ReplicaMetadata, Tag};
-use crate::bulk::Chunk;
 use crate::bulk::frame::{Body, StreamKey};
+use crate::bulk::{Chunk, LAP_CHUNKS};
 use crate::ids::{BoardId, BoardSet, Epoch, Incarnation, Micros};
 use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::state::types::{Replica, SetChange};
@@ -109,6 +109,7 @@ pub struct Owner<R> {
     pub(super) pacer: Pacer,
     /// True if the disk has finished a request that has not been completed yet.
     pub(super) may_complete: bool,
+    pub(super) lap_chunks: u32,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
@@ -158,12 +159,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             yields_until: now,
             pacer: Pacer::default(),
             may_complete: false,
+            lap_chunks: LAP_CHUNKS,
         }
     }
 
     /// Selects a deliberate fault, for the simulator.
     pub fn mutate(&mut self, fault: Fault) {
         self.queue.fault = fault;
+    }
+
+    /// Shortens the streams' laps, so that a test reaches their end.
+    pub fn set_lap_chunks(&mut self, chunks: u32) {
+        self.lap_chunks = chunks;
     }
 
     #[inline]

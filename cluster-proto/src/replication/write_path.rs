@@ -101,7 +101,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if let Some(entry) = stream.copying.take().and_then(|it| self.queue.get_mut(it)) {
                 entry.part.unsent_to.set(to, false);
             }
-            if budget == 0 {
+            if budget == 0 || !stream.link.keep_lap(&mut stream.key, self.lap_chunks) {
                 return;
             }
             let has_pool = stream.has_pool();

@@ -138,11 +138,18 @@ fn write_pools(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Resul
 }
 
 fn write_disks(f: &mut fmt::Formatter<'_>, status: &ClusterStatus) -> fmt::Result {
-    let mut rows = table::headed("DISK | READ | WRITE | FLUSH | WRITTEN SINCE BOOT");
+    let mut rows = table::headed("DISK | KIND | READ | WRITE | FLUSH | WRITTEN SINCE BOOT");
     for board in &status.boards {
         if let Some(io) = board.disk_io() {
             let [read, write, flush] = [io.read, io.write, io.flush].map(or_dash);
-            rows.push(row![board.name, read, write, flush, Size(io.written_bytes)]);
+            rows.push(row![
+                board.name,
+                io.kind(),
+                read,
+                write,
+                flush,
+                Size(io.written_bytes)
+            ]);
         }
     }
     table::drop_if_all(&mut rows, "FLUSH", "-");

@@ -63,6 +63,12 @@ pub fn initialise(
         package,
         hooks: hooks(on_direct_access),
     };
+    if console::LOG
+        .last_restart()
+        .is_some_and(|it| it.is_own_restart())
+    {
+        MEDIA.wait_longer();
+    }
     MEDIA.open(setup, &DISK, &POOL);
     if let Some(disk) = boot_disk().filter(|_| boot != BootDisk::Card) {
         LOG_FILE.save_crash_report_to(&console::LOG, disk);

@@ -12,7 +12,7 @@ use buddy_system_allocator::LockedHeap;
 use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::lock::Mutex;
 use kernel::frame_pool::FramePool;
-use kernel::memory::HEAP_BYTES;
+use kernel::memory::{HEAP_BYTES, HEAP_ORDERS};
 use platform::dma::Shared;
 use platform::tree::{Gic, Region, ReservedKind, Tree};
 use spin::Once;
@@ -29,9 +29,8 @@ unsafe impl Sync for HeapMemory {}
 #[unsafe(link_section = ".noinit.heap")]
 static HEAP_MEMORY: HeapMemory = HeapMemory(UnsafeCell::new([0; HEAP_BYTES]));
 
-/// Its largest block has 32 MiB, for the allocation bitmap of the largest pool.
 #[global_allocator]
-static HEAP: LockedHeap<26> = LockedHeap::empty();
+static HEAP: LockedHeap<HEAP_ORDERS> = LockedHeap::empty();
 
 /// The RAM that neither the image nor the firmware uses.
 pub static FRAMES: FramePool = FramePool::new();

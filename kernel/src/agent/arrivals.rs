@@ -55,7 +55,7 @@ pub fn answer_pending(
         let StreamId { guest, epoch, id } = key.name();
         let result = match agent.await_guest(time::now_micros(), (guest, epoch, id), agent_host) {
             ArrivalStatus::Here if host.replication().has_failed(guest) => {
-                warn!("guest {guest} is refused: this board's copy of its volumes has failed");
+                warn!("guest {guest} is refused: this board's disk has failed or does not answer");
                 Err(NO_CAPACITY)
             }
             ArrivalStatus::Here => accept(

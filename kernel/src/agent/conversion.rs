@@ -57,7 +57,7 @@ pub fn answer_media(host: &impl MemberHost, request: Request) -> Option<Reply> {
 }
 
 /// True if a restart would interrupt no guest and no job, and would bring back this image.
-fn can_restart(host: &impl MemberHost) -> bool {
+pub(super) fn can_restart(host: &impl MemberHost) -> bool {
     let guests = host.guests();
     !guests.all().any(|slot| guests.is_running(slot.guest.id))
         && host.volumes().is_idle()

@@ -21,6 +21,7 @@ use super::addresses::AddressSync;
 use super::checks::Checks;
 use super::host::{BoardInfo as _, MemberHost};
 use super::image_pacer::ImagePacer;
+use super::late_disk::LateDiskRestart;
 use super::services::BalancerSync;
 use super::state::AgentState;
 use super::status::{self, LoggedStatus};
@@ -65,6 +66,7 @@ struct Locked {
     addresses: AddressSync,
     balancer: BalancerSync,
     checks: Checks,
+    late_disk: LateDiskRestart,
     logged: LoggedStatus,
     /// The longest that a heartbeat was overdue since the status was last logged.
     worst_delay: Span,
@@ -96,6 +98,7 @@ impl Member {
                 addresses: AddressSync::NEW,
                 balancer: BalancerSync::NEW,
                 checks: Checks::NEW,
+                late_disk: LateDiskRestart::NEW,
                 logged: LoggedStatus::NONE,
                 worst_delay: Span(0),
                 sample_due: AT_ONCE,
@@ -279,6 +282,7 @@ impl Locked {
             agent.tick(now_micros(), turn);
             if self.sample_due <= time::now() {
                 self.sample_due = turn.sample_guests();
+                self.late_disk.poll(agent, turn);
             }
             // A new guest must be able to migrate to every board, including those that have not been upgraded yet.
             let version = agent.node().common_version();
@@ -420,7 +424,12 @@ fn reconcile_volumes(agent: &mut BoardAgent, turn: &mut Turn<'_, impl MemberHost
     replication.proposals(|guest, epoch, change| {
         agent.request_in_sync_set(now_micros(), (guest, epoch), change, turn)
     });
-    while let Some((guest, epoch)) = replication.next_evacuation(agent) {
+    let progress = &turn.host.migrations().progress;
+    let is_leaving = |guest| progress.is_accepted(guest);
+    while let Some((guest, epoch)) = replication
+        .next_evacuation(agent)
+        .or_else(|| replication.next_overdue_evacuation(agent, &is_leaving))
+    {
         agent.evacuate(guest, epoch, turn);
     }
     while let Some((slot, reason)) = replication.take_failed_guest() {

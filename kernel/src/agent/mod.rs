@@ -37,6 +37,7 @@ mod host;
 mod image_pacer;
 mod join;
 mod last_output;
+mod late_disk;
 mod load;
 mod member;
 mod saves;

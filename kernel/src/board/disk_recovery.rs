@@ -11,24 +11,38 @@ use crate::pool::RecoveryHost;
 use crate::system::AlertKind;
 use crate::warn;
 
+/// The time of day is stored again when the stored one is this far off. Each time costs a small checkpoint.
+const STORE_INTERVAL_S: u32 = 15 * 60;
+
 impl<P: Platform> Core<P> {
-    /// Gives the disk up if it hangs, and takes the next step of its recovery.
+    /// Gives the disk up if it does not come back, and takes the next step of its recovery.
     #[cold]
     #[inline(never)]
     pub(super) fn watch_disk(&self, disk: &'static BoardDisk<P::Disk>) {
         let pool = self.board().pool;
-        if pool.is_disk_hung(disk) {
-            disk.lose(&"it has stopped completing requests");
-            self.on_disk_fault();
+        if let Some(reason) = pool.check_disk(self, disk) {
+            disk.lose(&reason);
+            self.on_disk_lost();
         }
         pool.recover(self, disk);
+        self.store_time(STORE_INTERVAL_S);
+    }
+
+    /// Handles a fault of the disk's driver.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn on_disk_fault(&self, disk: &BoardDisk<P::Disk>) {
+        match disk.is_lost() {
+            true => self.on_disk_lost(),
+            false => self.board().pool.note_pause(),
+        }
     }
 
     /// Fails all that waits for a disk which is lost. One that hangs may still carry its requests out, so their buffers
     /// must be left alone for as long as it is lost.
     #[cold]
     #[inline(never)]
-    pub(super) fn on_disk_fault(&self) {
+    fn on_disk_lost(&self) {
         let board = self.board();
         board.volumes.complete_job_io(Err(Failure::Medium));
         if self.platform.media().and_then(Media::boot_card).is_none() {

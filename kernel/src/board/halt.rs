@@ -4,6 +4,7 @@ use cluster_proto::node::Halt;
 
 use super::core::Core;
 use super::parts::Platform;
+use crate::disk::BoardDisk;
 use crate::{info, time, warn};
 
 impl<P: Platform> Core<P> {
@@ -20,6 +21,7 @@ impl<P: Platform> Core<P> {
         {
             warn!("disk: its last flush has failed, so writes may be lost");
         }
+        board.disk.get().into_iter().for_each(BoardDisk::park);
         let Some(span) = halt.wake_after else {
             info!("cluster: it has shut down");
             return self.platform.power_off();

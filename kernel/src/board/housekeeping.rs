@@ -124,7 +124,7 @@ impl<P: Platform> Core<P> {
             }
             self.resume_disks();
         } else {
-            self.on_disk_fault();
+            self.on_disk_fault(disk);
         }
     }
 
@@ -173,6 +173,13 @@ impl<P: Platform> Core<P> {
                 self.board().upgrade.complete(Err(Failure::Medium));
             }
         }
+        // A member waits until the cluster can do without it.
+        if !self.board().member.has_joined()
+            && media.has_late_disk()
+            && !self.board().upgrade.is_on_trial()
+        {
+            media.request_restart();
+        }
         if media.poll() {
             self.sync_pool();
             media.switch();
@@ -186,9 +193,19 @@ impl<P: Platform> Core<P> {
         }
     }
 
+    /// Stores the time of day unless the next boot would start within `tolerance_s` of it.
+    pub(super) fn store_time(&self, tolerance_s: u32) {
+        let board = self.board();
+        // After a failed trial, the package's earlier date would look like a correction.
+        if !board.upgrade.is_on_trial() {
+            board.pool.store_time(board.wall_clock, tolerance_s);
+        }
+    }
+
     /// The last thing to do before a power-off or restart.
     pub(super) fn sync_pool(&self) {
         if let Some(disk) = self.board().disk.get() {
+            self.store_time(0);
             self.board().pool.sync_before_shutdown(disk);
         }
     }

@@ -100,9 +100,13 @@ impl<P: Platform> Board<P> {
         Some(package)
     }
 
-    /// Gives the disk to replication and to the volume jobs, once it has been opened.
+    /// Gives the disk to replication and to the volume jobs once it has been opened, and recalls the time from it.
     pub fn connect_disk(&self) {
         let Some(disk) = self.disk.get() else { return };
+        if let Some(stored) = self.pool.last_time() {
+            self.wall_clock.recall(stored);
+        }
+        disk.check_usb_speed();
         let hooks = Box::leak(Box::new(WriteHooks {
             snapshot: self.volumes.copy_before_write(),
             protections: self.protections,

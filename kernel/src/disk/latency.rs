@@ -11,9 +11,9 @@ use core::sync::atomic::{AtomicBool, AtomicU8};
 use cluster_proto::service::disk_activity::{DiskActivity, LATENCY_SAMPLES, Latency};
 use el2_hyp::lock::Mutex;
 use heapless::HistoryBuf;
-use platform::disk::{Operation, Segment, Tag};
+use platform::disk::{Disk as _, Operation, Segment, Tag};
 
-use super::{BoardDisk, Completion, DiskDriver};
+use super::{BoardDisk, Completion, DiskDriver, Resumable};
 use crate::time::{self, Ticks};
 
 /// A longer transfer counts with its time for this many bytes.
@@ -151,7 +151,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     #[inline(always)]
     pub(super) fn sample_transfer(
         &self,
-        driver: &D,
+        driver: &Resumable<D>,
         tag: Tag,
         operation: Operation,
         data: &[Segment],
@@ -172,7 +172,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     /// The same for a flush that is in flight.
     #[inline(always)]
-    pub(super) fn sample_flush(&self, driver: &D, tag: Tag) {
+    pub(super) fn sample_flush(&self, driver: &Resumable<D>, tag: Tag) {
         if self.latency.wants(Kind::Flush) {
             self.consider(driver, tag, Kind::Flush, 0);
         }
@@ -180,7 +180,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     #[cold]
     #[inline(never)]
-    fn consider(&self, driver: &D, tag: Tag, kind: Kind, bytes: u64) {
+    fn consider(&self, driver: &Resumable<D>, tag: Tag, kind: Kind, bytes: u64) {
         let mut samples = self.latency.samples.lock();
         let left = &self.latency.candidates[kind as usize];
         let is_last = left.fetch_sub(1, Relaxed) == 1;

@@ -6,6 +6,7 @@
 //! In reading order:
 //! - `guest`: where a guest's request enters, and goes either to the queue or to its replica group.
 //! - `queue` and `tags`: submitting requests and collecting their completions. `progress`: noticing a stuck one.
+//! - `resumable` and `retained`: keeping requests and unflushed writes across a driver's fault.
 //! - `stats` and `latency`: counting requests, and timing a few.
 //! - `holders`: who may use which volume. `reports`: what is done about a bad block.
 //! - `buffer`: memory for the board's own requests. `written`: what changes while the disk is copied.
@@ -28,6 +29,8 @@ mod pool_boot;
 mod progress;
 mod queue;
 mod reports;
+mod resumable;
+mod retained;
 mod stats;
 mod tags;
 #[cfg(test)]
@@ -38,7 +41,7 @@ use core::fmt;
 use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 
-use cluster_proto::limits::{DISK_STALL, DISK_TIMEOUT, STALLS_IN_A_ROW};
+use cluster_proto::limits::{DISK_ABSENCE, DISK_STALL, DISK_TIMEOUT};
 use cluster_proto::service::datasets::PoolReport;
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::lock::{Mutex, MutexGuard};
@@ -49,11 +52,11 @@ use platform::disk::any::AnyDisk;
 use platform::disk::sd::{STALL_TIMEOUT_US, SdError};
 use platform::disk::usb::RETRY_WINDOW_US;
 use platform::disk::{Disk, Failure, Tag};
-use platform::usb::{self, COMMAND_TIMEOUT_US};
+use platform::usb::{self, COMMAND_TIMEOUT_US, FLUSH_TIMEOUT_US};
 
-use crate::alert;
 use crate::damage::DamageReports;
 use crate::time::{self, AtomicTicks, Ticks};
+use crate::{alert, cores};
 pub(crate) use boot::BlockingIo;
 pub use boot::{BootError, DiskContents};
 pub use buffer::DmaBuffer;
@@ -65,17 +68,23 @@ use progress::Progress;
 use queue::MAX_DEFERRED_FLUSHES;
 pub use queue::{Completion, DiskBatch};
 pub use reports::BlockReports;
+pub use resumable::Reconnection;
+use resumable::Resumable;
 use stats::Counters;
 pub use stats::DiskStats;
+use tags::PARKING;
 pub use tags::{BoardIo, ReplicaIo, Requester};
 pub(crate) use written::DirtyMap;
 use written::WriteTracker;
 
 /// A disk that has not completed a request after this time is hung. The SD driver may send one command several times.
-pub(crate) const HANG_TIMEOUT_US: u64 = STALLS_IN_A_ROW * DISK_TIMEOUT.0;
+pub(crate) const HANG_TIMEOUT_US: u64 = DISK_ABSENCE.0;
 const _: () = assert!(DISK_STALL.0 < STALL_TIMEOUT_US && 2 * STALL_TIMEOUT_US < HANG_TIMEOUT_US);
 const _: () = assert!(DISK_TIMEOUT.0 < COMMAND_TIMEOUT_US);
-const _: () = assert!(RETRY_WINDOW_US + COMMAND_TIMEOUT_US < HANG_TIMEOUT_US);
+const _: () = assert!(RETRY_WINDOW_US + FLUSH_TIMEOUT_US < HANG_TIMEOUT_US);
+
+/// The unflushed writes that are kept for a USB disk. The board flushes after 12 MiB, which an SSD writes in 50 ms.
+const USB_RETAINED_BYTES: u32 = 16 << 20;
 
 /// How the disk completed a request.
 pub type IoResult = Result<(), Failure>;
@@ -101,6 +110,22 @@ pub trait DiskDriver: Disk + 'static {
     /// Why a USB disk is not connected.
     fn connection_error(&self) -> Option<usb::Error> {
         None
+    }
+    /// The speed of a USB disk's link.
+    fn usb_speed(&self) -> Option<usb::Speed> {
+        None
+    }
+    /// Queues a command that stops a hard disk and parks its heads. Returns false if no completion will follow.
+    fn park(&mut self, _tag: Tag) -> bool {
+        false
+    }
+    /// Returns true if flushes succeed only because the disk rejects them. Nobody knows what a reset loses then.
+    fn ignores_flushes(&self) -> bool {
+        false
+    }
+    /// Whether the disk can come back after a fault, and what it may have lost then.
+    fn reconnection(&self) -> Reconnection {
+        Reconnection::Impossible
     }
 }
 
@@ -141,6 +166,32 @@ impl DiskDriver for AnyDisk {
             _ => None,
         }
     }
+
+    fn usb_speed(&self) -> Option<usb::Speed> {
+        match self {
+            Self::Usb(disk) => disk.speed(),
+            _ => None,
+        }
+    }
+
+    fn park(&mut self, tag: Tag) -> bool {
+        match self {
+            Self::Usb(disk) => disk.park(tag).is_ok(),
+            _ => false,
+        }
+    }
+
+    fn ignores_flushes(&self) -> bool {
+        matches!(self, Self::Usb(disk) if disk.rejects_flushes())
+    }
+
+    fn reconnection(&self) -> Reconnection {
+        match self {
+            Self::Virtio(_) => Reconnection::Impossible,
+            Self::Card(_) => Reconnection::Lossless,
+            Self::Usb(_) => Reconnection::LosesCache(USB_RETAINED_BYTES),
+        }
+    }
 }
 
 /// Where the disk reports rare events.
@@ -156,7 +207,7 @@ pub struct DiskHooks {
 
 /// The disk, shared by all cores.
 pub struct BoardDisk<D> {
-    driver: Mutex<D>,
+    driver: Mutex<Resumable<D>>,
     hooks: DiskHooks,
     /// The absolute sector at which the volume partition starts.
     start: Sector,
@@ -229,6 +280,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     // Inlined so that the driver and the result, both large, are not copied once more on the stack.
     #[inline(always)]
     pub fn new(driver: D, contents: DiskContents, hooks: DiskHooks) -> Self {
+        let driver = Resumable::new(driver, contents.large_journal.is_some());
         Self {
             limits: Limits {
                 pieces: driver.most_segments(),
@@ -355,11 +407,34 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.is_lost.load(Ordering::Relaxed)
     }
 
-    /// Shuts out the journal and the upgrade, whose writes must not reach another disk, and raises an alert.
+    /// Returns true while requests are held back after a fault. See [`resumable`].
+    pub(crate) fn is_paused(&self) -> bool {
+        self.driver.lock().is_paused()
+    }
+
+    /// Starts to end the pause. The disk must be connected, and known to be the same.
+    pub(crate) fn resume(&self) {
+        self.driver.lock().resume();
+        self.is_woken.store(true, Ordering::Release);
+    }
+
+    /// Returns true from [`resume`](Self::resume) until that has succeeded or failed.
+    pub(crate) fn is_resuming(&self) -> bool {
+        self.driver.lock().is_resuming()
+    }
+
+    /// Drops the requests of a pause, and shuts out the journal and the upgrade, whose writes must not reach another
+    /// disk. It raises an alert.
     #[cold]
     pub(crate) fn lose(&self, reason: &dyn fmt::Display) {
+        let mut driver = self.driver.lock();
+        // Under the lock, or another core could fill the freed slots with the pool's writes.
+        let was_lost = self.is_lost.swap(true, Ordering::Relaxed);
+        driver.abandon();
+        self.progress.note_loss();
+        drop(driver);
         self.note_failure();
-        match self.is_lost.swap(true, Ordering::Relaxed) {
+        match was_lost {
             true => {}
             false if self.is_boot_card => alert!(
                 Package,
@@ -383,6 +458,34 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.driver.lock().reconnect()
     }
 
+    /// Raises an alert if this is a USB disk that has connected at less than SuperSpeed.
+    pub(crate) fn check_usb_speed(&self) {
+        let speed = self.driver.lock().usb_speed();
+        if let Some(speed) = speed.filter(|it| *it < usb::Speed::Super) {
+            alert!(
+                Hardware,
+                "its SSD runs at USB 2 speed ({} Mbit/s). Use a blue socket, and a cable and hub for USB 3",
+                speed.megabits()
+            );
+        }
+    }
+
+    /// Stops a hard disk, which wears if it loses its power while it spins. It blocks, and drops the completions of
+    /// the disk's users, so the board must power off or restart next.
+    #[cold]
+    pub(crate) fn park(&self) {
+        let (mut locked, deadline) = (self.driver.lock(), time::after_us(DISK_TIMEOUT.0));
+        let driver = locked.driver();
+        let mut is_pending = !self.is_lost() && driver.park(PARKING);
+        driver.kick();
+        while is_pending && time::now() < deadline {
+            let polled = driver.completions(self.depth, |tag, _| is_pending &= tag != PARKING);
+            is_pending &= polled.is_ok();
+            self.feed_watchdog();
+            cores::relax();
+        }
+    }
+
     /// The size of the whole medium.
     pub(crate) fn sectors(&self) -> u64 {
         self.driver.lock().sectors().0
@@ -390,7 +493,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     /// Returns true if the driver has no request.
     pub(crate) fn is_idle(&self) -> bool {
-        self.driver.lock().room() == self.depth
+        self.driver.lock().is_idle()
     }
 
     /// Returns true if the medium is write-protected.
@@ -455,6 +558,9 @@ impl<D: DiskDriver> BoardDisk<D> {
 
     /// Runs blocking I/O. No other request may be in flight, so this is for the time before guests start.
     pub(crate) fn blocking<T>(&self, body: impl FnOnce(&mut BlockingIo<'_, D>) -> T) -> T {
-        body(&mut BlockingIo::new(&mut self.driver.lock(), self.hooks))
+        body(&mut BlockingIo::new(
+            self.driver.lock().driver(),
+            self.hooks,
+        ))
     }
 }

@@ -7,14 +7,15 @@
 use core::sync::atomic::Ordering::Relaxed;
 use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
-use platform::disk::Tag;
+use cluster_proto::limits::{DISK_STALL, DISK_TIMEOUT};
+use platform::disk::{Disk as _, Tag};
 
 use super::{BoardDisk, DiskDriver};
 
 /// The pool's commands have IDs of 16 bits, and the board's own requests have none.
 const GENERATION_BIT: u64 = 1 << 31;
 
-/// It is only used with the driver locked.
+/// It only changes with the driver locked.
 #[derive(Default)]
 pub struct Progress {
     /// The [`GENERATION_BIT`] of new requests.
@@ -22,6 +23,8 @@ pub struct Progress {
     /// The older generation's requests in flight, and whether one has completed since the last check.
     older: AtomicUsize,
     has_advanced: AtomicBool,
+    /// The time for which all checks have found the disk stuck or paused.
+    stalled_us: AtomicU64,
 }
 
 impl Progress {
@@ -44,9 +47,10 @@ impl Progress {
         }
     }
 
-    /// The driver has dropped all its requests.
-    pub fn note_fault(&self) {
+    /// No request that is in flight now is waited for any more.
+    pub fn note_loss(&self) {
         self.older.store(0, Relaxed);
+        self.stalled_us.store(0, Relaxed);
     }
 }
 
@@ -56,13 +60,50 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.progress.generation.load(Relaxed)
     }
 
-    /// Returns true if none of the oldest requests has completed since the last call. Call it only for a disk with a
+    /// For how long the disk has answered none of its oldest requests, or has been paused.
+    pub(crate) fn stalled_us(&self) -> u64 {
+        self.progress.stalled_us.load(Relaxed)
+    }
+
+    /// Returns true once guests that have another copy should no longer wait for this disk.
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.stalled_us() >= DISK_TIMEOUT.0 && !self.has_answered()
+    }
+
+    /// Returns true if the next check will end the stall.
+    #[cold]
+    fn has_answered(&self) -> bool {
+        let (driver, progress) = (self.driver.lock(), &self.progress);
+        !driver.is_paused()
+            && (progress.has_advanced.load(Relaxed) || progress.older.load(Relaxed) == 0)
+    }
+
+    /// Returns true if the disk is paused, or is past its longest ordinary stall. That comes before it is overdue, so
+    /// of two disks that stop together neither takes the other's guests.
+    pub(crate) fn is_faltering(&self) -> bool {
+        self.is_paused() || self.stalled_us() >= DISK_STALL.0
+    }
+
+    /// Updates [`stalled_us`](Self::stalled_us). It counts `period_us` for each call rather than the time between
+    /// them, since a board that was stopped as a whole has not given its disk a chance. Call it only for a disk with a
     /// pool, since the requests for extents carry no generation.
-    pub(crate) fn is_stuck(&self) -> bool {
+    pub(crate) fn check_progress(&self, period_us: u64) {
+        let stalled_us = match self.is_stuck() {
+            true => self.stalled_us() + period_us,
+            false => 0,
+        };
+        self.progress.stalled_us.store(stalled_us, Relaxed);
+    }
+
+    /// Returns true if the disk is paused, or none of the oldest requests has completed since the last call.
+    fn is_stuck(&self) -> bool {
         let (driver, progress) = (self.driver.lock(), &self.progress);
         let has_advanced = progress.has_advanced.swap(false, Relaxed);
         if self.is_lost() {
             return false;
+        }
+        if driver.is_paused() {
+            return true;
         }
         if progress.older.load(Relaxed) > 0 {
             return !has_advanced;

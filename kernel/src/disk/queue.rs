@@ -16,11 +16,11 @@ use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS};
 use el2_hyp::lock::MutexGuard;
 use el2_hyp::volume::Sector;
 use platform::disk::any::MOST_REQUESTS;
-use platform::disk::{Failure, Fault, Flush, Operation, Segment, SubmitError, Tag};
+use platform::disk::{Disk as _, Failure, Fault, Flush, Operation, Segment, SubmitError, Tag};
 
 use super::buffer::DmaBuffer;
 use super::tags::{BoardIo, Requester, discard_tag, is_discard, same_requester};
-use super::{BoardDisk, DiskDriver, IoResult};
+use super::{BoardDisk, DiskDriver, IoResult, Resumable};
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::{alert, cores};
@@ -82,7 +82,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     #[inline(always)]
     pub(super) fn submit(
         &self,
-        driver: &mut D,
+        driver: &mut Resumable<D>,
         tag: Tag,
         operation: Operation,
         first: Sector,
@@ -94,7 +94,11 @@ impl<D: DiskDriver> BoardDisk<D> {
     }
 
     #[inline(always)]
-    pub(super) fn submit_flush(&self, driver: &mut D, tag: Tag) -> Result<Flush, SubmitError> {
+    pub(super) fn submit_flush(
+        &self,
+        driver: &mut Resumable<D>,
+        tag: Tag,
+    ) -> Result<Flush, SubmitError> {
         let flush = driver.flush(tag)?;
         if flush == Flush::Underway {
             self.sample_flush(driver, tag);
@@ -105,7 +109,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 
 /// Requests for replicas and guests. They fail with [`SubmitError::Full`] when only the reserved slots are left.
 impl<D: DiskDriver> BoardDisk<D> {
-    fn lock_if_slot_free(&self) -> Result<MutexGuard<'_, D>, SubmitError> {
+    fn lock_if_slot_free(&self) -> Result<MutexGuard<'_, Resumable<D>>, SubmitError> {
         let driver = self.driver.lock();
         match shared_slots(&*driver) {
             0 => Err(SubmitError::Full),
@@ -202,7 +206,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     }
 
     #[inline]
-    fn kick(&self, driver: &mut D) {
+    fn kick(&self, driver: &mut Resumable<D>) {
         driver.kick();
         // A stalled request raises no interrupt, and the driver retries it only when it is polled.
         self.timeout_at
@@ -213,7 +217,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 /// The locked driver, for several requests that leave the reserved slots alone. Dropping it starts them.
 pub struct DiskBatch<'a, D: DiskDriver> {
     disk: &'a BoardDisk<D>,
-    driver: MutexGuard<'a, D>,
+    driver: MutexGuard<'a, Resumable<D>>,
 }
 
 impl<D: DiskDriver> DiskBatch<'_, D> {
@@ -222,10 +226,13 @@ impl<D: DiskDriver> DiskBatch<'_, D> {
         self.room() > 0
     }
 
-    /// How many more requests may be submitted.
+    /// How many more requests may be submitted. A lost disk gets none, since another may answer in its place.
     #[inline(always)]
     pub(crate) fn room(&self) -> usize {
-        shared_slots(&*self.driver)
+        match self.disk.is_lost() {
+            true => 0,
+            false => shared_slots(&*self.driver),
+        }
     }
 
     /// Queues a transfer at an absolute sector.
@@ -362,7 +369,8 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// Call it on the housekeeping core (core 0), with no lock held.
     ///
     /// # Errors
-    /// The disk is broken. The requests that are still in flight will never complete.
+    /// The driver has had a fault. If that has only paused the disk, the requests in flight wait for it to resume.
+    /// Otherwise the disk is lost, and they never complete.
     pub fn poll(&self, mut deliver: impl FnMut(Requester, &[Completion])) -> Result<(), Fault> {
         self.is_woken.store(false, Ordering::Release);
         let mut completions: heapless::Vec<Completion, MOST_REQUESTS> = heapless::Vec::new();
@@ -375,14 +383,10 @@ impl<D: DiskDriver> BoardDisk<D> {
             assert!(pushed.is_ok(), "the driver keeps its budget");
         });
         self.latency.note_completions(&completions);
-        match polled {
-            Ok(_) => self
-                .progress
-                .note_completions(completions.iter().map(|it| it.tag)),
-            Err(_) => {
-                self.progress.note_fault();
-                self.latency.note_fault();
-            }
+        self.progress
+            .note_completions(completions.iter().map(|it| it.tag));
+        if polled.is_err() {
+            self.latency.note_fault();
         }
         let has_more = polled.is_ok() && driver.listen().unwrap_or(false);
         let sd_error = driver.take_sd_error();
@@ -405,10 +409,14 @@ impl<D: DiskDriver> BoardDisk<D> {
         for run in completions.chunk_by(|one, other| same_requester(one.tag, other.tag)) {
             deliver(Requester::of(run[0].tag), run);
         }
-        if let Err(fault) = polled {
+        polled.map(drop).inspect_err(|it| self.note_fault(*it))
+    }
+
+    #[cold]
+    fn note_fault(&self, fault: Fault) {
+        if self.is_lost() || !self.driver.lock().can_resume() {
             self.lose(&fault);
         }
-        polled.map(drop)
     }
 
     /// Counts a failure as an error of a guest's or replica's, and returns the request's result. A discard is only a

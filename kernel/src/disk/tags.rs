@@ -12,6 +12,11 @@ const FIRST_GROUP: usize = 1 << 16;
 const BOARD: usize = (1 << 24) - 1;
 const POOL: usize = BOARD - 1;
 
+/// The tag of the requests that [`Resumable`](super::Resumable) makes itself. Their completions go no further.
+pub const RESUMPTION: Tag = Tag(u64::MAX);
+/// The tag of the last request before the power goes.
+pub const PARKING: Tag = Tag(u64::MAX - 1);
+
 /// Who submitted a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::rc::Rc;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::sync::atomic::Ordering;
 use core::task::Poll;
 
 use cluster_proto::package::{Package, disk_id};
@@ -16,7 +17,8 @@ use spin::Once;
 use storage::label::PoolLabel;
 use storage::relocation::{DiskMark, Redirect};
 
-use super::contents::{disk_signature, has_volumes};
+use super::contents::{flashed_for, has_volumes};
+use super::late::LateDisk;
 use super::usb::connect;
 use super::{Disks, Fallible, Media, State, Task, UsbDevice, UsbPorts, sleep_us};
 use crate::disk::{BlockingIo, BoardDisk, DiskContents, DiskDriver, DiskHooks};
@@ -25,6 +27,8 @@ use crate::{alert, cores, info, time};
 
 /// How long a USB disk may take to appear.
 const APPEAR_US: u64 = 20_000_000;
+/// The same after a restart that the board has ordered, perhaps for a disk that takes this long after every reset.
+const LATE_APPEAR_US: u64 = 120_000_000;
 const RESCAN_US: u64 = 200_000;
 const BOOT_OPTION: &str = "hearth.disk=";
 
@@ -73,12 +77,22 @@ pub struct BootSetup<'a, D> {
 type Chosen<D> = (Box<D>, Option<DiskMark>);
 
 /// How a USB disk is recognised.
-#[derive(Clone, Copy)]
-enum Wanted<'a> {
+#[derive(Clone)]
+pub(super) enum Wanted {
     Mark(u64),
-    Serial(&'a str),
+    Serial(String),
     /// It has boot partitions, and this number in its partition table.
     Flashed(u32),
+}
+
+impl Wanted {
+    pub fn matches(&self, serial: &str, mark: Option<&DiskMark>, flashed_for: Option<u32>) -> bool {
+        match self {
+            Self::Mark(id) => mark.is_some_and(|it| it.id == *id),
+            Self::Serial(own) => serial == own,
+            Self::Flashed(own) => flashed_for == Some(*own),
+        }
+    }
 }
 
 impl<D: DiskDriver> Media<D> {
@@ -103,7 +117,7 @@ impl<D: DiskDriver> Media<D> {
         });
         let mut io = card.as_deref_mut().map(|it| BlockingIo::new(it, hooks));
         let boot_disk = match boot {
-            BootDisk::Usb(serial) => Some(Wanted::Serial(serial)),
+            BootDisk::Usb(serial) => Some(Wanted::Serial(serial.into())),
             BootDisk::FlashedUsb if !io.as_mut().is_some_and(is_only_for_volumes) => {
                 Some(Wanted::Flashed(disk_id(cluster, board)))
             }
@@ -112,25 +126,31 @@ impl<D: DiskDriver> Media<D> {
         let redirect = io
             .filter(|_| boot_disk.is_none())
             .and_then(|mut it| follow_redirect(&mut it));
-        let found = match (boot_disk, &redirect) {
+        let wait_us = match self.is_patient.load(Ordering::Relaxed) {
+            true => LATE_APPEAR_US,
+            false => APPEAR_US,
+        };
+        let mut late = None;
+        let mut find = |wanted: Wanted| {
+            let found = await_disk(&*usb, &wanted, wait_us, hooks);
+            late = found.is_err().then(|| LateDisk::new(wanted));
+            found.map(Some)
+        };
+        let found = match (&boot_disk, &redirect) {
             (Some(Wanted::Flashed(_)), _) if package.is_none() => Err(String::from(
                 "its USB disk cannot be recognised without a usable boot package. Write one with \
                  `hearth flash --update`",
             )),
-            (Some(wanted), _) => await_disk(&*usb, wanted, hooks).map(Some).map_err(|why| {
+            (Some(wanted), _) => find(wanted.clone()).map_err(|why| {
+                format!("its USB disk is missing. Attach it, and the board restarts to use it ({why})")
+            }),
+            (None, Some((redirect, true))) => find(Wanted::Mark(redirect.id)).map_err(|why| {
                 format!(
-                    "its USB disk is missing. Attach it, and switch the board off and on ({why})"
+                    "its USB disk {} is missing. Attach it, and the board restarts to use it. For another disk, see \
+                     `hearth board disks {board}` ({why})",
+                    redirect.model
                 )
             }),
-            (None, Some((redirect, true))) => await_disk(&*usb, Wanted::Mark(redirect.id), hooks)
-                .map(Some)
-                .map_err(|why| {
-                    format!(
-                        "its USB disk {} is missing. Attach it or another, and run \
-                         `hearth board disks {board}` ({why})",
-                        redirect.model
-                    )
-                }),
             (None, Some((_, false))) => Err(format!(
                 "its SD card cannot be written, so its USB disk is not used. Flash a new card, and run \
                  `hearth board use-disk {board} DISK --adopt`"
@@ -187,7 +207,18 @@ impl<D: DiskDriver> Media<D> {
             disks: Rc::new(disks),
             scan: None,
             change: None,
+            late,
+            wants_restart: false,
         }));
+        if is_missing {
+            self.wake();
+        }
+    }
+
+    /// Has [`open`](Self::open) wait longer for a USB disk. Call it after a restart that the board has ordered, or a
+    /// disk that is always slow to appear would have it restart for ever.
+    pub fn wait_longer(&self) {
+        self.is_patient.store(true, Ordering::Relaxed);
     }
 
     /// Returns true if the board has everything on a USB disk, and leaves any SD card alone.
@@ -263,14 +294,15 @@ fn block_on<T>(hooks: DiskHooks, mut task: Task<T>) -> T {
 #[inline(never)]
 fn await_disk<D: DiskDriver>(
     usb: &dyn UsbPorts<D>,
-    wanted: Wanted<'_>,
+    wanted: &Wanted,
+    wait_us: u64,
     hooks: DiskHooks,
 ) -> Fallible<Chosen<D>> {
     info!(
         "disk: waiting up to {} s for this board's USB disk",
-        APPEAR_US / 1_000_000
+        wait_us / 1_000_000
     );
-    let deadline = time::after_us(APPEAR_US);
+    let deadline = time::after_us(wait_us);
     loop {
         let is_last = time::now() >= deadline;
         let found = block_on(hooks, usb.scan()).and_then(|it| choose(it, wanted, hooks));
@@ -283,7 +315,7 @@ fn await_disk<D: DiskDriver>(
 
 fn choose<D: DiskDriver>(
     devices: Vec<UsbDevice<D>>,
-    wanted: Wanted<'_>,
+    wanted: &Wanted,
     hooks: DiskHooks,
 ) -> Fallible<Chosen<D>> {
     let mut matches = Vec::new();
@@ -304,17 +336,13 @@ fn choose<D: DiskDriver>(
         let mark = io
             .with_volumes(|it, _| DiskMark::find(it, checksum))
             .flatten();
-        let is_wanted = match wanted {
-            Wanted::Mark(id) => mark.as_ref().is_some_and(|it| it.id == id),
-            Wanted::Serial(serial) => device.serial == serial,
-            Wanted::Flashed(own) => io.read_sector(Sector(0)).is_some_and(|first| {
-                let is_flashed = BootSlots::find(&first, io.sectors()).is_some();
-                if is_flashed && disk_signature(&first) != own {
-                    why = format!("{} was flashed for another board", device.name);
-                }
-                is_flashed && disk_signature(&first) == own
-            }),
-        };
+        let number = io
+            .read_sector(Sector(0))
+            .and_then(|it| flashed_for(&it, io.sectors()));
+        let is_wanted = wanted.matches(&device.serial, mark.as_ref(), number);
+        if !is_wanted && number.is_some() && matches!(wanted, Wanted::Flashed(_)) {
+            why = format!("{} was flashed for another board", device.name);
+        }
         matches.extend(is_wanted.then_some((device, mark)));
     }
     let (device, mark) = matches.pop().ok_or(why)?;

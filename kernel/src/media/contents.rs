@@ -9,6 +9,7 @@ use core::ops::Range;
 
 use el2_hyp::volume::SECTOR_BYTES;
 use el2_hyp::volume::partition::{self, FirstSector};
+use el2_hyp::volume::slots::BootSlots;
 use el2_hyp::volume::table::COPY_START;
 use storage::label::{PoolLabel, tail_offset};
 use storage::relocation::{DiskMark, LABEL_AREA_BYTES, Redirect};
@@ -52,6 +53,8 @@ const _: () = assert!(LABEL_AREA_BYTES as usize <= BUFFER_BYTES);
 pub struct Contents {
     pub label: Option<PoolLabel>,
     pub mark: Option<DiskMark>,
+    /// See [`flashed_for`].
+    pub flashed_for: Option<u32>,
     /// It has a copy of a label, a redirect or a volume table.
     pub has_volumes: bool,
     /// Its partitions or its file system; `None` if it starts with zeros.
@@ -66,9 +69,9 @@ fn number(bytes: &[u8]) -> u64 {
         .rfold(0, |sum, byte| sum << u8::BITS | u64::from(*byte))
 }
 
-/// The number that a partition table gives its disk.
-pub fn disk_signature(first: &FirstSector) -> u32 {
-    number(&first[MBR_SIGNATURE]) as u32
+/// The number by which `hearth flash` names a board, if a disk of so many sectors has boot partitions.
+pub fn flashed_for(first: &FirstSector, sectors: u64) -> Option<u32> {
+    BootSlots::find(first, sectors).map(|_| number(&first[MBR_SIGNATURE]) as u32)
 }
 
 /// True if a partition has any copy of a label, a redirect or a volume table.
@@ -122,6 +125,7 @@ pub async fn inspect(disk: &mut SpareDisk<impl DiskDriver>) -> Fallible<Contents
     let start = disk.read(0, START_BYTES).await?;
     first.copy_from_slice(&start[..SECTOR]);
     contents.digest = checksum(start);
+    contents.flashed_for = flashed_for(&first, bytes / SECTOR_BYTES);
     contents.summary = start
         .iter()
         .any(|it| *it != 0)

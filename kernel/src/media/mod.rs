@@ -2,7 +2,7 @@
 //!
 //! In reading order:
 //! - `usb`: the USB disks, and requests to one that is not the board's.
-//! - `boot`: finding the board's disk.
+//! - `boot`: finding the board's disk. `late`: looking for it afterwards, if it was missing.
 //! - `scan` and `contents`: listing the disks for a tool, with what is on them.
 //! - `change`: preparing another disk, and switching to it. `copy`: copying the pool while it is in use.
 //!
@@ -14,6 +14,7 @@ mod boot;
 mod change;
 mod contents;
 mod copy;
+mod late;
 mod scan;
 mod usb;
 
@@ -22,7 +23,7 @@ use alloc::rc::Rc;
 use alloc::string::String;
 use core::future::{Future, poll_fn};
 use core::pin::Pin;
-use core::sync::atomic::Ordering;
+use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 
 use cluster_proto::service::media::{DiskChange, Reply, Request};
@@ -37,6 +38,7 @@ use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
 use crate::{cores, warn};
 pub use boot::{BootDisk, BootSetup};
 use change::{Change, Phase};
+use late::LateDisk;
 use scan::Listing;
 pub use usb::{UsbDevice, UsbPorts};
 
@@ -55,6 +57,7 @@ const NO_MEMORY: &str = "the board has too little free memory: stop a guest, and
 /// The board's attached disks. It does nothing before [`open`](Self::open).
 pub struct Media<D: 'static> {
     due: AtomicTicks,
+    is_patient: AtomicBool,
     /// The SD card, if the board only boots from it.
     card: Once<Box<BoardDisk<D>>>,
     state: Mutex<Option<Box<State<D>>>>,
@@ -89,6 +92,8 @@ struct State<D: 'static> {
     disks: Rc<Disks<D>>,
     scan: Option<Job<Listing<D>>>,
     change: Option<(Job<Fallible>, Rc<Change>)>,
+    late: Option<LateDisk>,
+    wants_restart: bool,
 }
 
 // SAFETY: only the housekeeping core creates, uses and drops it.
@@ -164,6 +169,7 @@ impl<D: DiskDriver> Media<D> {
     pub const fn new() -> Self {
         Self {
             due: AtomicTicks::new(Ticks::NEVER),
+            is_patient: AtomicBool::new(false),
             card: Once::new(),
             state: Mutex::new(None),
         }
@@ -188,6 +194,23 @@ impl<D: DiskDriver> Media<D> {
     /// Returns true if the board has a USB disk, and has not found it or could not open its volumes.
     pub(crate) fn is_disk_missing(&self) -> bool {
         (self.state.lock().as_ref()).is_some_and(|it| it.disks.is_missing)
+    }
+
+    /// Returns true if the USB disk that was missing at boot is there now, and no tool is giving the board another.
+    pub(crate) fn has_late_disk(&self) -> bool {
+        self.state.lock().as_ref().is_some_and(|state| {
+            state.late.as_ref().is_some_and(LateDisk::is_attached)
+                && state.running_change().is_none()
+        })
+    }
+
+    /// Has the board restart, so that it boots with its [late disk](Self::has_late_disk).
+    pub(crate) fn request_restart(&self) {
+        self.state
+            .lock()
+            .iter_mut()
+            .for_each(|it| it.wants_restart = true);
+        self.wake();
     }
 
     /// When [`poll`](Self::poll) must be called next, after a poll of the boot card.
@@ -221,8 +244,12 @@ impl<D: DiskDriver> Media<D> {
         } else {
             Ticks::NEVER
         };
-        self.due.store(due.min(step_at), Ordering::Relaxed);
-        false
+        let may_search = !is_busy && state.running_change().is_none();
+        let late = state.late.as_mut();
+        let search_at = late.map_or(Ticks::NEVER, |it| it.poll(&state.disks, may_search));
+        self.due
+            .store(due.min(step_at).min(search_at), Ordering::Relaxed);
+        state.wants_restart
     }
 
     /// Finishes the change. It drops the completions of the disks' other users, so the board must restart next.
@@ -233,6 +260,10 @@ impl<D: DiskDriver> Media<D> {
         let (disks, Some((job, change))) = (&state.disks, &mut state.change) else {
             return;
         };
+        // What answers during a pause may be another disk.
+        if let Some(disk) = disks.disk.filter(|it| it.is_paused()) {
+            disk.lose(&"it has not come back");
+        }
         // No other core can start a write now.
         let pool = disks.pool.lock();
         change
@@ -245,12 +276,15 @@ impl<D: DiskDriver> Media<D> {
                 .chain(self.boot_card())
                 .filter(|it| !it.is_lost())
             {
-                // A fault leaves the disk lost, which the job sees.
-                let _ = disk.poll(|requester, completions| {
+                let polled = disk.poll(|requester, completions| {
                     if requester == Requester::Board(BoardIo::Move) {
                         change.read_result.set(Some(completions[0].result));
                     }
                 });
+                // Nothing would end a pause here. The job sees that the disk is lost.
+                if let Err(fault) = polled {
+                    disk.lose(&fault);
+                }
             }
             (disks.hooks.while_blocked)();
             cores::relax();
@@ -285,11 +319,16 @@ impl<D: DiskDriver> Media<D> {
         let mut locked = self.state.lock();
         let state = locked.as_mut()?;
         self.wake();
+        let is_searching = state.late.as_ref().is_some_and(LateDisk::is_searching);
         let known = state.change.as_ref().filter(|it| it.0.id == request.id());
         Some(match (request, known) {
             (Request::Bus { .. }, _) => Reply::Bus {
                 is_usb: state.disks.uses_usb(),
             },
+            // The search would keep a disk from being opened.
+            (Request::List { .. } | Request::Prepare { .. }, None) if is_searching => {
+                Reply::Busy {}
+            }
             (Request::List { id, index }, _) => state.list(id, index),
             (Request::Cancel { .. }, _) => {
                 known.inspect(|it| it.1.cancel());

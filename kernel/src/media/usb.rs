@@ -10,7 +10,7 @@ use el2_hyp::volume::{SECTOR_BYTES, Sector};
 use platform::disk::Operation;
 
 use super::{Fallible, NO_MEMORY, Task, yield_now};
-use crate::disk::{BlockingIo, DiskDriver, DiskHooks, DmaBuffer, HANG_TIMEOUT_US};
+use crate::disk::{BlockingIo, BootError, DiskDriver, DiskHooks, DmaBuffer, HANG_TIMEOUT_US};
 use crate::time;
 
 /// The longest request.
@@ -141,7 +141,10 @@ impl<D: DiskDriver> SpareDisk<D> {
         let deadline = time::after_us(HANG_TIMEOUT_US);
         loop {
             yield_now().await;
-            if let Some(result) = io.poll(deadline).map_err(|_| FAILED)? {
+            let polled = io.poll(deadline);
+            // A fault ends the transfer, and a timeout does not.
+            self.buffer.is_lent = !matches!(polled, Err(BootError::Broken));
+            if let Some(result) = polled.map_err(|_| FAILED)? {
                 self.buffer.is_lent = false;
                 return result.map_err(|_| FAILED.into());
             }

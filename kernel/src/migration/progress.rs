@@ -38,6 +38,13 @@ impl ProgressTable {
             .map(|entry| entry.progress)
     }
 
+    /// Returns true while a guest is being sent to a board that has accepted it.
+    pub(crate) fn is_accepted(&self, guest: GuestId) -> bool {
+        let is_copied = |it: Progress| matches!(it.step, Step::Copies | Step::Stopped);
+        self.of(guest)
+            .is_some_and(|it| is_copied(it) && !it.id.is_of_file())
+    }
+
     /// Adds a migration of which this board is the source or the destination.
     pub(crate) fn begin(&self, id: StreamId, step: Step) {
         let mut table = self.0.lock();

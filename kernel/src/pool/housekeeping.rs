@@ -1,13 +1,14 @@
 //! What the housekeeping core does for the pool. Guests are called with the pool unlocked.
 
 use cluster_proto::ids::Micros;
+use cluster_proto::limits::{DISK_TIMEOUT, STALLS_IN_A_ROW};
 use cluster_proto::service::damage::Subject;
 use storage::requests::BLOCK_SECTORS;
 
 use super::local::Finished;
 use super::{BoardPool, OpenPool, ScrubHost};
 use crate::damage::listed_name;
-use crate::disk::{BlockReports, BoardDisk, DiskDriver, HANG_TIMEOUT_US, Requester};
+use crate::disk::{BlockReports, BoardDisk, DiskDriver, Requester};
 use crate::guests::{DeviceAddress, GuestHost};
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::{alert, cores, warn};
@@ -16,6 +17,8 @@ use crate::{alert, cores, warn};
 const POLL_ROUNDS: usize = 4;
 /// How often a write to a full pool is tried again.
 const RETRY_US: u64 = 100_000;
+/// How long a shutdown waits for the disk. A battery may be running out.
+const LAST_SYNC_TIMEOUT_US: u64 = STALLS_IN_A_ROW * DISK_TIMEOUT.0;
 
 impl BoardPool {
     /// Does a bounded amount of work. Call it on the housekeeping core with no lock held, when it is due and after each
@@ -139,7 +142,7 @@ impl BoardPool {
         let Some(lock) = self.open.get() else { return };
         let (end, deadline) = (
             lock.lock().queue.pool().end(),
-            time::after_us(HANG_TIMEOUT_US),
+            time::after_us(LAST_SYNC_TIMEOUT_US),
         );
         let mut deliver = |requester, completions: &[_]| {
             if requester == Requester::Pool {

@@ -7,6 +7,7 @@
 //! - `housekeeping`: completions for guests, timers, and the last sync. `idle`: catching up.
 //! - `scrub`: when the pool is verified. `findings`: what becomes of bad blocks.
 //! - `eviction`: what is deleted when the pool is full. `growth`: the request for a larger pool.
+//! - `last_time`: the time of day for the next boot.
 //! - `recovery`: how a disk that has failed is taken back.
 //! - `memory`: copying and summing.
 //!
@@ -21,6 +22,7 @@ mod findings;
 mod growth;
 mod housekeeping;
 mod idle;
+mod last_time;
 mod local;
 mod memory;
 mod plugs;

@@ -44,7 +44,6 @@ enum StandbyError {
     Capture(SendError),
     Refused(Refusal),
     Timeout,
-    StreamExhausted,
 }
 
 impl StandbyError {
@@ -54,7 +53,6 @@ impl StandbyError {
             Self::Capture(_) => Reason::CannotMove,
             Self::Refused(_) => Reason::DestinationRefused,
             Self::Timeout => Reason::DestinationLost,
-            Self::StreamExhausted => Reason::Busy,
         }
     }
 }
@@ -65,7 +63,6 @@ impl fmt::Display for StandbyError {
             Self::Capture(error) => write!(f, "{error}"),
             Self::Refused(reason) => write!(f, "{reason}"),
             Self::Timeout => f.write_str("it does not answer"),
-            Self::StreamExhausted => f.write_str("its stream has run out of chunk numbers"),
         }
     }
 }
@@ -273,6 +270,9 @@ impl Protector {
     /// Sends one batch from the spool. Returns false if there was nothing to send, or the window was full.
     fn transmit(&mut self, host: &impl ProtectionHost) -> bool {
         let started = time::now();
+        if self.primary.spool.waiting() > 0 {
+            self.stream.begin_lap_if_due();
+        }
         let sent = self.stream.send(host, self.primary.spool.first());
         self.primary.spool.consume(sent.bytes);
         self.cost.bytes += sent.bytes as u64;
@@ -367,7 +367,6 @@ impl Protector {
             _ if sender.is_silent(time::now_micros(), self.standby_timeout) => {
                 Err(StandbyError::Timeout)
             }
-            _ if sender.is_exhausted() => Err(StandbyError::StreamExhausted),
             _ => Ok(()),
         }
     }

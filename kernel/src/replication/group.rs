@@ -306,6 +306,12 @@ impl<S: Store> ReplicaGroup<S> {
             follower.begin(sender, new_chunks());
             self.stream = Some(FollowedStream { key, sender });
         }
+        if follower.opens_lap(chunk)
+            && let Some(FollowedStream { key, .. }) = &mut self.stream
+            && key.begin_lap_if(|key| plaintext.read(keyring, key, frame).is_some())
+        {
+            follower.begin_lap();
+        }
         if let Some(stream) = &self.stream
             && let Some(body) = plaintext.read(keyring, &stream.key, frame)
             && self.store.acquire_ring()

@@ -57,6 +57,10 @@ pub trait GroupHost {
     fn disk_completions(&self) -> Option<u64> {
         None
     }
+    /// After how many chunks a stream begins its next lap.
+    fn lap_chunks(&self) -> u32 {
+        crate::limits::LAP_CHUNKS
+    }
     /// Takes an event.
     fn report(&mut self, event: GroupEvent);
 

@@ -137,6 +137,16 @@ pub struct PoolStore<A> {
     is_disk_lost: bool,
 }
 
+/// Opens the client for updates and the general one, or neither.
+fn open_clients(queue: &mut Requests) -> Option<[Client; 2]> {
+    let update_client = queue.open_client(OnFailure::Stop)?;
+    let Some(general_client) = queue.open_client(OnFailure::Continue) else {
+        queue.close_client(update_client);
+        return None;
+    };
+    Some([update_client, general_client])
+}
+
 impl<A: PoolAccess> PoolStore<A> {
     /// Opens the volumes with these names; `None` if one is missing or the queue has too many clients.
     #[cold]
@@ -160,11 +170,7 @@ impl<A: PoolAccess> PoolStore<A> {
             })
             .collect();
         let sizes: VolumeSizes = volumes.iter().map(|it| it.sectors).collect();
-        let update_client = queue.open_client(OnFailure::Stop)?;
-        let Some(general_client) = queue.open_client(OnFailure::Continue) else {
-            queue.close_client(update_client);
-            return None;
-        };
+        let [update_client, general_client] = open_clients(&mut queue)?;
         drop(queue);
         Some(Self {
             access,
@@ -199,6 +205,23 @@ impl<A: PoolAccess> PoolStore<A> {
             self.access.lock().0.close_client(client);
         }
         self.access
+    }
+
+    /// Disowns the requests that wait for a disk which may still carry them out, so that their completions never come.
+    /// Returns false, and changes nothing, if the queue has too many clients.
+    #[cold]
+    pub(super) fn disown_requests(&mut self) -> bool {
+        let (mut queue, _) = self.access.lock();
+        let Some(clients) = open_clients(&mut queue) else {
+            return false;
+        };
+        queue.close_client(self.update_client);
+        queue.close_client(self.general_client);
+        [self.update_client, self.general_client] = clients;
+        self.durable_change
+            .iter_mut()
+            .for_each(|it| it.complete(false));
+        true
     }
 
     /// What the store was opened with.

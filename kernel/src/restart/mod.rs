@@ -25,6 +25,7 @@ const REPORT_PREFIX: &[u8] = b"hearth: ";
 pub struct LastRestart {
     alert: Alert,
     needs_report: bool,
+    is_own_restart: bool,
     phase: Phase,
     text: Vec<u8>,
     dropped: u64,
@@ -97,6 +98,11 @@ impl LastRestart {
         write!(alert.kind, "{RESTART_PREFIX}{reason}").expect("the reasons' names are short");
         Some(Self {
             alert,
+            is_own_restart: phase != Phase::TrialRequested
+                && matches!(
+                    (ending, cause),
+                    (Some(Ending::Restart), _) | (None, Some(ResetCause::Watchdog))
+                ),
             needs_report: matches!(reason, "panic" | "fault" | "failed" | "watchdog")
                 && phase != Phase::SavingReport,
             phase,
@@ -108,6 +114,11 @@ impl LastRestart {
     /// The reason, as tools get it. Its text is a sentence about the board, without the subject.
     pub fn alert(&self) -> &Alert {
         &self.alert
+    }
+
+    /// Whether the previous boot may have restarted the board, other than to try an upgrade.
+    pub fn is_own_restart(&self) -> bool {
+        self.is_own_restart
     }
 
     /// Whether the previous boot crashed, hung or failed, so that its log belongs on the SD card. That is not so if it

@@ -5,7 +5,7 @@
 use alloc::boxed::Box;
 
 use cluster_proto::agent::peers::Endpoint;
-use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
+use cluster_proto::bulk::frame::{Body, StreamId, StreamKey, peek};
 use cluster_proto::bulk::{
     BATCH, Chunk, MAX_RING, Receiver, ReceiverStatus, Refusal, Sender, Sent, Sink, Transport,
 };
@@ -15,6 +15,7 @@ use el2_hyp::host::Network as _;
 
 use super::frame_queue::ReceivedFrame;
 use super::{Poll, StreamHost};
+use crate::limits::LAP_CHUNKS;
 use crate::net::datagram::FrameBuffer;
 use crate::net::{BulkHeaders, FrameBatch};
 use crate::time::{self, Ticks};
@@ -115,6 +116,13 @@ impl StreamSender {
         }
     }
 
+    /// Keeps a stream that never ends from running out of chunk numbers. Call it when there are bytes to send.
+    #[inline]
+    pub fn begin_lap_if_due(&mut self) {
+        self.sender
+            .begin_lap_if_due(&mut self.route.key, LAP_CHUNKS);
+    }
+
     /// Sends one batch: retransmissions, and then as much of `bytes` as the window allows.
     pub fn send(&mut self, host: &impl StreamHost, mut bytes: &[u8]) -> Sent {
         let (batch, now) = (host.begin_batch(), time::now_micros());
@@ -184,10 +192,15 @@ impl StreamReceiver {
             {
                 break;
             }
-            if let Some(body) = self
-                .plaintext
-                .read(keyring, &route.key, route.received.bytes())
+            let frame = route.received.bytes();
+            if let Some((_, Some(number))) = peek(frame)
+                && self.receiver.opens_lap(number)
+                && (route.key)
+                    .begin_lap_if(|key| self.plaintext.read(keyring, key, frame).is_some())
             {
+                self.receiver.begin_lap();
+            }
+            if let Some(body) = self.plaintext.read(keyring, &route.key, frame) {
                 self.receiver.on_frame(now, &body, sink)?;
             }
         }

@@ -9,6 +9,7 @@ use platform::nic::{
     Transmit, TransmitError,
 };
 
+use super::heap;
 use crate::console::Uart;
 use crate::net::{NicDriver, NicParts};
 
@@ -37,7 +38,7 @@ impl FakeUart {
 impl Uart for FakeUart {
     fn try_send(&mut self, byte: u8) -> bool {
         let state = &mut *self.0.borrow_mut();
-        state.output.extend((!state.is_stalled).then_some(byte));
+        heap::on_host(|| state.output.extend((!state.is_stalled).then_some(byte)));
         !state.is_stalled
     }
 

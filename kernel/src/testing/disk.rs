@@ -17,8 +17,9 @@ use storage::DiskError;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
 
 use super::card::Card;
+use super::heap;
 use super::machine::advance_us;
-use crate::disk::{BoardDisk, DiskContents, DiskDriver, DiskHooks, IoResult};
+use crate::disk::{BoardDisk, DiskContents, DiskDriver, DiskHooks, IoResult, Reconnection};
 use crate::info;
 use crate::pool::{BoardPool, checksum};
 use crate::time::{self, Ticks};
@@ -44,6 +45,10 @@ pub struct DiskState {
     /// Every discard so far. Absent sectors in these ranges are garbage, even after a power cut without a flush.
     pub discarded: Vec<Range<u64>>,
     pub cannot_discard: bool,
+    /// Its requests outlast a fault, as on USB or an SD card. It has to be set before the boot.
+    pub is_resumable: bool,
+    /// The next poll reports a reset, which empties the cache if this is `Some(true)`.
+    pub reset: Option<bool>,
     /// Requests before and after the doorbell.
     queued: VecDeque<(Tag, Request)>,
     started: VecDeque<(Tag, Request)>,
@@ -77,16 +82,33 @@ pub struct DiskState {
     pub unreadable: Option<u64>,
     /// Called after each flush.
     pub after_flush: Option<Rc<dyn Fn()>>,
+    /// Once this is set, it has the data and the faults.
+    backend: Option<Box<dyn DiskBackend>>,
 }
 
-enum Request {
+/// A request, whose segments are lent until it completes or the disk reports a fault.
+pub enum Request {
     Transfer(Operation, Sector, Vec<Segment>),
     Flush,
     Discard(Range<u64>),
 }
 
+/// A real driver on a model of its hardware, which carries out a [`FakeDisk`]'s requests.
+pub trait DiskBackend {
+    fn start(&mut self, tag: Tag, request: Request);
+    /// How many of the started requests have not completed.
+    fn in_flight(&self) -> usize;
+    /// Returns true if the driver has an interrupt, or its deadline has come.
+    fn is_due(&mut self) -> bool;
+    fn completions(&mut self, done: &mut dyn FnMut(Tag, IoResult)) -> Result<usize, Fault>;
+    fn reconnect(&mut self) -> Poll<bool>;
+    /// Loses the cache, and connects as a booting board does.
+    fn cut_power(&mut self);
+}
+
 impl FakeDisk {
     pub const QUEUE_DEPTH: usize = 12;
+    pub const RETAINED_BYTES: u32 = 2 << 20;
 
     /// A disk whose table has one volume, `data`.
     pub fn formatted() -> Self {
@@ -133,6 +155,23 @@ impl FakeDisk {
         disk
     }
 
+    /// Makes it a disk that [is resumable](DiskState::is_resumable).
+    pub fn resumable(self) -> Self {
+        self.state().is_resumable = true;
+        self
+    }
+
+    /// Hands the disk's sectors to a backend.
+    pub fn with_backend<B: DiskBackend + 'static>(
+        self,
+        create: impl FnOnce(BTreeMap<u64, [u8; SECTOR]>) -> B,
+    ) -> Self {
+        let backend = create(std::mem::take(&mut self.state().durable));
+        self.state().backend = Some(Box::new(backend));
+        self.state().cannot_discard = true;
+        self.resumable()
+    }
+
     /// Opens the disk as a booting board does.
     pub fn boot(&self) -> &'static BoardDisk<Self> {
         Box::leak(Box::new(self.open(&BoardPool::new())))
@@ -172,14 +211,19 @@ impl FakeDisk {
             durable,
             discarded,
             cannot_discard,
+            is_resumable,
             segment_limit,
             sectors,
+            mut backend,
             ..
         } = self.0.take();
+        backend.iter_mut().for_each(|it| it.cut_power());
         *self.state() = DiskState {
+            backend,
             durable,
             discarded,
             cannot_discard,
+            is_resumable,
             segment_limit,
             sectors,
             ..DiskState::default()
@@ -190,6 +234,7 @@ impl FakeDisk {
     pub fn image(&self) -> Self {
         let image = Self::default();
         image.state().sectors = self.state().sectors;
+        image.state().is_resumable = self.state().is_resumable;
         image.state().durable.clone_from(&self.state().durable);
         image.state().discarded.clone_from(&self.state().discarded);
         image
@@ -234,7 +279,10 @@ impl FakeDisk {
 
     pub fn has_completions(&self) -> bool {
         let mut state = self.state();
-        !state.is_gone && state.can_complete()
+        if let Some(backend) = &mut state.backend {
+            return backend.is_due();
+        }
+        !state.is_gone && (state.reset.is_some() || state.can_complete())
     }
 
     fn queue(&self, tag: Tag, request: Request) -> Result<(), SubmitError> {
@@ -368,6 +416,7 @@ impl Disk for FakeDisk {
             - state.queued.len()
             - state.started.len()
             - usize::from(state.held.is_some())
+            - state.backend.as_ref().map_or(0, |it| it.in_flight())
     }
 
     unsafe fn submit(
@@ -402,6 +451,10 @@ impl Disk for FakeDisk {
 
     fn kick(&mut self) {
         let state = &mut *self.state();
+        if let Some(backend) = &mut state.backend {
+            let requests = state.queued.drain(..);
+            requests.for_each(|(tag, request)| backend.start(tag, request));
+        }
         if state.started.is_empty() {
             state.card.iter_mut().for_each(Card::wake);
         }
@@ -414,11 +467,22 @@ impl Disk for FakeDisk {
         mut done: impl FnMut(Tag, IoResult),
     ) -> Result<usize, Fault> {
         let mut state = self.state();
-        if state.is_gone {
-            state.cached.clear();
+        if let Some(backend) = &mut state.backend {
+            let polled = backend.completions(&mut done);
+            return polled.inspect_err(|_| state.queued.clear());
+        }
+        if let Some(loses_cache) = state.reset.take().or(state.is_gone.then_some(true)) {
+            if loses_cache {
+                state.cached.clear();
+            }
             state.queued.clear();
             state.started.clear();
-            return Err(Fault::Gone);
+            state.stalled_until = None;
+            return Err(if state.is_gone {
+                Fault::Gone
+            } else {
+                Fault::Reset
+            });
         }
         let mut count = 0;
         while count < budget && state.can_complete() {
@@ -428,7 +492,7 @@ impl Disk for FakeDisk {
                 .after_flush
                 .clone()
                 .filter(|_| matches!(request, Request::Flush));
-            done(tag, state.execute(request));
+            done(tag, heap::on_host(|| state.execute(request)));
             if let Some(hook) = hook {
                 drop(state);
                 hook();
@@ -443,7 +507,9 @@ impl Disk for FakeDisk {
     }
 
     fn reconnect(&mut self) -> Poll<bool> {
-        Poll::Ready(!self.state().is_gone)
+        let state = &mut *self.state();
+        let backend = state.backend.as_mut();
+        backend.map_or(Poll::Ready(!state.is_gone), |it| it.reconnect())
     }
 
     fn suppress(&mut self) {}
@@ -463,6 +529,15 @@ impl DiskDriver for FakeDisk {
 
     fn take_sd_error(&mut self) -> Option<SdError> {
         None
+    }
+
+    fn reconnection(&self) -> Reconnection {
+        let state = self.state();
+        match (state.is_resumable, &state.card) {
+            (false, _) => Reconnection::Impossible,
+            (true, Some(_)) => Reconnection::Lossless,
+            (true, None) => Reconnection::LosesCache(Self::RETAINED_BYTES),
+        }
     }
 }
 

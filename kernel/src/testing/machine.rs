@@ -6,6 +6,7 @@ use std::fmt::{Arguments, Write as _};
 use el2_hyp::addr::{BLOCK_2M, Pa};
 use el2_hyp::arch::model;
 
+use super::heap::{BoardHeap, Scope};
 use crate::console::RemoteLog;
 use crate::frame_pool::FramePool;
 use crate::system::{AlertKind, QuiescenceCounters, System};
@@ -18,6 +19,7 @@ thread_local! {
     static CURRENT: Cell<Option<&'static Machine>> = const { Cell::new(None) };
     /// The RAM of this thread's machines, which is freed when the test ends.
     static RAM: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
+    static LOGS_TO_STDERR: Cell<bool> = const { Cell::new(false) };
     static RANDOM: Cell<u64> = const { Cell::new(1) };
 }
 
@@ -26,6 +28,7 @@ pub struct Machine {
     name: String,
     frames: FramePool,
     quiescence: QuiescenceCounters,
+    pub heap: Option<&'static BoardHeap>,
     pub log: RefCell<String>,
     /// Called instead of an inter-processor interrupt.
     pub on_reschedule: OnceCell<Box<dyn Fn()>>,
@@ -38,6 +41,7 @@ impl Machine {
     pub fn new(name: &str) -> &'static Self {
         let machine = Box::leak(Box::new(Self {
             name: name.into(),
+            heap: BoardHeap::if_enabled(),
             ..Self::default()
         }));
         let mut ram = vec![0_u8; (RAM_BYTES + BLOCK_2M) as usize];
@@ -66,8 +70,12 @@ unsafe impl System for Machine {
         &Self::current().frames
     }
 
-    /// The process's heap grows by itself.
-    unsafe fn add_to_heap(_: Pa, _: usize) {}
+    unsafe fn add_to_heap(_: Pa, bytes: usize) {
+        // The process's own heap grows by itself.
+        if let Some(heap) = Self::current().heap {
+            heap.grow(bytes);
+        }
+    }
 
     fn online_cores() -> usize {
         1
@@ -97,8 +105,12 @@ unsafe impl System for Machine {
     }
 
     fn log(message: Arguments<'_>) {
-        let machine = Self::current();
-        println!("{:>9} {}: {message}", time::now_micros().0, machine.name);
+        let (machine, _host) = (Self::current(), Scope::enter(None));
+        let line = format!("{:>9} {}: {message}", time::now_micros().0, machine.name);
+        match LOGS_TO_STDERR.get() {
+            true => eprintln!("{line}"),
+            false => println!("{line}"),
+        }
         writeln!(machine.log.borrow_mut(), "{message}").unwrap();
     }
 
@@ -115,6 +127,11 @@ crate::bind_system!(Machine);
 /// Everything that the current machine has logged.
 pub fn log() -> String {
     Machine::current().log.borrow().clone()
+}
+
+/// Keeps the logs of this thread's machines off standard output.
+pub fn log_to_stderr() {
+    LOGS_TO_STDERR.set(true);
 }
 
 /// Advances the virtual clock.

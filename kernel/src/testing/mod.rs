@@ -4,6 +4,7 @@
 //! - `package`: guest configurations and boot packages.
 //! - `program`, `disk_program` and `flash_program`: the code that test guests run, on `cpu`.
 //! - `devices` and `disk`: a UART, a NIC and a disk. `pool`: that disk's volumes. `usb`: ports for more disks.
+//! - `heap`: the image's allocator, for the tests that ask for it.
 //! - `host`: a board with guests and nothing else.
 
 pub mod card;
@@ -12,6 +13,7 @@ mod devices;
 mod disk;
 pub mod disk_program;
 pub mod flash_program;
+pub mod heap;
 mod host;
 pub mod machine;
 pub mod package;
@@ -21,7 +23,7 @@ pub mod tool_program;
 mod usb;
 
 pub use devices::{FakeNic, FakeUart};
-pub use disk::FakeDisk;
+pub use disk::{DiskBackend, FakeDisk, Request};
 pub use host::TestHost;
 pub use machine::{advance_us, log};
 pub use usb::FakeUsb;

@@ -15,6 +15,8 @@ const SET_INTERFACE: Request = Request(0x01, 11);
 
 /// The standard asks for 2 ms, which is too little for some devices.
 const ADDRESS_RECOVERY_US: u64 = 10_000;
+/// Some bridges hang if their first command comes sooner after their configuration. Linux waits as long.
+const SETTLE_US: u64 = 1_000_000;
 const SMALLEST_PACKET_BYTES: usize = 8;
 const MAX_STRING_BYTES: usize = 255;
 const US_ENGLISH: u16 = 0x0409;
@@ -104,6 +106,7 @@ pub async fn enumerate<H: Host + Clone>(
                     .order(SET_INTERFACE, it.alternate.into(), it.interface.into())
                     .await?;
             }
+            sleep(device.host(), SETTLE_US).await;
             Role::Disk(Transport::new(device.clone(), it.interface))
         }
         Function::OtherStorage => Role::Refused(Error::Unsupported),

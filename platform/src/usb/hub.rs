@@ -39,6 +39,10 @@ const LINK_COMPLIANCE: u32 = 10;
 const ROOT_POWER_ON_US: u64 = 20_000;
 /// A device signals its presence within this time of getting power (USB 2.0, section 7.1.7.3).
 const ATTACH_US: u64 = 100_000;
+/// How long a port stays without power, so that its device's capacitors drain.
+const POWER_OFF_US: u64 = 500_000;
+/// How often a port is asked for its device after that, every [`ATTACH_US`].
+const ATTACH_POLLS: usize = 20;
 const DEBOUNCE_US: u64 = 100_000;
 const RESET_POLL_US: u64 = 10_000;
 const RESET_POLLS: usize = 80;
@@ -169,6 +173,29 @@ impl<H: Host> Hub<H> {
     pub async fn power(&self, number: u8) -> Result<(), Error> {
         self.change(number, port::POWER, SET_PORT_FEATURE, feature::POWER)
             .await
+    }
+
+    /// Switches a port off and on, and waits for its device. A hub whose ports share one switch ignores that.
+    pub async fn cycle_power(&self, number: u8) -> Result<(), Error> {
+        match &self.external {
+            None => self
+                .controller
+                .with_registers(|it| it.switch_port_off(number))?,
+            Some((device, _)) => {
+                device
+                    .order(CLEAR_PORT_FEATURE, feature::POWER, number.into())
+                    .await?
+            }
+        }
+        sleep(self.controller.host(), POWER_OFF_US).await;
+        self.power(number).await?;
+        for _ in 0..ATTACH_POLLS {
+            sleep(self.controller.host(), ATTACH_US).await;
+            if self.take_status(number).await?.is_occupied() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Keeps a device without a slot from answering in another's place. USB 3 routes its packets, and has no such need.

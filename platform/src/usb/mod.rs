@@ -38,7 +38,7 @@ pub use error::Error;
 pub use info::{DiskId, DiskInfo, MAX_SERIAL_BYTES, Port, Speed};
 pub(crate) use topology::Claim;
 use topology::Topology;
-pub use transport::COMMAND_TIMEOUT_US;
+pub use transport::{COMMAND_TIMEOUT_US, FLUSH_TIMEOUT_US};
 
 /// The most attached devices, hubs included.
 pub const MAX_DEVICES: u8 = 16;

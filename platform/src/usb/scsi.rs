@@ -33,6 +33,8 @@ impl Command {
     pub const MODE_SENSE: Self = Self::new([0x1a, 0, 0x3f, 0, MODE_BYTES as u8, 0]);
     /// It returns before the disk has started.
     pub const START_UNIT: Self = Self::new([0x1b, 1, 0, 0, 1, 0]);
+    /// It returns when the disk has stopped.
+    pub const STOP_UNIT: Self = Self::new([0x1b, 0, 0, 0, 0, 0]);
     pub const READ_CAPACITY_10: Self = Self::new([0x25, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
     pub const READ_CAPACITY_16: Self = {
         let mut bytes = [0; 16];

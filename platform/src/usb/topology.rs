@@ -15,8 +15,8 @@ use crate::dma::Page;
 use crate::pci::Board;
 use crate::tree::PciHost;
 
-/// How often one scan resets a device that fails its enumeration.
-const ATTEMPTS: usize = 2;
+/// How often one scan resets a device that fails its enumeration. Before the last attempt it cycles the port's power.
+const ATTEMPTS: usize = 3;
 /// How long a disk may stay unusable before it is reset. One that takes 10 s to start is left alone, and one that is
 /// stuck has time to come back within the 20 s that a boot waits.
 const START_TIMEOUT_US: u64 = 12_000_000;
@@ -166,7 +166,14 @@ impl<B: Board> Topology<B> {
         } else if !status.is_occupied() {
             return Ok(());
         } else {
-            for _ in 0..ATTEMPTS {
+            for attempt in 1..=ATTEMPTS {
+                if attempt == ATTEMPTS {
+                    // The device is not to blame for the driver's limits.
+                    if matches!(info.unusable, Some(Error::TooManyDevices | Error::Memory)) {
+                        break;
+                    }
+                    hub.cycle_power(number).await?;
+                }
                 let Err(error) = self.attach(hub, number, &mut info).await else {
                     return Ok(());
                 };

@@ -16,8 +16,12 @@ use crate::device::Host;
 use crate::disk::{Operation, Segment};
 use crate::pci::sleep;
 
-/// How long one SCSI command may take, in microseconds.
-pub const COMMAND_TIMEOUT_US: u64 = 12_000_000;
+/// How long one SCSI command may take, in microseconds. Linux allows as much.
+pub const COMMAND_TIMEOUT_US: u64 = 30_000_000;
+/// The same for a flush.
+pub const FLUSH_TIMEOUT_US: u64 = 2 * COMMAND_TIMEOUT_US;
+/// The same while a disk is probed, which holds up the scan for all others.
+const PROBE_TIMEOUT_US: u64 = 12_000_000;
 /// The longest write whose status is asked for early. QEMU stalls that request while it cannot buffer all the data.
 const EARLY_STATUS_BYTES: u32 = 64 << 10;
 /// How often one command is continued after a transaction error. Linux allows as many for an endpoint.
@@ -76,6 +80,8 @@ pub struct Transport<H> {
     pub overlaps: bool,
     /// The device reports residues for data that it has transferred.
     pub has_wrong_residues: bool,
+    /// How long a command may take.
+    pub timeout_us: u64,
     /// When the last command began.
     pub started_at: u64,
     /// The tag of the last command that met a transaction error, and how often it was continued.
@@ -90,6 +96,7 @@ impl<H: Host> Transport<H> {
             tag: 0,
             overlaps: false,
             has_wrong_residues: false,
+            timeout_us: PROBE_TIMEOUT_US,
             started_at: 0,
             retries: (0, 0),
         }
@@ -185,7 +192,7 @@ impl<H: Host> Transport<H> {
 
     #[inline(always)]
     fn deadline(&self) -> u64 {
-        self.started_at + COMMAND_TIMEOUT_US
+        self.started_at + self.timeout_us
     }
 
     /// Continues the command if `error` is a lost packet, and otherwise returns that. Unlike a [reset](Self::reset), it

@@ -203,6 +203,58 @@ fn failed_flush_of_cached_writes_is_a_fault() {
 }
 
 #[test]
+fn a_flush_may_take_fifty_seconds() {
+    let rig = Rig::new(DIRECT);
+    let mut disk = rig.disk();
+    rig.bridge(|it| it.reset_loses_cache = true);
+    assert_eq!(rig.write(&mut disk, 0, &[1; 512]), Ok(Ok(())));
+    rig.bridge(|it| it.glitches.push_back(Glitch::Delay(50 * SECOND)));
+    assert_eq!(rig.flush(&mut disk), Ok(Ok(())));
+    assert!(rig.medium(0, 1) == [1; 512]);
+}
+
+#[test]
+fn writes_that_the_bridge_keeps_aborting_are_a_fault_and_such_reads_only_fail() {
+    let rig = Rig::new(DIRECT);
+    let mut disk = rig.disk();
+    rig.bridge(|it| it.glitches.extend([Glitch::Fail(drive::ABORTED); 20]));
+    assert_eq!(rig.read(&mut disk, 0, 1024), Ok(Err(Failure::Medium)));
+    assert_eq!(rig.write(&mut disk, 0, &[1; 512]), Err(Fault::Gone));
+}
+
+#[test]
+fn a_disk_that_rejects_flushes_says_so() {
+    let rig = Rig::new(DIRECT);
+    rig.bridge(|it| it.drive.unsupported = &[drive::SYNCHRONIZE_CACHE]);
+    let mut disk = rig.disk();
+    assert!(!disk.rejects_flushes());
+    rig.round_trip(&mut disk, 0);
+    assert!(disk.rejects_flushes());
+}
+
+#[test]
+fn a_parked_disk_stops_and_starts_again_for_the_next_request() {
+    let rig = Rig::new(DIRECT);
+    let mut disk = rig.disk();
+    disk.park(Tag(0)).unwrap();
+    assert_eq!(rig.finish(&mut disk), Ok(Ok(())));
+    assert!(rig.bridge(|it| it.drive.is_stopped));
+    rig.round_trip(&mut disk, 0);
+}
+
+#[test]
+fn a_bridge_that_no_reset_revives_has_its_power_cycled() {
+    for socket in [DIRECT, SOCKETS[1]] {
+        let rig = Rig::new(socket);
+        let mut disk = rig.disk();
+        rig.machine().device(socket.0).is_latched_up = true;
+        assert_eq!(rig.write(&mut disk, 0, &[1; 512]), Err(Fault::Gone));
+        rig.reconnect(&mut disk);
+        rig.round_trip(&mut disk, 0);
+    }
+}
+
+#[test]
 fn scan_does_not_swallow_a_unit_attention() {
     let rig = Rig::new(DIRECT);
     let mut disk = rig.disk();
@@ -227,7 +279,8 @@ fn outage_during_a_read_ends_its_dma_and_the_disk_returns() {
                 Err(Fault::Gone),
                 "{socket:?} {index}"
             );
-            assert!(rig.now() < start + 25 * SECOND, "{socket:?} {index}");
+            let limit_us = COMMAND_TIMEOUT_US + 13 * SECOND;
+            assert!(rig.now() < start + limit_us, "{socket:?} {index}");
             rig.reclaim(&segments);
             rig.reconnect(&mut disk);
             rig.round_trip(&mut disk, 0);

@@ -20,7 +20,7 @@ pub type Outcome<T = ()> = Result<Result<T, Failure>, Fault>;
 pub const SERIAL: &str = "S3Z9NB0K";
 /// Buffers from this offset on lie above 3 GiB on an early board, and above 4 GiB on a later one.
 pub const HIGH: u64 = 0x14_0000;
-const BUFFER_BYTES: usize = 0x18_0000;
+pub const BUFFER_BYTES: usize = 0x18_0000;
 const DRIVER_BYTES: usize = PAGES * PAGE_BYTES;
 const TIMEOUT_US: u64 = 600 * SECOND;
 
@@ -207,8 +207,15 @@ impl Rig {
         operation: Operation,
         first: u64,
         segments: &[Segment],
-        mut data: &[u8],
+        data: &[u8],
     ) {
+        self.lend(segments, data);
+        // SAFETY: the segments lie in the model's memory, which outlives the disk.
+        unsafe { disk.submit(tag, operation, Sector(first), segments) }.unwrap();
+    }
+
+    /// Fills the segments with `data`, and lends them to the controller.
+    pub fn lend(&self, segments: &[Segment], mut data: &[u8]) {
         for &Segment { address, bytes } in segments {
             self.machine()
                 .memory()
@@ -218,8 +225,6 @@ impl Rig {
                 .lent
                 .push(address..address + u64::from(bytes));
         }
-        // SAFETY: the segments lie in the model's memory, which outlives the disk.
-        unsafe { disk.submit(tag, operation, Sector(first), segments) }.unwrap();
     }
 
     /// Takes the segments back, and returns their contents. From now on DMA to them fails the test.

@@ -97,6 +97,16 @@ impl Checkpoint {
         self.superblock.id
     }
 
+    /// The generation of the newest superblock that has been flushed, and the next one if that is being written.
+    pub fn superblocks(&self) -> (u64, Option<&Superblock>) {
+        match self.phase {
+            Phase::Flush | Phase::Commit => {
+                (self.superblock.generation - 1, Some(&self.superblock))
+            }
+            _ => (self.superblock.generation, None),
+        }
+    }
+
     pub fn memory_bytes(&self) -> usize {
         self.catalog.memory_bytes()
             + self.applier.memory_bytes()

@@ -98,6 +98,14 @@ pub const OUTAGES: [Figure; 4] = [
     figure("resume_ms", 600.0, 0),
 ];
 
+/// The figures of `bench hiccups`.
+pub const HICCUPS: [Figure; 4] = [
+    figure("needless_reboots", 0.0, 0),
+    figure("io_errors", 0.0, 0),
+    figure("lost_writes", 0.0, 0),
+    figure("clock_error_ms", 1_000.0, 0),
+];
+
 /// The figure of `bench stalls`.
 pub const STALL_FAILURES: Figure = figure("stall_failures", 0.0, 0);
 

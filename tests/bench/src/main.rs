@@ -12,7 +12,7 @@
 //! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards,
 //! [`backup`] watches backups in a lab, and [`fleet`] times sites that Kubernetes steers. [`outages`] cuts a lab's
 //! links, and [`silicon`] looks for what only a real board would show. [`record`] keeps the results for the docs.
-//! [`containers`] has the figures of container guests.
+//! [`containers`] has the figures of container guests, and [`hiccups`] upsets disks.
 
 mod backup;
 mod bare;
@@ -25,6 +25,7 @@ mod drbd;
 mod figures;
 mod firmware;
 mod fleet;
+mod hiccups;
 mod io;
 mod io_linux;
 mod kvm;
@@ -145,11 +146,10 @@ fn run(options: &Options) -> bool {
         print!("{}", table(&counted));
     }
     if options.record {
-        // `wall` has the keys of `io`, by another clock.
-        let prefix = if subject.command == "wall" {
-            "wall"
-        } else {
-            ""
+        // `wall` has the keys of `io`, by another clock, and `hiccups` has one of `outages`.
+        let prefix = match subject.command {
+            "wall" | "hiccups" => subject.command,
+            _ => "",
         };
         record::store(prefix, &json);
     }

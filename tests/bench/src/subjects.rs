@@ -8,8 +8,8 @@ use crate::figures::{
 use crate::io_linux::Clock;
 use crate::measure::Measured;
 use crate::{
-    backup, card, containers, crypto, drbd, figures, firmware, fleet, io, io_linux, kvm, measure,
-    migrate, outages, pages, protect, services, silicon, volumes, web,
+    backup, card, containers, crypto, drbd, figures, firmware, fleet, hiccups, io, io_linux, kvm,
+    measure, migrate, outages, pages, protect, services, silicon, volumes, web,
 };
 
 type Measure = fn() -> Measured;
@@ -171,6 +171,11 @@ const SUBJECTS: &[Subject] = &[
         command: "outages",
         figures: &figures::OUTAGES,
         measure: outages::all,
+    },
+    Subject {
+        command: "hiccups",
+        figures: &figures::HICCUPS,
+        measure: hiccups::all,
     },
     Subject {
         command: "silicon",

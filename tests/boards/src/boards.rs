@@ -15,7 +15,7 @@ use kernel::board::rig::cluster::{Cluster, MAX_STEP_US, TOOL};
 use kernel::limits::BoardClusterState;
 use kernel::net::datagram::{self, BULK_PORT, FrameBuffer};
 use kernel::testing::package::board_mac;
-use kernel::testing::{FakeDisk, tool_program};
+use kernel::testing::{FakeDisk, advance_us, tool_program};
 use kernel::time::now_micros;
 use test_kit::FakeInit;
 
@@ -74,6 +74,11 @@ impl Boards {
             init: FakeInit::default(),
             containers: Containers::new(),
         }
+    }
+
+    /// Lets time pass before the first board boots.
+    pub fn advance_counters(duration: Duration) {
+        advance_us(duration.as_micros() as u64);
     }
 
     /// The virtual time.

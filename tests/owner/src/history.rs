@@ -23,6 +23,8 @@ const MISHAP_ODDS: u8 = 4;
 const HASTE_ODDS: u8 = 4;
 /// A mishap comes after up to two to the power of this many datagrams.
 const MAX_MISHAP_EXPONENT: u32 = 8;
+/// The boards' counters start at up to ten years.
+const MAX_UPTIME_US: u64 = 3_653 * 86_400 * 1_000_000;
 
 /// A step of a history. Its seed decides all that its kind leaves open, so any list of them is a valid history.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -60,8 +62,9 @@ pub fn live(order: &Order, root: &Path) -> Report {
         *PANIC.lock().expect("no hook panics") = info.to_string();
         print(info);
     }));
+    let uptime_us = fastrand::Rng::with_seed(!order.seed).u64(..MAX_UPTIME_US);
     let mut history = History {
-        owner: Owner::new(root, order.has_backups),
+        owner: Owner::new(root, order.has_backups, Duration::from_micros(uptime_us)),
         steps: Vec::new(),
     };
     let result = panic::catch_unwind(AssertUnwindSafe(|| history.run(order)));

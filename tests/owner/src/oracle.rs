@@ -29,6 +29,7 @@ pub enum Rule {
     WellMeansProgress,
     LostCopiesAreRebuilt,
     NoNeedlessReboot,
+    HiccupsOnlyPause,
     RequestsKeepTheirWord,
     PossibleRequestsWork,
     AdviceLeadsSomewhere,
@@ -158,6 +159,43 @@ impl Oracle {
                     self.contents_of(guest)
                 ));
             }
+        }
+        Ok(())
+    }
+
+    /// Has each running guest write a new stamp before a hiccup, and flush it during that.
+    pub fn write_during(
+        &mut self,
+        guests: &[Guest],
+        hiccup: impl FnOnce(),
+    ) -> Result<(), Violation> {
+        const TIMEOUT: Duration = Duration::from_secs(30);
+        let is_running = |it: &&Guest| rack::with(|rack| rack.boards.owner(&it.name).is_some());
+        let mut flushes = Vec::new();
+        for volume in guests.iter().filter(is_running).flat_map(|it| &it.volumes) {
+            self.last_stamp += 1;
+            let written: Contents = [(volume.name.clone(), [self.last_stamp].into())].into();
+            self.allow(&written);
+            let write = ask(
+                volume.drive,
+                Io::Write(0, sector_with(self.last_stamp)),
+                TIMEOUT,
+            );
+            flushes.extend(
+                write
+                    .is_some_and(|it| it.is_ok())
+                    .then_some((volume, written)),
+            );
+        }
+        let tickets = Vec::from_iter(flushes.iter().map(|it| it.0.drive.start(Io::Flush)));
+        hiccup();
+        for ((volume, written), ticket) in flushes.iter().zip(tickets) {
+            rack::with(|it| it.boards.wait(TIMEOUT, |_| ticket.answer().is_some()));
+            let answer = ticket.answer();
+            Rule::HiccupsOnlyPause.ensure(matches!(answer, Some(Ok(_))), || {
+                format!("a flush of {} has got {answer:?}", volume.name)
+            })?;
+            self.expect(written);
         }
         Ok(())
     }

@@ -103,7 +103,7 @@ pub struct Owner {
 
 impl Owner {
     /// Sets up a folder below `root`, and boots its one board.
-    pub fn new(root: &Path, has_backups: bool) -> Self {
+    pub fn new(root: &Path, has_backups: bool, uptime: Duration) -> Self {
         let folder = Folder::create(root, has_backups);
         folder::append(&folder::guest_table(
             "first",
@@ -114,7 +114,7 @@ impl Owner {
         let mut terminal = Terminal::new();
         let pack = terminal.parse("pack cluster.toml --board alpha -o alpha.cpio");
         run_parsed(&pack.expect("it parses")).expect("the first configuration is valid");
-        Rack::boot(std::fs::read("alpha.cpio").expect("it was packed"));
+        Rack::boot(std::fs::read("alpha.cpio").expect("it was packed"), uptime);
         rack::sleep(REACTION);
         let volume = terminal.run("volume create first-data --size 2M");
         volume.expect("an empty pool takes a volume");

@@ -51,6 +51,8 @@ pub struct Rack {
     on_trial: Option<Vec<u8>>,
     /// A mishap, and how many more datagrams the command sends before it.
     pending_mishap: Option<(Mishap, u32)>,
+    /// What the boards' counters showed when the history began.
+    uptime: Duration,
     command_started_at: Duration,
     timeout: Duration,
 }
@@ -60,8 +62,9 @@ pub fn with<T>(action: impl FnOnce(&mut Rack) -> T) -> T {
     RACK.with_borrow_mut(|rack| action(rack.as_mut().expect("the first board has booted")))
 }
 
+/// The time since the history began.
 pub fn now() -> Duration {
-    with(|it| it.boards.now())
+    with(|it| it.boards.now() - it.uptime)
 }
 
 pub fn sleep(duration: Duration) {
@@ -69,7 +72,7 @@ pub fn sleep(duration: Duration) {
 }
 
 pub fn blank_card() -> FakeDisk {
-    FakeDisk::with_pool_of(CARD_BYTES)
+    FakeDisk::with_pool_of(CARD_BYTES).resumable()
 }
 
 pub fn board_number(name: &str) -> usize {
@@ -79,7 +82,8 @@ pub fn board_number(name: &str) -> usize {
 
 impl Rack {
     /// Creates this thread's rack, with its first board.
-    pub fn boot(package: Vec<u8>) {
+    pub fn boot(package: Vec<u8>, uptime: Duration) {
+        Boards::advance_counters(uptime);
         let mut boards = Boards::boot(vec![package.clone()], vec![blank_card()]);
         boards.skip_idle_time(true);
         RACK.set(Some(Self {
@@ -87,7 +91,8 @@ impl Rack {
             packages: vec![package],
             on_trial: None,
             pending_mishap: None,
-            command_started_at: Duration::ZERO,
+            uptime,
+            command_started_at: uptime,
             timeout: COMMAND_TIMEOUT,
         }));
     }

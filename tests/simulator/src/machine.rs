@@ -156,6 +156,9 @@ pub struct Clock {
 }
 
 impl Clock {
+    /// The longest uptime with which a run begins: ten years.
+    pub const MAX_BASE: u64 = 3_653 * 86_400 * 1_000_000;
+
     /// Local time at true time `t`.
     #[must_use]
     pub fn local(&self, t: u64) -> Micros {

@@ -11,7 +11,7 @@ use crate::cluster::{BOARDS, Cluster};
 use crate::replicas::WHOLE;
 
 /// The end of what a Debian guest prints before it starts its shell.
-pub(crate) const GREETING: &str = "'reboot -f' starts it again";
+pub const GREETING: &str = "'reboot -f' starts it again";
 
 /// Numbers the commands, since a new console also shows the output of earlier ones.
 static COMMANDS: AtomicUsize = AtomicUsize::new(0);

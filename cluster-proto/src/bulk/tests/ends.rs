@@ -33,7 +33,9 @@ impl Sink for Metered {
 
 struct Pair {
     now: Micros,
+    /// The sender's key and the receiver's, which differ between the start of a lap and its first frame's arrival.
     key: StreamKey,
+    receiver_key: StreamKey,
     sender: Sender<Vec<Chunk>>,
     receiver: Receiver<Vec<Chunk>>,
     data: Vec<u8>,
@@ -56,6 +58,7 @@ impl Pair {
         Self {
             now: Micros(0),
             key: StreamKey::local(NAME),
+            receiver_key: StreamKey::local(NAME),
             sender: Sender::new(ring(MAX_RING), Micros(0)),
             receiver: Receiver::new(ring(MAX_RING), Micros(0)),
             data: (0..200 * CHUNK).map(|_| random.draw(256) as u8).collect(),
@@ -84,12 +87,21 @@ impl Pair {
         {
             // Each end also gets its own frames, and has to ignore them.
             let frame = entry.remove();
-            let body = self.key.read(&frame).unwrap();
-            self.sender.on_frame(now, &body);
-            self.receiver.on_frame(now, &body, &mut self.sink).unwrap();
+            if let Some(body) = self.key.read(&frame) {
+                self.sender.on_frame(now, &body);
+            }
+            if let Some((_, Some(number))) = peek(&frame)
+                && self.receiver.opens_lap(number)
+                && (self.receiver_key).begin_lap_if(|key| key.read(&frame).is_some())
+            {
+                self.receiver.begin_lap();
+            }
+            if let Some(body) = self.receiver_key.read(&frame) {
+                self.receiver.on_frame(now, &body, &mut self.sink).unwrap();
+            }
         }
         self.receiver.deliver(&mut self.sink).unwrap();
-        let mut transport = |body: &Body<'_>| {
+        let mut send = |key: &StreamKey, body: &Body<'_>| {
             self.fragments += u32::from(matches!(body, Body::Part { .. }));
             if let Body::Word(_) = body {
                 self.credits += 1;
@@ -105,11 +117,12 @@ impl Pair {
             for _ in 0..copies {
                 self.serial += 1;
                 let at = now.0 + self.wire.delay + self.random.draw(self.wire.jitter);
-                self.in_flight
-                    .insert((at, self.serial), encode(&self.key, body));
+                self.in_flight.insert((at, self.serial), encode(key, body));
             }
         };
-        self.receiver.poll(now, &mut transport);
+        let mut reply = |body: &Body<'_>| send(&self.receiver_key, body);
+        self.receiver.poll(now, &mut reply);
+        let mut transport = |body: &Body<'_>| send(&self.key, body);
         let Ok(sent) = self
             .sender
             .poll(now, &mut &self.data[self.consumed..], &mut transport);
@@ -330,4 +343,29 @@ fn a_stream_that_works_during_an_outage_keeps_its_round_trip_estimate() {
         window.on_ack(now, &ack);
     }
     assert_eq!(window.report().0.0 / 1_000, 60);
+}
+
+#[test]
+fn a_stream_goes_on_in_laps_and_rejects_the_frames_of_earlier_ones() {
+    for capacity in [None, Some(5)] {
+        let wire = Wire {
+            lost: 20,
+            twice: 20,
+            jitter: 3_000,
+            ..CLEAN
+        };
+        let mut pair = Pair::new(wire, capacity, 1);
+        let first_key = || stream(1, 1, NAME);
+        (pair.key, pair.receiver_key) = (first_key(), first_key());
+        let part = pair.data.clone();
+        for _ in 0..6 {
+            pair.complete();
+            pair.sender.begin_lap_if_due(&mut pair.key, MIN_LAP_CHUNKS);
+            pair.data.extend(&part);
+        }
+        pair.complete();
+        let request = |key: &StreamKey| encode(key, &Body::Word(&[0; 16]));
+        assert!(pair.receiver_key.read(&request(&pair.key)).is_some());
+        assert!(pair.receiver_key.read(&request(&first_key())).is_none());
+    }
 }

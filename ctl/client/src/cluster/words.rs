@@ -108,6 +108,7 @@ pub(crate) fn cause(why: Reason) -> &'static str {
         Reason::Placed => "this board was the best fit",
         Reason::Displaced => "a guest of higher priority needed the capacity",
         Reason::Crashed => "it ended unexpectedly",
+        Reason::Reformed => "the cluster was reformed",
         Reason::Restored => "an operator restored it from a file",
         Reason::NoImage => {
             "an image is missing: no reachable board has it, or there was no space for it"

@@ -3,6 +3,8 @@
 //! [`image`] is what the image's volume says about itself, [`settings`] what the operator has added, and [`stream`]
 //! carries `exec` and `logs`. A guest keeps its init when the tool is upgraded, so these formats only ever grow.
 
+#[doc(hidden)]
+pub mod clock;
 pub mod image;
 pub mod settings;
 pub mod stream;

@@ -11,8 +11,17 @@ use crate::formats::debian;
 use crate::progress::Observer;
 
 /// The kernel's command line. A panic resets the guest. The crypto self-tests would only slow the start, and no device
-/// needs the 64 MiB that the kernel otherwise sets aside as contiguous memory.
-pub const COMMAND_LINE: &str = "console=ttyAMA0 quiet panic=-1 cryptomgr.notests cma=0";
+/// needs the 64 MiB that the kernel otherwise sets aside as contiguous memory. It is pinned together with the
+/// init, and so [tells that one's revision](has_older_init) to a tool.
+pub const COMMAND_LINE: &str =
+    "console=ttyAMA0 quiet panic=-1 cryptomgr.notests cma=0 hearth.init=2";
+
+/// Returns true if a container with this command line has the init of 0.2.0, which lets its clock drift.
+pub fn has_older_init(command_line: &str) -> bool {
+    !command_line
+        .split(' ')
+        .any(|it| it.starts_with("hearth.init="))
+}
 
 /// Empty unless this is a release build by a toolchain that has the init's target.
 const CARRIED_INIT: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/hearth-init"));

@@ -18,6 +18,7 @@ use crate::disk::BoardDisk;
 use crate::guests::GuestSlot;
 use crate::media::{BootDisk, BootSetup, Media};
 use crate::net::{Addresses, Network};
+use crate::testing::heap::Scope;
 use crate::testing::machine::Machine;
 use crate::testing::{
     FakeDisk, FakeNic, FakeUart, FakeUsb, TestHost, advance_us, package, program,
@@ -112,8 +113,13 @@ impl TestBoard {
             FakeUart::default(),
             FakeNic::new(package::board_mac(number)),
         );
+        let streams = Box::leak(Box::new([Chunk::EMPTY; _]));
+        // The image has all of the above in its statics.
+        let _heap = Scope::enter(machine.heap);
         parts.console.attach(uart.clone(), "");
         let package = parts.read_package(archive);
+        let package_date = package.as_ref().map_or(0, |it| it.settings().date);
+        parts.wall_clock.initialise(None, package_date);
         let addresses = Addresses {
             mac: None,
             ipv4: package.as_ref().and_then(|package| package.board().address),
@@ -134,11 +140,7 @@ impl TestBoard {
         parts.connect_disk();
         parts.guests.initialise(TestHost::HARDWARE);
         match &package {
-            Some(package) if addresses.member => {
-                parts
-                    .member
-                    .join(&core, package, Box::leak(Box::new([Chunk::EMPTY; _])))
-            }
+            Some(package) if addresses.member => parts.member.join(&core, package, streams),
             Some(package) => parts.standalone.start_package(&core, package),
             None => {}
         }
@@ -162,6 +164,7 @@ impl TestBoard {
             return Ticks::NEVER;
         }
         self.machine.select();
+        let _heap = Scope::enter(self.machine.heap);
         // The fake disk completes a request whenever it is asked. A needless interrupt would hide a lost wake-up.
         let interrupts = |disk: &FakeDisk| disk.has_completions() || disk.state().is_gone;
         let is_card_raised = self.disk.as_ref().is_some_and(interrupts);
@@ -177,6 +180,23 @@ impl TestBoard {
             self.parts.member.core_probe.note_timer(0);
         }
         self.core.run_once(&mut self.work);
+        if std::env::var_os("SPIN").is_some() && time::now_micros().0 % 10_000_000 < 300 {
+            let b = self.parts;
+            println!(
+                "SPIN now {:?} work {} net {:?} disk {:?} vol {:?} repl {:?} pool {:?} guests {:?} member {:?} con {:?} all {:?}",
+                time::now(),
+                self.work.is_some() || self.core.has_work() || self.core.is_asked(),
+                b.net().next_due(),
+                b.disk.get().unwrap().next_due(),
+                b.volumes.next_due(),
+                b.replication.next_due(),
+                b.pool.next_due(),
+                b.guests.next_due(),
+                b.member.next_due(),
+                b.console.next_due(),
+                self.core.next_due()
+            );
+        } //TMP
         let is_busy = self.work.is_some() || self.core.has_work() || self.core.is_asked();
         if is_busy
             || self.usb.any(FakeDisk::has_completions)

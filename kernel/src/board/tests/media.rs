@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::media::{
     AttachedDisk, DiskChange, DiskRole, PoolSource, Reply, Request,
 };
@@ -21,7 +21,7 @@ use crate::media::{BootDisk, Media};
 use crate::pool::checksum;
 use crate::testing::FakeDisk;
 use crate::testing::disk_program::{Answer, Drive, Io};
-use crate::testing::package::{disk_guest, local};
+use crate::testing::package::{disk_guest, guest, local};
 use crate::time;
 use crate::upgrade::tests::{DIGEST, sealed};
 
@@ -291,6 +291,49 @@ fn a_missing_disk_brings_nothing_back_and_a_late_one_is_found() {
     lab.cluster.boards[0].usb.state().error = Some("PCIe has no link");
     lab.boot_with(&[&ssd]);
     assert!(lab.logged(MISSING) && lab.logged("PCIe has no link"));
+}
+
+#[test]
+fn a_board_restarts_when_its_disk_appears_and_for_no_other() {
+    let mut lab = Lab::moved();
+    let (ssd, other) = (lab.ssd.clone(), pool());
+    lab.boot_with(&[]);
+    lab.cluster.boards[0]
+        .usb
+        .plug(&[&other, &ssd, &ssd.image()]);
+    lab.cluster.run_ms(10_000);
+    assert!(lab.logged(MISSING) && lab.cluster.boards[0].is_on());
+    lab.cluster.boards[0].usb.plug(&[&other, &ssd]);
+    lab.cluster
+        .run_until("the board restarts", |it| it.boards[0].has_reset());
+    lab.cluster.reboot(0);
+    lab.expect(0, 1);
+    assert!(other.equals(&pool()));
+}
+
+#[test]
+fn a_member_restarts_for_its_late_disk_only_when_guests_and_quorum_can_do_without_it() {
+    let mut cluster = Cluster::start_with(3, &[guest("web")], || Some(pool()));
+    cluster.boards[1].usb.state().bootargs = "hearth.disk=usb:S1";
+    cluster.boards[1].disk = None;
+    // This boot blocks for 20 s, in which the others lose their leases too.
+    cluster.reboot(1);
+    cluster.run_ms(3_000);
+    cluster.execute(Operation::Migrate {
+        guest: GuestId(0),
+        to: Some(BoardId(1)),
+        downtime: None,
+    });
+    cluster.run_until("web is on board 1", |it| it.owner("web") == Some(1));
+    cluster.run_ms(500);
+    let boots = cluster.boots();
+    cluster.boards[2].kill();
+    cluster.boards[1].usb.plug(&[&pool()]);
+    cluster.run_ms(10_000);
+    assert!(cluster.boards[1].is_on());
+    cluster.reboot(2);
+    cluster.run_until("the board restarts", |it| it.boards[1].has_reset());
+    assert!(cluster.owner("web").is_some() && cluster.boots() == boots);
 }
 
 #[test]

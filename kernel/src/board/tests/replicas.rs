@@ -4,6 +4,7 @@ mod disk_recovery;
 mod divergence;
 mod evacuation;
 mod full_pools;
+mod hiccups;
 mod outages;
 mod power;
 mod reclaiming;

@@ -1,11 +1,11 @@
-//! The disk as a pool that is being reopened sees it: one request at a time, through a buffer of its own.
+//! The disk as the recovery reads and writes it: one request at a time, through a buffer of its own.
 
 use core::task::{Poll, ready};
 
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector, partition};
 use platform::disk::{Flush, Operation, SubmitError};
-use storage::{AsyncDevice, DiskError};
+use storage::{AsyncDevice, DiskError, MAX_OPENING_BYTES};
 
 use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult};
 
@@ -25,20 +25,20 @@ pub struct RecoveryDevice<D: 'static> {
 }
 
 impl<D: DiskDriver> RecoveryDevice<D> {
-    /// `transfer` must have a buffer, and no request in flight.
-    pub fn new(
-        disk: &'static BoardDisk<D>,
-        partition: Extent,
-        transfer: &'static Mutex<Transfer>,
-    ) -> Self {
-        transfer.lock().result = None;
-        Self {
+    /// `transfer` must have no request in flight. Returns `None` if there is no memory for its buffer.
+    pub fn open(disk: &'static BoardDisk<D>, transfer: &'static Mutex<Transfer>) -> Option<Self> {
+        let mut locked = transfer.lock();
+        locked.result = None;
+        if locked.buffer.is_none() {
+            locked.buffer = Some(DmaBuffer::new(MAX_OPENING_BYTES as u32)?);
+        }
+        Some(Self {
             disk,
-            partition,
+            partition: disk.partition()?,
             transfer,
             is_in_flight: false,
             has_write_cache: true,
-        }
+        })
     }
 
     /// Finds out whether a boot would look for the pool in the same place. A card that was flashed with other

@@ -1,10 +1,11 @@
-//! Notices a disk that hangs, and takes back one that has failed (`docs/internals/disk-failures.md`).
+//! Notices a disk that does not answer, and takes it back (`docs/internals/disk-failures.md`).
 //!
-//! `device` carries the requests of the pool that is being reopened, and `orphans` puts that pool in place. All of it
-//! runs on the housekeeping core, in short steps.
+//! `pause` lets the pool go on as it is. If that fails, the pool is opened again, and `orphans` puts it in place.
+//! `device` carries the requests of both. All of it runs on the housekeeping core, in short steps.
 
 mod device;
 mod orphans;
+mod pause;
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -12,17 +13,19 @@ use core::fmt::Display;
 use core::future::{Future, poll_fn};
 use core::pin::Pin;
 use core::sync::atomic::Ordering;
-use core::task::{Context, Poll, Waker};
+use core::task::Poll;
 
 use el2_hyp::lock::Mutex;
-use storage::{MAX_OPENING_BYTES, Pool, ReopenError};
+use platform::usb::poll_task;
+use storage::{Pool, ReopenError};
 
 use super::BoardPool;
-use crate::disk::{BoardDisk, DiskDriver, DmaBuffer, HANG_TIMEOUT_US, IoResult, grow_heap_by};
+use crate::disk::{BoardDisk, DiskDriver, HANG_TIMEOUT_US, IoResult, grow_heap_by};
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
 use crate::{alert, info};
 use device::{RecoveryDevice, Transfer};
 pub(super) use orphans::Orphan;
+use pause::Pause;
 
 /// How often a working disk is checked, and an absent one is looked for.
 const CHECK_US: u64 = 1_000_000;
@@ -30,8 +33,8 @@ const CHECK_US: u64 = 1_000_000;
 const STEP_US: u64 = 10_000;
 /// The longest pause between two attempts to open the pool. It doubles from [`CHECK_US`] on.
 const MAX_RETRY_US: u64 = 60_000_000;
-/// Each relapse makes the pause before the first attempt four times as long, this many times: up to 17 minutes.
-/// After that, a pool that fails on a disk which still reads is left read-only.
+/// Each relapse of a disk that fails requests makes the wait before the first attempt four times as long, this many
+/// times: up to 17 minutes. After that its pool is left read-only. A disk that was only away is taken back at once.
 const MAX_RELAPSES: u32 = 5;
 /// A failure is a relapse if the disk has worked for less than this since the last one.
 const RELAPSE_US: u64 = 3_600_000_000;
@@ -60,11 +63,17 @@ pub trait RecoveryHost {
     fn clear_alert(&self);
 }
 
-/// A pool that is being opened.
-struct Opening(Pin<Box<dyn Future<Output = Result<Box<Pool>, ReopenError>>>>);
+/// Work on the disk that takes several requests.
+struct Task<T>(Pin<Box<dyn Future<Output = T>>>);
 
 // SAFETY: only the housekeeping core creates, polls and drops it.
-unsafe impl Send for Opening {}
+unsafe impl<T> Send for Task<T> {}
+
+impl<T> Task<T> {
+    fn poll(&mut self) -> Poll<T> {
+        poll_task(&mut self.0)
+    }
+}
 
 enum Phase {
     Working,
@@ -72,7 +81,7 @@ enum Phase {
     Degraded(Ticks),
     /// The pool has failed. The next attempt to open it is made at that time.
     Waiting(Ticks),
-    Opening(Opening),
+    Opening(Task<Result<Box<Pool>, ReopenError>>),
     /// The disk is the same and works. The old pool still has clients.
     Releasing(Box<Pool>),
     /// The pool works. The journal and the replicas are coming back.
@@ -89,9 +98,10 @@ pub(super) struct Recovery {
 
 struct State {
     phase: Phase,
-    /// When the disk is checked next, and how many checks in a row have found it stuck.
+    /// While there is one, the phase does not advance.
+    pause: Option<Pause>,
+    /// When the disk's progress is checked next.
     check_at: Ticks,
-    stuck_checks: u64,
     /// The pool's failures are counted apart from the journal's and the replicas', which restart no local guest.
     pool: Relapses,
     users: Relapses,
@@ -109,7 +119,7 @@ impl Recovery {
             state: Mutex::new(State {
                 phase: Phase::Working,
                 check_at: AT_ONCE,
-                stuck_checks: 0,
+                pause: None,
                 pool: Relapses::NONE,
                 users: Relapses::NONE,
                 retry_us: CHECK_US,
@@ -154,11 +164,12 @@ impl Relapses {
 
 impl State {
     /// Starts over after the pool has failed, unless a recovery is waiting to begin anyway.
-    fn note_failure(&mut self) {
+    fn note_failure(&mut self, is_disk_lost: bool) {
         match self.phase {
             Phase::Waiting(_) => return,
             // Nothing had recovered. The operator may just have pulled a wrong card.
             Phase::Opening(_) => return self.retry_later(),
+            _ if is_disk_lost => self.phase = Phase::Waiting(time::after_us(CHECK_US)),
             _ => self.phase = Phase::Waiting(self.pool.note_failure()),
         }
         (self.retry_us, self.error) = (CHECK_US, None);
@@ -193,26 +204,50 @@ impl BoardPool {
         self.recovery.due.store(AT_ONCE, Ordering::Relaxed);
     }
 
-    /// Returns true, once, when the disk has been stuck for [`HANG_TIMEOUT_US`]. It counts checks rather than time,
-    /// since a board that was stopped as a whole has not given its disk a chance.
-    pub(crate) fn is_disk_hung(&self, disk: &BoardDisk<impl DiskDriver>) -> bool {
+    fn has_failed(&self) -> bool {
+        self.open()
+            .is_some_and(|it| it.queue.is_disk_lost() || it.queue.pool().health().failure.is_some())
+    }
+
+    /// Checks the disk's progress if that is due. Returns why the disk has to be given up, if it has to.
+    pub(crate) fn check_disk(
+        &self,
+        host: &dyn RecoveryHost,
+        disk: &BoardDisk<impl DiskDriver>,
+    ) -> Option<&'static str> {
         let state = &mut *self.recovery.state.lock();
-        if time::now() < state.check_at {
-            return false;
+        if state.check_at <= time::now() {
+            state.check_at = time::after_us(CHECK_US);
+            disk.check_progress(CHECK_US);
         }
-        state.check_at = time::after_us(CHECK_US);
-        state.stuck_checks = if disk.is_stuck() {
-            state.stuck_checks + 1
-        } else {
-            0
+        let is_hopeless = self.has_failed() || state.pause.as_ref().is_some_and(Pause::is_hopeless);
+        let reason = match (disk.is_paused(), disk.stalled_us() >= HANG_TIMEOUT_US) {
+            (true, true) => "it has not come back",
+            (false, true) => "it has stopped completing requests",
+            (true, false) if is_hopeless => "it was reset or unplugged, and its pool cannot go on",
+            (_, false) => return None,
         };
-        state.stuck_checks == HANG_TIMEOUT_US / CHECK_US
+        if state.pause.take().is_some() {
+            host.clear_alert();
+        }
+        Some(reason)
+    }
+
+    /// Looks for the disk again, because a fault has paused it.
+    #[cold]
+    pub(crate) fn note_pause(&self) {
+        let mut state = self.recovery.state.lock();
+        state.pause.iter_mut().for_each(Pause::note_fault);
+        self.recovery.due.store(AT_ONCE, Ordering::Relaxed);
+        self.wake();
     }
 
     /// Starts the recovery over, because the disk has been lost.
     #[cold]
     pub(crate) fn note_fault(&self) {
-        self.recovery.state.lock().note_failure();
+        let mut state = self.recovery.state.lock();
+        state.pause = None;
+        state.note_failure(true);
     }
 
     /// Notices a failure, or takes the next step of the recovery. Call it with no lock held, and
@@ -225,13 +260,23 @@ impl BoardPool {
         disk: &'static BoardDisk<impl DiskDriver>,
     ) {
         let state = &mut *self.recovery.state.lock();
-        let has_pool_failed = self.open().is_some_and(|it| {
-            it.queue.is_disk_lost() || it.queue.pool().health().failure.is_some()
-        });
+        let has_pool_failed = self.has_failed();
+        if !has_pool_failed && (disk.is_paused() || disk.is_overdue()) {
+            let pause = state.pause.get_or_insert_with(|| Pause::begin(disk));
+            let due = match disk.is_paused() {
+                true => pause.poll(self, host, disk).min(state.check_at),
+                false => state.check_at,
+            };
+            return self.recovery.due.store(due, Ordering::Relaxed);
+        }
+        // The pool's own alert has to stay.
+        if let Some(pause) = state.pause.take().filter(|_| !has_pool_failed) {
+            pause.end(host);
+        }
         match &mut state.phase {
             Phase::Working if disk.is_read_only() => {}
             Phase::Working | Phase::Degraded(_) | Phase::Rejoining if has_pool_failed => {
-                state.note_failure()
+                state.note_failure(disk.is_lost())
             }
             Phase::Working if disk.has_failed() || host.is_journal_lost() => {
                 state.phase = Phase::Degraded(state.users.note_failure())
@@ -248,28 +293,23 @@ impl BoardPool {
                 state.users.recovered_at = Some(time::now());
                 state.phase = Phase::Rejoining;
             }
-            Phase::Opening(Opening(opening)) => {
-                match opening
-                    .as_mut()
-                    .poll(&mut Context::from_waker(Waker::noop()))
-                {
-                    Poll::Pending => {}
-                    Poll::Ready(Ok(pool)) => {
-                        info!("disk: it works again and has its pool; recovering");
-                        disk.note_verified();
-                        host.lose_pool();
-                        host.retry_journal();
-                        state.pool.recovered_at = Some(time::now());
-                        state.phase = Phase::Releasing(pool);
-                    }
-                    Poll::Ready(Err(error)) => {
-                        if state.error.replace(error) != Some(error) {
-                            refuse(host, &error);
-                        }
-                        state.retry_later();
-                    }
+            Phase::Opening(opening) => match opening.poll() {
+                Poll::Pending => {}
+                Poll::Ready(Ok(pool)) => {
+                    info!("disk: it works again and has its pool; recovering");
+                    disk.note_verified();
+                    host.lose_pool();
+                    host.retry_journal();
+                    state.pool.recovered_at = Some(time::now());
+                    state.phase = Phase::Releasing(pool);
                 }
-            }
+                Poll::Ready(Err(error)) => {
+                    if state.error.replace(error) != Some(error) {
+                        refuse(host, &error);
+                    }
+                    state.retry_later();
+                }
+            },
             Phase::Releasing(pool) => {
                 // Commands that were failed while in flight may still be using the queue's buffers.
                 if host.replace_failed_replicas() && disk.is_idle() && self.swap(pool, host) {
@@ -312,33 +352,25 @@ impl BoardPool {
             Poll::Ready(false) => return state.phase = wait(CHECK_US),
             Poll::Ready(true) => {}
         }
-        let (Some(open), Some(partition)) = (self.open(), disk.partition()) else {
-            return;
-        };
+        let Some(open) = self.open() else { return };
         let (queue, reopening) = (&open.queue, open.queue.pool().reopening());
         if queue.has_own_commands() || queue.is_disk_lost() && !disk.is_idle() {
             return state.phase = wait(STEP_US);
         }
         drop(open);
-        let transfer = &self.recovery.transfer;
-        let mut locked = transfer.lock();
-        if locked.buffer.is_none() {
-            locked.buffer = DmaBuffer::new(MAX_OPENING_BYTES as u32);
-        }
+        let device = RecoveryDevice::open(disk, &self.recovery.transfer);
         let allocations = Vec::from_iter(reopening.large_allocations().chain([SMALL_HEAP_BYTES]));
-        state.has_heap = state.has_heap || locked.buffer.is_some() && grow_heap_by(&allocations);
-        drop(locked);
-        if !state.has_heap {
+        state.has_heap = state.has_heap || device.is_some() && grow_heap_by(&allocations);
+        let Some(mut device) = device.filter(|_| state.has_heap) else {
             refuse(host, &"the board has no memory to open its pool again");
             return state.retry_later();
-        }
-        let mut device = RecoveryDevice::new(disk, partition, transfer);
+        };
         let opening = async move {
             match poll_fn(|_| device.poll_has_partition()).await {
                 true => reopening.open(&mut device).await,
                 false => Err(ReopenError::Missing),
             }
         };
-        state.phase = Phase::Opening(Opening(Box::pin(opening)));
+        state.phase = Phase::Opening(Task(Box::pin(opening)));
     }
 }

@@ -259,6 +259,7 @@ impl<S: Store> ReplicaGroup<S> {
                 };
                 let mut owner = boxed(|| Owner::new(setup, &sizes, now));
                 owner.mutate(self.fault);
+                owner.set_lap_chunks(host.lap_chunks());
                 if is_keeper {
                     owner.become_keeper();
                 }

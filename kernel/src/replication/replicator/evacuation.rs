@@ -2,6 +2,9 @@
 //!
 //! The guest never sees the failure. Its unfinished requests go back to their devices, whose record lists them, and the
 //! destination submits them again. See `docs/internals/disk-failures.md`.
+//!
+//! A disk that is only overdue may return. Its copy is therefore given up only once a destination has accepted the
+//! guest, and until then the guest can always go on waiting.
 
 use cluster_proto::ids::{BoardSet, Epoch, GuestId, Micros, Span};
 use cluster_proto::limits::{DISK_TIMEOUT, JOURNAL_GRACE};
@@ -9,7 +12,7 @@ use cluster_proto::placement::{choose_live, pinned_by_volume};
 use cluster_proto::replication::PEERS;
 use cluster_proto::state::types::{Reason, Replicas};
 
-use super::{Conversion, Replica, Replicator};
+use super::{AnyStore, Conversion, Replica, Replicator};
 use crate::disk::DiskDriver;
 use crate::guests::DeviceAddress;
 use crate::limits::BoardAgent;
@@ -18,6 +21,8 @@ use crate::warn;
 
 /// The time between two requests for a migration.
 const REQUEST_INTERVAL: Span = Span::millis(2_000);
+/// The same while the disk is only overdue. Each that the destination refuses is an event.
+const OVERDUE_REQUEST_INTERVAL: Span = DISK_TIMEOUT;
 /// After this many requests the guest is restarted instead. They outlast the wait for this board's own journal.
 const MAX_REQUESTS: u64 = (JOURNAL_GRACE.0 + DISK_TIMEOUT.0) / REQUEST_INTERVAL.0;
 /// So it is after this many aborted migrations, which is two for each other copy.
@@ -67,12 +72,48 @@ impl Evacuation {
         self.next_request_at = now.after(REQUEST_INTERVAL);
         Ok(true)
     }
+
+    /// Returns true if a request is due for a guest that waits for an overdue disk.
+    fn poll_overdue(&mut self, agent: &BoardAgent, id: GuestId) -> bool {
+        let (node, state, now) = (agent.node(), agent.node().cluster_state(), now_micros());
+        let is_settled = state
+            .guest(id)
+            .is_some_and(|it| it.owner == node.board() && it.moving.is_none());
+        let is_due = now >= self.next_request_at
+            && is_settled
+            && node.lease().holds(now)
+            && node.can_evacuate()
+            && pinned_by_volume(state, id).is_none()
+            && choose_live(state, id).is_some();
+        if is_due {
+            self.next_request_at = now.after(OVERDUE_REQUEST_INTERVAL);
+        }
+        is_due
+    }
 }
 
 impl<D: DiskDriver> Replica<D> {
     /// Whether failed requests go back to their devices. The guest then either migrates or is stopped.
     pub(super) fn requeues_failures(&self) -> bool {
         self.conversion.is_none() && self.group.is_out_of_service()
+    }
+
+    /// Whether the guest has requests that only the disk's return or a migration can end.
+    fn waits_for_disk(&self) -> bool {
+        let is_working = self.stop_reason.is_none() && !self.group.has_disk_failed();
+        is_working && self.conversion.is_none() && self.group.pending_requests() > 0
+    }
+
+    /// Treats this copy as failed, so that the guest's requests go back to its devices. Returns false if it cannot.
+    fn abandon_overdue_disk(&mut self) -> bool {
+        let AnyStore::Pool(store) = self.group.store_mut() else {
+            return false;
+        };
+        let has_disowned = store.disown_requests();
+        if has_disowned {
+            self.group.abandon_disk();
+        }
+        has_disowned
     }
 }
 
@@ -84,11 +125,35 @@ impl<D: DiskDriver> Replicator<D> {
         (self.route_of(device)).is_some_and(|to| self.with(to.group, has_all) == Some(true))
     }
 
-    /// Whether this board's copy of a guest's volumes has failed. The in-sync set may not show that yet.
+    /// Whether this board's copy of a guest's volumes has failed, or its disk does not answer. The in-sync set may not
+    /// show that yet.
     #[cold]
     pub(crate) fn has_failed(&self, guest: GuestId) -> bool {
         let has_failed = |index| self.with(index, |it| it.group.has_disk_failed());
-        self.index_of(guest).and_then(has_failed) == Some(true)
+        let is_faltering = self.parts.get().is_some_and(|it| it.disk.is_faltering());
+        (self.index_of(guest).and_then(has_failed)).is_some_and(|it| it || is_faltering)
+    }
+
+    /// Gives up the copies on an overdue disk whose guests `is_leaving` says that another board has accepted. Returns
+    /// a guest for which the agent has to request a migration now.
+    #[inline]
+    pub(crate) fn next_overdue_evacuation(
+        &self,
+        agent: &BoardAgent,
+        is_leaving: &dyn Fn(GuestId) -> bool,
+    ) -> Option<(GuestId, Epoch)> {
+        let disk = self.parts.get()?.disk;
+        let poll = |index: usize, replica: &mut Replica<D>| {
+            let guest = replica.waits_for_disk().then(|| replica.group.guest())?;
+            if is_leaving(guest) && replica.abandon_overdue_disk() {
+                disk.note_failure();
+                self.wake(1 << index);
+            }
+            let is_due = replica.evacuation.poll_overdue(agent, guest);
+            is_due.then(|| (guest, replica.group.epoch()))
+        };
+        let mut groups = disk.is_overdue().then(|| self.attached())?;
+        groups.find_map(|index| self.with(index, |it| poll(index, it))?)
     }
 
     /// Returns a guest for which the agent has to request a migration now. One that cannot migrate is left to

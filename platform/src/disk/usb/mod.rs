@@ -23,7 +23,7 @@ use super::{
 use crate::device::Host;
 use crate::pci::{Board, Hooks};
 use crate::usb::xhci::Device;
-use crate::usb::{Claim, DiskId, DiskInfo, Error, Options, Scan, Task, Usb, poll_task};
+use crate::usb::{Claim, DiskId, DiskInfo, Error, Options, Scan, Speed, Task, Usb, poll_task};
 pub(crate) use data::BounceBuffer;
 use queue::{Action, Queue, Request};
 use worker::Worker;
@@ -124,6 +124,30 @@ impl<B: Board> UsbDisk<B> {
     /// Why the disk was given up, or why the last attempt to reconnect has failed.
     pub fn error(&self) -> Option<Error> {
         self.error
+    }
+
+    /// The speed of the link on which the disk was last connected.
+    pub fn speed(&self) -> Option<Speed> {
+        self.info.as_ref().map(|it| it.speed)
+    }
+
+    /// Returns true if the disk has turned out not to know SYNCHRONIZE CACHE. Its flushes then succeed and do nothing.
+    pub fn rejects_flushes(&self) -> bool {
+        self.queue.lock().rejects_flushes
+    }
+
+    /// Queues a STOP UNIT, with which a hard disk parks its heads. The next request starts it again.
+    ///
+    /// # Errors
+    /// [`SubmitError`].
+    pub fn park(&mut self, tag: Tag) -> Result<(), SubmitError> {
+        let request = Request {
+            tag,
+            action: Action::Park,
+            first: 0,
+            sectors: 0,
+        };
+        self.enqueue(request, &[])
     }
 
     /// Takes the last error that a request has met, even if a retry has cured it.

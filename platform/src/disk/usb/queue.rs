@@ -15,6 +15,7 @@ pub enum Action {
     Write,
     Flush,
     Discard,
+    Park,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +35,8 @@ pub struct Queue {
     pub is_idle: bool,
     /// No discard has failed.
     pub can_discard: bool,
+    /// The disk has rejected SYNCHRONIZE CACHE as unknown.
+    pub rejects_flushes: bool,
     /// The transport has failed once, so its stages are no longer queued early.
     pub is_fragile: bool,
     /// The last error, until it is taken.
@@ -48,6 +51,7 @@ impl Queue {
             completions: VecDeque::with_capacity(SLOTS),
             is_idle: false,
             can_discard: true,
+            rejects_flushes: false,
             is_fragile: false,
             error: None,
         }

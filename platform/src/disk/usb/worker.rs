@@ -18,7 +18,7 @@ use crate::pci::sleep;
 use crate::usb::scsi::{self, Command, Condition, Inquiry};
 use crate::usb::transport::{Data, Reply, Transport};
 use crate::usb::xhci::{BOUNDARY, MAX_BATCH};
-use crate::usb::{DiskInfo, Error, Speed};
+use crate::usb::{COMMAND_TIMEOUT_US, DiskInfo, Error, FLUSH_TIMEOUT_US, Speed};
 
 /// The most data of a command.
 const MAX_COMMAND_BYTES: u64 = 1 << 20;
@@ -68,6 +68,7 @@ impl<H: Host + Clone + Sync> Worker<H> {
             MAX_COMMAND_BYTES
         };
         transport.overlaps = !queue.lock().is_fragile;
+        transport.timeout_us = COMMAND_TIMEOUT_US;
         Self {
             transport,
             queue,
@@ -98,6 +99,7 @@ impl<H: Host + Clone + Sync> Worker<H> {
                         .await
                 }
                 Action::Flush => self.flush().await,
+                Action::Park => self.execute(&Command::STOP_UNIT, Data::None).await,
                 Action::Discard => self
                     .discard(&request)
                     .await
@@ -177,10 +179,15 @@ impl<H: Host + Clone + Sync> Worker<H> {
 
     /// Every disk is asked, since some bridges hide its cache, and FUA is broken on others.
     async fn flush(&mut self) -> Result<(), Abort> {
-        match self.execute(&Command::SYNCHRONIZE_CACHE, Data::None).await {
+        self.transport.timeout_us = FLUSH_TIMEOUT_US;
+        let outcome = self.execute(&Command::SYNCHRONIZE_CACHE, Data::None).await;
+        self.transport.timeout_us = COMMAND_TIMEOUT_US;
+        match outcome {
             Ok(()) => (self.has_unflushed_writes, self.has_flushed) = (false, true),
             // Such a disk claims to have no cache. In case it has one, its writes go on counting as unflushed.
-            Err(Abort::Request(Failure::Unsupported)) if !self.has_flushed => {}
+            Err(Abort::Request(Failure::Unsupported)) if !self.has_flushed => {
+                self.queue.lock().rejects_flushes = true
+            }
             // The disk may have dropped what it could not write, and then the next flush would succeed.
             Err(Abort::Request(_)) if self.has_unflushed_writes => {
                 return Err(Abort::Disk(Error::CacheLost));
@@ -252,6 +259,13 @@ impl<H: Host + Clone + Sync> Worker<H> {
         let deadline = self.transport.started_at + RETRY_WINDOW_US;
         // A flush that succeeds after a failed one proves nothing.
         let is_flush = matches!(data, Data::None);
+        let is_write = matches!(
+            data,
+            Data::Sectors {
+                operation: Operation::Write,
+                ..
+            }
+        );
         let mut failures = 0;
         while let Err(error) = self.diagnose(reply, data.shape().1).await {
             let condition = match error {
@@ -270,6 +284,11 @@ impl<H: Host + Clone + Sync> Worker<H> {
                 // This is also how a bridge reports a disk that has lost its power for a moment.
                 Some(Condition::Other) if self.has_unflushed_writes => {
                     return Err(Abort::Disk(Error::CacheLost));
+                }
+                // The caller can wait for such a disk. A read's failure may be a bad sector, which must not cost the disk.
+                Some(Condition::Other) if is_flush || is_write => {
+                    failures += if is_flush { ATTEMPTS } else { 1 };
+                    Abort::Disk(error)
                 }
                 Some(Condition::MediumError | Condition::Other | Condition::Recovered) => {
                     failures += if is_flush { ATTEMPTS } else { 1 };

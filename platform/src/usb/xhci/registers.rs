@@ -253,6 +253,10 @@ impl<H: Host> Registers<H> {
             .write(self.port_offset(number), port::POWER | bits);
     }
 
+    pub fn switch_port_off(&self, number: u8) {
+        self.function.write(self.port_offset(number), 0);
+    }
+
     /// Whether a root port speaks USB 3.
     pub fn is_superspeed(&self, number: u8) -> bool {
         let mut at = self.extended;

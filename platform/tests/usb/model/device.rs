@@ -65,6 +65,8 @@ pub struct Device {
     pub connect_us: u64,
     /// After this many control requests since a reset, `SET_ADDRESS` included, it refuses all others.
     pub breaks_after: Option<(u32, Refusal)>,
+    /// It answers nothing until it has lost its power.
+    pub is_latched_up: bool,
     pub address: u8,
     requests: u32,
     addressed_at: u64,
@@ -88,6 +90,7 @@ impl Device {
             },
             connect_us: 10 * MS,
             breaks_after: None,
+            is_latched_up: false,
             address: 0,
             requests: 0,
             addressed_at: 0,
@@ -129,6 +132,7 @@ impl Device {
     }
 
     pub fn lose_power(&mut self) {
+        self.is_latched_up = false;
         self.reset();
         if let Function::Disk(bridge) = &mut self.function {
             bridge.drive.restart();
@@ -146,6 +150,7 @@ impl Device {
     fn count_request(&mut self) -> Answer<()> {
         self.requests += 1;
         match self.breaks_after {
+            _ if self.is_latched_up => Err(Refusal::Silence),
             Some((limit, refusal)) if self.requests > limit => Err(refusal),
             _ => Ok(()),
         }
@@ -189,6 +194,9 @@ impl Device {
 
     /// Takes `data`, or returns up to as many bytes. `sequence` is the host's data toggle or sequence number.
     pub fn bulk(&mut self, now: u64, endpoint: usize, sequence: &mut usize, data: &[u8]) -> Answer {
+        if self.is_latched_up {
+            return Err(Refusal::Silence);
+        }
         let packet = self.bulk_packet();
         let Function::Disk(bridge) = &mut self.function else {
             return Err(Refusal::Nak);

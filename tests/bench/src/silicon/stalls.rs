@@ -19,10 +19,10 @@ const LONGEST: Duration = Duration::from_secs(8);
 /// The SD cards do not stall by themselves, since that could prolong a stall beyond the longest.
 const LAB: &str = "profile = 'pi4'\nsd_card = 'steady'\ncache = 'unsafe'\nsmp = 1\nmemory = 768\ndisk_size = '1G'\n";
 /// It reads back and checks all that it writes, and ends at the first error.
-const LOAD: &str = "fio --name=load --filename=/dev/vdb --ioengine=libaio --direct=1 --iodepth=8 --rw=randwrite --bs=4k \
+pub const LOAD: &str = "fio --name=load --filename=/dev/vdb --ioengine=libaio --direct=1 --iodepth=8 --rw=randwrite --bs=4k \
                     --rate_iops=200 --verify=crc32c --verify_backlog=64 --verify_fatal=1 --time_based --runtime=1d \
                     --minimal; echo load''-ended";
-const LOAD_ENDED: &str = "load-ended";
+pub const LOAD_ENDED: &str = "load-ended";
 /// The guest writes this much between two stalls.
 const WRITES_BETWEEN: f64 = 100.0;
 
@@ -120,7 +120,7 @@ fn events(cluster: &Cluster) -> Vec<EventRecord> {
 }
 
 /// Waits until the guest has completed [`WRITES_BETWEEN`] further writes, and returns false if it does not.
-fn keeps_writing(cluster: &Cluster) -> bool {
+pub fn keeps_writing(cluster: &Cluster) -> bool {
     let wanted = writes(cluster) + WRITES_BETWEEN;
     cluster.until(WHOLE, || {
         cluster.sleep(SHORTEST);
@@ -133,7 +133,7 @@ fn writes(cluster: &Cluster) -> f64 {
 }
 
 /// The sum of a metric over all its labels.
-fn total(cluster: &Cluster, metric: &str) -> f64 {
+pub fn total(cluster: &Cluster, metric: &str) -> f64 {
     let metrics = cluster.good(&["metrics"]);
     let value = |line: &str| {
         line.strip_prefix(metric)?

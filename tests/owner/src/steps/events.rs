@@ -16,7 +16,15 @@ use crate::rack::{self, BOARD_NAMES, OUTAGE};
 const REBUILD: Duration = Duration::from_secs(40);
 /// How long the owner waits for boards to boot, before typing anything.
 const BOOT: Duration = Duration::from_secs(5);
-const DROPOUT: Duration = Duration::from_secs(3);
+const HICCUP_SECONDS: [u64; 5] = [1, 3, 3, 12, 50];
+
+#[derive(Clone, Copy, Debug)]
+enum Hiccup {
+    /// It empties the disk's cache, and so does an absence.
+    Reset,
+    Stall,
+    Absence,
+}
 
 /// Waits until the cluster is well, and chooses one of at least `min_boards` boards.
 fn pick_victim(owner: &mut Owner, min_boards: usize) -> Outcome<usize> {
@@ -172,18 +180,35 @@ pub fn restore_card(owner: &mut Owner) -> Outcome {
     swap_card(owner, board, card, State::OldCard)
 }
 
-pub fn drop_disk(owner: &mut Owner) -> Outcome {
-    let board = pick_victim(owner, 3)?;
-    owner.allow_reboots_if(|it| it.boards.contains(&board));
+/// Resets, stalls or unplugs the disks of any boards while the guests write. That must only delay them.
+pub fn upset_disks(owner: &mut Owner) -> Outcome {
+    let first = pick_victim(owner, 1)?;
+    let mut boards = Facts::read().boards;
+    boards.retain(|it| *it == first || owner.dice.u8(..3) == 0);
+    let hiccup = owner.pick([Hiccup::Reset, Hiccup::Stall, Hiccup::Absence])?;
+    let length = Duration::from_secs(owner.pick(HICCUP_SECONDS)?);
+    let names = Vec::from_iter(boards.iter().map(|it| BOARD_NAMES[*it]));
     owner
         .terminal
-        .record(format!("the disk of {} drops out", BOARD_NAMES[board]));
-    rack::with(|rack| {
-        rack.boards.disk(board).state().is_gone = true;
-        rack.boards.sleep(DROPOUT);
-        rack.boards.disk(board).state().is_gone = false;
-    });
-    rack::sleep(BOOT);
+        .record(format!("the disks of {names:?}: {hiccup:?}, {length:?}"));
+    let set = |is_on: bool| {
+        for board in &boards {
+            let disk = rack::with(|it| it.boards.disk(*board).clone());
+            match hiccup {
+                Hiccup::Reset if is_on => disk.state().reset = Some(true),
+                Hiccup::Reset => {}
+                Hiccup::Stall => disk.state().is_hung = is_on,
+                Hiccup::Absence => disk.state().is_gone = is_on,
+            }
+        }
+    };
+    let guests = Facts::read().guests;
+    owner.oracle.write_during(&guests, || {
+        set(true);
+        rack::sleep(length);
+        set(false);
+    })?;
+    owner.is_settled = false;
     owner.step.leaves = Some(State::DiskDropout);
     Ok(())
 }

@@ -105,7 +105,7 @@ pub const EVENTS: &[Kind] = &[
     kind("blank card", 9, events::replace_card),
     kind("card images", 9, events::copy_cards),
     kind("old card", 12, events::restore_card),
-    kind("disk dropout", 8, events::drop_disk),
+    kind("disk hiccup", 8, events::upset_disks),
     kind("outage", 2, events::cut_network),
     kind("power cut", 3, events::cut_power),
     kind("lost folder+config pull", 6, events::lose_folder),

@@ -411,9 +411,10 @@ impl World {
 /// Runs a plan. The statistics are those up to its end or its failure.
 pub fn run(seed: u64, plan: &Plan, fault: Option<Mutation>) -> (Stats, Result<(), Violation>) {
     let mut world = World::new(seed, plan, Fault(fault));
+    let started = world.now;
     let result = both_phases(&mut world, plan);
     world.stats.seeds = 1;
-    world.stats.simulated_us = world.now.0;
+    world.stats.simulated_us = world.now.since(started).0;
     world
         .stats
         .see_many("acknowledged", world.guest.acknowledged);

@@ -126,7 +126,7 @@ impl World {
         let mut first = Agreed::new();
         first.fault = fault;
         let mut world = Self {
-            now: Micros(1_000_000),
+            now: Micros(Dice::new(!seed).between(1_000_000, crate::machine::Clock::MAX_BASE)),
             dice: Dice::new(seed),
             stats: Stats::default(),
             states: vec![Box::new(first)],

@@ -202,7 +202,7 @@ impl World {
                     _ => dice.between(0, 2 * cast.drift_ppm as u64) as i64 - drift,
                 };
                 let clock = Clock {
-                    base: dice.between(1, 1 << 40),
+                    base: dice.between(1, Clock::MAX_BASE),
                     ppm,
                 };
                 let witness = cast.witness && at + 1 == usize::from(cast.boards);

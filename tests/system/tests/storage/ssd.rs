@@ -8,7 +8,8 @@ use system::replicas::{GUEST, WHOLE};
 use system::writer::Writer;
 use system::{Cluster, Guest, Package, paths};
 
-const RECOVERED: &str = "the disk had failed and is in use again";
+const PAUSED: &str = "the disk does not answer";
+const RESUMED: &str = "and nothing was lost";
 const USB_LAB: &str = "smp = 1\nmemory = 768\ndisk_size = '256M'\ndisk_bus = 'usb'\n";
 
 /// Starts a lab with new disks, and creates the volume `data`.
@@ -27,17 +28,18 @@ fn start(test: &str, package: &Package, boards: &str) -> Cluster {
     cluster
 }
 
-/// Unplugs a board's disk until the board has noticed, and waits until it has taken it back.
+/// Unplugs a board's disk until the board has noticed and `is_time` to return it, and waits until it has resumed.
+fn replug_when(cluster: &Cluster, board: &str, is_time: impl Fn() -> bool) {
+    let count = |line| cluster.log(board).matches(line).count();
+    let before = [PAUSED, RESUMED].map(count);
+    cluster.good(&["lab", "unplug-disk", board]);
+    assert!(cluster.until(WHOLE, || count(PAUSED) > before[0] && is_time()));
+    cluster.good(&["lab", "plug-disk", board]);
+    assert!(cluster.until(WHOLE, || count(RESUMED) > before[1]));
+}
+
 fn replug(cluster: &Cluster, board: &str) {
-    for (command, line) in [
-        ("unplug-disk", "the disk is not used any more"),
-        ("plug-disk", RECOVERED),
-    ] {
-        let count = || cluster.log(board).matches(line).count();
-        let before = count();
-        cluster.good(&["lab", command, board]);
-        assert!(cluster.until(WHOLE, || count() > before), "no {line:?}");
-    }
+    replug_when(cluster, board, || true);
 }
 
 #[test]
@@ -64,7 +66,7 @@ fn a_board_moves_to_its_ssd_and_takes_it_back_after_it_was_unplugged() {
 }
 
 #[test]
-fn a_guest_with_a_sole_copy_is_restarted_if_its_disk_is_unplugged_under_load() {
+fn a_guest_with_a_sole_copy_waits_if_its_disk_is_unplugged_under_load() {
     let guest = Guest::debian_on("fio.ext4", GUEST, "shell").quick();
     let package = Package::of([guest.with_volumes_on("alpha").volume("data")]);
     let cluster = &start("ssd_sole", &package.on(&BOARDS).in_lab(USB_LAB), "3");
@@ -73,7 +75,9 @@ fn a_guest_with_a_sole_copy_is_restarted_if_its_disk_is_unplugged_under_load() {
     shell.run(cluster, "echo flushed | dd of=/dev/vdb conv=fsync");
     let write = "dd if=/dev/urandom of=/dev/vdb bs=4k seek=1 count=999 oflag=direct 2>/dev/null";
     shell.run(cluster, &format!("{{ while {write}; do :; done & }}"));
-    shell = Console::after_boot(cluster, GUEST, || replug(cluster, "alpha"));
+    replug(cluster, "alpha");
+    // The loop would have ended at an error, and a reboot would have forgotten it.
+    shell.run(cluster, "kill $!");
     shell.run(cluster, "head -c 7 /dev/vdb | grep -q flushed");
 }
 
@@ -95,9 +99,13 @@ fn a_guest_with_two_copies_outlives_the_unplugging_of_either_disk() {
         )
     });
     writer.settles();
-    writer.bears(|it| replug(it, owner));
-    let events = writer.cluster.good(&["events"]);
-    assert!(events.contains("its board's disk failed"), "{events}");
+    let has_left = || {
+        writer
+            .cluster
+            .good(&["events"])
+            .contains("its board's disk failed")
+    };
+    writer.bears(|it| replug_when(it, owner, has_left));
     writer.settles();
     writer.cluster.good(&["volume", "check", "data"]);
 }

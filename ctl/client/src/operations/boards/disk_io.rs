@@ -39,6 +39,14 @@ pub struct DiskLatency {
 }
 
 impl DiskIo {
+    /// `SD card` or `SSD`. A board cannot tell a hard disk or an emulated one from an SSD.
+    pub fn kind(&self) -> &'static str {
+        match self.sd_card {
+            true => "SD card",
+            false => "SSD",
+        }
+    }
+
     pub(crate) fn new(activity: &DiskActivity) -> Self {
         let latency = |it: Latency| {
             (it.samples > 0).then_some(DiskLatency {

@@ -4,7 +4,7 @@
 //! ended left on its console. All of that is untrusted, and `text` makes it safe to show.
 //!
 //! `definition` reads a guest's settings from the boards, and `pins` records them in the lock. `templates` gives the
-//! pools an image, and `cleanup` removes it again.
+//! pools an image, and `cleanup` removes it again. `older_init` names the guests that need an update.
 
 pub(crate) mod cleanup;
 pub(crate) mod definition;
@@ -12,6 +12,7 @@ mod end;
 mod exec;
 mod health;
 mod logs;
+mod older_init;
 pub(crate) mod pins;
 mod status;
 pub(crate) mod templates;
@@ -25,6 +26,7 @@ pub use exec::{
 pub use health::{DEFAULT_HEALTH_TIMEOUT_S, wait_healthy, wait_started};
 pub use hearth_init_protocol::stream::TerminalSize;
 pub use logs::{ContainerLog, LogReader, LogRequest, LogUpdate, MAX_LOG_READ_BYTES, read_log};
+pub(crate) use older_init::{has_own_runtime, names_runtime, older_init_notes};
 pub use status::{ContainerStatus, HealthId, status};
 pub(crate) use status::{ask_changes, ask_state};
 pub(crate) use text::plain_line;

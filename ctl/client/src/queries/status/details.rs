@@ -17,6 +17,7 @@ use crate::operations::boards::alerts::{self, Alert};
 use crate::operations::boards::damage::{self, BoardDamage};
 use crate::operations::boards::load::{self, reporting_boards};
 use crate::operations::boards::storage::{self, BoardStorage};
+use crate::operations::containers::older_init_notes;
 use crate::operations::groups::Sources;
 use crate::operations::guest_agent::{ClaimedAddress, claimed_addresses};
 use crate::operations::guests::health::{self, SymptomId};
@@ -58,7 +59,7 @@ pub struct StatusDetails {
     checkpoints: Vec<(GuestId, CheckpointStats)>,
     /// By name, since they are kept for long enough that a guest's number may pass to another.
     agent_addresses: BTreeMap<String, Vec<ClaimedAddress>>,
-    /// Notes on snapshots, templates and a key rotation.
+    /// Notes on snapshots, templates, containers' inits and a key rotation.
     notes: Vec<String>,
 }
 
@@ -95,6 +96,7 @@ impl StatusDetails {
         self.ask_versions(client, view)?;
         self.ask_pools(client, view)?;
         self.notes.extend(key_rotation_note(client)?);
+        self.notes.extend(older_init_notes(client, view));
         Ok(())
     }
 

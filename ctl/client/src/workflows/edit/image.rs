@@ -25,6 +25,8 @@ use crate::workflows::create::images::upload_images;
 use crate::workflows::kept_config;
 use crate::{Client, ClusterView, Code, Result};
 
+pub(crate) use crate::operations::containers::has_own_runtime;
+use crate::operations::containers::names_runtime;
 pub(crate) use crate::operations::load::newest_runtime;
 
 /// What an update exchanges.
@@ -69,20 +71,6 @@ impl ImageVersion {
         self.apply_to(known, table.as_deref());
         Ok(())
     }
-}
-
-fn names_runtime(table: &dyn TableLike) -> bool {
-    ["kernel", "initrd", "command_line"]
-        .iter()
-        .any(|it| table.contains_key(it))
-}
-
-/// True if the file chooses the kernel or initrd of this guest or group, so that updates keep them.
-pub(crate) fn has_own_runtime(client: &Client, name: &str) -> Result<bool> {
-    let mut document = document_of(&Source::read(&client.config().path)?)?;
-    Ok(["guest", "group"]
-        .iter()
-        .any(|list| find_table(&mut document, list, name).is_some_and(|it| names_runtime(it))))
 }
 
 fn find_table<'a>(

@@ -16,6 +16,7 @@ use crate::upgrade::tests::{CHOICE_SECTOR, DIGEST, sealed};
 
 const RECOVERED: &str = "alert DiskErrors: the disk had failed and is in use again";
 const RESTARTED: &str = "guest db is restarted";
+pub(super) const GIVEN_UP: &str = "the disk is not used any more";
 const IO_ERROR: u8 = 1;
 
 #[derive(Clone, Copy, Debug)]
@@ -50,8 +51,9 @@ impl Lab {
         self.drive.start(Io::Write(16, vec![9; BLOCK_BYTES]));
         self.drive.start(Io::Flush);
         if let Fault::Hangs = fault {
-            self.cluster.run_ms(HANG_TIMEOUT_US / 1_000 - 1_000);
-            assert_eq!(self.cluster.boards[board].logged("alert Disk:"), 0);
+            self.wait_seconds(HANG_TIMEOUT_US / 1_000_000 - 1);
+            assert_eq!(self.cluster.boards[board].logged(GIVEN_UP), 0);
+            self.wait_for_log(board, GIVEN_UP, 1);
         }
         self.wait_for_log(board, "alert Disk:", 1);
     }
@@ -98,16 +100,19 @@ fn a_replica_rejoins_and_its_guest_keeps_every_write() {
         lab.set(board, fault, true);
         lab.drive.start(Io::Write(16, vec![9; BLOCK_BYTES]));
         lab.drive.start(Io::Flush);
-        lab.cluster.run_ms(match fault {
-            Fault::Hangs => HANG_TIMEOUT_US / 1_000 + 3_000,
-            _ => 3_000,
+        lab.wait_seconds(match fault {
+            Fault::Hangs => 13,
+            _ => 3,
         });
         let other = 1 - board;
         lab.wait_for_members(&[other as u8]);
         lab.write(24, 3);
         assert_eq!(lab.cluster.boards[board].logged(RECOVERED), 0);
         lab.set(board, fault, false);
-        lab.wait_for_log(board, RECOVERED, 1);
+        // A follower's disk that has only stalled has nothing to recover from.
+        if !matches!((fault, board), (Fault::Hangs, 1)) {
+            lab.wait_for_log(board, RECOVERED, 1);
+        }
         lab.wait_for_members(&[0, 1]);
         let starts = [0, 1].map(|it| lab.cluster.boards[it].logged("is to start here"));
         assert_eq!((lab.cluster.owner("db"), starts), (Some(other), [1, 0]));
@@ -339,14 +344,23 @@ fn the_journals_come_back_and_the_alert_ends() {
 }
 
 #[test]
-fn a_disk_that_keeps_failing_is_taken_back_ever_later() {
-    let mut lab = Lab::with_boards(1, &[local("data")], |_| pool());
+fn a_disk_that_keeps_failing_requests_is_taken_back_ever_later() {
+    let mut lab = Lab::standalone();
     for (count, pause_ms) in (1..).zip([1_000, 4_000, 16_000]) {
-        lab.set(0, Fault::Gone, true);
-        lab.set(0, Fault::Gone, false);
+        lab.fail_flush();
         lab.cluster.run_ms(pause_ms - 100);
         assert_eq!(lab.cluster.boards[0].logged(RECOVERED), count - 1);
-        lab.cluster.run_ms(1_100);
+        lab.cluster.run_ms(2_100);
+        assert_eq!(lab.cluster.boards[0].logged(RECOVERED), count);
+    }
+}
+
+#[test]
+fn a_disk_that_keeps_going_away_is_always_taken_back_at_once() {
+    let mut lab = Lab::standalone();
+    for count in 1..=8 {
+        lab.reinsert_disk();
+        lab.cluster.run_ms(2_000);
         assert_eq!(lab.cluster.boards[0].logged(RECOVERED), count);
     }
 }

@@ -5,7 +5,6 @@ use cluster_proto::state::types::{EventKind, Reason, Wanted};
 
 use super::disk_recovery::{FAULTS, Fault};
 use super::*;
-use crate::disk::HANG_TIMEOUT_US;
 use crate::migration::Stage;
 
 const STOPPED: &str = "cannot migrate to another copy";
@@ -33,9 +32,6 @@ impl Lab {
         (0..steps).for_each(|_| self.cluster.step());
         self.set(0, fault, true);
         let later = [Io::Write(16, vec![3; BLOCK_BYTES]), Io::Flush].map(|it| self.drive.start(it));
-        if let Fault::Hangs = fault {
-            self.cluster.run_ms(HANG_TIMEOUT_US / 1_000);
-        }
         assert!(self.cluster.wait_for(read) == Ok(vec![2; BLOCK_BYTES]));
         for request in others.into_iter().chain(later) {
             self.cluster.wait_for(request).unwrap();
@@ -152,8 +148,8 @@ fn a_guest_with_three_copies_goes_to_the_one_that_works() {
 }
 
 /// Of two boards without a witness, board 0 is the only voter.
-fn two_boards() -> Lab {
-    let mut lab = Lab::with_boards(2, &[replicated("data")], |_| pool());
+pub(super) fn two_boards(disk: fn() -> FakeDisk) -> Lab {
+    let mut lab = Lab::with_boards(2, &[replicated("data")], |_| disk());
     lab.cluster.run_until("there are two copies", |it| {
         it.state(0, |state| state.in_sync(DB).len() == 2)
     });
@@ -164,7 +160,7 @@ fn two_boards() -> Lab {
 #[test]
 fn two_boards_restart_no_guest_if_a_disk_returns_in_time() {
     for board in 0..2 {
-        let mut lab = two_boards();
+        let mut lab = two_boards(pool);
         lab.write(8, 2);
         lab.set(board, Fault::Gone, true);
         let write = lab.drive.start(Io::Write(16, vec![3; BLOCK_BYTES]));
@@ -181,7 +177,7 @@ fn two_boards_restart_no_guest_if_a_disk_returns_in_time() {
 
 #[test]
 fn two_boards_reform_if_their_voters_disk_stays_away() {
-    let mut lab = two_boards();
+    let mut lab = two_boards(pool);
     let era = |it: &Cluster| (it.boards[0].parts.member).inspect(|it| it.node().era());
     let before = era(&lab.cluster);
     lab.set(0, Fault::Gone, true);

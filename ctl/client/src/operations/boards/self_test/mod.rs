@@ -7,11 +7,15 @@ use std::fmt;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Incarnation};
+use cluster_proto::service::ServiceMessage;
+use cluster_proto::service::datasets::PoolReport;
 use cluster_proto::service::diagnostics::{Check, CheckState, Reply, Request};
+use cluster_proto::wire::codec::whole;
 use cluster_proto::wire::frame::VERSION_8;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::disk_io::DiskIo;
 use super::{alerts, diagnostics, health};
 use crate::base::ids::identifiers;
 use crate::{Client, Code, Result, WithCode as _};
@@ -171,6 +175,12 @@ fn run_checks(
 ) -> Result<bool> {
     let name = client.board_name(board);
     let (incarnation, facts) = diagnostics::facts(client, board)?;
+    let report =
+        client.query_reliably(board, &ServiceMessage::AskPool {}, |reply| match reply {
+            ServiceMessage::Pool { report } => whole::<PoolReport>(report).ok(),
+            _ => None,
+        })?;
+    let disk_io = report.map(|it| DiskIo::new(&it.activity));
     let boards = (0..).map(BoardId).zip(&client.outline.boards);
     let peers = boards.filter(|(id, it)| *id != board && !it.is_unused());
     let mut checks = vec![Check::Memory {}];
@@ -203,7 +213,7 @@ fn run_checks(
             {
                 add(result.skipped("it does not answer this machine either, so it seems to be off"));
             }
-            Some(state) => add(verdicts::of_state(result, &state, &name)),
+            Some(state) => add(verdicts::of_state(result, &state, &name, disk_io.as_ref())),
         }
     }
     add(verdicts::network(&facts));

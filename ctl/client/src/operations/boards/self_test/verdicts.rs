@@ -6,6 +6,7 @@ use cluster_proto::service::health::BoardHealth;
 use super::CheckVerdict::{self, Fail, Pass, Skip, Warn};
 use super::{CheckId, CheckResult};
 use crate::operations::boards::alerts::Alert;
+use crate::operations::boards::disk_io::DiskIo;
 use crate::operations::boards::health::Throttle;
 
 /// A healthy SD card stalls for up to 2 s, and the rest of the request comes on top.
@@ -86,8 +87,13 @@ pub fn board_lost(result: CheckResult, board: &str) -> CheckResult {
     result.found(text, &[]).judged_if(true, Fail, &advice)
 }
 
-/// Judges a check that `board` has finished.
-pub fn of_state(result: CheckResult, state: &CheckState, board: &str) -> CheckResult {
+/// Judges a check that `board` has finished. `disk_io` says what kind of disk it has.
+pub fn of_state(
+    result: CheckResult,
+    state: &CheckState,
+    board: &str,
+    disk_io: Option<&DiskIo>,
+) -> CheckResult {
     match *state {
         CheckState::Running { .. } | CheckState::Busy {} | CheckState::Restarted {} => {
             result.skipped("it has not finished")
@@ -99,6 +105,10 @@ pub fn of_state(result: CheckResult, state: &CheckState, board: &str) -> CheckRe
                     "Move its guests away with `hearth drain {board}`. If another power supply does not help, replace \
                      the board."
                 ),
+                CheckId::Dma | CheckId::Disk if disk_io.is_some_and(|it| !it.sd_card) => {
+                    "Back up its guests (`hearth backup run`), and check the SSD's cable, adapter and power. If it \
+                     still fails, replace it."
+                }
                 CheckId::Dma | CheckId::Disk => {
                     "Back up its guests (`hearth backup run`), and flash a new SD card. If that fails too, run `hearth report`."
                 }
@@ -143,7 +153,7 @@ pub fn of_state(result: CheckResult, state: &CheckState, board: &str) -> CheckRe
             format!("{transfers} disk transfers through cached buffers were right"),
             &[("transfers", transfers.into())],
         ),
-        CheckState::Disk { ref figures } => disk(result, figures),
+        CheckState::Disk { ref figures } => disk(result, figures, disk_io),
         CheckState::Link { sent, returned } => link(result, sent.into(), returned),
         CheckState::Cipher { encrypted } => {
             let rate = per_second(encrypted) / 1e6;
@@ -155,12 +165,15 @@ pub fn of_state(result: CheckResult, state: &CheckState, board: &str) -> CheckRe
     }
 }
 
-fn disk(result: CheckResult, figures: &DiskFigures) -> CheckResult {
+fn disk(result: CheckResult, figures: &DiskFigures, disk_io: Option<&DiskIo>) -> CheckResult {
     let [write, read] = [figures.written, figures.read].map(|it| per_second(it) / 1e6);
     let [reads, commits] = [figures.random_reads, figures.commits].map(per_second);
     let (stalls, longest_ns) = (figures.stalls, figures.longest_ns);
+    let kind = disk_io
+        .map(|it| format!("an {}; ", it.kind()))
+        .unwrap_or_default();
     let text = format!(
-        "sequential: writes {write:.1} MB/s, reads {read:.1} MB/s; random 4 KiB: {reads:.0} reads or {commits:.0} \
+        "{kind}sequential: writes {write:.1} MB/s, reads {read:.1} MB/s; random 4 KiB: {reads:.0} reads or {commits:.0} \
          flushed writes a second; stalls: {stalls}, slowest request {}",
         duration(longest_ns as f64)
     );
@@ -172,8 +185,16 @@ fn disk(result: CheckResult, figures: &DiskFigures) -> CheckResult {
         ("stalls", stalls.into()),
         ("slowest_request_ms", longest_ns as f64 / 1e6),
     ];
-    let slow = "Unless guests kept it busy, the SD card is slow. Use one of the class A1 or A2.";
-    let worn = "If this recurs while no guest is busy, the SD card is worn. Replace it.";
+    let [slow, worn] = match disk_io.is_some_and(|it| !it.sd_card) {
+        true => [
+            "Unless guests kept it busy, the SSD is slow. Connect it to a blue socket, or try another adapter.",
+            "If this recurs while no guest is busy, check the SSD's cable and power, or replace it.",
+        ],
+        false => [
+            "Unless guests kept it busy, the SD card is slow. Use one of the class A1 or A2.",
+            "If this recurs while no guest is busy, the SD card is worn. Replace it.",
+        ],
+    };
     result
         .found(text, &figures)
         .judged_if(write < SLOW_WRITE_MB_PER_S, Warn, slow)
@@ -286,7 +307,7 @@ mod tests {
 
     #[test]
     fn a_disk_is_judged_by_its_speed_and_its_longest_stall() {
-        let judge = |write_ms, longest_ms: u64| {
+        let judge_as = |sd_card, write_ms, longest_ms: u64| {
             let figures = DiskFigures {
                 written: timed(20_000_000, write_ms),
                 read: timed(22_000_000, 1_000),
@@ -295,8 +316,15 @@ mod tests {
                 stalls: 1,
                 longest_ns: longest_ms * 1_000_000,
             };
-            disk(CheckResult::of(CheckId::Disk), &figures)
+            let io = DiskIo {
+                sd_card,
+                ..DiskIo::new(&Default::default())
+            };
+            disk(CheckResult::of(CheckId::Disk), &figures, Some(&io))
         };
+        let judge = |write_ms, longest_ms| judge_as(true, write_ms, longest_ms);
+        let ssd = judge_as(false, 5_000, 3_000).to_string();
+        assert!(ssd.contains("an SSD") && !ssd.contains("card"), "{ssd}");
         let cases = [(1_000, 2_000), (5_000, 10), (1_000, 2_600)];
         assert_eq!(
             cases.map(|it| judge(it.0, it.1).verdict),
@@ -305,7 +333,8 @@ mod tests {
         assert_eq!(
             judge(1_000, 3_000).to_string(),
             "\
-warn  disk         sequential: writes 20.0 MB/s, reads 22.0 MB/s
+warn  disk         an SD card
+                   sequential: writes 20.0 MB/s, reads 22.0 MB/s
                    random 4 KiB: 1250 reads or 200 flushed writes a second
                    stalls: 1, slowest request 3.0 s
                    If this recurs while no guest is busy, the SD card is worn. Replace it."
