@@ -143,7 +143,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let set = view.replicas;
         if !self.membership.is_wanted && now.since(self.membership.began) >= UNUSED_TIMEOUT {
             // A board that lacks the volumes never answers, and makes them only once it has left the set.
-            self.membership.is_wanted = view.others.iter().any(|it| it.is_in);
+            // No board can rebuild a lost copy before a proposal has reported the sizes of new volumes.
+            let lacks_sizes = set.sizes.is_empty() && !set.in_sync.is_empty();
+            self.membership.is_wanted = lacks_sizes || view.others.iter().any(|it| it.is_in);
         }
         let standing = &mut self.membership;
         standing.timeout = set.rules.timeout();

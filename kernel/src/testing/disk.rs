@@ -74,6 +74,7 @@ pub struct DiskState {
     /// The next request finds the queue full, as if another core emptied it just afterwards.
     pub is_full_once: bool,
     pub is_gone: bool,
+    has_reported_absence: bool,
     /// The most segments of a request, if that is less than usual.
     pub segment_limit: Option<usize>,
     /// The next flush is carried out, but reported as failed.
@@ -285,7 +286,15 @@ impl FakeDisk {
         !state.is_gone && (state.reset.is_some() || state.can_complete())
     }
 
+    /// Returns true if the disk has gone, and has not been polled since then or since its last request.
+    pub fn has_unreported_absence(&self) -> bool {
+        let state = &mut *self.state();
+        state.has_reported_absence &= state.is_gone;
+        state.is_gone && !state.has_reported_absence
+    }
+
     fn queue(&self, tag: Tag, request: Request) -> Result<(), SubmitError> {
+        self.state().has_reported_absence = false;
         if self.room() == 0 || std::mem::take(&mut self.state().is_full_once) {
             return Err(SubmitError::Full);
         }
@@ -477,7 +486,7 @@ impl Disk for FakeDisk {
             }
             state.queued.clear();
             state.started.clear();
-            state.stalled_until = None;
+            (state.stalled_until, state.has_reported_absence) = (None, state.is_gone);
             return Err(if state.is_gone {
                 Fault::Gone
             } else {

@@ -166,7 +166,7 @@ impl TestBoard {
         self.machine.select();
         let _heap = Scope::enter(self.machine.heap);
         // The fake disk completes a request whenever it is asked. A needless interrupt would hide a lost wake-up.
-        let interrupts = |disk: &FakeDisk| disk.has_completions() || disk.state().is_gone;
+        let interrupts = |disk: &FakeDisk| disk.has_completions() || disk.has_unreported_absence();
         let is_card_raised = self.disk.as_ref().is_some_and(interrupts);
         if is_card_raised && !self.core.platform.media.interrupt_card() || self.usb.any(interrupts)
         {
@@ -180,23 +180,6 @@ impl TestBoard {
             self.parts.member.core_probe.note_timer(0);
         }
         self.core.run_once(&mut self.work);
-        if std::env::var_os("SPIN").is_some() && time::now_micros().0 % 10_000_000 < 300 {
-            let b = self.parts;
-            println!(
-                "SPIN now {:?} work {} net {:?} disk {:?} vol {:?} repl {:?} pool {:?} guests {:?} member {:?} con {:?} all {:?}",
-                time::now(),
-                self.work.is_some() || self.core.has_work() || self.core.is_asked(),
-                b.net().next_due(),
-                b.disk.get().unwrap().next_due(),
-                b.volumes.next_due(),
-                b.replication.next_due(),
-                b.pool.next_due(),
-                b.guests.next_due(),
-                b.member.next_due(),
-                b.console.next_due(),
-                self.core.next_due()
-            );
-        } //TMP
         let is_busy = self.work.is_some() || self.core.has_work() || self.core.is_asked();
         if is_busy
             || self.usb.any(FakeDisk::has_completions)

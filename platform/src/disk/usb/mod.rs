@@ -23,7 +23,9 @@ use super::{
 use crate::device::Host;
 use crate::pci::{Board, Hooks};
 use crate::usb::xhci::Device;
-use crate::usb::{Claim, DiskId, DiskInfo, Error, Options, Scan, Speed, Task, Usb, poll_task};
+use crate::usb::{
+    COMMAND_TIMEOUT_US, Claim, DiskId, DiskInfo, Error, Options, Scan, Speed, Task, Usb, poll_task,
+};
 pub(crate) use data::BounceBuffer;
 use queue::{Action, Queue, Request};
 use worker::Worker;
@@ -33,7 +35,7 @@ pub const SLOTS: usize = 32;
 /// The most segments of a request.
 pub const MOST_SEGMENTS: usize = 32;
 /// A command is not sent again once so many microseconds have passed since its first attempt.
-pub const RETRY_WINDOW_US: u64 = 15_000_000;
+pub const RETRY_WINDOW_US: u64 = COMMAND_TIMEOUT_US + 3_000_000;
 
 /// How often a busy disk is polled for its timeouts and pauses if it has the interrupt, and how often if not.
 const TIMER_US: u64 = 100_000;

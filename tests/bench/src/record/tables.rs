@@ -74,6 +74,7 @@ fn code_span(cell: &str) -> Option<&str> {
 }
 
 fn figure(key: &str) -> Option<&'static Figure> {
+    let key = key.strip_prefix("hiccups.").unwrap_or(key);
     subjects::all_figures().find(|it| it.key == key)
 }
 

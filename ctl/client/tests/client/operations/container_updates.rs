@@ -442,3 +442,24 @@ fn a_group_is_rolled_and_keeps_its_member_if_the_image_is_broken() {
     assert_eq!(member(client).0, first);
     assert_eq!(apply(client, true).unwrap().changes, []);
 }
+
+#[test]
+fn status_names_the_update_for_an_older_init_unless_the_file_chooses_the_kernel() {
+    let table = format!("[[guest]]\n{MACHINE}command_line = 'console=ttyAMA0'\n");
+    let (rig, client) = &mut start_with(&table, &Image::tiny("v1"));
+    let has_note = |client: &mut Client| {
+        let notes = hearth_client::status::query(client).unwrap().notes;
+        notes
+            .iter()
+            .any(|it| it.contains("`hearth guest update app`"))
+    };
+    assert!(!has_note(client));
+    for key in [
+        "kernel = 'disks'",
+        "initrd = 'seed.img'",
+        "command_line = 'console=ttyAMA0'",
+    ] {
+        replace_in(&rig.path("cluster.toml"), key, "");
+    }
+    assert!(has_note(client));
+}
