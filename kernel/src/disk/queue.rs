@@ -23,7 +23,7 @@ use super::tags::{BoardIo, Requester, discard_tag, is_discard, same_requester};
 use super::{BoardDisk, DiskDriver, IoResult, Resumable};
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::time::{self, AT_ONCE, Ticks};
-use crate::{alert, cores};
+use crate::{alert, cores, warn};
 
 /// A guest's flush is deferred if the queue is full. This is enough for every request that guests can have in flight.
 pub const MAX_DEFERRED_FLUSHES: usize = MAX_BOARD_GUESTS * MAX_GUEST_VOLUMES * IN_FLIGHT;
@@ -400,8 +400,11 @@ impl<D: DiskDriver> BoardDisk<D> {
         if let Some(error) = sd_error {
             alert!(DiskErrors, "the SD card: {error}");
         }
-        if let Some(error) = usb_error {
-            alert!(DiskErrors, "the USB disk: {error}");
+        match usb_error {
+            // The pause or the loss has an alert of its own, which says how it has ended.
+            Some(error) if polled.is_err() => warn!("the USB disk: {error}"),
+            Some(error) => alert!(DiskErrors, "the USB disk: {error}"),
+            None => {}
         }
         if has_more {
             self.is_woken.store(true, Ordering::Release);

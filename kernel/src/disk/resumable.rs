@@ -32,7 +32,9 @@ pub enum Reconnection {
     LosesCache(u32),
 }
 
+/// With a tag of one byte it would be moved by `memcpy`, since the image is built with strict alignment.
 #[derive(Clone, Copy)]
+#[repr(u64)]
 enum Request {
     Transfer(Operation, Sector, Segment),
     Flush(WriteCount),

@@ -65,7 +65,7 @@ pub struct Series {
     pub harm: Harm,
     /// The guest's completed writes.
     pub writes: u64,
-    /// How often a board has found its disk again and written the unflushed data anew.
+    /// How often a board has found its disk again and written the unflushed data again.
     pub pauses: usize,
 }
 

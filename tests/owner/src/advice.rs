@@ -64,10 +64,13 @@ impl Owner {
                 .split(' ')
                 .any(|word| word.chars().all(|it| it.is_ascii_uppercase()));
             let is_complete = !has_blanks && self.terminal.parse(line).is_ok();
-            if is_complete && self.accepts(&command, line) && self.terminal.run(line).is_ok() {
-                followed.any = true;
-            } else {
-                followed.all = false;
+            let is_accepted = is_complete && self.accepts(&command, line);
+            let outcome = is_accepted.then(|| self.terminal.run(line));
+            followed.any |= matches!(outcome, Some(Ok(_)));
+            followed.all &= matches!(outcome, Some(Ok(_)));
+            // A trouble may name a command only for what its refusal says.
+            if let Some(Err(refusal)) = outcome.filter(|_| source == "status") {
+                self.follow(&refusal.message, line);
             }
         }
         followed

@@ -145,14 +145,16 @@ impl AttachedDisks {
         let mut usb = self.disks.iter().filter(|it| it.name != CARD);
         match usb.find(|it| it.role == DiskUse::Own) {
             Some(disk) => Some(format!(
-                "if {} was unplugged while {board} was running, no command is needed: the board takes it back by \
+                "if {} was unplugged or came late, no command is needed: {board} takes it back by \
                  itself, provided that the adapter is the same",
                 disk.name
             )),
-            None if self.has_card() && self.in_use().is_none() => Some(format!(
-                "the USB disk with the volumes of {board} is missing. Plug it in, check its cable and power, and \
+            None if self.disks.is_empty() || self.has_card() && self.in_use().is_none() => {
+                Some(format!(
+                    "the USB disk with the volumes of {board} is missing. Plug it in, check its cable and power, and \
                  repeat this command"
-            )),
+                ))
+            }
             None => None,
         }
     }

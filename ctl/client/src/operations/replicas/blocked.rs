@@ -78,8 +78,9 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
         );
         (waits, others, Some(refused))
     } else {
-        let waits =
-            format!("the disk of {refused} was swapped or rolled back, and lacks some of its data");
+        let waits = format!(
+            "the disk of {refused} is missing, or was swapped or rolled back and lacks some of its data"
+        );
         (waits, "that".into(), others.into_iter().next())
     };
     let force = older.map(|board| {

@@ -348,7 +348,9 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
 
 fn obstacle_text(why: ReplicaObstacle) -> &'static str {
     match why {
-        ReplicaObstacle::NoDisk => "it has no disk with volumes (`hearth volume init`)",
+        ReplicaObstacle::NoDisk => {
+            "it has no disk with volumes (plug its SSD in, or prepare a new disk with `hearth volume init`)"
+        }
         ReplicaObstacle::NoRoom => "its disk has no free space",
         ReplicaObstacle::DiskFailed => "its disk has failed",
         ReplicaObstacle::NameTaken => "it has another volume of that name",
