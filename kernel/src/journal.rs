@@ -154,7 +154,7 @@ impl<D: DiskDriver> DiskJournal<D> {
         // An unreadable area may have held the newest journal.
         let found = if is_readable { found } else { Found::Damaged };
         if matches!(found, Found::Damaged) {
-            // A new journal replaces it, and rewriting often repairs a sector. If not, a failed write corrects this report.
+            // A new journal replaces it, which often repairs a sector. If not, a failed write corrects this report.
             disk.damage().metadata_repaired(Subject::Journal);
         }
         recover(found, has_moved);

@@ -285,7 +285,7 @@ impl<H: Host + Clone + Sync> Worker<H> {
                 Some(Condition::Other) if self.has_unflushed_writes => {
                     return Err(Abort::Disk(Error::CacheLost));
                 }
-                // The caller can wait for such a disk. A read's failure may be a bad sector, which must not cost the disk.
+                // The caller can wait for such a disk. A read may only have met a bad sector.
                 Some(Condition::Other) if is_flush || is_write => {
                     failures += if is_flush { ATTEMPTS } else { 1 };
                     Abort::Disk(error)
