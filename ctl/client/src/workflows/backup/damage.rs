@@ -109,7 +109,7 @@ impl Damage {
     pub fn describe(&self) -> Result<String> {
         let location = &self.restic.config.location;
         let moved = self.files_to_move();
-        if folder(&self.restic).is_none() && !moved.is_empty() {
+        if self.restic.folder().is_none() && !moved.is_empty() {
             let paths = Vec::from_iter(moved.iter().map(|it| it.display().to_string()));
             return Err(Code::Unsupported.error(format!(
                 "restic cannot remove the damaged files of {location}. Move {} out of it, and repeat `hearth backup repair`{}",
@@ -143,7 +143,7 @@ impl Damage {
 
     /// Takes the damaged files out of the repository and its index.
     pub fn remove(&self) -> Result<()> {
-        if let Some(folder) = folder(&self.restic) {
+        if let Some(folder) = self.restic.folder() {
             let quarantine = folder.join(QUARANTINE);
             for file in self.snapshots.iter().map(|it| Kind::Snapshot.path(it)) {
                 move_file(&folder.join(&file), &quarantine.join(&file))?;
@@ -202,7 +202,7 @@ fn move_file(from: &Path, to: &Path) -> Result<()> {
 
 /// Puts back the packs that a repair has taken out without storing their sound blobs.
 fn undo_interrupted_salvage(restic: &Restic) -> Result<()> {
-    let Some(folder) = folder(restic) else {
+    let Some(folder) = restic.folder() else {
         return Ok(());
     };
     let waiting = folder.join(QUARANTINE).join(UNSALVAGED);
@@ -223,13 +223,6 @@ pub fn lacks_data(restic: &Restic, backup: &Backup) -> Result<bool> {
     is_damaged(restic.run(&["stats", "--mode", "raw-data", "--no-lock", &backup.id]))
 }
 
-/// The repository's folder, if it is on this machine.
-fn folder(restic: &Restic) -> Option<&Path> {
-    let location = restic.config.location.as_str();
-    let path = Path::new(location.strip_prefix("local:").unwrap_or(location));
-    path.is_absolute().then_some(path)
-}
-
 /// The files that restic's `complaints` name. Those on this machine are verified against their names, which are their
 /// digests: restic also complains of a file that it may not read.
 fn damaged_files(restic: &Restic, kind: Kind, complaints: &str) -> Result<Vec<String>> {
@@ -243,7 +236,7 @@ fn damaged_files(restic: &Restic, kind: Kind, complaints: &str) -> Result<Vec<St
     let mut damaged = Vec::new();
     let is_named = |id: &String| named.contains(&id[..SHORT_ID_DIGITS]);
     for id in all.into_iter().filter(is_named) {
-        let is_sound = match folder(restic).map(|it| it.join(kind.path(&id))) {
+        let is_sound = match restic.folder().map(|it| it.join(kind.path(&id))) {
             Some(path) => {
                 has_digest(&path, &id).map_err(|error| Error::file("read", &path, error))?
             }

@@ -6,7 +6,8 @@
 //! - `run` makes backups. For each, `repository` finds the parent and takes a `snapshot`, and `job` has `volume_reader`
 //!   read what has changed into a `stage` for restic. `record` notes the outcome in the cluster state.
 //! - `stored` reads a backup back and checks it. `restore` and `trial` build on that.
-//! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories.
+//! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories. `reserve` keeps
+//!   the space for that.
 //! - `damage` finds what is wrong with a repository, `salvage` saves what is sound in it, and `repair` cures it.
 //! - `scratch` and `claim` let one of them run at a time, also beside a server guest.
 //! - `rename` lets a guest's backups follow it to another name.
@@ -22,6 +23,7 @@ mod record;
 pub(crate) mod rename;
 mod repair;
 mod repository;
+mod reserve;
 mod restic;
 mod restore;
 mod retention;

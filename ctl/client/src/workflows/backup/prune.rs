@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Backup, Catalog};
 use super::damage::lacks_data;
 use super::record::{awaits_repair, record_removal};
-use super::restic::Restic;
+use super::reserve;
+use super::restic::{NO_SPACE_ADVICE, Restic};
 use super::retention::kept;
 use super::store::Store;
 use crate::cluster::words::listed;
@@ -26,6 +27,9 @@ use crate::{Client, Code, Loss, LossKind, Result, SnapshotName};
 const ABANDONED_AFTER_S: u64 = 7 * 86_400;
 /// The snapshots that one command line names.
 const FORGET_BATCH: usize = 500;
+/// The advice for a repository that is too full to be pruned.
+const LAST_RESORT: &str = ": restic has to write a lock and a new index before it can free anything. Free about 100 MB \
+                           there, or raise the quota, and repeat this";
 
 /// Asks to prune the repositories.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -148,8 +152,12 @@ impl Store {
             let ids: Vec<_> = here.map(|it| it.id.as_str()).collect();
             self.environment
                 .step(format!("pruning {}", config.location));
-            forget(&restic, &ids)?;
-            free_space(&restic)?;
+            reserve::release(&restic);
+            let pruned = forget(&restic, &ids).and_then(|()| free_space(&restic));
+            reserve::fill(&restic);
+            pruned.map_err(|error| {
+                error.map_message(|why| why.replace(NO_SPACE_ADVICE, LAST_RESORT))
+            })?;
         }
         Ok(Pruned {
             kept: catalog.complete.len() - catalog.of(None).count() - removed.len(),
@@ -214,7 +222,14 @@ impl Store {
 /// Deletes the data that no snapshot needs. A repair may be waiting for that space, so it cannot be the only advice if
 /// damage is in the way.
 fn free_space(restic: &Restic) -> Result<()> {
-    let error = match restic.run(&["prune"]) {
+    let pruned = match restic.run(&["prune"]) {
+        // Deleting the packs that are wholly unused needs no space, and makes some for rewriting the others.
+        Err(error) if error.code == Code::NoSpace => restic
+            .run(&["prune", "--max-repack-size", "0"])
+            .and_then(|_| restic.run(&["prune"])),
+        pruned => pruned,
+    };
+    let error = match pruned {
         Err(error) if error.code == Code::Damaged => error,
         ended => return ended.map(drop),
     };

@@ -9,7 +9,7 @@ use super::contents::Contents;
 use super::job::{Job, Made};
 use super::restic::Restic;
 use super::run::Occasion;
-use super::{record, snapshot};
+use super::{record, reserve, snapshot};
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::workflows::managed::move_count;
 use crate::{Client, Code, Result};
@@ -190,6 +190,7 @@ impl Repository {
             Some((_, made)) => made,
             None => job.run(client, &self.restic, None),
         };
+        reserve::fill(&self.restic);
         // Reading everything would get past neither a board's damaged block nor a damaged pack that restic reuses,
         // so those have had another code until here.
         made.map_err(|error| match error.code {

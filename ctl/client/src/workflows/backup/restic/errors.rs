@@ -2,6 +2,9 @@
 
 use crate::Code;
 
+/// What ends the error for a full repository.
+pub const NO_SPACE_ADVICE: &str =
+    ": free some space there, or keep fewer backups and run `hearth backup prune`";
 /// How many of restic's lines an error repeats.
 const MAX_ERROR_LINES: usize = 4;
 
@@ -30,10 +33,7 @@ pub(super) fn diagnose(text: &str) -> (Code, &'static str) {
             ": `password_file` must name the file that this repository was created with",
         )
     } else if has(&["no space left", "disk quota exceeded"]) {
-        (
-            Code::NoSpace,
-            ": free some space there, or keep fewer backups and run `hearth backup prune`",
-        )
+        (Code::NoSpace, NO_SPACE_ADVICE)
     } else if has(&["already exists", "already initialized"]) {
         (Code::AlreadyExists, "")
     } else if is_denied && has(&["create repository at"]) {

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use hearth_pack::backup::RepositoryConfig;
 use rustix::process::{Pid, Signal, kill_process};
 
+pub use self::errors::NO_SPACE_ADVICE;
 use self::errors::{diagnose, summarize, unwrap_fatal_error};
 use self::locks::LockWatch;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
@@ -131,6 +132,13 @@ impl Restic {
             has_cache: false,
             ..self.clone()
         }
+    }
+
+    /// The repository's folder, if it is on this machine.
+    pub fn folder(&self) -> Option<&Path> {
+        let location = self.config.location.as_str();
+        let path = Path::new(location.strip_prefix("local:").unwrap_or(location));
+        path.is_absolute().then_some(path)
     }
 
     /// The start of a shell command for restic on this repository.

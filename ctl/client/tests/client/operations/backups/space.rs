@@ -155,3 +155,29 @@ fn apply_keeps_what_was_restored_over_a_factory_volume() {
     let read = new.rig.boards(|it| it.io("files", Io::Read(0, 512)));
     assert!(read.starts_with(b"ours"));
 }
+
+#[test]
+fn a_full_repository_is_pruned_with_its_reserve_or_says_what_it_lacks() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    let prune_if = |site: &mut Site, has_space: &str| {
+        let hook =
+            format!("{has_space} || {{ echo 'write: no space left on device' >&2; exit 1; }}");
+        let hook = format!("[ $(tail -n 1 $here/calls) != prune ] || [ $when = after ] || {hook}");
+        fs::write(site.home.join("hook"), hook).unwrap();
+        let plan = hearth_client::backup::plan_prune(&site.client, request!()).unwrap();
+        plan.execute(&mut site.client)
+    };
+    let reserve = site.home.join("repository/hearth-reserve");
+    assert!(reserve.exists());
+    // Packs can be rewritten only after a run that has rewritten none.
+    let has_space = "{ [ ! -e $here/repository/hearth-reserve ] && \
+                     { [ -e $here/freed ] || { grep -q max-repack-size /proc/$$/cmdline && : > $here/freed; }; }; }";
+    prune_if(site, has_space).unwrap();
+    assert!(reserve.exists());
+    let error = prune_if(site, "false").unwrap_err().to_string();
+    assert!(
+        error.contains("raise the quota") && !error.contains("backup prune"),
+        "{error}"
+    );
+}
