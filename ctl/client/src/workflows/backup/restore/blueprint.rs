@@ -24,6 +24,9 @@ use crate::workflows::clone::definition::{detach, new_identity};
 use crate::workflows::create::entry::{GuestEntry, Purpose, assume_image};
 use crate::{Client, ClusterView, Code, Result, WithCode as _};
 
+/// The position of a container's image among its disks.
+const IMAGE_DISK: usize = 1;
+
 /// A guest that is not in the cluster state yet.
 pub struct Blueprint {
     pub guest: Guest,
@@ -141,6 +144,13 @@ impl Blueprint {
 
     pub fn name(&self) -> &str {
         self.guest.name.as_str()
+    }
+
+    /// Returns true if it is a container, and this volume has its image.
+    pub fn is_container_image(&self, volume: &Label) -> bool {
+        let image = self.guest.disks.get(IMAGE_DISK).filter(|it| it.read_only);
+        self.guest.is_container()
+            && image.and_then(|it| volume_of(&it.backing)) == Some(volume.as_str())
     }
 
     /// How many copies its volumes have.

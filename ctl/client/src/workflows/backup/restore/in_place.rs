@@ -7,7 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Operation, Wanted};
 use el2_hyp::volume::Label;
 
-use super::blueprint::Blueprint;
+use super::blueprint::{Blueprint, PlannedVolume};
 use super::placement::Capacity;
 use super::transfer::{Displaced, Imported, Transfer};
 use super::{resume, stop};
@@ -30,7 +30,7 @@ pub struct InPlace {
     volumes: Vec<Transfer>,
     /// The snapshot that keeps the present state.
     keep_as: Label,
-    /// What the plan says of shared volumes.
+    /// What the plan says of the volumes that are not restored.
     remarks: Vec<String>,
 }
 
@@ -50,6 +50,14 @@ impl InPlace {
             == blueprint.guest.machine.uuid
             && (has_nic || nics.is_empty() || macs.is_empty());
         let volumes = blueprint.volumes.iter();
+        // A container's image belongs to its configuration, which it keeps.
+        let is_former_image = |it: &&PlannedVolume| {
+            blueprint.is_container_image(&it.name) && !guest.volumes.contains(&it.name)
+        };
+        let has_newer_image = volumes
+            .clone()
+            .any(|it| is_former_image(&it) && !it.stored.shared);
+        let volumes = volumes.filter(|it| it.stored.shared || !is_former_image(it));
         let (shared, own): (Vec<_>, Vec<_>) = volumes.partition(|it| it.stored.shared);
         if !is_same_machine
             || own.is_empty()
@@ -104,12 +112,19 @@ impl InPlace {
                 base: cost.base,
             });
         }
+        let mut remarks = Vec::from_iter(shared.iter().map(|it| it.shared_text()));
+        remarks.extend(has_newer_image.then(|| {
+            format!(
+                "{} keeps its present image, although the backup has another. --as restores both beside it",
+                guest.name
+            )
+        }));
         Ok(Some(Self {
             guest,
             board,
             volumes,
             keep_as,
-            remarks: shared.iter().map(|it| it.shared_text()).collect(),
+            remarks,
         }))
     }
 

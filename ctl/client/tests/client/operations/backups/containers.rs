@@ -22,7 +22,8 @@ fn a_container_comes_back_on_a_new_cluster_without_its_image_or_secrets_at_hand(
     assert_eq!(tried.result, TrialResult::Passed, "{tried:?}");
     assert!(old.restore(request!("guest": "app")).unwrap().guests[0].running);
 
-    // A backup from before an update brings its own image back.
+    // In its place, a backup from before an update keeps the present image and settings, and can be undone.
+    let backed_up = show(&mut old.client, "app").unwrap().container;
     old.rig.settle();
     Image::tiny("v2").write_archive(&old.rig.path("app.tar"));
     old.rig
@@ -32,16 +33,24 @@ fn a_container_comes_back_on_a_new_cluster_without_its_image_or_secrets_at_hand(
         ));
     let update = plan_update(&mut old.client, request!("guest": "app")).unwrap();
     update.execute(&mut old.client).unwrap();
-    assert!(old.restore(request!("guest": "app")).unwrap().guests[0].running);
+    let updated = show(&mut old.client, "app").unwrap().container;
+    let restored = old
+        .restore(request!("guest": "app"))
+        .unwrap()
+        .guests
+        .remove(0);
+    assert!(
+        restored.running && restored.kept == ["snapshot before-restore-2"],
+        "{restored:?}"
+    );
+    assert_eq!(show(&mut old.client, "app").unwrap().container, updated);
+    assert_ne!(updated, backed_up);
 
     let new = &mut Site::attach(Rig::real(""), old.home.clone(), "");
     assert!(new.restore(request!("guest": "app")).unwrap().guests[0].running);
     assert!(new.rig.volumes().iter().any(|it| it.ends_with(": hsqs")));
     let shown = show(&mut new.client, "app").unwrap();
-    assert_eq!(
-        shown.container,
-        show(&mut old.client, "app").unwrap().container
-    );
+    assert_eq!(shown.container, backed_up);
     new.rig.append(&shown.table);
     let changes = apply(&mut new.client, false).unwrap().changes;
     assert!(
