@@ -14,6 +14,8 @@ use system::{Cluster, Package, paths, pi, saw, seed};
 const NAME: &str = "disk_recovery";
 /// QEMU's SD card stops its board's core while it moves data, which a real one does not.
 const FAILOVER_TIMEOUT_MS: u16 = 2_000;
+const PAUSED: &str = "the disk does not answer";
+const RESUMED: &str = "and nothing was lost";
 const LOST: &str = "the disk is not used any more";
 const RECOVERED: &str = "the disk had failed and is in use again";
 
@@ -65,12 +67,12 @@ fn a_pulled_sd_card_is_taken_back_and_no_flushed_write_is_lost() {
         assert!(cluster.until(WHOLE, || count() > before), "no {line:?}");
     };
     let pull = |_: &Cluster| {
-        execute("eject", json!({"device": "card", "force": true}), LOST);
+        execute("eject", json!({"device": "card", "force": true}), PAUSED);
         cluster.wait_for_reason("1 of 2 copies");
     };
-    let insert = |_: &Cluster| {
+    let insert = |line| {
         let medium = json!({"device": "card", "filename": card, "format": "raw"});
-        execute("blockdev-change-medium", medium, RECOVERED);
+        execute("blockdev-change-medium", medium, line);
         cluster.is_in_sync();
     };
     writer.settles();
@@ -80,7 +82,7 @@ fn a_pulled_sd_card_is_taken_back_and_no_flushed_write_is_lost() {
 
     // The guest does not notice the loss of a follower's card. After the resync that card alone has all its files.
     writer.bears(pull);
-    writer.bears(insert);
+    writer.bears(|_| insert(RESUMED));
     let log = cluster.log("beta");
     assert!(!log.contains("has no lease"), "{log}");
     let first = writer.outlives(|it| _ = it.loses_power(&["alpha"], seed()));
@@ -91,14 +93,16 @@ fn a_pulled_sd_card_is_taken_back_and_no_flushed_write_is_lost() {
     assert_eq!(cluster.owner(GUEST), "beta");
     writer.bears(pull);
     assert_eq!(cluster.owner(GUEST), "alpha");
-    writer.bears(insert);
+    // This time the card stays out until its board has given it up.
+    assert!(cluster.until(2 * WHOLE, || cluster.log("beta").contains(LOST)));
+    writer.bears(|_| insert(RECOVERED));
 
     assert_eq!(
         cluster
             .log("beta")
             .matches("writes its journal again")
             .count(),
-        2
+        1
     );
     fs::remove_file(cluster.ends_with_equal_copies()).expect("it was made");
     hearth(&["volume", "check", &card]);

@@ -168,7 +168,8 @@ impl Request for ShutdownRequest {
 
     fn run(&self, client: &mut Client, shutdown: Shutdown, _: &Effects) -> Result<Done> {
         let (name, view, guest) = (&self.guest, &shutdown.view, shutdown.guest);
-        if self.reboot || !is_stopped(view, guest) {
+        // After a power cut, boards show an earlier state until they have a leader.
+        if self.reboot || !is_stopped(view, guest) || view.leader.is_none() {
             let operation = Operation::Shutdown {
                 guest,
                 then: if self.reboot {

@@ -96,8 +96,12 @@ impl StatusDetails {
         self.ask_versions(client, view)?;
         self.ask_pools(client, view)?;
         self.notes.extend(key_rotation_note(client)?);
-        self.notes.extend(older_init_notes(client, view));
+        self.note_older_inits(client, view);
         Ok(())
+    }
+
+    pub(super) fn note_older_inits(&mut self, client: &Client, view: &ClusterView) {
+        self.notes.extend(older_init_notes(client, view));
     }
 
     /// Adds the same from an earlier round instead.

@@ -37,6 +37,7 @@ pub fn query(client: &mut Client) -> Result<ClusterStatus> {
     details.ask_guest_agents(client, &view)?;
     details.ask_versions(client, &view)?;
     details.ask_pools(client, &view)?;
+    details.note_older_inits(client, &view);
     Ok(details.status(&view))
 }
 
