@@ -73,13 +73,17 @@ fn a_late_disk_is_found_behind_a_root_port_and_two_hubs() {
     let devices = "-device pcie-root-port,id=root,chassis=1,addr=3 -device qemu-xhci,bus=root \
         -blockdev null-co,node-name=other,read-zeroes=on -device usb-storage,drive=other,serial=other,port=1 \
         -device usb-hub,port=2 -device usb-kbd,port=2.1 -device usb-hub,port=2.3,port-power=on";
-    let mut board = disk.boot(&format!("{USE_USB} {devices}"), &monitor.arguments());
+    // QEMU's hubs run at full speed.
+    let slow = "its SSD runs at USB 2 speed (12 Mbit/s)";
+    let board = disk.boot(&format!("{USE_USB} {devices}"), &monitor.arguments());
+    let mut board = board.tolerate(slow);
     board.expect("for this board's USB disk", LIMIT);
     board.sleep(Duration::from_secs(3));
     let device =
         json!({"driver": "usb-storage", "drive": "disk", "serial": "ours", "port": "2.3.4"});
     monitor.execute("device_add", &device);
     board.expect("QEMU HARDDISK at usb6.3.4", LIMIT);
+    board.expect(slow, LIMIT);
     verify(board);
     hearth(&["volume", "check", &disk.path]);
 }
