@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::file::ConfigurationFile;
+use super::homes::record_present_home;
 use super::repack;
 use crate::cluster::connection::parse_name;
 use crate::cluster::submit::submit;
@@ -191,6 +192,9 @@ impl AddBoard<'_> {
         let (wanted, edition) = repack::write(client, &found.edited)?;
         let board = client.board(name)?;
         submit(client, Operation::Follow { edition })?;
+        for (guest, _) in (found.single_copies.iter()).filter(|_| self.request.second_copies) {
+            record_present_home(client, &found.view, *guest)?;
+        }
         // A voter that the cluster does not know would pass for a removed one, and another board would get its vote.
         let admit = Operation::Admit {
             board,

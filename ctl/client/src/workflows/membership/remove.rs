@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::evacuate::Evacuation;
 use super::file::ConfigurationFile;
+use super::homes::record_present_home;
 use super::repack;
 use crate::cluster::submit::{accepted, submit};
 use crate::cluster::wait::wait_asking;
@@ -193,7 +194,13 @@ impl RemoveBoard<'_> {
         let (wanted, edition) = repack::write(client, &edited)?;
         // From here on the board cannot introduce itself again.
         submit(client, Operation::Follow { edition })?;
-        if let Some((board, _)) = found {
+        if let Some((board, evacuation)) = found {
+            for (id, _, guest) in view.state.guests() {
+                let was_at_home = view.state.outfits[id.at()].described_home == Some(*board);
+                if was_at_home || evacuation.guests().any(|it| it == guest.spec.name.as_str()) {
+                    record_present_home(client, &view, id)?;
+                }
+            }
             dismiss(client, *board, name)?;
         }
         // Only now, since a package with fewer voters could otherwise found a cluster beside this one.
