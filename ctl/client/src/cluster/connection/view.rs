@@ -279,7 +279,7 @@ impl Client {
         previous: Option<&ClusterView>,
         late: BoardSet,
     ) -> Result<ClusterView> {
-        let Some((source, leader)) = best_source(&reports, late) else {
+        let Some((source, mut leader)) = best_source(&reports, late) else {
             return Err(self.nobody_answers());
         };
         if self.time_sync_at.has_passed() && late.is_empty() {
@@ -296,6 +296,8 @@ impl Client {
         state.disks.has_raised_limits = disks.has_raised_limits;
         // The source's list of peers must be at least as new as its cluster state.
         if let Some(report) = self.peers(source)? {
+            // It may have restarted since its first report, and then shows an earlier state.
+            leader = leader.filter(|_| report.status.leader.is_some());
             reports[source.at()] = Some(report);
         }
         let moving = state.guests().filter_map(|(guest, _, it)| {
