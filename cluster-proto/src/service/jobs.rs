@@ -193,6 +193,24 @@ tagged! {
         /// Starts to count what snapshots hold, without waiting for a long checkpoint. The
         /// [pool's report](super::datasets::PoolReport) shows when that has ended.
         14 => Refresh {},
+        /// Clones a snapshot, and writes or discards the chunks that a stream names. All others keep their contents.
+        /// It continues an interrupted patch with the same name and ID. It is known since version 9.
+        15 => Patch {
+            /// The name of the clone, which becomes a thin volume unless `snapshot` is given.
+            name: Name,
+            /// Its size in MiB, which is at least that of the base.
+            mib: u32,
+            /// The volume that has the base.
+            volume: Name,
+            /// The ID of the snapshot that is the base.
+            base: u64,
+            /// Patches with the same ID have the same base and stream. It is not 0.
+            id: u64,
+            /// Makes the result this snapshot of `volume`, which stays as it is.
+            snapshot: Option<NewSnapshot>,
+            /// As for an import.
+            cluster: u32,
+        },
     }
 }
 
@@ -204,6 +222,7 @@ impl JobTask {
             Self::Import { cluster, .. }
             | Self::Export { cluster, .. }
             | Self::ImportOver { cluster, .. }
+            | Self::Patch { cluster, .. }
             | Self::Repair { cluster, .. } => Some(cluster),
             _ => None,
         }

@@ -68,7 +68,7 @@ tagged! {
             /// Its number.
             chunk: u32,
         },
-        /// Chunks that differ from an export's base, and whose contents are not sent.
+        /// Chunks that differ from the base, and whose contents are not sent. A patch takes only those of zeros.
         1 => Changed {
             /// The first one.
             first: u32,

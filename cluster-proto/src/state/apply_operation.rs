@@ -49,6 +49,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::SetPolicy { guest, policy } => self.change_policy(*guest, policy),
             Operation::SetRejoinGrace { grace_ms } => self.set_rejoin_grace(*grace_ms),
             Operation::RecordBackupDamage { found_at } => Ok(self.record_backup_damage(*found_at)),
+            Operation::RecordVerification { record } => self.record_verification(record),
             Operation::GrantAccess { guest } => self.grant_access(*guest),
             Operation::DescribeHome { guest, board } => self.describe_home(*guest, *board),
             Operation::Migrate { .. } | Operation::Restore { .. } if self.is_shutting_down() => {

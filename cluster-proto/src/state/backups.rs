@@ -53,6 +53,38 @@ impl BackupRecord {
     };
 }
 
+record! {
+    /// How far the schedule has read the repositories back. A *round* reads all of them, part by part. Times are
+    /// seconds since 1970 (UTC), and zero means never.
+    #[derive(Copy, Default)]
+    #[non_exhaustive]
+    Verification {
+        /// The last attempt.
+        attempted_at: u32,
+        /// When the current round began.
+        round_began_at: u32,
+        /// How many of the [`PARTS`](Self::PARTS) that round has read.
+        parts: u16,
+        /// Their size in MiB.
+        mib: u32,
+        /// When the last round that read everything began.
+        complete_since: u32,
+    }
+}
+
+impl Verification {
+    /// The number of parts in a round.
+    pub const PARTS: u16 = 256;
+    /// That of a cluster whose backups have never been read back.
+    pub const NONE: Self = Self {
+        attempted_at: 0,
+        round_began_at: 0,
+        parts: 0,
+        mib: 0,
+        complete_since: 0,
+    };
+}
+
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A guest's backup record; [`BackupRecord::NONE`] if it has none, or does not exist.
     #[must_use]
@@ -75,6 +107,22 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.require_version_8();
         self.backup_damage_at = found_at;
         NO_NUMBER
+    }
+
+    /// How far the schedule has read the backups back.
+    #[must_use]
+    pub fn verification(&self) -> Verification {
+        self.verification
+    }
+
+    /// # Errors
+    /// `Invalid` if it has more than [`Verification::PARTS`].
+    pub(super) fn record_verification(&mut self, record: &Verification) -> Result<u16, Denied> {
+        if record.parts > Verification::PARTS {
+            return Err(Denied::Invalid);
+        }
+        self.verification = *record;
+        Ok(NO_NUMBER)
     }
 
     /// The image that holds the text of the configuration that was applied last.

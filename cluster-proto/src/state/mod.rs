@@ -141,6 +141,7 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub rejoin_grace_ms: u32,
     /// When damage was found in a repository of backups, in seconds since 1970; zero if none is known.
     pub backup_damage_at: u32,
+    verification: backups::Verification,
     /// The guest whose datagrams to the boards' ports for tools pass the switch.
     pub granted_guest: Option<GuestId>,
     /// The services, by slot.
@@ -258,6 +259,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 additions: [GuestAdditions::NONE; G],
                 rejoin_grace_ms: REJOIN_GRACE_MS,
                 backup_damage_at: 0,
+                verification: backups::Verification::NONE,
                 granted_guest: None,
                 services: [const { None }; SERVICES],
                 announcements: Vec::new(),
@@ -299,6 +301,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.additions.fill(GuestAdditions::NONE);
         self.rejoin_grace_ms = REJOIN_GRACE_MS;
         self.backup_damage_at = 0;
+        self.verification = backups::Verification::NONE;
         self.granted_guest = None;
         self.services.fill(None);
         self.announcements.clear();
@@ -425,6 +428,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             additions,
             rejoin_grace_ms,
             backup_damage_at,
+            verification,
             granted_guest,
             services,
             announcements,
@@ -453,6 +457,7 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.additions.copy_from_slice(additions);
         self.rejoin_grace_ms = *rejoin_grace_ms;
         self.backup_damage_at = *backup_damage_at;
+        self.verification = *verification;
         self.granted_guest = *granted_guest;
         self.services.clone_from_slice(services);
         self.groups.clone_from_slice(groups);

@@ -1,7 +1,7 @@
 //! The commands that operators can submit to the log.
 
 use super::addresses::NicAddresses;
-use super::backups::BackupRecord;
+use super::backups::{BackupRecord, Verification};
 use super::class::Class;
 use super::groups::{GroupSpec, Template};
 use super::machine_options::{MachineOptions, PowerOffAction};
@@ -483,6 +483,11 @@ tagged! {
             /// The boards that have them.
             boards: BoardSet,
         },
+        /// Records how far the schedule has read the backups back.
+        64 => RecordVerification {
+            /// The new record.
+            record: Verification,
+        },
     }
 }
 
@@ -566,7 +571,8 @@ impl Operation {
             | Self::EndKeeping { .. }
             | Self::ReplicateStopped { .. }
             | Self::LocalizeStopped { .. }
-            | Self::ProvideVolumes { .. } => VERSION_9,
+            | Self::ProvideVolumes { .. }
+            | Self::RecordVerification { .. } => VERSION_9,
             _ => VERSION,
         }
     }

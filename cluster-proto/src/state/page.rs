@@ -64,7 +64,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         match section {
             0 if version < 6 => 1,
             0 if version >= VERSION_9 && self.is_version_9() => {
-                usize::from(page_v9::FIRST_ITEM) + self.guest_slots()
+                usize::from(page_v9::FIRST_GUEST) + self.guest_slots()
             }
             0 if version >= VERSION_8 && self.is_version_8() => page_v8::END,
             0 if version >= SERVICES_SINCE && self.is_version_7() => {

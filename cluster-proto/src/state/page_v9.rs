@@ -3,17 +3,20 @@
 //! An item that has its default is left out. Each one also counts in [`size`](super::size).
 
 use super::ClusterState;
+use super::backups::Verification;
 use super::keeping::Keeping;
 use super::lives::GuestLife;
-use super::page_v7::get_valid;
+use super::page_v7::{get_valid, put_unless};
 use crate::ids::{BoardSet, GuestSet};
 use crate::wire::codec::{Full, Malformed, Reader, Writer, record};
 
-/// Beyond all items of version 8. From here on, there is one item for each guest slot.
-pub(super) const FIRST_ITEM: u16 = 0xa000;
+/// Beyond all items of version 8. It holds the backups' [`Verification`].
+pub(super) const FIRST_ITEM: u16 = FIRST_GUEST - 1;
+/// From here on, there is one item for each guest slot.
+pub(super) const FIRST_GUEST: u16 = 0xa000;
 
 const _: () = assert!(super::page_v8::END <= FIRST_ITEM as usize);
-const _: () = assert!(FIRST_ITEM as usize + GuestSet::SLOTS <= u16::MAX as usize);
+const _: () = assert!(FIRST_GUEST as usize + GuestSet::SLOTS <= u16::MAX as usize);
 
 record! {
     /// All that version 9 adds to a guest.
@@ -43,8 +46,10 @@ impl GuestAdditions {
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn put_v9_item(&self, item: usize, to: &mut Writer<'_>) -> Result<(), Full> {
-        let additions = self.additions.get(item - usize::from(FIRST_ITEM));
-        super::page_v7::put_unless(additions, &GuestAdditions::NONE, to)
+        match item.checked_sub(FIRST_GUEST.into()) {
+            Some(slot) => put_unless(self.additions.get(slot), &GuestAdditions::NONE, to),
+            None => put_unless(Some(&self.verification), &Verification::NONE, to),
+        }
     }
 
     pub(super) fn read_v9_item(
@@ -52,7 +57,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         item: usize,
         from: &mut Reader<'_>,
     ) -> Result<(), Malformed> {
-        let slot = self.additions.get_mut(item - usize::from(FIRST_ITEM));
+        let Some(slot) = item.checked_sub(FIRST_GUEST.into()) else {
+            self.verification =
+                get_valid(from, |it: &Verification| it.parts <= Verification::PARTS)?;
+            return Ok(());
+        };
+        let slot = self.additions.get_mut(slot);
         let is_valid = |it: &GuestAdditions| it.keeping.keeper.is_none_or(|board| board.at() < B);
         *slot.ok_or(Malformed::Range)? = get_valid(from, is_valid)?;
         Ok(())

@@ -89,4 +89,5 @@ pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
         + table_bytes(SITE_PLACEMENTS, PLACEMENT_RUN, PLACEMENT_BYTES)
         + table_bytes(SITE_PLACEMENTS, MOVES_RUN, size_of::<u32>())
         + 4 * item_bytes::<u32>()
+        + item_bytes::<super::backups::Verification>()
 }

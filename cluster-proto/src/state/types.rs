@@ -3,7 +3,7 @@
 pub use super::addresses::{AddressRange, GuestNic, NicAddress, NicAddresses};
 pub use super::announcers::Announcement;
 pub use super::backends::BackendChange;
-pub use super::backups::{BackupRecord, TrialOutcome};
+pub use super::backups::{BackupRecord, TrialOutcome, Verification};
 pub use super::checks::{CheckReport, CheckStatus, CheckVerdict, RestartObstacle};
 pub use super::class::{Class, Incompatibility};
 pub use super::cluster_shutdown::{ClusterShutdown, ShutdownStage};

@@ -1,7 +1,8 @@
 //! Fills an incomplete dataset from a tool's records, and then turns it into a volume or a template.
 //!
 //! With a *base* the dataset starts as a clone. Each chunk of the stream is then compared with what is there, and
-//! written only if it differs. The chunks that the stream leaves out are zeros, and are discarded.
+//! written only if it differs. The chunks that the stream leaves out are zeros, and are discarded. In a
+//! [patch](super::patch) they stay as they are.
 
 use core::ops::Range;
 use core::task::{Poll, ready};
@@ -18,6 +19,7 @@ use storage::{
 
 use super::commit::Commit;
 use super::host::{ensure, job_error};
+use super::patch::Patch;
 use super::{edits, replica_state};
 
 /// The writes in flight. They fill one of the turns that the pool gives to background work.
@@ -37,6 +39,8 @@ pub struct Destination {
     pub is_resumable: bool,
     /// What it shares its equal chunks with.
     pub base: Option<Origin>,
+    /// Set if the stream has only what differs from that base.
+    pub patch: Option<Patch>,
 }
 
 impl Destination {
@@ -54,16 +58,30 @@ impl Destination {
         }
     }
 
+    /// The stamp of its writes.
+    fn position(&self) -> u64 {
+        self.patch
+            .as_ref()
+            .map_or(IMPORT_POSITION, |it| it.position)
+    }
+
+    /// True if what the stream leaves out has to be discarded.
+    fn clears_gaps(&self) -> bool {
+        self.base.is_some() && self.patch.is_none()
+    }
+
     /// Creates the incomplete dataset, or takes over one that has a resume point.
     fn open(&self, pool: &mut Pool, job: u64) -> storage::Result<()> {
         let (kind, blocks) = (self.kind(), self.blocks);
+        let id = self.patch.as_ref().map_or(job, |it| it.id);
         if let Some(old) = find(pool, self.role()) {
-            // This job has made it, and was interrupted by `Busy`.
-            if old.metadata().id == job && self.base.is_some() {
+            // An earlier attempt at this patch has made it, or this job before it was interrupted by `Busy`.
+            if old.metadata().id == id && self.base.is_some() {
                 return edits::delete(pool, Role::Temporary(job));
             }
             if self.is_resumable
                 && self.base.is_none()
+                && old.metadata().id == 0
                 && old.properties.blocks <= blocks
                 && ImportProgress::from(old.metadata()).offset > 0
             {
@@ -79,7 +97,7 @@ impl Destination {
             pool.delete(old.id)?;
         }
         let metadata = Metadata {
-            id: if self.base.is_some() { job } else { 0 },
+            id: if self.base.is_some() { id } else { 0 },
             ..Metadata::NEW
         };
         let properties = self.role().properties(kind, blocks, &metadata);
@@ -87,6 +105,11 @@ impl Destination {
     }
 
     fn publish(&self, pool: &mut Pool, dataset: DatasetId, id: u64) -> storage::Result<()> {
+        if let Some(patch) = &self.patch
+            && let Some(snapshot) = &patch.snapshot
+        {
+            return patch.publish_snapshot(pool, dataset, snapshot);
+        }
         let ImportTarget::Template { time } = self.target else {
             let metadata = match self.is_resumable {
                 true => replica_state::seeded(id, pool.get(dataset)?.position),
@@ -225,7 +248,10 @@ impl Import {
             Ok(Changed::ToData(_)) => {
                 let end = end.min(start + DISCARD_BLOCKS);
                 let sectors = Sectors::of_blocks(dataset, start..end);
-                if queue.discard(client, 0, sectors, IMPORT_POSITION).is_ok() {
+                if queue
+                    .discard(client, 0, sectors, self.to.position())
+                    .is_ok()
+                {
                     self.stale.start = end;
                 }
             }
@@ -275,7 +301,7 @@ impl Import {
             (Record::Position { .. }, _) => {}
             (Record::End { digest }, Some(next)) => {
                 self.content_id = Some(content_id(&digest));
-                if self.to.base.is_some() {
+                if self.to.clears_gaps() {
                     self.stale = next * CHUNK_BLOCKS..self.to.blocks;
                 }
             }
@@ -283,7 +309,7 @@ impl Import {
                 return Ok(false);
             }
             (Record::Data { chunk }, Some(next))
-                if self.to.base.is_some() && (next + 1..chunks).contains(&chunk) =>
+                if self.to.clears_gaps() && (next + 1..chunks).contains(&chunk) =>
             {
                 self.stale = next * CHUNK_BLOCKS..chunk * CHUNK_BLOCKS;
                 self.next_chunk = Some(chunk);
@@ -301,15 +327,28 @@ impl Import {
                 };
                 if differs
                     && queue
-                        .write(client, 0, sectors, IMPORT_POSITION, data)
+                        .write(client, 0, sectors, self.to.position(), data)
                         .is_err()
                 {
                     return Ok(false);
                 }
                 (self.next_chunk, self.must_write) = (Some(chunk + 1), false);
             }
+            (
+                Record::Changed {
+                    first,
+                    count,
+                    is_zero: true,
+                },
+                Some(next),
+            ) if self.to.patch.is_some() => {
+                let end = first.saturating_add(count);
+                ensure(next <= first && end <= chunks, JobError::Invalid)?;
+                self.stale = first * CHUNK_BLOCKS..end * CHUNK_BLOCKS;
+                self.next_chunk = Some(end);
+            }
             // An import over a base is not continued, and so starts at the first chunk.
-            (Record::Resume { .. }, next) if self.to.base.is_some() => {
+            (Record::Resume { .. }, next) if self.to.clears_gaps() => {
                 self.next_chunk = next.or(Some(0));
             }
             (Record::Resume { .. }, _) if in_flight > 0 => return Ok(false),
@@ -329,11 +368,15 @@ impl Import {
                     JobError::Invalid,
                 )?;
                 // The point moves back first, so that it never covers what has been discarded.
-                if next.is_none() && self.resume.offset > 0 {
+                if next.is_none() && self.resume.offset > 0 && self.to.patch.is_none() {
                     self.stale = chunk * CHUNK_BLOCKS..self.to.blocks;
                 }
                 self.next_chunk = Some(chunk);
-                let metadata = Metadata::from(ImportProgress { offset, digest }).encode();
+                let metadata = Metadata {
+                    id: self.to.patch.as_ref().map_or(0, |it| it.id),
+                    ..ImportProgress { offset, digest }.into()
+                }
+                .encode();
                 self.commit = Some(
                     Commit::new(move |pool| pool.set_metadata(dataset, &metadata)).without_flush(),
                 );

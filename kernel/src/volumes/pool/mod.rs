@@ -15,6 +15,7 @@ mod import;
 mod job;
 mod listing;
 mod measure;
+mod patch;
 mod plan;
 mod repair;
 mod replica_state;
@@ -328,6 +329,7 @@ impl Jobs for PoolRunner<'_> {
             | JobTask::DeleteTemplate { name } => self.evict(Role::IncompleteTemplate(name)),
             JobTask::Import { name, .. }
             | JobTask::ImportOver { name, .. }
+            | JobTask::Patch { name, .. }
             | JobTask::Create { name, .. } => self.evict(Role::IncompleteVolume(name)),
             _ => {}
         }

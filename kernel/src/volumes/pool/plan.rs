@@ -19,6 +19,7 @@ use super::host::{JobHost, VolumeUser, ensure, job_error};
 use super::import::{Destination, Import};
 use super::job::{Job, Work};
 use super::measure::{Figures, Measure};
+use super::patch::Patch;
 use super::repair::Repair;
 use crate::volumes::jobs::Effect;
 
@@ -73,6 +74,7 @@ impl Planner<'_> {
                 target: ImportTarget::Volume { is_thin: false },
                 is_resumable: false,
                 base: None,
+                patch: None,
             }),
             (VolumeTask::Read | VolumeTask::Salvage, _) => {
                 let mode = if task == VolumeTask::Read {
@@ -195,6 +197,7 @@ impl Planner<'_> {
                 target,
                 is_resumable: true,
                 base: None,
+                patch: None,
             }),
             JobTask::ImportOver {
                 name,
@@ -212,6 +215,36 @@ impl Planner<'_> {
                     target: ImportTarget::Volume { is_thin },
                     is_resumable: true,
                     base: Some(base),
+                    patch: None,
+                })
+            }
+            JobTask::Patch {
+                name,
+                mib,
+                volume,
+                base,
+                id,
+                snapshot,
+                ..
+            } => {
+                let blocks = blocks(mib)?;
+                if let Some(snapshot) = &snapshot {
+                    ensure(Label::new(&name).is_some(), JobError::Invalid)?;
+                    self.check_snapshot(core::slice::from_ref(&volume), snapshot)?;
+                }
+                let found = find_snapshot(self.pool(), &volume, base).ok_or(JobError::NotFound)?;
+                ensure(
+                    id != 0 && found.properties.blocks <= blocks,
+                    JobError::Invalid,
+                )?;
+                let patch = Patch::new(id, &found, snapshot.map(|it| (volume.clone(), it)));
+                self.import(Destination {
+                    name,
+                    blocks,
+                    target: ImportTarget::Volume { is_thin: true },
+                    is_resumable: true,
+                    base: Some(Origin::Snapshot { volume, id: base }),
+                    patch: Some(patch),
                 })
             }
             JobTask::Repair { origin, chunk, .. } => {
@@ -231,6 +264,7 @@ impl Planner<'_> {
     fn import(&mut self, to: Destination) -> Result {
         self.check_unfilled(to.role())?;
         match to.target {
+            _ if to.patch.as_ref().is_some_and(|it| it.snapshot.is_some()) => {}
             ImportTarget::Volume { .. } => self.claim_new(&to.name)?,
             ImportTarget::Template { .. } => ensure(
                 find(self.pool(), Role::Template(&to.name)).is_none(),
@@ -276,7 +310,19 @@ impl Planner<'_> {
         self.job.effect = Some(Effect::RolledBack);
         ensure(!self.job.volumes.is_empty(), JobError::NotFound)?;
         volumes.iter().try_for_each(|it| self.claim(it))?;
-        edit(move |pool| edits::take_snapshot(pool, &volumes, &keep, Some(target)))
+        let rolled_back = self.job.volumes.clone();
+        edit(move |pool| {
+            // A full pool may have deleted a backup's snapshot since. A volume that has `keep` is done.
+            let has_either = |name: &Name| {
+                [target.id, keep.id]
+                    .iter()
+                    .any(|id| find_snapshot(pool, name, *id).is_some())
+            };
+            match rolled_back.iter().all(has_either) {
+                true => edits::take_snapshot(pool, &volumes, &keep, Some(target)),
+                false => Err(Error::NotFound),
+            }
+        })
     }
 
     fn check_snapshot(&mut self, volumes: &[Name], snapshot: &NewSnapshot) -> Result<()> {

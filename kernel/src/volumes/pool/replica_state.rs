@@ -24,6 +24,11 @@ pub fn seeded(id: u64, position: u64) -> Metadata {
     metadata
 }
 
+/// The stamp for writes that belong to no history, in a clone of a snapshot whose highest stamp is `position`.
+pub fn outside_stamp(snapshot: &Metadata, position: u64) -> u64 {
+    Lineage::read(&snapshot.replication[LINEAGE]).outside_stamp(position)
+}
+
 /// For a volume that gets another volume's `contents`. It is no longer a replica.
 pub fn replaced(volume: &Metadata, contents: &Metadata) -> Metadata {
     let mut metadata = Metadata {

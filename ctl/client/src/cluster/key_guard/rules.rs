@@ -149,7 +149,8 @@ impl Policy<'_> {
             | ReplaceConfiguration { .. }
             | RecordPlacement { .. }
             | RecordMove { .. }
-            | RecordBackupDamage { .. } => Ok(()),
+            | RecordBackupDamage { .. }
+            | RecordVerification { .. } => Ok(()),
             _ => self.require_admin(UNLISTED),
         }
     }
@@ -200,6 +201,7 @@ impl Policy<'_> {
                 target: ImportTarget::Template { .. },
                 ..
             } => self.template(name),
+            Patch { name, volume, .. } => self.new_volume(name).and(self.volume(volume, Use::Copy)),
             Create { name, .. } | Import { name, .. } => self.new_volume(name),
             Repair { origin, .. }
             | Export {

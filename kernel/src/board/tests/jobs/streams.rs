@@ -9,7 +9,7 @@ use cluster_proto::service::jobs::{
 use cluster_proto::service::volume_stream::Record;
 use cluster_proto::service::volumes::VolumeTask;
 
-use super::tool::{END, START, Tool, VOLUME, data, name, names, new_snapshot, volume};
+use super::tool::{END, START, Tool, VOLUME, data, key, name, names, new_snapshot, volume};
 use crate::board::tests::local_volumes::unrepaired;
 use crate::testing::advance_us;
 
@@ -215,6 +215,60 @@ fn an_import_over_a_base_has_only_the_streams_bytes_and_shares_equal_chunks() {
     );
     let sectors = tool.lab.boards[0].disk.as_ref().unwrap().find(&[90; 512]);
     assert_eq!(BTreeSet::from_iter(sectors).len() * 512, 4 * CHUNK);
+}
+
+#[test]
+fn a_patch_changes_only_what_its_stream_names_and_is_continued_only_by_itself() {
+    let mut tool = Tool::on_pool();
+    tool.import("a", VOLUME, &[START, data(1), data(3), data(5), END], 90)
+        .unwrap();
+    tool.snapshot(&["a"], 1).unwrap();
+    let patch = |id, snapshot: Option<u64>| {
+        move |cluster| JobTask::Patch {
+            name: name("b"),
+            mib: 2,
+            volume: name("a"),
+            base: 1,
+            id,
+            snapshot: snapshot.map(new_snapshot),
+            cluster,
+        }
+    };
+    let zeros = |first, count| Record::Changed {
+        first,
+        count,
+        is_zero: true,
+    };
+    let snapshot = |id| Origin::Snapshot {
+        volume: name("a"),
+        id,
+    };
+    for wrong in [zeros(0, 1), zeros(31, 2), zeros(4, u32::MAX)] {
+        let result = tool.run_with_stream(patch(7, None), &[START, data(1), wrong, END], 2);
+        assert_eq!(result, Err(JobError::Invalid));
+    }
+    let interrupt = |tool: &mut Tool, id| {
+        let job = tool.begin(patch(id, Some(id))(key().cluster));
+        tool.settle(&job);
+        tool.send(&job, &[START, data(0), RESUME, data(2)], 4);
+        tool.snapshot(&["a"], 100 + id).unwrap();
+        tool.cut_power();
+    };
+    interrupt(&mut tool, 7);
+    tool.run_with_stream(patch(7, Some(7)), &[RESUME, data(2), zeros(3, 2), END], 6)
+        .unwrap();
+    interrupt(&mut tool, 8);
+    assert_eq!(
+        tool.run_with_stream(patch(9, Some(9)), &[RESUME, END], 6),
+        Err(JobError::Invalid)
+    );
+    tool.run_with_stream(patch(9, None), &[START, data(5), END], 6)
+        .unwrap();
+    tool.cut_power();
+    assert_eq!(
+        [volume("a"), snapshot(7), volume("b")].map(|it| tool.contents(it)),
+        ["1=90 3=90 5=90", "0=4 1=90 2=6 5=90", "1=90 3=90 5=6"]
+    );
 }
 
 #[test]

@@ -61,7 +61,7 @@ pub fn data(chunk: u32) -> Record {
     Record::Data { chunk }
 }
 
-fn key() -> FrameKey {
+pub fn key() -> FrameKey {
     FrameKey::new(package::KEY, package::CLUSTER)
 }
 
