@@ -46,6 +46,9 @@ const CAPABILITIES: CapabilitySet = CapabilitySet::AUDIT_WRITE
     .union(CapabilitySet::SETUID)
     .union(CapabilitySet::SYS_CHROOT);
 
+/// A program with this variable set to 1 also gets `SYS_ADMIN`, which mounting needs.
+const ALLOW_MOUNT: &str = "HEARTH_ALLOW_MOUNT";
+
 /// How long a container that is ending may take to report its exit code.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -157,10 +160,13 @@ fn launch(
         .env("HOME", user.home)
         .env("HOSTNAME", network::host_name())
         .envs(&program.env);
+    let mut capabilities = CAPABILITIES;
+    let may_mount = program.env.get(ALLOW_MOUNT).is_some_and(|it| it == "1");
+    capabilities.set(CapabilitySet::SYS_ADMIN, may_mount);
     let setup = sys::ChildSetup {
         mounts_proc: is_entrypoint,
         has_terminal: program.has_terminal,
-        capabilities: CAPABILITIES,
+        capabilities,
         uid: Uid::from_raw(user.uid),
         gid: Gid::from_raw(user.gid),
         groups: user.groups.into_iter().map(Gid::from_raw).collect(),

@@ -30,13 +30,14 @@ const OVERLAY_OPTIONS: &str = "index=off,metacopy=off,redirect_dir=off,xino=off"
 pub const REPLACED_VOLUMES: &str = "/replaced-volumes";
 
 /// Names, major and minor numbers.
-const DEVICES: [(&str, u32, u32); 7] = [
+const DEVICES: [(&str, u32, u32); 8] = [
     ("null", 1, 3),
     ("zero", 1, 5),
     ("full", 1, 7),
     ("random", 1, 8),
     ("urandom", 1, 9),
     ("tty", 5, 0),
+    ("fuse", 10, 229),
     ("net/tun", 10, 200),
 ];
 const DEVICE_LINKS: [(&str, &str); 5] = [

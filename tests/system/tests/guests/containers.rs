@@ -138,6 +138,9 @@ fn nginx_serves_fails_over_with_its_files_and_gets_its_stop_signal() {
         &format!("echo kept by $(hostname) >{HTML}/note"),
     );
     exits(cluster, 127, "guest exec www -- no-such-program");
+    // Opening the device loads its module.
+    let fuse = "grep -c fuse /proc/modules || :; exec 3</dev/fuse; grep fuse /proc/modules";
+    assert_has(&shell(cluster, "www", fuse), &["0\nfuse "]);
 
     let (bytes, path) = (
         Vec::from_iter((0..=255).cycle().take(50_000)),

@@ -20,7 +20,7 @@ use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::{Client, Code, Planned, Result, Wait, WithCode as _};
 
 /// What a board needs for its copies of the kernel and the initrd, in MiB.
-const RUNTIME_MIB: u32 = 42;
+const RUNTIME_MIB: u32 = 46;
 
 /// Asks for a guest that runs a container image. Paths start in the working directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]

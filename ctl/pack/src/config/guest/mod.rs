@@ -51,6 +51,7 @@ use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 use crate::config::syntax::values::{read_memory, read_name};
 use crate::config::uuid::Uuid;
+use crate::formats::container_runtime::has_older_init;
 
 const EXAMPLE_MEMORY: &str = "memory = \"256M\"";
 const EXAMPLE_VCPUS: &str = "vcpus = 2";
@@ -376,7 +377,14 @@ pub fn read_machine(
 
     let amount = memory.clone().map(|memory| memory.value);
     let planned = || {
-        let (start, disks) = (start?, disks?);
+        let (start, mut disks) = (start?, disks?);
+        if container.is_some()
+            && command_line
+                .as_ref()
+                .is_ok_and(|it| !has_older_init(it.as_str()))
+        {
+            disks.extend(container::modules_disk(&start, &shared.images));
+        }
         let new_volumes = disks.iter().filter_map(|disk| disk.new_volume.clone());
         let new_volumes = new_volumes.collect();
         let split = |disk: PlannedDisk| (disk.disk, disk.path);

@@ -1,7 +1,7 @@
-//! A container guest's two volumes, and the names of those and of its template.
+//! A container guest's two volumes, the names of those and of its template, and the disk with its kernel's modules.
 
 use cluster_proto::limits::REPLICAS;
-use cluster_proto::manifest::{Backing, Disk, Name, Serial};
+use cluster_proto::manifest::{Backing, Disk, DiskSize, Name, Serial};
 use hearth_common::units::Unit;
 
 use super::pin::ContainerPin;
@@ -12,6 +12,8 @@ use crate::config::guest::disks::{
     EXAMPLE_COPIES, MAX_SIZE_MIB, Owner, PlannedDisk, Volumes, read_volume, volume_name,
 };
 use crate::config::guest::role::Role;
+use crate::config::guest::start::Start;
+use crate::config::images::Images;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 
@@ -28,12 +30,32 @@ pub const EMPTY_TEMPLATE: &str = "container-data";
 pub const DATA_SERIAL: &str = "hearth-data";
 /// The serial of the disk with the image.
 pub const IMAGE_SERIAL: &str = "hearth-image";
+/// The serial of the disk with the kernel's modules.
+const MODULES_SERIAL: &str = "hearth-modules";
 
 const TEMPLATE_PREFIX: &str = "oci-";
 /// A template is trusted by its name, so it must be infeasible to make another image with the same one.
 const TEMPLATE_DIGITS: usize = 32;
 const VOLUME_INFIX: &str = "-oci-";
 const VOLUME_DIGITS: usize = 12;
+
+/// The guest's initrd as a disk, from which it loads modules on demand. The boards need no further image for that.
+pub(crate) fn modules_disk(start: &Start, images: &Images) -> Option<PlannedDisk> {
+    let image = start.initrd?;
+    Some(PlannedDisk {
+        disk: Disk {
+            backing: Backing::Ephemeral {
+                image,
+                size: DiskSize::holding(images.image(image).length.into()).ok()?,
+                overlay: None,
+            },
+            read_only: true,
+            serial: Serial::new(MODULES_SERIAL).expect("it is a valid serial"),
+        },
+        path: start.initrd_path.clone(),
+        new_volume: None,
+    })
+}
 
 fn digits(digest: &str) -> &str {
     digest.trim_start_matches("sha256:")

@@ -1,4 +1,4 @@
-//! The key `container`, which expands into a kernel, an initrd and three disks (`docs/internals/containers.md`).
+//! The key `container`, which expands into a kernel, an initrd and their disks (`docs/internals/containers.md`).
 //!
 //! `settings` and `env_file` make the settings disk, and `disks` adds the volumes. `pin` is what a guest keeps although
 //! its table leaves it open.
@@ -25,6 +25,7 @@ use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 use crate::formats::container_runtime;
 
+pub(crate) use disks::modules_disk;
 pub use disks::{
     DATA_SERIAL, DEFAULT_DATA_MIB, EMPTY_TEMPLATE, IMAGE_SERIAL, data_volume_of, is_clone_of,
     is_container_template, is_image_volume, template_name,

@@ -54,7 +54,7 @@ impl ContainerPin {
     /// The pin of a guest with these settings; `None` if its disks are not those that `container` expands into.
     pub fn of(state: &FullClusterState, guest: GuestId, settings: &Settings) -> Option<Self> {
         let spec = &state.guest(guest)?.spec;
-        let [data, image, _] = Vec::from_iter(state.volumes_of(guest))[..] else {
+        let [data, image, _, ..] = Vec::from_iter(state.volumes_of(guest))[..] else {
             return None;
         };
         Some(Self {
