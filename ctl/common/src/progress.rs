@@ -88,7 +88,12 @@ fn pace(seconds: u64, percent: u64, bytes: u64) -> String {
         return String::new();
     }
     let left = seconds * (100 - percent) / percent;
-    format!(", {} a second, {left} s left", Size(bytes / seconds))
+    let left = match left {
+        0..120 => format!("{left} s"),
+        120..7_200 => format!("{} min", left / 60),
+        _ => format!("{} h", left / 3_600),
+    };
+    format!(", {} a second, {left} left", Size(bytes / seconds))
 }
 
 #[cfg(test)]
@@ -100,6 +105,7 @@ mod tests {
         assert_eq!(pace(1, 50, 1 << 20), "");
         assert_eq!(pace(9, 0, 0), "");
         assert_eq!(pace(10, 25, 20 << 20), ", 2 MiB a second, 30 s left");
+        assert!(pace(900, 1, 900).ends_with("24 h left"));
         assert_eq!(pace(10, 100, 10), ", 1 byte a second, 0 s left");
     }
 }

@@ -4,8 +4,8 @@ use std::fmt;
 
 use hearth_client::Error;
 use hearth_client::backup::{
-    BackedUp, BackupList, GuestBackup, Pruned, Repaired, Restored, TrialResult, Tried, Verified,
-    WrittenFiles,
+    BackedUp, BackupList, FetchedFiles, FileKind, FileList, GuestBackup, PartVerified, Pruned,
+    Repaired, Restored, TrialResult, Tried, Verified, WrittenFiles,
 };
 use hearth_client::kept_config::{Merged, Pulled};
 use hearth_client::words::listed;
@@ -25,6 +25,8 @@ pub struct Scheduled {
     pub pruned: Option<Pruned>,
     pub prune_error: Option<Error>,
     pub trials: Vec<Tried>,
+    pub verified: Option<PartVerified>,
+    pub verify_error: Option<Error>,
 }
 
 /// It is empty if nothing was due, so that cron sends no mail.
@@ -33,7 +35,16 @@ impl Render for Scheduled {
         self.backed_up.iter().try_for_each(|it| it.render(f))?;
         self.pruned.iter().try_for_each(|it| it.render(f))?;
         write_lines(f, "pruning has FAILED: ", &self.prune_error)?;
-        self.trials.iter().try_for_each(|it| it.render(f))
+        self.trials.iter().try_for_each(|it| it.render(f))?;
+        if let Some(it) = &self.verified {
+            let (read, since) = (Size(it.read_bytes), LocalTime::now().show(it.since * 1000));
+            writeln!(
+                f,
+                "read {read} of the backups back; {} % are verified since {since}",
+                it.percent
+            )?;
+        }
+        write_lines(f, "the verification has FAILED: ", &self.verify_error)
     }
 }
 
@@ -171,6 +182,50 @@ impl Render for WrittenFiles {
         let time = LocalTime::now().show(self.backup.time * 1000);
         writeln!(f, "wrote {} ({time}) to", self.backup)?;
         write_lines(f, "  ", self.files.iter().map(|it| it.display()))
+    }
+}
+
+impl Render for FileList {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (local, mut rows) = (LocalTime::now(), table::headed("SIZE | MODIFIED | NAME"));
+        writeln!(
+            f,
+            "{} in {} ({})",
+            self.path,
+            self.backup,
+            local.show(self.backup.time * 1000)
+        )?;
+        for file in &self.files {
+            let name = match (file.kind, &file.target) {
+                (FileKind::Folder, _) => format!("{}/", file.name),
+                (_, Some(target)) => format!("{} -> {target}", file.name),
+                _ => file.name.clone(),
+            };
+            let size = file.bytes.map_or("-".into(), |it| Size(it).to_string());
+            rows.push(row![
+                size,
+                file.modified.map_or("-".into(), |it| local.show(it * 1000)),
+                name
+            ]);
+        }
+        match self.files.is_empty() {
+            true => writeln!(f, "the folder is empty"),
+            false => table::write(f, &rows),
+        }
+    }
+}
+
+impl Render for FetchedFiles {
+    fn render(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let time = LocalTime::now().show(self.backup.time * 1000);
+        let (path, files, size) = (self.path.display(), self.files, Size(self.bytes));
+        writeln!(
+            f,
+            "wrote {path} from {} ({time}); files: {files}, {size}",
+            self.backup
+        )?;
+        write_lines(f, "left out: ", &self.skipped)?;
+        write_lines(f, "FAILED: ", &self.failed)
     }
 }
 

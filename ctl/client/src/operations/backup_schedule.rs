@@ -5,11 +5,13 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{BackupRecord, Manager, TrialOutcome};
+use cluster_proto::wire::frame::VERSION_9;
 use hearth_pack::FullClusterState;
 use hearth_pack::backup::{BackupConfig, BackupPolicy, Schedule};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::ClusterView;
 use crate::cluster::key_guard::holds_key;
 use crate::cluster::standalone::is_standalone;
 
@@ -23,6 +25,7 @@ pub(crate) const CLOCK_TOLERANCE_S: u64 = HOUR_S;
 const RETRY_S: u64 = HOUR_S;
 /// The same for a trial that has failed or was skipped.
 const TRIAL_RETRY_S: u64 = 24 * HOUR_S;
+const VERIFICATION_INTERVAL_S: u64 = 24 * HOUR_S;
 /// A backup is overdue when it is half a period late, and at least this late.
 const MIN_GRACE_S: u64 = HOUR_S;
 
@@ -84,6 +87,19 @@ pub fn is_trial_due(policy: &BackupPolicy, record: &BackupRecord, now: u64) -> b
         _ => interval.as_secs().min(TRIAL_RETRY_S),
     };
     plausible(record.trial_at, now).is_none_or(|it| now >= it + wait)
+}
+
+/// Whether a part of the repositories is to be read back now. That begins a day after the first backup, and pauses
+/// while they are known to be damaged, or a board could not record it.
+pub fn is_verification_due(view: &ClusterView, config: &BackupConfig, now: u64) -> bool {
+    let state = &view.state;
+    let is_old = |time| plausible(time, now).is_none_or(|it| now >= it + VERIFICATION_INTERVAL_S);
+    let mut records = state.guests().map(|it| state.backup_record(it.0));
+    !config.repositories().is_empty()
+        && state.backup_damage_at == 0
+        && is_old(state.verification().attempted_at)
+        && records.any(|it| it.succeeded_at != 0 && it.since != 0 && is_old(it.since))
+        && (state.is_version_9() || view.require_version(VERSION_9, "verification").is_ok())
 }
 
 /// Whether the last good backup is too old. A guest for which none was ever attempted is overdue.

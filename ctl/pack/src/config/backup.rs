@@ -26,6 +26,8 @@ const KEEP_MAX: u32 = 10_000;
 const TRIAL_LINE_BYTES: usize = 200;
 /// The password's file, beside the configuration, unless `password_file` names another.
 pub const DEFAULT_PASSWORD_FILE: &str = "backup.key";
+/// The key of `[backup]` that limits what the schedule reads back, and its default in MiB a week.
+const VERIFY_BUDGET: (&str, u32) = ("verify_budget", 20 << 10);
 const WEEKDAYS: [&str; 7] = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 
 /// A restic repository, and the files with its secrets.
@@ -233,6 +235,24 @@ impl BackupConfig {
     }
 }
 
+/// The bytes that the schedule may read back from the repositories in a week, by the text of a configuration. A mistake
+/// gives the default; loading the configuration reports it.
+pub fn verify_budget(text: &str) -> u64 {
+    let read = |document: &DeTable<'_>| {
+        let problems = &mut Vec::new();
+        let table = Keys::new(document, 0..0, "the file", problems).table("backup", "")?;
+        read_verify_budget(&mut Keys::of(&table, "[backup]", problems))
+    };
+    let mib = DeTable::parse(text).ok().and_then(|it| read(it.get_ref()));
+    u64::from(mib.unwrap_or(VERIFY_BUDGET.1)) << 20
+}
+
+fn read_verify_budget(keys: &mut Keys<'_, '_, '_>) -> Option<u32> {
+    let example = "verify_budget = \"20G\"";
+    let found = keys.amount(VERIFY_BUDGET.0, Unit::MIB, 1..=u32::MAX, example);
+    found.map(|it| it.value)
+}
+
 /// Reads `[backup]` and the `backup` key of each `[[guest]]`. Paths start from `folder`.
 pub(crate) fn read(
     table: Option<&Located<&DeTable<'_>>>,
@@ -285,6 +305,14 @@ fn read_policy(
     let schedule = schedule.map(|it| it.value);
     let keep = read_retention(&mut keys, inherited.map(|it| it.keep));
     let trial = read_trial(&mut keys, inherited.map(|it| &it.trial));
+    if what == "[backup]" {
+        read_verify_budget(&mut keys);
+    } else {
+        keys.refuse(
+            VERIFY_BUDGET.0,
+            "it applies to all guests together: move it under [backup]",
+        );
+    }
     let help = "put the password into a file of its own, and name that with `password_file`";
     keys.without_quoting("password", |it| it.refuse("password", help));
     keys.finish();

@@ -7,7 +7,7 @@ use axum::response::Response;
 use hearth_client::backup::{
     BackedUp, BackupList, BackupRequest, PruneRequest, Pruned, RestoreRequest, Restored, Selection,
     Store, TrialRequest, TrialResult, Tried, check_may_prune, plan_backup, plan_prune,
-    plan_restore, plan_scheduled_backups,
+    plan_restore, plan_scheduled_backups, plan_scheduled_trial,
 };
 use hearth_client::{CancelToken, Code, Environment, LossKind, Planned};
 use schemars::JsonSchema;
@@ -174,8 +174,19 @@ pub fn prune(job: &mut Job, forget: Vec<String>) -> ApiResult<Pruned> {
     job.run(plan)
 }
 
-pub fn try_restore(job: &mut Job, request: TrialRequest) -> ApiResult<Tried> {
+fn try_restore(job: &mut Job, request: TrialRequest) -> ApiResult<Tried> {
     let tried = job.run(Planned::lossless(request))?;
+    judge_trial(job, tried)
+}
+
+/// The same for the schedule, which keeps to `verify_budget`.
+pub fn try_on_schedule(job: &mut Job, guest: String) -> ApiResult<Tried> {
+    let plan = plan_scheduled_trial(&mut job.client, guest)?;
+    let tried = job.run(plan)?;
+    judge_trial(job, tried)
+}
+
+fn judge_trial(job: &mut Job, tried: Tried) -> ApiResult<Tried> {
     job.incomplete_if(tried.result != TrialResult::Passed);
     Ok(tried)
 }

@@ -23,6 +23,8 @@ pub enum Chore {
     Prune,
     /// Try a restore of this guest.
     Trial(String),
+    /// Read a part of the repositories back.
+    Verify,
 }
 
 /// What the schedule remembers. Times are by the monotonic clock.
@@ -39,7 +41,7 @@ pub struct Agenda {
 
 impl Agenda {
     /// Backups come first, but a guest that is always due starves no other chore.
-    pub fn next(&mut self, due: Due, now: Duration) -> Option<Chore> {
+    pub fn next(&mut self, due: Due, is_verification_due: bool, now: Duration) -> Option<Chore> {
         let may_prune =
             self.needs_prune && self.pruned_at.is_none_or(|it| now >= it + PRUNE_INTERVAL);
         let backups = due.backups.into_iter().map(Chore::Backup);
@@ -47,6 +49,7 @@ impl Agenda {
         let mut due: Vec<_> = backups
             .chain(may_prune.then_some(Chore::Prune))
             .chain(trials)
+            .chain(is_verification_due.then_some(Chore::Verify))
             .collect();
         self.pauses.retain(|chore, _| due.contains(chore));
         due.retain(|it| {
@@ -65,7 +68,7 @@ impl Agenda {
             Chore::Backup(_) => self.needs_prune |= has_succeeded,
             // One that has failed is repeated after later backups.
             Chore::Prune => (self.needs_prune, self.pruned_at) = (false, Some(now)),
-            Chore::Trial(_) => {}
+            Chore::Trial(_) | Chore::Verify => {}
         }
         let pause = self
             .pauses
@@ -92,7 +95,7 @@ mod tests {
     fn run(agenda: &mut Agenda, due: &Due, minute: u64, succeeds: bool) -> Vec<Chore> {
         let now = Duration::from_mins(minute);
         let step = || {
-            let chore = agenda.next(due.clone(), now)?;
+            let chore = agenda.next(due.clone(), false, now)?;
             agenda.record(chore.clone(), succeeds, now);
             Some(chore)
         };
@@ -121,7 +124,7 @@ mod tests {
         let (mut agenda, due) = (Agenda::default(), due(&["a", "b", "c"], &["a"]));
         let mut step = |hour| {
             let chore = agenda
-                .next(due.clone(), Duration::from_hours(hour))
+                .next(due.clone(), false, Duration::from_hours(hour))
                 .unwrap();
             agenda.record(chore.clone(), true, Duration::from_hours(hour + 1));
             chore

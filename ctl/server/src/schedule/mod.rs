@@ -6,13 +6,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_client::backup::schedule::due;
-use hearth_client::backup::{TimeZone, TrialRequest};
+use hearth_client::backup::schedule::{due, is_verification_due};
+use hearth_client::backup::{TimeZone, plan_scheduled_verification};
 use hearth_client::{CancelToken, Code};
 use serde_json::{Value, json};
 
 use crate::access::Principal;
-use crate::api::backups::{back_up_on_schedule, prune, try_restore};
+use crate::api::backups::{back_up_on_schedule, prune, try_on_schedule};
 use crate::app::App;
 use crate::error::ApiResult;
 use crate::notify::Finding;
@@ -63,7 +63,8 @@ fn next(app: &App, agenda: &mut Agenda) -> Option<Chore> {
     let config = app.connector.outline(|it| it.backup.clone());
     let now_s = environment.unix_ms() / 1_000;
     let due = due(&view.state, &config, now_s, &TimeZone::system());
-    agenda.next(due, environment.clock.monotonic())
+    let is_verification_due = is_verification_due(&view, &config, now_s);
+    agenda.next(due, is_verification_due, environment.clock.monotonic())
 }
 
 /// Runs a chore, and returns its task once that has ended.
@@ -77,6 +78,11 @@ fn run(app: &Arc<App>, chore: &Chore) -> ApiResult<Task> {
             Some(guest),
         ),
         Chore::Prune => ("prune_backups", "Prune the backups".into(), None),
+        Chore::Verify => (
+            "verify_backups",
+            "Read a part of the backups back".into(),
+            None,
+        ),
     };
     let new = NewTask {
         operation,
@@ -99,7 +105,11 @@ fn work(chore: Chore) -> Work {
     Box::new(move |job| {
         Ok(match chore {
             Chore::Backup(guest) => json!(back_up_on_schedule(job, &guest)?),
-            Chore::Trial(guest) => json!(try_restore(job, TrialRequest { guest })?),
+            Chore::Trial(guest) => json!(try_on_schedule(job, guest)?),
+            Chore::Verify => {
+                let plan = plan_scheduled_verification(&mut job.client)?;
+                json!(job.run(plan)?)
+            }
             Chore::Prune => {
                 // The retention in the configuration is the confirmation.
                 job.confirm_in_advance();

@@ -1,12 +1,13 @@
 //! `hearth backup`.
 
+mod files;
 mod repository;
 mod restore;
 
 use hearth_client::backup::{
     BackedUp, BackupRequest, PruneRequest, Pruned, Store, TimeZone, TrialRequest, TrialResult,
-    Tried, VerifyRequest, check_may_prune, plan_backup, plan_repair, plan_scheduled_backups,
-    record_removal, schedule,
+    VerifyRequest, check_may_prune, plan_backup, plan_repair, plan_scheduled_backups,
+    plan_scheduled_trial, plan_scheduled_verification, record_removal, schedule,
 };
 use hearth_client::{Client, Plan as _, Planned, Preview, Result};
 use hearth_common::report::EXIT_CODES;
@@ -44,7 +45,7 @@ enum Command {
         /// Read everything from the boards again.
         #[arg(long)]
         full: bool,
-        /// Do what `hearth serve` would: the backups that are due, then pruning, then the trials that are due.
+        /// Do what `hearth serve` would: the backups that are due, then pruning, trials and verification.
         #[arg(long, conflicts_with_all = ["guests", "full"])]
         due: bool,
         #[command(flatten)]
@@ -93,6 +94,8 @@ enum Command {
         repository: RepositoryOptions,
     },
     Restore(restore::Arguments),
+    Files(files::List),
+    Get(files::Get),
     /// Test a guest's newest backup: boot it as an isolated guest, and remove that again.
     Try {
         /// The guest.
@@ -162,8 +165,15 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             Ok(pruned.as_ref().map_or_else(declined, Output::of))
         }
         Command::Restore(restore) => restore.run(),
+        Command::Files(list) => list.run(),
+        Command::Get(get) => get.run(),
         Command::Try { guest, target } => target.change(|client| {
-            let answer = try_restore(client, guest.clone())?;
+            let answer = run_plan(
+                client,
+                Planned::lossless(TrialRequest {
+                    guest: guest.clone(),
+                }),
+            )?;
             Ok(Output::of(&answer).failed_if(answer.result != TrialResult::Passed))
         }),
     }
@@ -172,10 +182,6 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
 fn back_up(client: &mut Client, guests: Vec<String>, full: bool) -> Result<BackedUp> {
     let plan = plan_backup(client, &BackupRequest { guests, full })?;
     run_plan(client, plan)
-}
-
-fn try_restore(client: &mut Client, guest: String) -> Result<Tried> {
-    run_plan(client, Planned::lossless(TrialRequest { guest }))
 }
 
 /// Returns `None` if the user declines.
@@ -217,9 +223,21 @@ fn run_due(client: &mut Client) -> Result<Output> {
         answer.backed_up = Some(backed_up);
     }
     for guest in due(client)?.trials {
-        let tried = try_restore(client, guest)?;
+        let plan = plan_scheduled_trial(client, guest)?;
+        let tried = run_plan(client, plan)?;
         has_failed |= tried.result == TrialResult::Failed;
         answer.trials.push(tried);
     }
-    Ok(Output::of(&answer).failed_if(has_failed || answer.prune_error.is_some()))
+    if schedule::is_verification_due(
+        &client.view()?,
+        &client.outline.backup,
+        client.unix_ms() / 1000,
+    ) {
+        match plan_scheduled_verification(client).and_then(|plan| run_plan(client, plan)) {
+            Ok(verified) => answer.verified = Some(verified),
+            Err(error) => answer.verify_error = Some(error),
+        }
+    }
+    has_failed |= answer.prune_error.is_some() || answer.verify_error.is_some();
+    Ok(Output::of(&answer).failed_if(has_failed))
 }

@@ -124,6 +124,8 @@ mod tests {
             &[
                 "backup list",
                 "backup verify",
+                "backup files",
+                "backup get",
                 "board disks",
                 "board log",
                 "board test",

@@ -55,7 +55,11 @@ impl Site {
             "",
             "trial = 'never'\nschedule = '03:00'",
         );
-        cluster.with_restic("head -c 4194304 /dev/urandom > data.img");
+        // Five segments are more than a backup reads without a pass.
+        cluster.with_restic(
+            "mkdir files; head -c 1000000 /dev/urandom >files/photo; yes | head -c 20M >data.img
+             PATH=$PATH:/usr/sbin:/sbin mke2fs -q -F -t ext4 -E nodiscard -d files data.img",
+        );
         cluster.good(&["up", "--folder=lab"]);
         Self {
             server: ServerGuest::install(&cluster, "viewer"),
@@ -162,6 +166,10 @@ fn page_alerts_and_backups_outlive_the_servers_board_and_a_power_cut() {
         site.wait_for("the first backup", || !site.backups().is_empty());
         // The server's image would be larger than that.
         cluster.with_restic("test $(du -sm repository | cut -f1) -lt 10");
+        let modules = cluster.good(&["guest", "exec", "server", "--", "cat", "/proc/modules"]);
+        assert!(modules.contains("fuse"), "{modules}");
+        cluster.good(&["backup", "get", "db", "/photo", "--to=fetched"]);
+        cluster.with_restic("cmp files/photo fetched");
 
         let owner = cluster.owner("server");
         assert_eq!(owner, "alpha");

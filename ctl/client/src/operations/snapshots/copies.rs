@@ -212,10 +212,28 @@ impl GuestVolumes {
 
     /// Checks that the copy on `board` can get one more snapshot.
     pub fn check_snapshot_count(&self, board: BoardId) -> Result<()> {
-        let guest = &self.name;
-        if self.on(board).any(|it| it.snapshots.len() >= MAX_SNAPSHOTS) {
+        self.check_room_for_snapshots(board, 1)
+    }
+
+    /// The same for `count` more.
+    pub fn check_room_for_snapshots(&self, board: BoardId, count: usize) -> Result<()> {
+        let (guest, present) = (
+            &self.name,
+            self.on(board)
+                .map(|it| it.snapshots.len())
+                .max()
+                .unwrap_or(0),
+        );
+        let (more, delete) = match count {
+            1 => ("another".into(), "one".into()),
+            _ => (
+                format!("{count} more"),
+                (present + count).saturating_sub(MAX_SNAPSHOTS).to_string(),
+            ),
+        };
+        if present + count > MAX_SNAPSHOTS {
             return Err(Code::NoSpace.error(format!(
-                "{guest} has {MAX_SNAPSHOTS} snapshots, and this takes another: delete one first (`hearth guest \
+                "{guest} has {present} snapshots, and this takes {more}: delete {delete} first (`hearth guest \
                  snapshot {guest} --list`)"
             )));
         }

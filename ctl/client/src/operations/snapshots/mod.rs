@@ -7,7 +7,7 @@ pub(crate) mod copies;
 mod delete;
 pub(crate) mod gaps;
 mod list;
-mod rollback;
+pub(crate) mod rollback;
 pub(crate) mod take;
 
 pub use delete::{DeleteSnapshotRequest, plan_delete};

@@ -71,6 +71,26 @@ pub fn plan_rollback(
     executor::plan(client, request.clone())
 }
 
+/// Rolls a stopped guest back, and keeps its present state as `keep_as`.
+pub(crate) fn roll_back_stopped(
+    client: &mut Client,
+    guest: &str,
+    snapshot: &Label,
+    keep_as: &Label,
+) -> Result<()> {
+    let request = RollbackRequest {
+        guest: guest.into(),
+        snapshot: snapshot.to_string(),
+        keep_as: Some(keep_as.to_string()),
+        stopped: true,
+    };
+    let rollback = Rollback::check(client, &request)?;
+    if rollback.guest.view.is_owned(rollback.guest.guest) {
+        return Err(Code::StalePlan.error(format!("{guest} was started meanwhile: try again")));
+    }
+    rollback.run(client).map(drop)
+}
+
 /// Describes what a rollback to the snapshot `id` does not undo.
 fn change_since(volume: &VolumeInfo, id: u64, is_container: bool) -> Option<String> {
     let name = &volume.name;

@@ -233,7 +233,7 @@ pub(crate) fn discard(
     }
 }
 
-pub(super) fn new_snapshot(client: &Client, name: &Label) -> Result<NewSnapshot> {
+pub(crate) fn new_snapshot(client: &Client, name: &Label) -> Result<NewSnapshot> {
     Ok(NewSnapshot {
         name: wire_name(name),
         id: new_job_id()?,

@@ -4,7 +4,8 @@
 //! a backup holds up either.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{BackupRecord, TrialOutcome};
+use cluster_proto::state::types::{BackupRecord, TrialOutcome, Verification};
+use hearth_pack::Size;
 use hearth_pack::backup::{BackupConfig, Schedule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -64,7 +65,10 @@ impl LastBackup {
                 TrialOutcome::Failed => Some(TrialId::Failed),
                 TrialOutcome::Skipped => Some(TrialId::Skipped),
             },
-            trial_passed: time(record.trial_passed_at),
+            trial_passed: time(match record.trial {
+                TrialOutcome::Passed => record.trial_at,
+                _ => record.trial_passed_at,
+            }),
         })
     }
 
@@ -99,6 +103,21 @@ impl LastBackup {
     }
 }
 
+/// Says how much of the backups the schedule has read back, and since when.
+fn verification_note(record: &Verification, now: u64) -> Option<String> {
+    let age = |time: u32| rough_duration(now.saturating_sub(time.into()) * 1_000);
+    let mut text = format!(
+        "{} % of the backups' data ({}) has been read back and verified in the last {}",
+        record.parts * 100 / Verification::PARTS,
+        Size(u64::from(record.mib) << 20),
+        age(record.round_began_at)
+    );
+    if ![0, record.round_began_at].contains(&record.complete_since) {
+        text += &format!(", and all of it in the last {}", age(record.complete_since));
+    }
+    (record.round_began_at != 0).then_some(text)
+}
+
 impl ClusterStatus {
     /// Adds the guests' backups as of `now`, in seconds since 1970. One that has merely failed is a note until it is
     /// overdue.
@@ -112,16 +131,25 @@ impl ClusterStatus {
             let repair = Advice::new(ActionId::RepairBackups, None);
             self.add_trouble(TroubleId::BackupDamaged.with(text).advising([repair]));
         }
+        if damage_at == 0 && !config.repositories().is_empty() {
+            self.notes
+                .extend(verification_note(&view.state.verification(), now));
+        }
         for row in &mut self.guests {
             let (id, name) = (GuestId(row.number), &row.name);
             let policy = config
                 .policy(name)
                 .filter(|_| is_scheduled(&view.state, id));
-            row.last_backup = LastBackup::new(
-                policy.map(|it| it.schedule),
-                &view.state.backup_record(id),
-                now,
-            );
+            let record = view.state.backup_record(id);
+            row.last_backup = LastBackup::new(policy.map(|it| it.schedule), &record, now);
+            if policy.is_some()
+                && record.trial == TrialOutcome::Passed
+                && record.trial_passed_at != record.trial_at
+            {
+                self.notes.push(format!(
+                    "the last trial restore of {name} was partial, since its backup exceeds `verify_budget`"
+                ));
+            }
             let Some(last) = &mut row.last_backup else {
                 continue;
             };

@@ -221,7 +221,7 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
 }
 
 /// Formats milliseconds in the largest unit that suits them.
-pub(super) fn rough_duration(ms: u64) -> String {
+pub(crate) fn rough_duration(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
         0..120 => format!("{seconds} s"),

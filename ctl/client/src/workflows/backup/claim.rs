@@ -12,7 +12,7 @@ use std::{fs, iter};
 use hearth_pack::secret;
 use serde::{Deserialize, Serialize};
 
-use super::scratch::lock_key_file;
+use super::turns::{Contender, KeyFile, LOCK_INTERVAL, waiting_for_backup};
 use crate::cluster::key_guard::server_guest;
 use crate::operations::containers::{ExecRequest, run_command};
 use crate::operations::partial_file::Access;
@@ -22,6 +22,8 @@ use crate::{CancelToken, Client, Code, Environment, Error, Result, WithCode as _
 const LIFETIME: Duration = Duration::from_mins(3);
 const RENEW_INTERVAL: Duration = Duration::from_secs(40);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the server tries its lock for one request, while its backup is giving way. That takes 10 s.
+const LOCK_ATTEMPTS: u32 = 40;
 /// A view of the cluster state needs the stack of a main thread.
 const STACK_BYTES: usize = 8 << 20;
 
@@ -29,6 +31,19 @@ const STACK_BYTES: usize = 8 << 20;
 struct Request {
     holder: u64,
     release: bool,
+    /// Asks a backup of the server to give way.
+    #[serde(default)]
+    contender: Option<Contender>,
+}
+
+impl Request {
+    fn new(holder: u64, release: bool) -> Self {
+        Self {
+            holder,
+            release,
+            contender: None,
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -47,7 +62,7 @@ pub struct Claim {
 
 impl Claim {
     /// Returns `None` if no server guest answers: the tool has to work without it.
-    pub fn take(client: &mut Client) -> Result<Option<Self>> {
+    pub fn take(client: &mut Client, contender: Option<Contender>) -> Result<Option<Self>> {
         if !running_server(client).is_ok_and(|it| it.is_some()) {
             return Ok(None);
         }
@@ -58,14 +73,30 @@ impl Claim {
         // A sibling would take the messages that boards send to the backup.
         let mut own = Client::connect(client.config().clone(), environment)?;
         let holder = secret::random_number().code(Code::Failed)?;
-        match send(&mut own, holder, false) {
-            Ok(None) => {}
-            Ok(Some(refusal)) => return Err(refusal),
-            Err(error) => {
-                client.note(format!(
-                    "the server could not be told to hold its backups back: {error}"
-                ));
-                return Ok(None);
+        let (mut wait, mut is_server_busy) =
+            (waiting_for_backup(client.environment().clone()), false);
+        loop {
+            match send(
+                &mut own,
+                &Request {
+                    holder,
+                    release: false,
+                    contender,
+                },
+            ) {
+                Ok(None) => break,
+                Ok(Some(refusal)) if refusal.code == Code::Timeout => {
+                    is_server_busy = true;
+                    wait()?;
+                }
+                Ok(Some(refusal)) => return Err(refusal),
+                Err(_) if is_server_busy => return Err(busy()),
+                Err(error) => {
+                    client.note(format!(
+                        "the server could not be told to hold its backups back: {error}"
+                    ));
+                    return Ok(None);
+                }
             }
         }
         let (stop, stopped) = channel();
@@ -74,7 +105,7 @@ impl Claim {
             let is_due = || stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout);
             interrupt_if_refused(
                 &operation,
-                iter::from_fn(|| is_due().then(|| send(&mut own, holder, false))),
+                iter::from_fn(|| is_due().then(|| send(&mut own, &Request::new(holder, false)))),
             );
             own
         };
@@ -95,7 +126,7 @@ impl Drop for Claim {
             && let Some(Ok(mut client)) = self.renewer.take().map(JoinHandle::join)
         {
             // A claim that is not released expires.
-            let _ = send(&mut client, self.holder, true);
+            let _ = send(&mut client, &Request::new(self.holder, true));
         }
     }
 }
@@ -121,16 +152,17 @@ fn running_server(client: &mut Client) -> Result<Option<String>> {
     Ok(guest.map(|it| view.guest_name(it)))
 }
 
-/// Returns the server's refusal, if somebody else is at work.
-fn send(client: &mut Client, holder: u64, release: bool) -> Result<Option<Error>> {
+/// Returns the server's refusal, if somebody else is at work. It is a timeout if they are giving way.
+fn send(client: &mut Client, request: &Request) -> Result<Option<Error>> {
     let guest = running_server(client)?.ok_or_else(|| Code::Conflict.error("it does not run"))?;
-    let input = serde_json::to_vec(&Request { holder, release }).expect("it has no map");
+    let input = serde_json::to_vec(request).expect("it has no map");
     let request = ExecRequest::new(&guest, in_cluster::command("claim"));
     let output = run_command(client, &request, &input, ANSWER_TIMEOUT)?;
     let answer: serde_json::Value = serde_json::from_str(&output.stdout).unwrap_or_default();
     match output.exit_code {
         0 => Ok(None),
         _ if answer["code"] == Code::Busy.as_str() => Ok(Some(busy())),
+        _ if answer["code"] == Code::Timeout.as_str() => Ok(Some(busy().with_code(Code::Timeout))),
         code => Err(Code::Failed.error(format!("its command has ended with exit code {code}"))),
     }
 }
@@ -138,11 +170,23 @@ fn send(client: &mut Client, holder: u64, release: bool) -> Result<Option<Error>
 /// Takes, renews or releases a claim in the server guest, which has its key in `key_file`.
 ///
 /// # Errors
-/// [`Code::Busy`] if the server or a third machine is at work, or the claim cannot be written.
+/// [`Code::Busy`] if the server or a third machine is at work, [`Code::Timeout`] if the server's backup has yet to
+/// give way, or the claim cannot be written.
 pub fn receive_claim(key_file: &Path, request: &[u8], unix_ms: u64) -> Result<()> {
-    let Request { holder, release } = serde_json::from_slice(request)
+    let Request {
+        holder,
+        release,
+        contender,
+    } = serde_json::from_slice(request)
         .map_err(|error| Code::InvalidRequest.error(error.to_string()))?;
-    let exclusive = lock_key_file(key_file);
+    let (file, mut attempts) = (KeyFile::open(key_file)?, 0..LOCK_ATTEMPTS);
+    let exclusive = file.lock_as(contender, &mut || {
+        thread::sleep(LOCK_INTERVAL);
+        attempts
+            .next()
+            .map(drop)
+            .ok_or_else(|| Code::Timeout.error("a backup is saving its progress"))
+    });
     // Whoever has the lock during a claim is about to be refused, and must not make a renewal fail.
     if !current_holder(key_file, unix_ms).map_or(exclusive.is_ok(), |it| it == holder) {
         return Err(exclusive.err().unwrap_or_else(busy));
@@ -189,16 +233,20 @@ mod tests {
         let key = folder.path().join("cluster.key");
         fs::write(&key, "").unwrap();
         let ask = |holder, release, minute: u64| {
-            let request = serde_json::to_vec(&Request { holder, release }).unwrap();
+            let request = serde_json::to_vec(&Request::new(holder, release)).unwrap();
             receive_claim(&key, &request, minute * 60_000).is_ok()
         };
-        let own_backup = lock_key_file(&key).unwrap();
+        let lock = || {
+            let file = KeyFile::open(&key).unwrap();
+            file.try_lock().map(|()| file).unwrap()
+        };
+        let own_backup = lock();
         assert!(!ask(1, false, 10));
         drop(own_backup);
         assert!(ask(1, false, 10) && ask(1, false, 12) && !ask(2, false, 14) && !ask(2, true, 14));
         let is_free = |minute: u64| refuse_if_claimed(&key, minute * 60_000).is_ok();
         assert_eq!([0, 14, 15].map(is_free), [true, false, true]);
-        let _servers_attempt = lock_key_file(&key).unwrap();
+        let _servers_attempt = lock();
         assert!(ask(1, false, 12) && !ask(1, false, 15));
         assert!(ask(1, true, 13) && is_free(13));
     }

@@ -1,10 +1,11 @@
 //! The files of a backup, and `backup.json`, which lists them.
 //!
-//! A file's name has the digest of its contents. So a name that the previous backup has needs no reading, and whatever
-//! comes back from the repository can be checked.
+//! A file's name stands for its bytes, so a name that the parent has needs no reading. The list has the digest of each,
+//! so whatever comes back from the repository can be checked.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use cluster_proto::service::volume_stream::is_zero;
 use el2_hyp::volume::Label;
 use serde::{Deserialize, Serialize};
 
@@ -17,16 +18,21 @@ use crate::{Code, Result};
 pub const SEGMENT_BYTES: u64 = 4 << 20;
 /// The segments in one folder: 1 GiB.
 pub const SEGMENTS_PER_FOLDER: u32 = 256;
-/// The hexadecimal digits of a segment's SHA-256 that name it.
+/// The hexadecimal digits of a segment's SHA-256 that the list has.
 const DIGEST_DIGITS: usize = 32;
 /// The version of the layout.
 pub const FORMAT: u32 = 1;
 pub const CONTENTS_FILE: &str = "backup.json";
+/// The same list in a pass. restic reads files in the order of their names, so this one follows `volumes`.
+pub const PROGRESS_FILE: &str = "written.json";
 
 /// `backup.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Contents {
     pub format: u32,
+    /// What the segments that this backup has read are named with. It exceeds that of all files in its parent.
+    #[serde(default)]
+    pub version: u32,
     /// A guest's volumes, or for a site its templates.
     pub volumes: Vec<StoredVolume>,
     /// The sizes of the kernels, initrds, firmware and images of disks, by their SHA-256.
@@ -39,7 +45,7 @@ pub struct Contents {
 }
 
 /// A volume in a backup.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct StoredVolume {
     pub name: String,
     pub bytes: u64,
@@ -51,6 +57,12 @@ pub struct StoredVolume {
     pub template_id: Option<u64>,
     /// The digests of its segments, by number. Those that are missing are all zeros.
     pub segments: BTreeMap<u32, String>,
+    /// The [version](Contents::version) in each segment's name. One that has none is named with its digest.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub versions: BTreeMap<u32, u32>,
+    /// In a pass, the segments that are still to be read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unread: BTreeSet<u32>,
 }
 
 impl StoredVolume {
@@ -75,7 +87,29 @@ impl StoredVolume {
         format!("volumes/{}", self.name)
     }
 
-    /// The file of a segment. `suffix` is its digest, or says that it links to zeros. Paths sort as the segments do.
+    /// The file of a segment, unless that is all zeros or unread.
+    pub fn file(&self, number: u32) -> Option<String> {
+        let digest = self.segments.get(&number)?;
+        Some(match self.versions.get(&number) {
+            Some(version) => self.versioned_file(number, *version),
+            None => self.path(number, digest),
+        })
+    }
+
+    pub fn versioned_file(&self, number: u32, version: u32) -> String {
+        self.path(number, &format!("v{version}"))
+    }
+
+    /// Records that an unread segment has these bytes.
+    pub fn enter(&mut self, number: u32, bytes: &[u8], version: u32) {
+        self.unread.remove(&number);
+        if !is_zero(bytes) {
+            self.segments.insert(number, segment_digest(bytes));
+            self.versions.insert(number, version);
+        }
+    }
+
+    /// A path for a segment. Paths sort as the segments do.
     pub fn path(&self, number: u32, suffix: &str) -> String {
         let (folder, file) = (number / SEGMENTS_PER_FOLDER, number % SEGMENTS_PER_FOLDER);
         format!("{}/{folder:05}/{file:03}-{suffix}", self.folder())
@@ -87,14 +121,21 @@ impl StoredVolume {
             && self.segments.iter().all(|(number, digest)| {
                 *number < self.segment_count() && is_digest(digest, DIGEST_DIGITS)
             })
+            && self
+                .unread
+                .last()
+                .is_none_or(|it| *it < self.segment_count())
     }
 }
 
 impl Contents {
-    /// Reads and checks the list of a backup's files.
+    /// Reads and checks the list of a backup's or pass' files. A pass that was cut off has none, which is no damage.
     pub fn read(restic: &Restic, backup: &Backup) -> Result<Self> {
-        let path = format!("/{CONTENTS_FILE}");
-        let bytes = restic.note_damage(restic.run(&["dump", "--no-lock", &backup.id, &path]))?;
+        let dump = |name| restic.run(&["dump", "--no-lock", &backup.id, &format!("/{name}")]);
+        let bytes = match backup.pass {
+            0 => restic.note_damage(dump(CONTENTS_FILE))?,
+            _ => dump(PROGRESS_FILE)?,
+        };
         Self::parse(&bytes).map_err(|error| error.map_message(|why| format!("{backup} {why}")))
     }
 
@@ -114,6 +155,22 @@ impl Contents {
         contents.ok_or_else(|| Code::Damaged.error(format!("has a malformed {CONTENTS_FILE}")))
     }
 
+    pub fn to_json(&self) -> Vec<u8> {
+        serde_json::to_vec_pretty(self).expect("it has only strings and numbers")
+    }
+
+    /// The size of the segments that are still to be read.
+    pub fn unread_bytes(&self) -> u64 {
+        let of = |volume: &StoredVolume| {
+            volume
+                .unread
+                .iter()
+                .map(|it| volume.segment_bytes(*it))
+                .sum::<u64>()
+        };
+        self.volumes.iter().map(of).sum()
+    }
+
     pub fn volume(&self, name: &str) -> Option<&StoredVolume> {
         self.volumes.iter().find(|it| it.name == name)
     }
@@ -128,7 +185,7 @@ pub fn image_path(sha256: &str) -> String {
     format!("images/{sha256}")
 }
 
-/// The digest that names a segment.
+/// The digest by which a segment is checked.
 pub fn segment_digest(bytes: &[u8]) -> String {
     let mut digest = hearth_pack::digest(bytes).to_string();
     digest.truncate(DIGEST_DIGITS);

@@ -1,4 +1,4 @@
-//! What goes into one backup, where the boards have it, and how it gets from there to restic.
+//! What goes into one backup, and where the boards have it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -11,14 +11,14 @@ use el2_hyp::volume::Label;
 use hearth_pack::container::{data_volume_of, is_clone_of};
 
 use super::catalog::Backup;
-use super::contents::{Contents, FORMAT, StoredVolume, image_path};
+use super::contents::{Contents, FORMAT, StoredVolume};
 use super::restic::Restic;
-use super::scratch::scratch_error;
 use super::site::Site;
 use super::stage::{Demand, Stage};
+use super::turns::Turn;
+use super::upload::{Attempts, Upload};
 use super::volume_reader::{Pace, VolumeReader};
 use crate::cluster::key_guard::is_key_volume;
-use crate::operations::firmware::download::download_to;
 use crate::operations::policy::Policy;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::{Disk, disk, disks, no_disk, no_volume};
@@ -49,13 +49,10 @@ struct Source {
     boards_with_base: Vec<BoardId>,
 }
 
-/// A backup that is complete.
-pub struct Made {
+/// A backup or pass that the next one builds on.
+pub struct Parent {
     pub backup: Backup,
-    /// What was read from the boards' volumes.
-    pub read_bytes: u64,
-    /// What was new to the repository.
-    pub added_bytes: u64,
+    pub contents: Contents,
 }
 
 impl Job {
@@ -167,68 +164,77 @@ impl Job {
         }))
     }
 
-    /// Reads what `parent` lacks from the boards, and completes the backup.
+    /// Reads what `parent` lacks from the boards. Returns the complete backup, or `None` if it has given way.
+    /// `repository_bytes` is roughly what the repository holds.
     pub fn run(
         &self,
         client: &mut Client,
-        restic: &Restic,
-        parent: Option<(&Backup, &Contents)>,
-    ) -> Result<Made> {
-        let is_stored = |sha256: &String| parent.is_some_and(|it| it.1.images.contains_key(sha256));
-        let (stored, new): (Vec<_>, Vec<_>) = self.images.iter().partition(|it| is_stored(it.0));
-        let segments = self.volumes.iter().map(|it| it.volume.segment_count());
-        let demand = Demand {
-            segments: segments.map(u64::from).sum(),
-            image_bytes: new.iter().map(|it| u64::from(it.1.length)).sum(),
-        };
-        let mut stage = Stage::new(restic, self.backup.clone(), parent.map(|it| it.0), demand)?;
-        let mut readers = Vec::new();
-        for source in &self.volumes {
-            let earlier = parent.and_then(|it| it.1.volume(&source.volume.name));
-            let (volume, boards) = (source.volume.clone(), source.boards.clone());
-            let mut reader = VolumeReader::new(volume, source.dataset, boards, earlier);
-            let base = parent.map(|it| (it.0.source, source.boards_with_base.clone()));
-            reader.compare(client, &mut stage, base)?;
-            readers.push(reader);
-        }
-        for (sha256, image) in stored {
-            stage.reuse(&image_path(sha256), image.length.into())?;
-        }
-        for (sha256, image) in new {
-            let view = client.view()?;
-            stage.add_with(&image_path(sha256), |path| {
-                let file =
-                    fs::File::create_new(path).map_err(|error| scratch_error(path, error))?;
-                download_to(client, &view, &image.digest.0, (&file, path))
-            })?;
-        }
-        let subject = self.backup.guest.as_deref().unwrap_or("templates");
-        let mut pace = Pace {
-            meter: client.meter(format!("reading {subject}")),
-            read_bytes: 0,
-            total_bytes: readers.iter().map(VolumeReader::pending_bytes).sum(),
-            pause_percent: self.pause_percent,
-        };
-        for reader in &mut readers {
-            reader.read(client, &mut stage, &mut pace)?;
-        }
-        drop(pace.meter);
-        let images = self.images.iter();
-        let contents = Contents {
+        (restic, repository_bytes): (&Restic, u64),
+        mut parent: Option<Parent>,
+        (turn, attempts): (&mut Turn, &mut Attempts),
+    ) -> Result<Option<Backup>> {
+        let mut contents = Contents {
             format: FORMAT,
-            volumes: readers.into_iter().map(|it| it.stored).collect(),
-            images: images
-                .map(|it| (it.0.clone(), it.1.length.into()))
-                .collect(),
+            version: parent
+                .as_ref()
+                .map_or(0, |it| it.contents.version)
+                .wrapping_add(1),
+            volumes: Vec::new(),
+            images: parent
+                .as_ref()
+                .map(|it| it.contents.images.clone())
+                .unwrap_or_default(),
             manifest: self.manifest.clone(),
             policies: self.policies.clone(),
         };
-        let backup = stage.finish(&contents, &configuration_files(client))?;
-        Ok(Made {
-            backup,
-            read_bytes: pace.read_bytes,
-            added_bytes: stage.added_bytes,
-        })
+        contents.images.retain(|it, _| self.images.contains_key(it));
+        let mut readers = Vec::new();
+        for source in &self.volumes {
+            let mut volume = source.volume.clone();
+            let earlier = parent.as_mut().and_then(|it| {
+                it.contents
+                    .volumes
+                    .extract_if(.., |it| it.name == volume.name)
+                    .next()
+            });
+            let base = parent
+                .as_ref()
+                .map(|it| (it.backup.source, source.boards_with_base.clone()));
+            let reader = VolumeReader::new(&volume, source.dataset, source.boards.clone());
+            reader.compare(client, &mut volume, earlier, base)?;
+            contents.volumes.push(volume);
+            readers.push(reader);
+        }
+        let new_images = self
+            .images
+            .iter()
+            .filter(|it| !contents.images.contains_key(it.0));
+        let demand = Demand {
+            segments: contents
+                .volumes
+                .iter()
+                .map(|it| u64::from(it.segment_count()))
+                .sum(),
+            image_bytes: new_images.map(|it| u64::from(it.1.length)).sum(),
+        };
+        let subject = self.backup.guest.as_deref().unwrap_or("templates");
+        let upload = Upload {
+            restic,
+            stage: &Stage::new(restic, demand)?,
+            backup: Backup {
+                pass: parent.as_ref().map_or(0, |it| it.backup.pass),
+                ..self.backup.clone()
+            },
+            parent: parent.map(|it| it.backup.id),
+            pace: Pace::new(client, subject, contents.unread_bytes(), self.pause_percent),
+            contents,
+            readers,
+            images: &self.images,
+            attempts,
+            repository_bytes,
+        };
+        let texts = configuration_files(client);
+        upload.run(client, turn, texts)
     }
 }
 
@@ -239,9 +245,7 @@ impl Source {
                 name: name.to_string(),
                 bytes,
                 thin,
-                shared: false,
-                template_id: None,
-                segments: BTreeMap::new(),
+                ..StoredVolume::default()
             },
             dataset,
             boards,

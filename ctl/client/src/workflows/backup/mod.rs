@@ -4,20 +4,25 @@
 //! - `restic` runs the program and waits for its locks, and `catalog` lists the backups that are complete.
 //! - `contents` says which files a backup has, and `site` describes guests, groups and services in one of them.
 //! - `run` makes backups. For each, `repository` finds the parent and takes a `snapshot`, and `job` has `volume_reader`
-//!   read what has changed into a `stage` for restic. `record` notes the outcome in the cluster state.
-//! - `stored` reads a backup back and checks it. `restore` and `trial` build on that.
+//!   find what has changed. `upload` stores that in passes: it makes a `listing` of files, which a `stage` shows to
+//!   restic, through `fuse` where it can. `record` notes the outcome in the cluster state.
+//! - `stored` reads a backup back and checks it. `restore`, `trial` and `browse` build on that.
 //! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories. `reserve` keeps
 //!   the space for that.
 //! - `damage` finds what is wrong with a repository, `salvage` saves what is sound in it, and `repair` cures it.
-//! - `scratch` and `claim` let one of them run at a time, also beside a server guest.
+//! - `rotation` reads a part of the repositories back each day.
+//! - `turns` and `claim` let one of them run at a time, also beside a server guest.
 //! - `rename` lets a guest's backups follow it to another name.
 //! - [`schedule`] and `retention` decide what is due and what stays. They are pure.
 
+mod browse;
 mod catalog;
 pub(crate) mod claim;
 mod contents;
 mod damage;
+mod fuse;
 mod job;
+mod listing;
 mod prune;
 mod record;
 pub(crate) mod rename;
@@ -27,6 +32,7 @@ mod reserve;
 mod restic;
 mod restore;
 mod retention;
+mod rotation;
 mod run;
 mod salvage;
 mod scratch;
@@ -36,10 +42,13 @@ mod stage;
 mod store;
 mod stored;
 mod trial;
+mod turns;
+mod upload;
 mod verify;
 mod volume_reader;
 
 pub use crate::operations::backup_schedule as schedule;
+pub use browse::{BackupFile, BrowseRequest, FetchedFiles, FileKind, FileList};
 pub use catalog::{Backup, Selection};
 pub use jiff::tz::TimeZone;
 pub use prune::{PruneRequest, Pruned, check_may_prune, plan_prune};
@@ -52,8 +61,10 @@ pub use restore::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, RestoredGuest,
     WrittenFiles, plan_restore, plan_restore_site,
 };
+pub use rotation::{PartVerified, ScheduledVerification, plan_scheduled_verification};
 pub use run::{BackedUp, BackupRequest, ScheduledBackups, plan_backup, plan_scheduled_backups};
-pub(crate) use scratch::exclude_others;
+pub use stage::planned_passes;
 pub use store::{BackupList, Store, list};
-pub use trial::{TrialRequest, TrialResult, Tried};
+pub use trial::{ScheduledTrial, TrialRequest, TrialResult, Tried, plan_scheduled_trial};
+pub(crate) use turns::exclude_others;
 pub use verify::{Verified, VerifyRequest};

@@ -1,7 +1,7 @@
 //! Removes the backups that the retention does not keep, and frees their space.
 //!
 //! restic does both under its exclusive lock, which excludes every pass of a backup. Between two passes nothing that a
-//! backup relies on is removed: its parent is the newest of its series, and its passes are young.
+//! backup relies on is removed: its parent is the newest of its series, or a pass that can be continued.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog};
 use super::damage::lacks_data;
-use super::record::{awaits_repair, record_removal};
+use super::record::{awaits_repair, noting_damage, record_removal};
 use super::reserve;
 use super::restic::{NO_SPACE_ADVICE, Restic};
 use super::retention::kept;
@@ -23,8 +23,8 @@ use crate::plan::executor::{Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
 use crate::{Client, Code, Loss, LossKind, Result, SnapshotName};
 
-/// The passes of a backup are abandoned when it began this many seconds ago.
-const ABANDONED_AFTER_S: u64 = 7 * 86_400;
+/// The passes of a backup are abandoned when its last attempt began this many seconds ago.
+const ABANDONED_AFTER_S: u64 = 60 * 86_400;
 /// The snapshots that one command line names.
 const FORGET_BATCH: usize = 500;
 /// The advice for a repository that is too full to be pruned.
@@ -88,6 +88,8 @@ pub fn check_may_prune(client: &mut Client) -> Result<()> {
 pub(crate) struct Pruning {
     catalog: Catalog,
     removed: Vec<Backup>,
+    /// The guests whose unfinished backups go too.
+    forgotten: Vec<String>,
 }
 
 impl_plan!(Planned<PruneRequest> => Pruned);
@@ -102,7 +104,8 @@ impl Request for PruneRequest {
     }
 
     fn run(&self, client: &mut Client, pruning: Pruning, _: &Effects) -> Result<Pruned> {
-        let pruned = Store::of(client).remove(pruning)?;
+        let pruned = Store::of(client).remove(pruning);
+        let pruned = noting_damage(client, pruned)?;
         record_removal(client, &pruned.removed).map(|()| pruned)
     }
 }
@@ -132,15 +135,34 @@ impl Store {
         let of_guests = catalog.complete.len() - catalog.of(None).count();
         let step = format!("{} of {of_guests} backups stay", of_guests - removed.len());
         let effects = Effects::step(step).losing(removed.iter().map(|it| self.loss(it, "")));
-        Ok((effects, Pruning { catalog, removed }))
+        let forgotten = request.forget.clone();
+        Ok((
+            effects,
+            Pruning {
+                catalog,
+                removed,
+                forgotten,
+            },
+        ))
     }
 
-    fn remove(&self, Pruning { catalog, removed }: Pruning) -> Result<Pruned> {
+    fn remove(
+        &self,
+        Pruning {
+            catalog,
+            removed,
+            forgotten,
+        }: Pruning,
+    ) -> Result<Pruned> {
         let now = self.environment.unix_ms() / 1000;
         let is_abandoned = |pass: &&Backup| {
             let is_later =
                 |it: &Backup| it.repository == pass.repository && it.number >= pass.number;
-            pass.time + ABANDONED_AFTER_S < now || catalog.of(pass.guest.as_deref()).any(is_later)
+            let is_unwanted =
+                |name: &String| forgotten.contains(name) || self.config.policy(name).is_none();
+            pass.time + ABANDONED_AFTER_S < now
+                || pass.guest.as_ref().is_some_and(is_unwanted)
+                || catalog.of(pass.guest.as_deref()).any(is_later)
         };
         let abandoned = catalog.partial.iter().filter(is_abandoned);
         let unwanted = removed.iter().chain(abandoned);
@@ -174,7 +196,13 @@ impl Store {
                  folder `snapshots`, and repeat this"
             )));
         }
-        for guest in &request.forget {
+        let is_unfinished = |name: &String| {
+            catalog
+                .partial
+                .iter()
+                .any(|it| it.guest.as_ref() == Some(name))
+        };
+        for guest in request.forget.iter().filter(|it| !is_unfinished(it)) {
             catalog.select(Some(guest), &Default::default())?;
         }
         let mut series = BTreeMap::<_, Vec<&Backup>>::new();

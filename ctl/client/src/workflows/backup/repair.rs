@@ -15,8 +15,8 @@ use super::record::{self, record_damage, record_removal};
 use super::repository::GuestBackup;
 use super::restic::is_damaged;
 use super::run::{BackedUp, BackupRequest, SITE, back_up, targets};
-use super::scratch::exclude_others;
 use super::store::Store;
+use super::turns::{Exclusive, exclude_others};
 use crate::plan::executor::{self, Effects, Request};
 use crate::{Client, Plan, Planned, Preview, Result};
 
@@ -120,7 +120,7 @@ impl Request for RepairPlan {
     }
 
     fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Repaired> {
-        let _exclusive = exclude_others(client)?;
+        let exclusive = exclude_others(client)?;
         if !self.damage.is_empty() {
             // That stays if the repair is interrupted, and has each new backup read back.
             record_damage(client);
@@ -129,7 +129,7 @@ impl Request for RepairPlan {
             client.step(format!("repairing {}", damage.restic.config.location));
             damage.remove()?;
         }
-        let BackedUp { guests, failed } = self.back_up_again(client)?;
+        let (BackedUp { guests, failed }, _exclusive) = self.back_up_again(client, exclusive)?;
         let problems = failed
             .iter()
             .map(|(name, why)| format!("the new backup of {name}: {why}"));
@@ -171,13 +171,15 @@ impl Request for RepairPlan {
 }
 
 impl RepairPlan {
-    fn back_up_again(&self, client: &mut Client) -> Result<BackedUp> {
+    fn back_up_again(
+        &self,
+        client: &mut Client,
+        exclusive: Exclusive,
+    ) -> Result<(BackedUp, Exclusive)> {
         let targets = renewed_guests(client)?;
         if targets.is_empty() {
-            return Ok(BackedUp {
-                guests: Vec::new(),
-                failed: Default::default(),
-            });
+            let (guests, failed) = Default::default();
+            return Ok((BackedUp { guests, failed }, exclusive));
         }
         // What restic does not find is a wrong file in a snapshot, which later ones would inherit.
         let is_unexplained = self.damage.is_empty() && record::knows_of_damage(&client.view()?);
@@ -185,7 +187,13 @@ impl RepairPlan {
             let has_it = |it: &Damage| it.backups.iter().any(|it| it.guest.as_deref() == guest);
             is_unexplained || self.damage.iter().any(|it| it.is_unread || has_it(it))
         };
-        back_up(client, targets, &is_full, super::run::Occasion::Requested)
+        back_up(
+            client,
+            exclusive,
+            targets,
+            &is_full,
+            super::run::Occasion::Requested,
+        )
     }
 }
 

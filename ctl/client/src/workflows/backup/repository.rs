@@ -6,9 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog, record_time};
 use super::contents::Contents;
-use super::job::{Job, Made};
+use super::job::{Job, Parent};
 use super::restic::Restic;
 use super::run::Occasion;
+use super::turns::Turn;
+use super::upload::Attempts;
 use super::{record, reserve, snapshot};
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::workflows::managed::move_count;
@@ -62,13 +64,15 @@ impl Repository {
         self.restic.has_seen_damage()
     }
 
+    /// Returns `None` if the backup has given way. Another call continues it.
     pub fn back_up_guest(
         &self,
         client: &mut Client,
         name: &str,
         is_full: bool,
         occasion: Occasion,
-    ) -> Result<GuestBackup> {
+        turn: &mut Turn,
+    ) -> Result<Option<GuestBackup>> {
         let before = snapshot::wait_until_steady(client, name)?;
         // A renamed guest has the snapshot of a backup under its former name.
         let is_base = |it: &&Backup| it.guest.is_some() && !before.holders(it.source).is_empty();
@@ -98,7 +102,16 @@ impl Repository {
                  to start afresh, run `hearth backup run {name}` once"
             )));
         }
-        snapshot::delete_others(client, name, base.map(|it| it.source));
+        // An unfinished backup is a parent like any other, whose unread segments count as changed.
+        let is_newer =
+            |pass: &&Backup| is_base(pass) && base.is_none_or(|it| it.progress() < pass.progress());
+        let pass = self.newest_pass(self.catalog.resumable().into_iter().filter(is_newer))?;
+        let kept = pass
+            .as_ref()
+            .map(|it| &it.backup)
+            .or(base)
+            .map(|it| it.source);
+        snapshot::delete_others(client, name, kept);
         let taken = snapshot::take(client, name)?;
         // Damage that a verification has found since the run began would not count against this backup.
         if record::knows_of_damage(&client.view()?) {
@@ -114,25 +127,53 @@ impl Repository {
             keep: policy.and_then(|it| Some(it.as_ref()?.keep)),
             ..self.next(client, Some(name), previous)
         };
-        let parent = base.or(previous).filter(|_| !is_full);
-        let made = Job::for_guest(client, name, backup, parent)
-            .and_then(|it| self.make(client, &it, parent));
-        // Only the snapshot of the newest backup stays, for the next one to be compared with.
-        let newest = made.as_ref().ok().map(|it| &it.backup).or(base);
-        snapshot::delete_others(client, name, newest.map(|it| it.source));
-        let made = made?;
+        let pass = pass.filter(|_| !is_full);
+        if pass.is_some() {
+            client.step(format!("continuing the unfinished backup of {name}"));
+        }
+        let (parent, mut attempts) = (base.or(previous).filter(|_| !is_full), Attempts::default());
+        let made = Job::for_guest(
+            client,
+            name,
+            backup,
+            pass.as_ref().map(|it| &it.backup).or(parent),
+        )
+        .and_then(|it| self.make(client, &it, (pass, parent), (turn, &mut attempts)));
+        // Only the snapshot of the newest backup or pass stays, for the next one to be compared with.
+        let is_stored = matches!(made, Ok(Some(_))) || attempts.resumable.is_some();
+        snapshot::delete_others(client, name, if is_stored { Some(taken.id) } else { kept });
+        let Some(made) = made? else {
+            return Ok(None);
+        };
         record::update(client, name, |it| {
-            (it.succeeded_at, it.failed_at) = (record_time(made.backup.time), 0);
+            (it.succeeded_at, it.failed_at) = (record_time(made.time), 0);
         })?;
-        Ok(GuestBackup {
+        Ok(Some(GuestBackup {
             guest: name.into(),
-            number: made.backup.number,
-            time: made.backup.time,
-            data_bytes: made.backup.data_bytes,
-            read_bytes: made.read_bytes,
-            added_bytes: made.added_bytes,
+            number: made.number,
+            time: made.time,
+            data_bytes: made.data_bytes,
+            read_bytes: attempts.read_bytes,
+            added_bytes: attempts.added_bytes,
             freeze: taken.freeze,
-        })
+        }))
+    }
+
+    /// The first of these passes that has its list. One that restic has saved while its tool was killed has none.
+    fn newest_pass<'a>(&self, passes: impl Iterator<Item = &'a Backup>) -> Result<Option<Parent>> {
+        for pass in passes {
+            match Contents::read(&self.restic, pass) {
+                Ok(contents) => {
+                    return Ok(Some(Parent {
+                        backup: pass.clone(),
+                        contents,
+                    }));
+                }
+                Err(error) if error.code == Code::Damaged => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
     }
 
     /// Backs the site up if it has changed, or `is_full` says so.
@@ -151,13 +192,16 @@ impl Repository {
         let has_history = guests.any(|it| view.state.backup_record(it.0).since != 0);
         let previous = last.filter(|it| has_history && it.key_tag == client.key().cluster);
         let backup = self.next(client, None, previous);
-        match Job::for_site(client, &view, backup)? {
-            Some(job) if is_full => self.make(client, &job, None).map(drop),
-            Some(job) if previous.is_none_or(|it| it.source != job.backup.source) => {
-                self.make(client, &job, last).map(drop)
-            }
-            _ => Ok(()),
-        }
+        let is_needed =
+            |job: &Job| is_full || previous.is_none_or(|it| it.source != job.backup.source);
+        let Some(job) = Job::for_site(client, &view, backup)?.filter(is_needed) else {
+            return Ok(());
+        };
+        let passes = self.catalog.resumable().into_iter();
+        let pass = self.newest_pass(passes.filter(|it| it.guest.is_none() && !is_full))?;
+        let progress = (&mut Turn::default(), &mut Attempts::default());
+        self.make(client, &job, (pass, last.filter(|_| !is_full)), progress)
+            .map(drop)
     }
 
     /// The next backup of a guest or the site. It continues the series of `previous`, or begins one.
@@ -176,20 +220,54 @@ impl Repository {
         }
     }
 
-    /// Makes a backup. If the repository has lost some of the parent, everything is read again.
-    fn make(&self, client: &mut Client, job: &Job, parent: Option<&Backup>) -> Result<Made> {
-        let incremental = |client: &mut Client, parent| {
-            let contents = Contents::read(&self.restic, parent)?;
-            job.run(client, &self.restic, Some((parent, &contents)))
+    /// Makes a backup that builds on `pass`, or else on `complete`. If the repository has lost some of that parent,
+    /// everything is read again.
+    fn make(
+        &self,
+        client: &mut Client,
+        job: &Job,
+        (pass, complete): (Option<Parent>, Option<&Backup>),
+        (turn, attempts): (&mut Turn, &mut Attempts),
+    ) -> Result<Option<Backup>> {
+        let open = |backup: &Backup| {
+            let contents = Contents::read(&self.restic, backup)?;
+            Ok(Parent {
+                backup: backup.clone(),
+                contents,
+            })
         };
-        let made = match parent.map(|it| (it, incremental(client, it))) {
-            Some((parent, Err(error))) if error.code == Code::Damaged => {
-                client.note(format!("{error}; trying again without relying on {parent}"));
-                job.run(client, &self.restic, None)
-            }
-            Some((_, made)) => made,
-            None => job.run(client, &self.restic, None),
-        };
+        let parent = pass.map(Ok).or_else(|| complete.map(open));
+        let (has_parent, repository) =
+            (parent.is_some(), (&self.restic, self.catalog.data_bytes()));
+        let mut made = parent
+            .transpose()
+            .and_then(|it| job.run(client, repository, it, (turn, attempts)));
+        if let Err(error) = &made
+            && error.code == Code::Damaged
+            && has_parent
+        {
+            client.note(format!(
+                "{error}; trying again without relying on an earlier backup"
+            ));
+            attempts.read_bytes = 0;
+            attempts.obsolete.extend(attempts.resumable.take());
+            made = job.run(client, repository, None, (turn, attempts));
+        }
+        if matches!(made, Ok(Some(_))) || attempts.resumable.is_some() {
+            let earlier = self
+                .catalog
+                .partial
+                .iter()
+                .filter(|it| it.guest == job.backup.guest && it.pass > 0);
+            attempts.obsolete.extend(earlier.map(|it| it.id.clone()));
+        }
+        if !attempts.obsolete.is_empty() {
+            let ids = attempts.obsolete.iter().map(String::as_str);
+            // They are never listed, so it does no harm if they stay until the next pruning.
+            let _ = self
+                .restic
+                .run_once(None, &Vec::from_iter(["forget"].into_iter().chain(ids)));
+        }
         reserve::fill(&self.restic);
         // Reading everything would get past neither a board's damaged block nor a damaged pack that restic reuses,
         // so those have had another code until here.

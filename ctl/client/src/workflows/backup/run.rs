@@ -1,6 +1,6 @@
 //! Backs guests up, and the site's groups, services and configuration beside them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use hearth_pack::backup::RepositoryConfig;
 use schemars::JsonSchema;
@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::repository::{GuestBackup, Repository};
 use super::schedule::is_backed_up;
 use super::schedule::is_scheduled;
-use super::scratch::exclude_others;
 use super::store::{not_configured, policy_of};
+use super::turns::{Contender, Exclusive, exclude_others_as};
 use super::{record, trial};
 use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::Use;
@@ -66,9 +66,9 @@ impl Request for BackupRequest {
     }
 
     fn run(&self, client: &mut Client, targets: Self::Found, _: &Effects) -> Result<BackedUp> {
-        let _exclusive = exclude_others(client)?;
+        let exclusive = exclude_others_as(client, Some(Contender::RequestedBackup))?;
         let is_full = |guest: Option<&str>| guest.is_some() && self.full;
-        back_up(client, targets, &is_full, Occasion::Requested)
+        back_up(client, exclusive, targets, &is_full, Occasion::Requested).map(|it| it.0)
     }
 }
 
@@ -115,19 +115,20 @@ impl Request for ScheduledBackups {
     }
 
     fn run(&self, client: &mut Client, targets: Self::Found, _: &Effects) -> Result<BackedUp> {
-        let _exclusive = exclude_others(client)?;
-        back_up(client, targets, &|_| false, Occasion::Scheduled)
+        let exclusive = exclude_others_as(client, Some(Contender::ScheduledBackup))?;
+        back_up(client, exclusive, targets, &|_| false, Occasion::Scheduled).map(|it| it.0)
     }
 }
 
 /// Backs the site and these guests up. `is_full` says of each whether all is read again; `None` stands for the site.
-/// The caller has excluded other backups.
+/// It may let go of `exclusive` for a while, and returns it.
 pub(super) fn back_up(
     client: &mut Client,
+    mut exclusive: Exclusive,
     targets: Vec<(String, RepositoryConfig)>,
     is_full: &dyn Fn(Option<&str>) -> bool,
     occasion: Occasion,
-) -> Result<BackedUp> {
+) -> Result<(BackedUp, Exclusive)> {
     trial::remove_trials(client);
     let mut repositories = Repositories::default();
     // The site comes first, so that a run which is cut short leaves no guest out of it.
@@ -136,11 +137,23 @@ pub(super) fn back_up(
     let site = repositories.with(client, &first, |client, it| {
         it.back_up_site(client, is_full(None), occasion)
     });
-    let (mut guests, mut failed) = (Vec::new(), BTreeMap::new());
-    for (name, config) in targets {
-        if client.is_cancelled() {
-            break;
-        }
+    let (mut guests, mut failed) = (Vec::new(), BTreeMap::<String, Error>::new());
+    // Those that have given way. They give way to each other no more, so that each comes to an end.
+    let (mut queue, mut unfinished) = (VecDeque::from(targets), BTreeSet::new());
+    while let Some((name, config)) = queue.pop_front().filter(|_| !client.is_cancelled()) {
+        let has_successors = queue.iter().any(|it| !unfinished.contains(&it.0));
+        let is_full = !unfinished.remove(&name) && is_full(Some(&name));
+        let not_due = unfinished
+            .iter()
+            .chain([&name])
+            .chain(failed.keys())
+            .cloned()
+            .collect();
+        let mut turn = exclusive.begin_turn(
+            client,
+            has_successors,
+            (occasion == Occasion::Scheduled).then_some(not_due),
+        );
         client.step(format!("backing up {name}"));
         let started = record::now(client);
         let result = record::update(client, &name, |it| {
@@ -148,11 +161,28 @@ pub(super) fn back_up(
         })
         .and_then(|()| {
             repositories.with(client, &config, |client, it| {
-                it.back_up_guest(client, &name, is_full(Some(&name)), occasion)
+                it.back_up_guest(client, &name, is_full, occasion, &mut turn)
             })
         });
+        let due = std::mem::take(&mut turn.due);
+        drop(turn);
         match result {
-            Ok(backup) => guests.push(backup),
+            Ok(Some(backup)) => guests.push(backup),
+            Ok(None) => {
+                let due = due
+                    .into_iter()
+                    .filter(|name| queue.iter().all(|it| it.0 != *name));
+                let repository =
+                    |name: &str| Some(client.outline.backup.policy(name)?.repository.clone());
+                let due = Vec::from_iter(due.filter_map(|it| Some((it.clone(), repository(&it)?))));
+                queue.extend(due);
+                queue
+                    .make_contiguous()
+                    .sort_by_key(|it| unfinished.contains(&it.0));
+                queue.push_back((name.clone(), config));
+                unfinished.insert(name);
+                repositories = Repositories::default();
+            }
             Err(_) if client.cancel.is_interrupted() => {}
             Err(error) => {
                 let now = record::now(client);
@@ -162,6 +192,10 @@ pub(super) fn back_up(
                 }
                 failed.insert(name, error);
             }
+        }
+        if !queue.is_empty() && exclusive.is_wanted() {
+            exclusive = exclusive.let_others_pass(client)?;
+            repositories = Repositories::default();
         }
     }
     if client.is_cancelled() {
@@ -173,7 +207,7 @@ pub(super) fn back_up(
     {
         failed.insert(SITE.into(), error);
     }
-    Ok(BackedUp { guests, failed })
+    Ok((BackedUp { guests, failed }, exclusive))
 }
 
 /// The guests to back up, with their repositories.

@@ -1,14 +1,13 @@
-//! Private folders for what passes between the boards and restic, and the lock that lets one backup run at a time.
+//! Private folders for what passes between the boards and restic.
 
-use std::fs::{self, File, Permissions, TryLockError};
+use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::claim::{Claim, refuse_if_claimed};
-use crate::{Client, Code, Error, Result};
+use crate::{Error, Result};
 
 const PREFIX: &str = "hearth-backup-";
 /// A folder that is younger may be about to be locked.
@@ -68,38 +67,5 @@ fn remove_abandoned(parent: &Path) {
         {
             let _ = fs::remove_dir_all(entry.path());
         }
-    }
-}
-
-/// Keeps other backups, restores and trials of the cluster away for as long as the result lives. Each
-/// removes what the one before has left. Other machines are kept away only if the cluster has a server guest.
-pub fn exclude_others(client: &mut Client) -> Result<(Option<Claim>, Exclusive)> {
-    let path = &client.config().key_file;
-    let local = lock_key_file(path)?;
-    match client.is_inside_cluster() {
-        true => refuse_if_claimed(path, client.unix_ms()).map(|()| (None, local)),
-        false => Ok((Claim::take(client)?, local)),
-    }
-}
-
-/// Takes this machine's lock. It is on the key's file, which cron and the server share.
-pub fn lock_key_file(path: &Path) -> Result<Exclusive> {
-    let file = File::open(path).map_err(|error| Error::file("open", path, error))?;
-    match file.try_lock() {
-        Err(TryLockError::WouldBlock) => Err(Code::Busy.error(
-            "a backup, restore or trial of this cluster is running: wait for it, or cancel its task on the page",
-        )),
-        // Without locks, as on some network file systems, a collision makes one of the two fail, and harms neither.
-        Ok(()) | Err(TryLockError::Error(_)) => Ok(Exclusive(file)),
-    }
-}
-
-/// See [`exclude_others`].
-pub struct Exclusive(File);
-
-impl Drop for Exclusive {
-    fn drop(&mut self) {
-        // Closing would not do while another thread is starting a program, which shares the file for a moment.
-        let _ = self.0.unlock();
     }
 }

@@ -1,4 +1,5 @@
-//! The snapshots that backups are read from. Each guest keeps that of its newest backup.
+//! The snapshots that backups are read from. Each guest keeps that of its newest backup, and those that a resync
+//! needs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,6 +7,7 @@ use std::time::Duration;
 use cluster_proto::ids::BoardSet;
 use cluster_proto::service::jobs::JobTask;
 
+use super::restore::patching::needed_by_restore;
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::snapshots::copies::{BACKUP_PREFIX, GuestVolumes};
 use crate::operations::snapshots::take::{self, change_catalogs};
@@ -80,15 +82,57 @@ pub fn take(client: &mut Client, name: &str) -> Result<Taken> {
     })
 }
 
-/// Deletes the backups' snapshots of a guest, except the one with the ID `keep`, even if the operation was cancelled.
-/// The next backup deletes what this cannot.
+/// The snapshots without which a resync would start again. It sends a volume's snapshots oldest first, and records how
+/// far it is by their IDs. So it needs the first one that its follower lacks, and the one before. If a follower is
+/// too busy to list its snapshots, the oldest two stay: earlier backups have deleted what it did not need.
+fn needed_by_resyncs(guest: &GuestVolumes) -> BTreeSet<u64> {
+    let (state, mut needed) = (&guest.view.state, BTreeSet::new());
+    let in_sync = state.in_sync(guest.guest);
+    let source = guest
+        .view
+        .owner(guest.guest)
+        .or_else(|| (in_sync - guest.silent()).iter().next());
+    let Some(source) = source.filter(|_| state.replicas(guest.guest).is_some()) else {
+        return needed;
+    };
+    let lagging = (guest.boards - in_sync).without(source);
+    for follower in lagging.iter().filter(|it| guest.view.report(*it).is_some()) {
+        for volume in guest.on(source) {
+            if guest.silent().has(follower) {
+                let of_backups = volume
+                    .snapshots
+                    .iter()
+                    .filter(|it| it.name.starts_with(BACKUP_PREFIX));
+                needed.extend(of_backups.take(2).map(|it| it.id));
+                continue;
+            }
+            let copy = guest.on(follower).find(|it| it.name == volume.name);
+            let has = |id| copy.is_some_and(|it| it.snapshot(id).is_some());
+            let held = volume.snapshots.iter().take_while(|it| has(it.id)).count();
+            needed.extend(
+                volume
+                    .snapshots
+                    .iter()
+                    .take(held + 1)
+                    .skip(held.saturating_sub(1))
+                    .map(|it| it.id),
+            );
+        }
+    }
+    needed
+}
+
+/// Deletes the backups' snapshots of a guest, except the one with the ID `keep` and those that a resync or restore
+/// needs, even if the operation was cancelled. The next backup deletes what this cannot.
 pub fn delete_others(client: &mut Client, name: &str, keep: Option<u64>) {
     let deleted = client.uncancellable(|client| {
         let guest = wait_until_steady(client, name)?;
         let snapshots = guest.snapshots();
         let others =
             snapshots.filter(|it| it.name.starts_with(BACKUP_PREFIX) && Some(it.id) != keep);
-        let ids = BTreeSet::from_iter(others.map(|it| it.id));
+        let mut needed = needed_by_resyncs(&guest);
+        needed.extend(needed_by_restore(&guest, client.unix_ms() / 1000));
+        let ids = &BTreeSet::from_iter(others.map(|it| it.id)) - &needed;
         ids.into_iter().try_for_each(|id| {
             let has_it = |board| guest.on(board).any(|it| it.snapshot(id).is_some());
             let holders = guest.boards.iter().filter(|it| has_it(*it)).collect();

@@ -158,6 +158,11 @@ impl Store {
             all.filter(|it| (it.series, &it.repository) == (backup.series, &backup.repository));
         let series = series.cloned().collect();
         let mut stored = Stored::open(self.restic(&backup.repository)?, backup, series)?;
+        let passes = catalog.resumable().into_iter().cloned();
+        let own = (&stored.backup.guest, &stored.backup.repository);
+        stored.passes = passes
+            .filter(|it| (&it.guest, &it.repository) == own)
+            .collect();
         stored.follow_renames(catalog);
         Ok(stored)
     }

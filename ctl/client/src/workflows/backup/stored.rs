@@ -1,5 +1,6 @@
-//! Reads a backup from its repository, and checks every file against the digest in its name.
+//! Reads a backup from its repository, and checks every file against its digest.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -15,7 +16,7 @@ use hearth_pack::{DiskImage, FoundImage};
 use super::catalog::Backup;
 use super::contents::{Contents, SEGMENT_BYTES, StoredVolume, image_path, segment_digest};
 use super::record::record_damage;
-use super::restic::{Restic, Running};
+use super::restic::{Mounted, Restic, Running};
 use super::scratch::{Scratch, scratch_error};
 use super::site::Site;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
@@ -32,6 +33,8 @@ pub struct Stored {
     pub backup: Backup,
     /// All backups of the same guest, with this one.
     pub series: Vec<Backup>,
+    /// The passes of that guest's unfinished backup.
+    pub passes: Vec<Backup>,
     pub contents: Contents,
     pub site: Site,
 }
@@ -44,6 +47,7 @@ impl Stored {
             restic,
             backup,
             series,
+            passes: Vec::new(),
             contents,
         })
     }
@@ -93,6 +97,11 @@ impl Stored {
 
     /// Reads all of it, and checks every digest.
     pub fn read_whole(&self) -> Result<()> {
+        self.read_until(&|| false).map(drop)
+    }
+
+    /// The same, but returns false as soon as `must_stop` says so.
+    pub fn read_until(&self, must_stop: &dyn Fn() -> bool) -> Result<bool> {
         let meter = (self.restic.environment).meter(format!("reading {}", self.backup));
         self.fetch_images(Scratch::new()?.path())?;
         let mut done = 0;
@@ -101,9 +110,12 @@ impl Stored {
             while let Some((_, bytes)) = segments.next()? {
                 done += bytes.len() as u64;
                 meter.show_part(done, self.backup.data_bytes);
+                if must_stop() {
+                    return Ok(false);
+                }
             }
         }
-        Ok(())
+        Ok(true)
     }
 
     /// A volume as an image for a board. It has read its first segment, since restic may take longer to start than a
@@ -164,6 +176,69 @@ impl VolumeSource {
             next: 0,
         }
     }
+
+    /// Prepares to read any of its segments.
+    pub fn random_access(self) -> RandomAccess {
+        RandomAccess {
+            source: self,
+            mounted: OnceCell::new(),
+        }
+    }
+
+    fn check(&self, number: u32, bytes: Vec<u8>) -> Result<Vec<u8>> {
+        let Self { backup, volume, .. } = self;
+        let is_right = bytes.len() as u64 == volume.segment_bytes(number)
+            && volume.segments.get(&number) == Some(&segment_digest(&bytes));
+        match is_right {
+            true => Ok(bytes),
+            false => Err(damaged(
+                backup,
+                format!(
+                    "segment {number} of volume {} has other contents",
+                    volume.name
+                ),
+            )),
+        }
+    }
+}
+
+/// Reads single segments of one volume. Without FUSE, each takes a run of restic.
+pub struct RandomAccess {
+    pub source: VolumeSource,
+    mounted: OnceCell<Option<Mounted>>,
+}
+
+impl RandomAccess {
+    pub fn has_mount(&self) -> bool {
+        self.mounted().is_some()
+    }
+
+    fn mounted(&self) -> Option<&Mounted> {
+        let open = || Mounted::open(&self.source.restic, &self.source.backup.id);
+        self.mounted.get_or_init(open).as_ref()
+    }
+
+    /// Reads and checks a segment.
+    pub fn read(&self, number: u32) -> Result<Vec<u8>> {
+        let VolumeSource {
+            restic,
+            backup,
+            volume,
+        } = &self.source;
+        restic.check_cancelled()?;
+        let Some(path) = volume.file(number) else {
+            return Ok(vec![0; volume.segment_bytes(number) as usize]);
+        };
+        // A mount does not say why it fails, and a dump does.
+        let read = self
+            .mounted()
+            .and_then(|it| it.read(&path, SEGMENT_BYTES).ok());
+        let dump = || restic.run(&["dump", "--no-lock", &backup.id, &format!("/{path}")]);
+        restic.note_damage(
+            read.map_or_else(dump, Ok)
+                .and_then(|it| self.source.check(number, it)),
+        )
+    }
 }
 
 /// The segments of one volume.
@@ -187,13 +262,29 @@ impl Segments {
         self.source.restic.note_damage(next)
     }
 
+    /// The bytes of a segment of data that has not been passed yet.
+    pub fn skip_to(&mut self, number: u32) -> Result<Vec<u8>> {
+        loop {
+            match self.next()? {
+                Some((found, bytes)) if found == number => return Ok(bytes),
+                Some(_) => {}
+                None => {
+                    return Err(damaged(
+                        &self.source.backup,
+                        format!("segment {number} is missing"),
+                    ));
+                }
+            }
+        }
+    }
+
     fn receive(&mut self) -> Result<Option<(u32, Vec<u8>)>> {
         let VolumeSource {
             restic,
             backup,
             volume,
         } = &self.source;
-        let Some((&number, digest)) = volume.segments.range(self.next..).next() else {
+        let Some((&number, _)) = volume.segments.range(self.next..).next() else {
             self.stream = None;
             return Ok(None);
         };
@@ -212,9 +303,7 @@ impl Segments {
             restic.finish(stream.running)?;
             return Err(damaged(backup, format!("{place} is missing")));
         };
-        if bytes.len() as u64 != volume.segment_bytes(number) || segment_digest(&bytes) != *digest {
-            return Err(damaged(backup, format!("{place} has other contents")));
-        }
+        let bytes = self.source.check(number, bytes)?;
         (self.stream, self.next) = (Some(stream), number + 1);
         Ok(Some((number, bytes)))
     }

@@ -1,4 +1,7 @@
 //! Tries a restore: the newest backup boots as a guest that reaches nobody, and is removed again.
+//!
+//! A scheduled trial of a backup that exceeds the budget is *partial*. It fetches only the segments that its board
+//! lacks, and a sample of the others.
 
 use std::time::Duration;
 
@@ -8,32 +11,36 @@ use cluster_proto::state::types::{
     Manager, NicAddresses, Operation, TrialOutcome, VolumeKind, Wanted,
 };
 use el2_hyp::volume::Label;
+use hearth_pack::Size;
 use hearth_pack::backup::TrialPolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Selection;
+use super::contents::SEGMENT_BYTES;
 use super::record;
-use super::restore::blueprint::Blueprint;
+use super::restore::blueprint::{Blueprint, PlannedVolume};
+use super::restore::difference::Baseline;
 use super::restore::new_guest::{NewGuest, upload};
 use super::restore::placement::Capacity;
 use super::restore::transfer::Imported;
 use super::restore::{stop, want};
-use super::scratch::exclude_others;
+use super::rotation::weekly_budget;
 use super::store::{Store, policy_of};
 use super::stored::Stored;
+use super::turns::exclude_others;
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::operations::guest_agent::is_answering;
 use crate::operations::guests::console::Console;
 use crate::operations::guests::lifecycle::wait_running;
-use crate::operations::snapshots::copies::BACKUP_PREFIX;
+use crate::operations::snapshots::copies::{BACKUP_PREFIX, GuestVolumes};
 use crate::operations::volumes::catalog::disk_report;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, hosts};
 use crate::operations::volumes::{Disk, VolumeInfo, volume_name};
 use crate::operations::why;
-use crate::plan::executor::{self, Effects, Request};
+use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Plan, Preview, Result};
 
@@ -45,6 +52,8 @@ const AGENT_INTERVAL: Duration = Duration::from_secs(2);
 const CONSOLE_TAIL_BYTES: usize = 512;
 /// The longest part of a guest's name in that of its trial, which leaves space for the volumes' numbers.
 const NAME_BYTES: usize = 48;
+/// The most segments of one volume that a partial trial fetches as its sample.
+const SAMPLE_SEGMENTS: u64 = 64;
 /// Why a trial is skipped while no guest can start.
 const SHUTTING_DOWN: &str = "the cluster is shutting down";
 const POOL_IS_FULL: &str = "its pool was running full, and the guests need the space";
@@ -86,10 +95,7 @@ impl Plan for Planned<TrialRequest> {
     type Output = Tried;
 
     fn preview(&self) -> Preview {
-        let guest = &self.request.guest;
-        Preview::step(format!(
-            "the newest backup of {guest} is booted, and removed again"
-        ))
+        Preview::step(self.request.step())
     }
 
     fn execute(self, client: &mut Client) -> Result<Tried> {
@@ -114,17 +120,66 @@ impl Request for TrialRequest {
     }
 
     fn run(&self, client: &mut Client, found: Self::Found, _: &Effects) -> Result<Tried> {
+        self.run_within(client, found, u64::MAX)
+    }
+}
+
+/// Asks for the trial that the schedule calls for. It fetches no more than `verify_budget`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ScheduledTrial(TrialRequest);
+
+/// Plans the trial of a guest that is due.
+///
+/// # Errors
+/// The guest does not exist, or is not backed up.
+pub fn plan_scheduled_trial(client: &mut Client, guest: String) -> Result<Planned<ScheduledTrial>> {
+    executor::plan(client, ScheduledTrial(TrialRequest { guest }))
+}
+
+impl_plan!(Planned<ScheduledTrial> => Tried);
+
+impl Request for ScheduledTrial {
+    type Found = (TrialPolicy, u32);
+    type Output = Tried;
+
+    fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
+        Ok((Effects::step(self.0.step()), self.0.check(client)?.1))
+    }
+
+    fn run(&self, client: &mut Client, found: Self::Found, _: &Effects) -> Result<Tried> {
+        let budget = weekly_budget(client);
+        self.0.run_within(client, found, budget)
+    }
+}
+
+impl TrialRequest {
+    fn step(&self) -> String {
+        format!(
+            "the newest backup of {} is booted, and removed again",
+            self.guest
+        )
+    }
+
+    /// Runs a trial that fetches at most `budget` bytes of the volumes.
+    fn run_within(
+        &self,
+        client: &mut Client,
+        found: (TrialPolicy, u32),
+        budget: u64,
+    ) -> Result<Tried> {
         let (guest, (policy, succeeded_at)) = (self.guest.clone(), found);
         let _exclusive = exclude_others(client)?;
         remove_trials(client);
         let found = Store::of(client).find_for(client, &guest, succeeded_at, &Selection::default());
         let stored = found.map(|it| it.0);
         let number = stored.as_ref().ok().map(|it| it.backup.number);
+        let is_partial = stored.as_ref().is_ok_and(|it| volume_bytes(it) > budget);
         let outcome = stored.and_then(|stored| {
             // The cache could hide damage that another machine would meet.
             let restic = stored.restic.without_cache();
             let stored = Stored { restic, ..stored };
-            let outcome = attempt(client, &stored, &policy);
+            let outcome = attempt(client, &stored, &policy, is_partial.then_some(budget));
             stored.record_seen_damage(client);
             outcome
         });
@@ -148,6 +203,10 @@ impl Request for TrialRequest {
         record::update(client, &guest, |it| {
             it.trial_at = now;
             (it.trial, it.trial_passed_at) = match result {
+                // A record shows a partial trial by a `trial_passed_at` that is not its `trial_at`.
+                TrialResult::Passed if is_partial => {
+                    (TrialOutcome::Passed, it.trial_passed_at.min(now - 1))
+                }
                 TrialResult::Passed => (TrialOutcome::Passed, now),
                 // Only a trial that passes clears a failure.
                 TrialResult::Skipped if it.trial != TrialOutcome::Failed => {
@@ -168,12 +227,23 @@ impl Request for TrialRequest {
     }
 }
 
+fn volume_bytes(stored: &Stored) -> u64 {
+    stored
+        .contents
+        .volumes
+        .iter()
+        .map(|it| it.data_bytes())
+        .sum()
+}
+
+/// With a `budget` the trial is partial.
 fn attempt(
     client: &mut Client,
     stored: &Stored,
     policy: &TrialPolicy,
+    budget: Option<u64>,
 ) -> Result<(TrialResult, String)> {
-    let trial = match place(client, stored)? {
+    let trial = match place(client, stored, budget)? {
         Ok(trial) => trial,
         Err(why) => return Ok((TrialResult::Skipped, why.message)),
     };
@@ -199,7 +269,54 @@ fn attempt(
     if !matches!(outcome, Ok((TrialResult::Passed, _))) && has_lost_volume(client, guest)? {
         return Ok((TrialResult::Skipped, POOL_IS_FULL.into()));
     }
-    outcome
+    let (result, mut reason) = outcome?;
+    if budget.is_some() {
+        reason += &format!(
+            ". The trial was partial: it fetched {} of {}, and took the rest from the board",
+            Size(fetched_bytes(trial.volumes())),
+            Size(volume_bytes(stored))
+        );
+    }
+    Ok((result, reason))
+}
+
+fn fetched_bytes(volumes: &[PlannedVolume]) -> u64 {
+    let fetched = |it: &PlannedVolume| {
+        it.difference
+            .as_ref()
+            .map_or_else(|| it.stored.data_bytes(), |it| it.data_bytes())
+    };
+    volumes.iter().map(fetched).sum()
+}
+
+/// Lets the volumes of a trial on `board` share the original's snapshot. The inner error says why that is not enough.
+fn limit_to(
+    budget: u64,
+    stored: &Stored,
+    (original, board): (&GuestVolumes, BoardId),
+    volumes: &mut [PlannedVolume],
+) -> Result<Result<()>> {
+    let own = Vec::from_iter(stored.contents.volumes.iter().filter(|it| !it.shared));
+    let has_copy = original.disk(board).is_ok();
+    if let Some(baseline) = has_copy
+        .then(|| Baseline::find(stored, original, board, &own))
+        .transpose()?
+        .flatten()
+    {
+        for volume in volumes.iter_mut().filter(|it| !it.source.volume.shared) {
+            volume.difference = Some(baseline.difference(&volume.source));
+        }
+    }
+    let Some(left) = budget.checked_sub(fetched_bytes(volumes)) else {
+        return Ok(Err(Code::NoSpace.error(
+            "it lacks the backup's snapshot, and fetching all would exceed `verify_budget`",
+        )));
+    };
+    let count = SAMPLE_SEGMENTS.min(left / SEGMENT_BYTES / own.len().max(1) as u64);
+    let mut differences = volumes.iter_mut().flat_map(|it| &mut it.difference);
+    differences
+        .try_for_each(|it| it.add_sample(count as usize))
+        .map(Ok)
 }
 
 /// True if the trial's board has deleted one of its volumes, as it does when its pool is full.
@@ -220,7 +337,7 @@ fn local_volumes(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = (La
 }
 
 /// Plans the trial on a board that has its memory and space to spare. The inner error says why there is none.
-fn place(client: &mut Client, stored: &Stored) -> Result<Result<NewGuest>> {
+fn place(client: &mut Client, stored: &Stored, budget: Option<u64>) -> Result<Result<NewGuest>> {
     let boards = Capacity::query(client)?;
     if boards.view.state.is_shutting_down() {
         return Ok(Err(Code::Conflict.error(SHUTTING_DOWN)));
@@ -246,14 +363,24 @@ fn place(client: &mut Client, stored: &Stored) -> Result<Result<NewGuest>> {
     let mut hosts = hosts(&boards.view);
     hosts.sort_by_key(|it| std::cmp::Reverse(boards.free_mib(*it)));
     let mut obstacles = Vec::new();
+    let limit = budget
+        .map(|it| GuestVolumes::query(client, original).map(|guest| (it, guest)))
+        .transpose()?;
     // Reserving all of its space is preferred to any thin trial.
     for (is_thin, board) in [false, true]
         .into_iter()
+        .filter(|thin| *thin || limit.is_none())
         .flat_map(|thin| hosts.iter().map(move |it| (thin, *it)))
     {
         let mut blueprint = Blueprint::of(stored, stored.position()?, &boards.view)?;
         blueprint.isolate(&name)?;
-        match place_on(client, blueprint, (board, is_thin), boards.clone()) {
+        let limited = match &limit {
+            Some((budget, original)) => {
+                limit_to(*budget, stored, (original, board), &mut blueprint.volumes)?
+            }
+            None => Ok(()),
+        };
+        match limited.and_then(|()| place_on(client, blueprint, (board, is_thin), boards.clone())) {
             Ok(trial) => return Ok(Ok(trial)),
             Err(why) if is_thin => {
                 obstacles.push(format!("{}: {why}", boards.view.board_name(board)))

@@ -1,138 +1,194 @@
 //! Reads the segments of a volume that have changed, from whichever copy answers and is sound.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::ExportMode;
-use cluster_proto::service::volume_stream::is_zero;
+use el2_hyp::volume::Label;
+use hearth_pack::Size;
 
-use super::contents::{SEGMENT_BYTES, StoredVolume, segment_digest};
-use super::stage::Stage;
+use super::contents::{SEGMENT_BYTES, StoredVolume};
+use crate::base::clock::{Deadline, Stopwatch};
 use crate::operations::volumes::block_repair::repair_from_copies;
 use crate::operations::volumes::disks::VolumeCopy;
-use crate::operations::volumes::download::{Dataset, Download};
+use crate::operations::volumes::download::{ChangedRange, Dataset, Download};
+use crate::queries::status::troubles::rough_duration;
 use crate::{Client, Code, Meter, Result};
 
-/// The segments that one job reads.
-const WINDOW_SEGMENTS: u32 = 2;
+/// When a long backup first says how much time is left, and how often from then on.
+const FIRST_REPORT: Duration = Duration::from_mins(1);
+const REPORT_INTERVAL: Duration = Duration::from_mins(15);
 
-/// One volume on its way into a backup.
-pub struct VolumeReader<'a> {
-    /// It has the segments that are in the stage so far.
-    pub stored: StoredVolume,
+/// The boards' copies of one volume, snapshot or template.
+#[derive(Clone)]
+pub struct VolumeReader {
+    name: Label,
+    bytes: u64,
     dataset: Dataset,
     /// The boards that have it, the best first; at least one.
     boards: Vec<BoardId>,
-    /// The same volume in the parent backup.
-    parent: Option<&'a StoredVolume>,
-    /// The segments that have to be read.
-    pending: BTreeSet<u32>,
+    /// The second segment of the last read. One job reads two, to halve the cost of starting it.
+    read_ahead: Option<(u32, Vec<u8>)>,
 }
 
-/// Counts what a backup reads, and leaves the disk to the guests for some of the time.
+/// Shows how far a backup is, and leaves the disk to the guests for some of the time.
 pub struct Pace {
-    pub meter: Meter,
-    pub read_bytes: u64,
-    pub total_bytes: u64,
+    subject: String,
+    meter: Meter,
+    done_bytes: u64,
+    total_bytes: u64,
     /// The pause after a read, in percent of the time that it took.
-    pub pause_percent: u32,
+    pause_percent: u32,
+    resume_at: Deadline,
+    started: Stopwatch,
+    report_at: Deadline,
 }
 
-impl<'a> VolumeReader<'a> {
-    pub fn new(
-        stored: StoredVolume,
-        dataset: Dataset,
-        boards: Vec<BoardId>,
-        parent: Option<&'a StoredVolume>,
-    ) -> Self {
+impl Pace {
+    pub fn new(client: &Client, subject: &str, total_bytes: u64, pause_percent: u32) -> Self {
         Self {
-            stored,
-            dataset,
-            boards,
-            parent,
-            pending: BTreeSet::new(),
+            subject: subject.into(),
+            meter: client.meter(format!("reading {subject}")),
+            done_bytes: 0,
+            total_bytes,
+            pause_percent,
+            resume_at: client.deadline(Duration::ZERO),
+            started: client.stopwatch(),
+            report_at: client.deadline(FIRST_REPORT),
         }
     }
 
-    /// Finds out what has to be read, and keeps the parent's other segments. `base` is the snapshot that the parent
-    /// was read from, with the boards that have both.
+    /// Counts a segment. The time that is left is also a step, for the page and for logs, which have no bar.
+    pub fn advance(&mut self, client: &Client, bytes: u64) {
+        self.done_bytes += bytes;
+        let (done, total) = (self.done_bytes, self.total_bytes);
+        self.meter.show_part(done, total);
+        if self.report_at.has_passed() {
+            self.report_at = client.deadline(REPORT_INTERVAL);
+            let left = self
+                .started
+                .elapsed()
+                .mul_f64(total.saturating_sub(done) as f64 / done as f64);
+            client.step(format!(
+                "{}: read {} of {}, about {} left",
+                self.subject,
+                Size(done),
+                Size(total),
+                rough_duration(left.as_secs() * 1000)
+            ));
+        }
+    }
+}
+
+impl VolumeReader {
+    pub fn new(volume: &StoredVolume, dataset: Dataset, boards: Vec<BoardId>) -> Self {
+        Self {
+            name: volume.label(),
+            bytes: volume.bytes,
+            dataset,
+            boards,
+            read_ahead: None,
+        }
+    }
+
+    /// Gives `volume` the segments of `parent` that are unchanged, and marks the others as unread. `base` is the
+    /// snapshot that the parent was read from, with the boards that have both.
     pub fn compare(
-        &mut self,
+        &self,
         client: &mut Client,
-        stage: &mut Stage<'_>,
+        volume: &mut StoredVolume,
+        parent: Option<StoredVolume>,
         base: Option<(u64, Vec<BoardId>)>,
     ) -> Result<()> {
-        let template_id = self.stored.template_id;
-        if let Some(parent) = self.parent
-            && template_id.is_some()
-            && parent.template_id == template_id
-        {
-            let mut segments = parent.segments.iter();
-            return segments.try_for_each(|it| self.keep(stage, *it.0, it.1.clone()));
-        }
-        let usable = base.zip(self.parent).filter(|it| !it.0.1.is_empty());
-        let Some(((base, mut boards), parent)) = usable else {
-            self.pending = self.find(client, None, &mut self.boards.clone())?;
+        let is_same_template = |it: &StoredVolume| {
+            volume.template_id.is_some() && it.template_id == volume.template_id
+        };
+        let changed = match (&parent, base) {
+            (Some(parent), _) if is_same_template(parent) => Some(BTreeSet::new()),
+            (Some(parent), Some((base, mut boards))) if !boards.is_empty() => {
+                match self.changed_since(client, parent, base, &mut boards) {
+                    // A full pool may just have deleted the base.
+                    Err(error) if error.code == Code::NoSpace => None,
+                    changed => Some(changed?),
+                }
+            }
+            _ => None,
+        };
+        let Some((parent, changed)) = parent.zip(changed) else {
+            volume.unread = self.find(client, None, &mut self.boards.clone())?;
             return Ok(());
         };
-        self.pending = match self.find(client, Some(base), &mut boards) {
-            // A full pool may just have deleted the base.
-            Err(error) if error.code == Code::NoSpace => return self.compare(client, stage, None),
-            changed => changed?,
-        };
-        if parent.bytes != self.stored.bytes {
-            // Nothing is assumed about the part that only one of the two has.
-            let first = parent.segment_count().min(self.stored.segment_count()) - 1;
-            let with_data = self.find(client, None, &mut boards)?;
-            self.pending
-                .extend(with_data.range(first..).chain([&first]));
-        }
-        for (number, digest) in parent.segments.range(..self.stored.segment_count()) {
-            if !self.pending.contains(number) {
-                self.keep(stage, *number, digest.clone())?;
-            }
-        }
+        let count = volume.segment_count();
+        volume.unread = parent
+            .unread
+            .into_iter()
+            .chain(changed)
+            .filter(|it| *it < count)
+            .collect();
+        (volume.segments, volume.versions) = (parent.segments, parent.versions);
+        volume
+            .segments
+            .retain(|it, _| *it < count && !volume.unread.contains(it));
+        volume
+            .versions
+            .retain(|it, _| volume.segments.contains_key(it));
         Ok(())
     }
 
-    /// An upper bound of what [`Self::read`] will read.
-    pub fn pending_bytes(&self) -> u64 {
-        self.pending
-            .iter()
-            .map(|it| self.stored.segment_bytes(*it))
-            .sum()
+    fn changed_since(
+        &self,
+        client: &mut Client,
+        parent: &StoredVolume,
+        base: u64,
+        boards: &mut [BoardId],
+    ) -> Result<BTreeSet<u32>> {
+        let mut changed = self.find(client, Some(base), boards)?;
+        if parent.bytes != self.bytes {
+            // Nothing is assumed about the part that only one of the two has.
+            let first = (parent.bytes.min(self.bytes).div_ceil(SEGMENT_BYTES) - 1) as u32;
+            changed.extend(
+                self.find(client, None, boards)?
+                    .range(first..)
+                    .chain([&first]),
+            );
+        }
+        Ok(changed)
     }
 
-    /// Reads the pending segments into the stage.
+    /// Reads a segment of `volume`.
     pub fn read(
         &mut self,
         client: &mut Client,
-        stage: &mut Stage<'_>,
+        volume: &StoredVolume,
+        number: u32,
         pace: &mut Pace,
-    ) -> Result<()> {
-        let mut buffer = Vec::new();
-        while let Some(first) = self.pending.pop_first() {
-            let mut end = first + 1;
-            while end - first < WINDOW_SEGMENTS && self.pending.remove(&end) {
-                end += 1;
-            }
-            let bytes: u64 = (first..end).map(|it| self.stored.segment_bytes(it)).sum();
-            buffer.resize(bytes as usize, 0);
-            let (started, mut boards) = (client.stopwatch(), self.boards.clone());
-            let offset = u64::from(first) * SEGMENT_BYTES;
-            self.read_window(client, &mut boards, offset, &mut buffer)?;
-            let resume = client.deadline(started.elapsed() * pace.pause_percent / 100);
-            self.boards = boards;
-            pace.read_bytes += bytes;
-            pace.meter.show_part(pace.read_bytes, pace.total_bytes);
-            for (number, segment) in (first..).zip(buffer.chunks(SEGMENT_BYTES as usize)) {
-                self.store(stage, number, segment)?;
-            }
-            if client.pause(resume.remaining()) {
-                return Err(Code::Cancelled.error("cancelled"));
-            }
+    ) -> Result<Vec<u8>> {
+        if let Some((_, bytes)) = self.read_ahead.take_if(|it| it.0 == number) {
+            return Ok(bytes);
         }
-        Ok(())
+        if client.pause(pace.resume_at.remaining()) {
+            return Err(Code::Cancelled.error("cancelled"));
+        }
+        let (own, next) = (volume.segment_bytes(number) as usize, number + 1);
+        let ahead = if volume.unread.contains(&next) {
+            volume.segment_bytes(next)
+        } else {
+            0
+        };
+        let mut buffer = vec![0; own + ahead as usize];
+        let (started, mut boards) = (client.stopwatch(), self.boards.clone());
+        self.read_window(
+            client,
+            &mut boards,
+            u64::from(number) * SEGMENT_BYTES,
+            &mut buffer,
+        )?;
+        self.boards = boards;
+        pace.resume_at = client.deadline(started.elapsed() * pace.pause_percent / 100);
+        self.read_ahead = (ahead > 0).then(|| (next, buffer.split_off(own)));
+        buffer.shrink_to_fit();
+        Ok(buffer)
     }
 
     /// Fills `buffer` from any copy. If each has a bad block, they are repaired from each other first.
@@ -148,33 +204,10 @@ impl<'a> VolumeReader<'a> {
                 |client: &mut Client, from: &Download<'_>| from.read_part(client, offset, buffer);
             let result = self.on_any_copy(client, boards, None, ExportMode::Verified, read);
             let is_damaged = result.as_ref().is_err_and(|it| it.code == Code::DiskFailed);
-            if !is_damaged || repair_from_copies(client, &self.stored.label(), boards)? == 0 {
+            if !is_damaged || repair_from_copies(client, &self.name, boards)? == 0 {
                 return result;
             }
         }
-    }
-
-    fn store(&mut self, stage: &mut Stage<'_>, number: u32, segment: &[u8]) -> Result<()> {
-        if is_zero(segment) {
-            return Ok(());
-        }
-        let digest = segment_digest(segment);
-        let in_parent = self.parent.and_then(|it| it.segments.get(&number));
-        if in_parent == Some(&digest) && stage.has_first_parent() {
-            return self.keep(stage, number, digest);
-        }
-        stage.add(&self.stored.path(number, &digest), segment)?;
-        self.stored.segments.insert(number, digest);
-        Ok(())
-    }
-
-    fn keep(&mut self, stage: &mut Stage<'_>, number: u32, digest: String) -> Result<()> {
-        stage.reuse(
-            &self.stored.path(number, &digest),
-            self.stored.segment_bytes(number),
-        )?;
-        self.stored.segments.insert(number, digest);
-        Ok(())
     }
 
     /// The segments that differ from `base`, or else those that hold data.
@@ -186,12 +219,7 @@ impl<'a> VolumeReader<'a> {
     ) -> Result<BTreeSet<u32>> {
         let list = |client: &mut Client, from: &Download<'_>| from.run(client, None);
         let ranges = self.on_any_copy(client, boards, base, ExportMode::Ranges, list)?;
-        let segments = ranges.iter().flat_map(|it| {
-            let end = (it.offset + it.bytes).div_ceil(SEGMENT_BYTES);
-            // The ranges lie within the volume, whose segments' numbers fit.
-            (it.offset / SEGMENT_BYTES) as u32..end as u32
-        });
-        Ok(segments.collect())
+        Ok(segments_of(&ranges))
     }
 
     /// Tries each board once. One that fails goes to the end of `boards`: it may still have what the next one lacks.
@@ -203,13 +231,13 @@ impl<'a> VolumeReader<'a> {
         mode: ExportMode,
         mut job: impl FnMut(&mut Client, &Download<'_>) -> Result<T>,
     ) -> Result<T> {
-        let (name, mut left) = (self.stored.label(), boards.len());
+        let (name, mut left) = (&self.name, boards.len());
         loop {
             let download = Download {
-                name: &name,
+                name,
                 copy: VolumeCopy {
                     board: boards[0],
-                    bytes: self.stored.bytes,
+                    bytes: self.bytes,
                 },
                 dataset: self.dataset,
                 base,
@@ -237,4 +265,14 @@ impl<'a> VolumeReader<'a> {
             boards.rotate_left(1);
         }
     }
+}
+
+/// The segments that these ranges of a volume touch.
+pub fn segments_of(ranges: &[ChangedRange]) -> BTreeSet<u32> {
+    let segments = ranges.iter().flat_map(|it| {
+        let end = (it.offset + it.bytes).div_ceil(SEGMENT_BYTES);
+        // The ranges lie within the volume, whose segments' numbers fit.
+        (it.offset / SEGMENT_BYTES) as u32..end as u32
+    });
+    segments.collect()
 }

@@ -73,6 +73,12 @@ pub enum Loader {
     Unknown,
 }
 
+/// The byte offsets at which a disk may have file systems, in order: its start, and its partitions.
+pub fn volume_offsets(image: &mut DiskImage) -> Vec<u64> {
+    let layout = Layout::read(&mut Reader::new(image));
+    layout.map_or_else(|_| vec![0], |it| Vec::from_iter(it.volumes))
+}
+
 /// Inspects an image. It reads a bounded amount, whatever the image declares.
 pub fn inspect(image: &mut DiskImage) -> Inspection {
     let (packaging, length) = (image.packaging, image.length());

@@ -3,6 +3,7 @@
 //! A pool keeps a *resume point* with an incomplete volume: an offset, and a digest of the image up to there. An import
 //! continues only if its own image has that digest, so two different files are never mixed.
 
+mod patch;
 mod reader;
 mod streams;
 
@@ -19,10 +20,11 @@ use hearth_pack::{DiskImage, Size};
 use super::task::{BoardJob, explain_delay, require_release, status_interval, wire_name};
 use super::trouble::{stream_blocked, task_error, unresponsive};
 use crate::cluster::wait::POLL_INTERVAL;
-use crate::{Client, ClusterView, Code, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Meter, Result};
+pub use patch::{Change, Changes, Patch};
 use reader::ImageReader;
 pub use reader::{summarize, thin_bytes};
-use streams::Outcome;
+use streams::{Outcome, Records};
 
 /// How often an import is started before the command gives up.
 const ATTEMPTS: u32 = 3;
@@ -146,7 +148,8 @@ impl Import<'_> {
 
     /// Runs the jobs, and removes those that succeed.
     fn attempt(&mut self, client: &mut Client, jobs: &mut Vec<BoardJob>) -> Result<Attempt> {
-        let points = match self.open(client, jobs)? {
+        let renew = |client: &Client, board| self.job(client, board);
+        let points = match open(client, (self.name, self.mib), jobs, &renew)? {
             Ok(points) => points,
             Err(why) => return Ok(Attempt::Unavailable(why)),
         };
@@ -158,60 +161,12 @@ impl Import<'_> {
             ));
         }
         let meter = client.meter(self.image.path.display().to_string());
-        match streams::send(client, jobs, ImageReader::new(self.image, start), &meter)? {
-            Outcome::Cancelled => Err(cancelled()),
-            Outcome::Blocked(board) => Ok(Attempt::Unavailable(stream_blocked(client, board))),
-            Outcome::Broken(board) => finish(client, jobs, Some(board)),
-            Outcome::Delivered => finish(client, jobs, None),
-        }
-    }
-
-    /// Waits until all boards are receiving, and returns their resume points. Extents have to be cleared first.
-    fn open(&self, client: &mut Client, jobs: &mut [BoardJob]) -> Result<Result<Vec<ResumePoint>>> {
-        let (meter, started) = (
-            client.meter(format!("clearing {}", self.name)),
-            client.stopwatch(),
-        );
-        let mut may_be_slow = true;
-        loop {
-            let (mut points, mut progress) = (Vec::new(), Vec::new());
-            for job in &mut *jobs {
-                match job.poll(client)? {
-                    JobStatus::Receiving { resume } => points.push(resume),
-                    JobStatus::Running { done } => {
-                        if done == 0 {
-                            explain_delay(client, job.board, &started, &mut may_be_slow);
-                        }
-                        progress.push(u64::from(done));
-                    }
-                    JobStatus::Failed {
-                        error: JobError::InUse,
-                    } if started.elapsed() < TAKEOVER_TIMEOUT => {
-                        client.sleep(KEEPALIVE_INTERVAL);
-                        *job = self.job(client, job.board)?;
-                    }
-                    JobStatus::Failed {
-                        error: error @ (JobError::NoDisk | JobError::NeedsPool),
-                    } => return Ok(Err(task_error(client, job.board, error))),
-                    JobStatus::Failed { error } => {
-                        return Err(task_error(client, job.board, error));
-                    }
-                    JobStatus::Done {} => {
-                        return Err(task_error(client, job.board, JobError::Exists));
-                    }
-                }
-            }
-            if points.len() == jobs.len() {
-                return Ok(Ok(points));
-            }
-            if let Some(done @ 1..) = progress.into_iter().min() {
-                meter.show(done / 10, (u64::from(self.mib) << 20) / 1000 * done);
-                client.sleep(POLL_INTERVAL);
-            }
-            if client.pause(status_interval(&started)) {
-                return Err(cancelled());
-            }
-        }
+        send(
+            client,
+            jobs,
+            &mut ImageReader::new(self.image, start),
+            &meter,
+        )
     }
 
     /// The earliest of the boards' resume points if all of them match the image, or else its start.
@@ -245,6 +200,71 @@ impl Import<'_> {
             }
         }
         Ok(earliest)
+    }
+}
+
+/// Waits until all boards are receiving, and returns their resume points. Extents have to be cleared first.
+fn open(
+    client: &mut Client,
+    (name, mib): (&Label, u32),
+    jobs: &mut [BoardJob],
+    renew: &dyn Fn(&Client, BoardId) -> Result<BoardJob>,
+) -> Result<Result<Vec<ResumePoint>>> {
+    let (meter, started) = (client.meter(format!("clearing {name}")), client.stopwatch());
+    let mut may_be_slow = true;
+    loop {
+        let (mut points, mut progress) = (Vec::new(), Vec::new());
+        for job in &mut *jobs {
+            match job.poll(client)? {
+                JobStatus::Receiving { resume } => points.push(resume),
+                JobStatus::Running { done } => {
+                    if done == 0 {
+                        explain_delay(client, job.board, &started, &mut may_be_slow);
+                    }
+                    progress.push(u64::from(done));
+                }
+                JobStatus::Failed {
+                    error: JobError::InUse,
+                } if started.elapsed() < TAKEOVER_TIMEOUT => {
+                    client.sleep(KEEPALIVE_INTERVAL);
+                    *job = renew(client, job.board)?;
+                }
+                JobStatus::Failed {
+                    error: error @ (JobError::NoDisk | JobError::NeedsPool),
+                } => return Ok(Err(task_error(client, job.board, error))),
+                JobStatus::Failed { error } => {
+                    return Err(task_error(client, job.board, error));
+                }
+                JobStatus::Done {} => {
+                    return Err(task_error(client, job.board, JobError::Exists));
+                }
+            }
+        }
+        if points.len() == jobs.len() {
+            return Ok(Ok(points));
+        }
+        if let Some(done @ 1..) = progress.into_iter().min() {
+            meter.show(done / 10, (u64::from(mib) << 20) / 1000 * done);
+            client.sleep(POLL_INTERVAL);
+        }
+        if client.pause(status_interval(&started)) {
+            return Err(cancelled());
+        }
+    }
+}
+
+/// Sends all records, and removes the jobs that succeed.
+fn send(
+    client: &mut Client,
+    jobs: &mut Vec<BoardJob>,
+    records: &mut dyn Records,
+    meter: &Meter,
+) -> Result<Attempt> {
+    match streams::send(client, jobs, records, meter)? {
+        Outcome::Cancelled => Err(cancelled()),
+        Outcome::Blocked(board) => Ok(Attempt::Unavailable(stream_blocked(client, board))),
+        Outcome::Broken(board) => finish(client, jobs, Some(board)),
+        Outcome::Delivered => finish(client, jobs, None),
     }
 }
 

@@ -7,6 +7,7 @@ use cluster_proto::state::types::Digest;
 use hearth_pack::DiskImage;
 use sha2::{Digest as _, Sha256};
 
+use super::streams::Records;
 use crate::{Client, Code, Result};
 
 /// The chunks of data between two resume points: 16 MiB. At each, the board waits for its writes in flight.
@@ -17,7 +18,7 @@ pub struct ImageReader<'a> {
     /// How far it has read. The digest chains the offset and the bytes of every chunk that is not all zeros.
     pub point: ResumePoint,
     /// The chunk that was read last.
-    pub data: Vec<u8>,
+    data: Vec<u8>,
     chunks_to_resume_point: u32,
 }
 
@@ -56,8 +57,24 @@ impl<'a> ImageReader<'a> {
         Ok(has_data)
     }
 
-    /// The next record. A chunk of zeros yields a [`Record::Position`], which need not be sent.
-    pub fn next_record(&mut self) -> Result<Record> {
+    /// It covers the image as a board stores it, padded to whole MiB, so a copy from a board has the same.
+    fn final_digest(&self) -> Digest {
+        self.chain(self.length().next_multiple_of(1 << 20), &[])
+    }
+
+    fn chain(&self, offset: u64, data: &[u8]) -> Digest {
+        Sha256::new()
+            .chain_update(self.point.digest)
+            .chain_update(offset.to_le_bytes())
+            .chain_update(data)
+            .finalize()
+            .into()
+    }
+}
+
+impl Records for ImageReader<'_> {
+    /// A chunk of zeros yields a [`Record::Position`].
+    fn next_record(&mut self) -> Result<Record> {
         // A volume has fewer than 2^32 chunks.
         let chunk = (self.point.offset / CHUNK as u64) as u32;
         Ok(if self.chunks_to_resume_point == 0 {
@@ -75,18 +92,12 @@ impl<'a> ImageReader<'a> {
         })
     }
 
-    /// It covers the image as a board stores it, padded to whole MiB, so a copy from a board has the same.
-    fn final_digest(&self) -> Digest {
-        self.chain(self.length().next_multiple_of(1 << 20), &[])
+    fn data(&self) -> &[u8] {
+        &self.data
     }
 
-    fn chain(&self, offset: u64, data: &[u8]) -> Digest {
-        Sha256::new()
-            .chain_update(self.point.digest)
-            .chain_update(offset.to_le_bytes())
-            .chain_update(data)
-            .finalize()
-            .into()
+    fn progress(&self) -> (u64, u64) {
+        (self.point.offset.min(self.length()), self.length())
     }
 }
 

@@ -5,7 +5,6 @@ use cluster_proto::ids::{BoardId, Span};
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::volume_stream::{Encoder, POSITION_INTERVAL, Record, stream_of};
 
-use super::reader::ImageReader;
 use crate::base::progress::Meter;
 use crate::cluster::bulk::{MAX_WAIT, Outgoing};
 use crate::operations::volumes::task::{BoardJob, CONNECT_TIMEOUT};
@@ -13,6 +12,18 @@ use crate::{Client, Result};
 
 /// A stream whose board is silent for this long is given up. A board with a slow disk still answers.
 const STALL_TIMEOUT: Span = Span::millis(10_000);
+
+/// What a stream carries.
+pub trait Records {
+    /// The next record. A [`Record::Position`] need not be sent.
+    fn next_record(&mut self) -> Result<Record>;
+
+    /// The chunk of the last [`Record::Data`].
+    fn data(&self) -> &[u8];
+
+    /// The bytes that are done, and their total.
+    fn progress(&self) -> (u64, u64);
+}
 
 /// How the streams have ended.
 pub enum Outcome {
@@ -29,7 +40,7 @@ pub enum Outcome {
 pub fn send(
     client: &mut Client,
     jobs: &[BoardJob],
-    mut reader: ImageReader<'_>,
+    reader: &mut dyn Records,
     meter: &Meter,
 ) -> Result<Outcome> {
     let open = |job: &BoardJob| {
@@ -47,14 +58,15 @@ pub fn send(
         let mut must_receive = true;
         if !has_ended && streams.iter().all(|it| it.1.is_empty()) {
             let record = reader.next_record()?;
-            meter.show_part(reader.point.offset.min(reader.length()), reader.length());
+            let (done, total) = reader.progress();
+            meter.show_part(done, total);
             if matches!(record, Record::Position { .. })
                 && client.now().since(last_record_at) < POSITION_INTERVAL
             {
                 continue;
             }
             let data = if let Record::Data { .. } = record {
-                &reader.data[..]
+                reader.data()
             } else {
                 &[]
             };

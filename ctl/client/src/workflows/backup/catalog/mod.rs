@@ -3,7 +3,7 @@
 mod moved;
 pub(super) mod renamed;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use hearth_pack::backup::Retention;
@@ -53,6 +53,9 @@ pub struct Backup {
     /// The ID of the volumes' snapshot that was read; for a site, a digest of what it holds.
     #[serde(skip)]
     pub(super) source: u64,
+    /// For a pass that can be continued, its number from 1; otherwise 0.
+    #[serde(skip)]
+    pub(super) pass: u32,
     /// The public tag of the cluster's key.
     #[serde(skip)]
     pub(super) key_tag: u32,
@@ -68,6 +71,11 @@ impl Backup {
     /// True if it is the last backup of a guest whose record at the cluster says `succeeded_at`.
     pub(super) fn is_recorded_as(&self, succeeded_at: u32) -> bool {
         record_time(self.time) == succeeded_at
+    }
+
+    /// Orders the backups and passes of one guest by how far they have come.
+    pub(super) fn progress(&self) -> impl Ord + use<> {
+        (self.time, self.number, self.pass == 0, self.pass)
     }
 
     fn timestamp(&self) -> Timestamp {
@@ -97,6 +105,9 @@ impl Backup {
         }
         if self.held {
             tags += ",held";
+        }
+        if self.pass > 0 {
+            tags += &format!(",pass={}", self.pass);
         }
         if self.moves > 0 {
             tags += &format!(",moves={}", self.moves);
@@ -174,6 +185,7 @@ impl Snapshot {
             frozen: self.has("frozen"),
             held: self.has("held"),
             moves: self.value("moves").map_or(Ok(0), str::parse).ok()?,
+            pass: self.value("pass").map_or(Ok(0), str::parse).ok()?,
             cluster: self.hostname.clone(),
             repository: repository.into(),
             id: self.id.clone(),
@@ -300,6 +312,31 @@ impl Catalog {
     pub fn of<'a>(&'a self, guest: Option<&'a str>) -> impl DoubleEndedIterator<Item = &'a Backup> {
         let all = self.complete.iter();
         all.filter(move |it| it.guest.as_deref() == guest)
+    }
+
+    /// The passes that can be continued, because no later backup is complete. The newest comes first.
+    pub fn resumable(&self) -> Vec<&Backup> {
+        let is_overtaken = |pass: &Backup| {
+            let mut complete = self.of(pass.guest.as_deref());
+            complete.any(|it| it.repository == pass.repository && it.number >= pass.number)
+        };
+        let mut passes = Vec::from_iter(
+            self.partial
+                .iter()
+                .filter(|it| it.pass > 0 && !is_overtaken(it)),
+        );
+        passes.sort_by_key(|it| std::cmp::Reverse(it.progress()));
+        passes
+    }
+
+    /// The size of the largest backup of each guest and site, of all clusters.
+    pub fn data_bytes(&self) -> u64 {
+        let mut largest = BTreeMap::new();
+        for backup in self.complete.iter().chain(&self.foreign) {
+            let bytes = largest.entry((&backup.cluster, &backup.guest)).or_insert(0);
+            *bytes = backup.data_bytes.max(*bytes);
+        }
+        largest.into_values().fold(0, u64::saturating_add)
     }
 
     /// The backup that `selection` means.

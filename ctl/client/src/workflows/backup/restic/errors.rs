@@ -61,6 +61,7 @@ pub(super) fn diagnose(text: &str) -> (Code, &'static str) {
         "at least one source file could not be read",
         "not found in",
         "repository contains errors",
+        "packs from index missing in repo",
         "invalid data returned",
         "LoadIndex returned errors",
     ]) || has(&["<data/", "u003cdata/"])

@@ -4,6 +4,7 @@
 
 mod errors;
 mod locks;
+mod mount;
 mod runs;
 pub mod ssh;
 
@@ -23,6 +24,8 @@ use rustix::process::{Pid, Signal, kill_process};
 pub use self::errors::NO_SPACE_ADVICE;
 use self::errors::{diagnose, summarize, unwrap_fatal_error};
 use self::locks::LockWatch;
+pub use self::mount::Mounted;
+use super::fuse::WORKING_DIRECTORY;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::workflows::in_cluster::require_remote;
 use crate::{Code, Environment, Error, Progress, Result};
@@ -58,6 +61,14 @@ const IGNORED_VARIABLES: [&str; 7] = [
     "RESTIC_REPOSITORY_FILE",
 ];
 
+/// If this is set, in the environment or the environment file, backups and restores do without FUSE.
+const NO_FUSE_VARIABLE: &str = "HEARTH_NO_FUSE";
+/// restic's exit code for a snapshot that lacks some of its files.
+const PARTIAL_EXIT_CODE: i32 = 3;
+
+/// Passes up to that time while restic runs. Its error ends restic.
+pub type Wait<'a> = dyn FnMut(Duration) -> Result<()> + 'a;
+
 /// One repository.
 #[derive(Clone)]
 pub struct Restic {
@@ -76,6 +87,8 @@ pub struct Restic {
 pub struct Ended {
     /// Its standard output.
     pub output: Result<Vec<u8>>,
+    /// The same if it has failed only because it could not read some files, and has saved a snapshot of the others.
+    pub partial_output: Option<Vec<u8>>,
     /// Its standard error, in which restic also reports some failures that leave its exit code at 0.
     pub errors: String,
 }
@@ -132,6 +145,25 @@ impl Restic {
             has_cache: false,
             ..self.clone()
         }
+    }
+
+    /// False if the operator has turned FUSE off.
+    pub fn may_use_fuse(&self) -> bool {
+        std::env::var_os(NO_FUSE_VARIABLE).is_none()
+            && self.variables.iter().all(|it| it.0 != NO_FUSE_VARIABLE)
+    }
+
+    pub fn check_cancelled(&self) -> Result<()> {
+        match self.environment.is_cancelled() {
+            true => Err(Code::Cancelled.error("cancelled")),
+            false => Ok(()),
+        }
+    }
+
+    /// The usual [`Wait`].
+    fn sleep(&self, duration: Duration) -> Result<()> {
+        thread::sleep(duration);
+        self.check_cancelled()
     }
 
     /// The repository's folder, if it is on this machine.
@@ -194,9 +226,19 @@ impl Restic {
 
     /// Like [`Self::run`], in a working directory.
     pub fn run_in(&self, folder: Option<&Path>, arguments: &[&str]) -> Ended {
+        self.run_serving(folder, arguments, &mut |it| self.sleep(it))
+    }
+
+    /// Like [`Self::run_in`], and calls `wait` for as long as restic runs.
+    pub fn run_serving(
+        &self,
+        folder: Option<&Path>,
+        arguments: &[&str],
+        wait: &mut Wait<'_>,
+    ) -> Ended {
         let (started, mut watch) = (Instant::now(), None);
         loop {
-            let ended = self.run_once(folder, arguments);
+            let ended = self.attempt(folder, arguments, wait);
             let is_locked = ended.output.as_ref().is_err_and(|it| it.code == Code::Busy);
             if !is_locked || started.elapsed() >= LOCK_TIMEOUT {
                 return ended;
@@ -219,22 +261,35 @@ impl Restic {
 
     /// Runs a command once. It fails with [`Code::Busy`] if the repository is locked.
     pub fn run_once(&self, folder: Option<&Path>, arguments: &[&str]) -> Ended {
-        let mut errors = String::new();
+        self.attempt(folder, arguments, &mut |it| self.sleep(it))
+    }
+
+    fn attempt(&self, folder: Option<&Path>, arguments: &[&str], wait: &mut Wait<'_>) -> Ended {
+        let (mut errors, mut partial_output) = (String::new(), None);
         let mut run = || {
             let mut output = tempfile::tempfile().map_err(temporary_file)?;
             let copy = output.try_clone().map_err(temporary_file)?;
-            let running = self.spawn(folder, arguments, copy.into())?;
-            let mut log = running.errors.try_clone().map_err(temporary_file)?;
-            let result = self.finish(running);
-            errors = self.read_errors(&mut log);
-            result?;
+            let mut running = self.spawn(folder, arguments, copy.into())?;
+            let status = running.wait(wait)?;
+            errors = self.read_errors(&mut running.errors);
             let mut bytes = Vec::new();
             output.rewind().map_err(temporary_file)?;
-            let read = output.take(MAX_OUTPUT_BYTES).read_to_end(&mut bytes);
-            read.map(|_| bytes).map_err(temporary_file)
+            output
+                .take(MAX_OUTPUT_BYTES)
+                .read_to_end(&mut bytes)
+                .map_err(temporary_file)?;
+            if status.success() {
+                return Ok(bytes);
+            }
+            partial_output = (status.code() == Some(PARTIAL_EXIT_CODE)).then_some(bytes);
+            Err(self.failure(&mut running.errors, status))
         };
         let output = run();
-        Ended { output, errors }
+        Ended {
+            output,
+            partial_output,
+            errors,
+        }
     }
 
     /// Runs a command once, with a file as its standard output.
@@ -251,21 +306,9 @@ impl Restic {
 
     /// Waits for a command's end.
     pub fn finish(&self, mut running: Running) -> Result<()> {
-        let started = Instant::now();
-        loop {
-            let status = running.child.try_wait().map_err(cannot_run)?;
-            if status.is_some_and(|it| it.success()) {
-                return Ok(());
-            }
-            // Ctrl-C reaches restic too, and must not look like its failure.
-            let pause = started.elapsed() / POLL_DIVISOR;
-            thread::sleep(pause.clamp(POLL_INTERVAL, MAX_POLL_INTERVAL));
-            if self.environment.is_cancelled() {
-                return Err(Code::Cancelled.error("cancelled"));
-            }
-            if let Some(status) = status {
-                return Err(self.failure(&mut running.errors, status));
-            }
+        match running.wait(&mut |it| self.sleep(it))? {
+            status if status.success() => Ok(()),
+            status => Err(self.failure(&mut running.errors, status)),
         }
     }
 
@@ -279,7 +322,7 @@ impl Restic {
             command.env_remove(name);
         }
         if let Some(folder) = folder {
-            command.current_dir(folder);
+            command.current_dir(folder).env("PWD", WORKING_DIRECTORY);
         }
         let is_inside = self.environment.is_inside_cluster();
         let child = command
@@ -335,6 +378,23 @@ impl Restic {
     }
 }
 
+impl Running {
+    fn wait(&mut self, wait: &mut Wait<'_>) -> Result<ExitStatus> {
+        let started = Instant::now();
+        loop {
+            let status = self.child.try_wait().map_err(cannot_run)?;
+            if let Some(status) = status.filter(ExitStatus::success) {
+                return Ok(status);
+            }
+            // Ctrl-C reaches restic too, and must not look like its failure.
+            wait((started.elapsed() / POLL_DIVISOR).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL))?;
+            if let Some(status) = status {
+                return Ok(status);
+            }
+        }
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
         let started = Instant::now();
@@ -347,7 +407,10 @@ impl Drop for Running {
             thread::sleep(POLL_INTERVAL);
         }
         let _ = self.child.kill();
-        let _ = self.child.wait();
+        // Not even that ends a process which waits for a file of this one.
+        while is_running(&mut self.child) && started.elapsed() < 2 * EXIT_TIMEOUT {
+            thread::sleep(POLL_INTERVAL);
+        }
     }
 }
 

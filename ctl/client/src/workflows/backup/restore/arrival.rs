@@ -9,9 +9,9 @@ use super::placement::Capacity;
 use super::{GuestRestore, How, RestoreRequest};
 use crate::workflows::backup::catalog::Selection;
 use crate::workflows::backup::record::succeeded_at;
-use crate::workflows::backup::scratch::exclude_others;
 use crate::workflows::backup::store::Store;
 use crate::workflows::backup::stored::Stored;
+use crate::workflows::backup::turns::{Contender, exclude_others_as};
 use crate::{Client, ClusterView, Code, Result};
 
 /// A restore that has passed all checks. It replaces no guest, and overwrites no volume.
@@ -52,7 +52,7 @@ impl Arrival {
 
     /// Creates the guest, which stays stopped.
     pub fn run(self, client: &mut Client) -> Result<()> {
-        let _exclusive = exclude_others(client)?;
+        let _exclusive = exclude_others_as(client, Some(Contender::Restore))?;
         let kept = self.0.run(client, false)?.kept;
         let notes = kept.iter();
         client.notes(notes.map(|it| format!("what had its volume's name here is now {it}")));

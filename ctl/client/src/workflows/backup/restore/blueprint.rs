@@ -10,6 +10,7 @@ use cluster_proto::state::types::{
 use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
 
+use super::difference::Difference;
 use crate::cluster::submit::rehearse;
 use crate::operations::containers;
 use crate::operations::policy::require_support;
@@ -56,6 +57,8 @@ pub struct PlannedVolume {
     pub source: VolumeSource,
     /// The template that its configuration has named.
     pub template: Option<String>,
+    /// Set if only this is fetched, into a clone of the original's snapshot.
+    pub difference: Option<Difference>,
 }
 
 impl Blueprint {
@@ -105,6 +108,7 @@ impl Blueprint {
                     is_thin: volume.thin,
                     stored,
                     source,
+                    difference: None,
                     template: template.map(String::from),
                 });
             }

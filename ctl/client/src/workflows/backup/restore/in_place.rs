@@ -1,13 +1,16 @@
 //! Gives a guest's volumes the contents of a backup, and keeps their present state as a snapshot.
 //!
-//! The guest keeps running until all volumes have arrived beside its own, on one board. That copy is then declared the
-//! one that counts, and the others are resynced from it.
+//! The guest keeps running until all has arrived on one board. That copy is then declared the one that counts, and the
+//! others are resynced from it. A board before version 9 cannot [patch](super::patching), so it gets whole volumes
+//! beside the guest's, and exchanges them one by one.
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Operation, Wanted};
+use cluster_proto::wire::frame::VERSION_9;
 use el2_hyp::volume::Label;
 
 use super::blueprint::{Blueprint, PlannedVolume};
+use super::patching::Patching;
 use super::placement::Capacity;
 use super::transfer::{Displaced, Imported, Transfer};
 use super::{resume, stop};
@@ -26,7 +29,10 @@ pub struct InPlace {
     guest: GuestVolumes,
     /// The board that gets the volumes.
     board: BoardId,
-    /// Each has its present size, since the copies on other boards cannot shrink.
+    /// The present sizes, which stay, since the copies on other boards cannot shrink.
+    sizes: Vec<VolumeSize>,
+    /// `None` for a board that gets whole `volumes` instead.
+    patching: Option<Patching>,
     volumes: Vec<Transfer>,
     /// The snapshot that keeps the present state.
     keep_as: Label,
@@ -38,6 +44,7 @@ impl InPlace {
     /// Returns `None` if the guest of that name is another machine, or has no current copy of the backup's volumes.
     pub fn check(
         client: &mut Client,
+        stored: &Stored,
         blueprint: &Blueprint,
         capacity: &mut Capacity,
     ) -> Result<Option<Self>> {
@@ -84,14 +91,19 @@ impl InPlace {
         let (board, keep_as) = (current.primary, guest.unused_name("before-restore"));
         guest.check_forceable(current)?;
         guest.check_new_snapshot(board, &keep_as)?;
-        let (mut volumes, mut taken) = (Vec::new(), Vec::new());
-        for volume in own {
+        let can_patch = guest.view.supports(board, VERSION_9);
+        let (mut volumes, mut taken, mut sizes) = (Vec::new(), Vec::new(), Vec::new());
+        for &volume in &own {
             let present = guest
                 .disk(board)?
                 .volume(&volume.name)
                 .expect("the current copy has them all");
             if present.bytes < volume.stored.bytes {
                 return Ok(None);
+            }
+            sizes.push(VolumeSize::new(&volume.name, Some(present.bytes)));
+            if can_patch {
+                continue;
             }
             let mut planned = volume.clone();
             planned.is_thin = present.thin;
@@ -112,7 +124,12 @@ impl InPlace {
                 base: cost.base,
             });
         }
-        let mut remarks = Vec::from_iter(shared.iter().map(|it| it.shared_text()));
+        let sources = own.iter().map(|it| it.source.clone()).collect();
+        let patching = can_patch
+            .then(|| Patching::check(client, stored, (&guest, board), sources, capacity))
+            .transpose()?;
+        let mut remarks = Vec::from_iter(patching.iter().map(Patching::step));
+        remarks.extend(shared.iter().map(|it| it.shared_text()));
         remarks.extend(has_newer_image.then(|| {
             format!(
                 "{} keeps its present image, although the backup has another. --as restores both beside it",
@@ -122,6 +139,8 @@ impl InPlace {
         Ok(Some(Self {
             guest,
             board,
+            sizes,
+            patching,
             volumes,
             keep_as,
             remarks,
@@ -151,20 +170,39 @@ impl InPlace {
 
     pub fn losses(&self) -> Vec<Loss> {
         let (view, guest, name) = (&self.guest.view, self.guest.guest, self.name());
-        let size = |it: &Transfer| VolumeSize::new(&it.volume.name, Some(it.bytes));
-        let sizes = Vec::from_iter(self.volumes.iter().map(size));
         let text = format!(
             "what {name} has written to {} since the backup is rolled back, and kept as snapshot {}",
-            VolumeSize::list(&sizes),
+            VolumeSize::list(&self.sizes),
             self.keep_as
         );
         let mut losses = Vec::from_iter(view.is_owned(guest).then(|| Loss::memory(view, guest)));
-        losses.push(Loss::new(LossKind::Rollback, name, text).of(&sizes));
+        losses.push(Loss::new(LossKind::Rollback, name, text).of(&self.sizes));
         losses
     }
 
     /// Restores the volumes, and leaves the guest stopped. Returns what keeps its former state.
     pub fn run(&self, client: &mut Client, stored: &Stored) -> Result<Vec<String>> {
+        match &self.patching {
+            Some(patching) => self.patch(client, patching)?,
+            None => self.replace_volumes(client, stored)?,
+        }
+        Ok(vec![format!("snapshot {}", self.keep_as)])
+    }
+
+    fn patch(&self, client: &mut Client, patching: &Patching) -> Result<()> {
+        let name = self.name();
+        let arrived = patching.send(client, name)?;
+        client.step(format!("stopping {name}"));
+        let restored = stop(client, name).and_then(|()| {
+            client.uncancellable(|client| patching.roll_back(client, name, arrived, &self.keep_as))
+        });
+        if restored.is_err() && self.starts() {
+            resume(client, name);
+        }
+        restored
+    }
+
+    fn replace_volumes(&self, client: &mut Client, stored: &Stored) -> Result<()> {
         let (view, name) = (&self.guest.view, self.name());
         let (mut imported, mut has_stopped) = (Imported::default(), false);
         let prepared = self
@@ -184,8 +222,7 @@ impl InPlace {
             }
             return Err(error);
         }
-        client.uncancellable(|client| self.exchange_all(client))?;
-        Ok(vec![format!("snapshot {}", self.keep_as)])
+        client.uncancellable(|client| self.exchange_all(client))
     }
 
     /// Makes the board's copy the one that counts, and takes the snapshot there.

@@ -5,11 +5,11 @@ use el2_hyp::volume::Label;
 
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::placement::Capacity;
-use super::transfer::STAGING_SUFFIX;
+use super::transfer::first_staging_name;
+use crate::operations::volumes::VolumeInfo;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{VolumeCopy, expected_boards};
 use crate::operations::volumes::read::to_temporary;
-use crate::operations::volumes::{Disk, VolumeInfo};
 use crate::workflows::backup::stored::Stored;
 use crate::{Client, Loss, Result};
 
@@ -23,8 +23,12 @@ pub struct Leftovers(Vec<(BoardId, Label, Loss)>);
 impl Leftovers {
     /// Finds those of a guest's volumes, and adds their space to `capacity`.
     pub fn find(blueprint: &Blueprint, capacity: &mut Capacity) -> Self {
-        let first_name = |it: &Label| Disk::default().unused_name(it, STAGING_SUFFIX, &[]);
-        let mut names = Vec::from_iter(blueprint.volumes.iter().map(|it| first_name(&it.name)));
+        let mut names = Vec::from_iter(
+            blueprint
+                .volumes
+                .iter()
+                .map(|it| first_staging_name(&it.name)),
+        );
         names.retain(|it| expected_boards(&capacity.view.state, it.as_str()).is_empty());
         let mut found = Vec::new();
         for (board, disk) in &mut capacity.disks {

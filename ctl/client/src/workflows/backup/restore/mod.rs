@@ -1,17 +1,19 @@
 //! Brings a guest back from a backup.
 //!
-//! `in_place` replaces only the volumes' contents. Where that is not possible, or under another name, `new_guest`
-//! creates the guest from a `blueprint`, on the boards that `placement` chooses, and `sharing` finds what its volumes
-//! can be clones of. Both send the volumes by a `transfer`. `site` does either for every guest, after its `templates`,
-//! and `files` needs no cluster. `leftovers` removes what a restore that was killed has left. `arrival` is for a guest
-//! that Kubernetes moves between clusters.
+//! `in_place` replaces only the volumes' contents, by `patching` in their `difference`. Where that is not possible, or
+//! under another name, `new_guest` creates the guest from a `blueprint`, on the boards that `placement` chooses, and
+//! `sharing` finds what its volumes can be clones of. It sends the volumes by a `transfer`. `site` does either for
+//! every guest, after its `templates`, and `files` needs no cluster. `leftovers` removes what a restore that was killed
+//! has left. `arrival` is for a guest that Kubernetes moves between clusters.
 
 mod arrival;
 pub(super) mod blueprint;
+pub(super) mod difference;
 mod files;
 mod in_place;
 mod leftovers;
 pub(super) mod new_guest;
+pub(super) mod patching;
 pub(super) mod placement;
 mod sharing;
 mod site;
@@ -28,9 +30,9 @@ use serde::{Deserialize, Serialize};
 use super::catalog::{Selection, record_time};
 use super::record;
 use super::schedule::is_backed_up;
-use super::scratch::exclude_others;
 use super::store::Store;
 use super::stored::Stored;
+use super::turns::{Contender, exclude_others_as};
 use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
@@ -121,7 +123,7 @@ impl Plan for Planned<RestoreRequest> {
     }
 
     fn execute(self, client: &mut Client) -> Result<Restored> {
-        let _exclusive = exclude_others(client)?;
+        let _exclusive = exclude_others_as(client, Some(Contender::Restore))?;
         let opened = OpenedBackup::open(client, &self.request)?;
         executor::execute(client, self.map_request(|_| opened))
     }
@@ -229,7 +231,7 @@ impl GuestRestore {
             )));
         }
         let leftovers = Leftovers::find(&blueprint, capacity);
-        let in_place = present.map(|_| InPlace::check(client, &blueprint, capacity));
+        let in_place = present.map(|_| InPlace::check(client, &stored, &blueprint, capacity));
         let how = match in_place.transpose()?.flatten() {
             Some(in_place) => How::InPlace(Box::new(in_place)),
             None => How::Anew(NewGuest::check(client, blueprint, present, capacity)?.into()),

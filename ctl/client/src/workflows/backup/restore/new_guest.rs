@@ -114,6 +114,10 @@ impl NewGuest {
         self.blueprint.name()
     }
 
+    pub fn volumes(&self) -> &[PlannedVolume] {
+        &self.blueprint.volumes
+    }
+
     /// True if it ran when it was backed up, or the guest that it replaces is meant to.
     pub fn starts(&self) -> bool {
         self.blueprint.guest.starts || self.replaces_running()

@@ -161,10 +161,16 @@ impl Capacity {
         Ok(boards)
     }
 
-    /// Takes a volume's space from a board.
-    pub fn reserve(&mut self, board: BoardId, volume: &PlannedVolume, bytes: u64) {
+    pub fn take_space(&mut self, board: BoardId, bytes: u64) {
         for (_, disk) in self.disks.iter_mut().filter(|it| it.0 == board) {
             disk.free_bytes = disk.free_bytes.saturating_sub(bytes);
+        }
+    }
+
+    /// Takes a volume's space and name from a board.
+    pub fn reserve(&mut self, board: BoardId, volume: &PlannedVolume, bytes: u64) {
+        self.take_space(board, bytes);
+        for (_, disk) in self.disks.iter_mut().filter(|it| it.0 == board) {
             disk.volumes.push(VolumeInfo {
                 name: volume.name.to_string(),
                 bytes: volume.stored.bytes,

@@ -78,6 +78,12 @@ impl Bases {
 
     /// Chooses a volume's base on a board, and says what it takes there.
     pub fn cost(&self, volume: &PlannedVolume, board: BoardId) -> Result<Cost> {
+        if let Some(difference) = &volume.difference {
+            return Ok(Cost {
+                bytes: difference.data_bytes(),
+                base: None,
+            });
+        }
         let base = self.choose(volume, board);
         let known = base.and_then(|it| it.source.as_ref());
         let overlap = match self.is_exact && (volume.is_thin || known.is_some()) {

@@ -20,10 +20,10 @@ use crate::plan::executor::{Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
 use crate::workflows::backup::catalog::{Backup, Catalog, Selection};
 use crate::workflows::backup::record;
-use crate::workflows::backup::scratch::exclude_others;
 use crate::workflows::backup::site::Site;
 use crate::workflows::backup::store::Store;
 use crate::workflows::backup::stored::Stored;
+use crate::workflows::backup::turns::{Contender, exclude_others_as};
 use crate::workflows::create::entry::Purpose;
 use crate::{Client, Code, Result};
 
@@ -101,7 +101,7 @@ impl Request for RestoreSiteRequest {
     }
 
     fn before_execution(&self, client: &mut Client) -> Result<impl Sized + use<>> {
-        exclude_others(client)
+        exclude_others_as(client, Some(Contender::Restore))
     }
 
     fn run(

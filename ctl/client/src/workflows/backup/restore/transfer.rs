@@ -6,6 +6,7 @@ use el2_hyp::volume::Label;
 
 use super::blueprint::PlannedVolume;
 use super::placement::Capacity;
+use crate::operations::volumes::Disk;
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{disks, mib};
 use crate::operations::volumes::import::{Import, ImportMode};
@@ -14,7 +15,12 @@ use crate::workflows::backup::stored::Stored;
 use crate::{Client, ClusterView, Code, Result};
 
 /// A volume is called `NAME-restoring-1` until it takes the place of another.
-pub const STAGING_SUFFIX: &str = "restoring";
+const STAGING_SUFFIX: &str = "restoring";
+
+/// The name under which a volume is restored, unless that is taken.
+pub fn first_staging_name(volume: &Label) -> Label {
+    Disk::default().unused_name(volume, STAGING_SUFFIX, &[])
+}
 
 /// A volume on its way to some boards.
 pub struct Transfer {
@@ -42,8 +48,7 @@ impl Displaced {
         let all = capacity.disks.iter().flat_map(|it| &it.1.volumes);
         taken.extend(all.filter_map(|it| Label::new(&it.name)));
         let [staged_as, kept_as] = [STAGING_SUFFIX, "before"].map(|suffix| {
-            let unused =
-                crate::operations::volumes::Disk::default().unused_name(name, suffix, taken);
+            let unused = Disk::default().unused_name(name, suffix, taken);
             taken.push(unused.clone());
             unused
         });
@@ -88,17 +93,20 @@ impl Imported {
         for (_, disk) in disks(client, &view, boards)? {
             disk.check_creatable(name, 0)?;
         }
-        let mut image = stored.disk_image(&volume.stored)?;
+        let image = || stored.disk_image(&volume.stored);
         let (mib, is_thin) = (mib(transfer.bytes)?, volume.is_thin);
-        let result = match &transfer.base {
-            None => {
-                Job::new(name, mib, Task::from_image(image, is_thin)).run(client, &view, boards)
+        let result = match (&volume.difference, &transfer.base) {
+            (Some(difference), _) => boards
+                .iter()
+                .try_for_each(|it| difference.send(client, *it, name, None)),
+            (None, None) => {
+                Job::new(name, mib, Task::from_image(image()?, is_thin)).run(client, &view, boards)
             }
-            Some(base) => Import {
+            (None, Some(base)) => Import {
                 name,
                 mib,
                 target: ImportTarget::Volume { is_thin },
-                image: &mut image,
+                image: &mut image()?,
                 mode: ImportMode::Over(base.clone()),
             }
             .run(client, &view, boards)

@@ -77,6 +77,15 @@ impl Rig<RealBoards> {
 
     /// Boots these boards of a whole configuration.
     pub fn real_from(configuration: &str, boards: &[&str]) -> Self {
+        Self::boot(configuration, boards, DISK_BYTES)
+    }
+
+    /// Like [`Self::real`], with disks on which a thin trial has its margin.
+    pub fn roomy(tables: &str) -> Self {
+        Self::boot(&(CLUSTER.to_owned() + tables), &BOARDS, 2048 * MIB)
+    }
+
+    fn boot(configuration: &str, boards: &[&str], disk_bytes: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let path = |name| folder.path().join(name);
         fs::write(path("cluster.toml"), configuration).unwrap();
@@ -90,7 +99,10 @@ impl Rig<RealBoards> {
         });
         let boards = Boards::boot(
             packages.collect(),
-            boards.iter().map(|_| blank_disk()).collect(),
+            boards
+                .iter()
+                .map(|_| FakeDisk::with_pool_of(disk_bytes as u64))
+                .collect(),
         );
         let boards = SharedBoards::new(boards);
         Self::of(RealBoards { boards, folder })

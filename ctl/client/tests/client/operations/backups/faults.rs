@@ -233,9 +233,24 @@ fn a_block_is_damaged() {
 #[test]
 fn the_parent_vanishes_before_restic_compares_with_it() {
     let mut campaign = Campaign::new();
+    campaign.site.turn_off_fuse();
     let touch = "[ $calls$when != 3before ] || find . -type f -exec touch {} +";
     assert!(campaign.attempt(touch, None).0);
     campaign.finish();
+}
+
+#[test]
+fn through_fuse_a_file_that_restic_does_not_take_from_the_parent_has_its_real_bytes() {
+    let mut campaign = Campaign::new();
+    let wrapper = WRAPPER.replace(
+        "\nrestic \"$@\"",
+        "\n[ $1 != backup ] || set -- \"$@\" --force\nrestic \"$@\"",
+    );
+    fs::write(campaign.site.home.join("restic"), wrapper).unwrap();
+    assert_eq!(
+        campaign.site.back_up_and_compare().read_bytes,
+        9 * MIB as u64
+    );
 }
 
 #[test]

@@ -5,6 +5,8 @@ pub mod boards;
 mod containers;
 mod damage;
 mod faults;
+mod files;
+mod large;
 mod model;
 mod restores;
 mod runs;
@@ -64,7 +66,10 @@ impl Site {
 
     /// The same without the usual guests.
     fn empty(keys: &str, tables: &str) -> Self {
-        let rig = Rig::real(tables);
+        Self::on(Rig::real(tables), keys)
+    }
+
+    fn on(rig: Rig<RealBoards>, keys: &str) -> Self {
         let home = rig.path("backups");
         test_kit::create_repository(&home.join("repository"));
         fs::write(home.join("password"), test_kit::REPOSITORY_PASSWORD).unwrap();
@@ -91,6 +96,18 @@ impl Site {
         startup::wait_until_up(&mut client, Some(Duration::from_secs(10))).unwrap();
         rig.settle();
         Self { rig, client, home }
+    }
+
+    /// A site whose volume `data` is thin, and has `mib` MiB.
+    fn thin(keys: &str, mib: usize) -> Self {
+        Self::empty(
+            keys,
+            &GUESTS.replace("size = 13", &format!("size = {mib}, thin = true")),
+        )
+    }
+
+    fn turn_off_fuse(&self) {
+        self.shell("echo HEARTH_NO_FUSE=1 >>env");
     }
 
     /// Has `db` write to its volume.

@@ -1,0 +1,275 @@
+//! Lets one backup, restore or trial of a cluster run at a time, and has a long backup give way to the others.
+//!
+//! The lock is a `flock` on the key's file, which cron and the server share. Single bytes of that file carry *signals*,
+//! as locks that end with their process: the holder says whom it would give way to, and another says that it waits.
+
+use std::collections::BTreeSet;
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use jiff::tz::TimeZone;
+use nix::fcntl::{FcntlArg, fcntl};
+use nix::libc;
+use serde::{Deserialize, Serialize};
+
+use super::claim::{Claim, refuse_if_claimed};
+use super::schedule;
+use crate::base::clock::{Deadline, Stopwatch};
+use crate::{Client, Code, Environment, Error, Progress, Result};
+
+/// A backup gives way to other backups once it has run for this long. It gives way to a restore at once.
+const MIN_TURN: Duration = Duration::from_mins(10);
+/// How often a long backup looks for guests that have become due.
+const SCHEDULE_INTERVAL: Duration = Duration::from_mins(1);
+/// How often those who wait try the lock.
+pub const LOCK_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a backup that has given way leaves the lock alone. Another machine needs a moment between two requests.
+const HANDOVER_GRACE: Duration = Duration::from_secs(10);
+/// The byte that says that somebody waits. Those before it are the [`Contender`]s'.
+const WAITING_BYTE: u8 = 3;
+
+/// Somebody to whom a backup may give way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Contender {
+    Restore,
+    RequestedBackup,
+    ScheduledBackup,
+}
+
+/// The key's file. Its locks end when this is dropped.
+pub struct KeyFile(File);
+
+impl KeyFile {
+    pub fn open(path: &Path) -> Result<Self> {
+        File::open(path)
+            .map(Self)
+            .map_err(|error| Error::file("open", path, error))
+    }
+
+    /// Takes this machine's lock.
+    pub fn try_lock(&self) -> Result<()> {
+        match self.0.try_lock() {
+            Err(TryLockError::WouldBlock) => Err(Code::Busy.error(
+                "a backup, restore or trial of this cluster is running: wait for it, or cancel its task on the page",
+            )),
+            // Without locks, as on some network file systems, a collision makes one of the two fail, and harms neither.
+            Ok(()) | Err(TryLockError::Error(_)) => Ok(()),
+        }
+    }
+
+    /// Takes the lock. If its holder gives way to `contender`, this asks it to, and calls `wait` until it has.
+    pub fn lock_as(
+        &self,
+        contender: Option<Contender>,
+        wait: &mut dyn FnMut() -> Result<()>,
+    ) -> Result<()> {
+        loop {
+            let would_give_way = contender.is_some_and(|it| self.has_signal(it as u8));
+            let locked = self.try_lock();
+            let must_wait = locked.is_err() && would_give_way;
+            self.signal(WAITING_BYTE, must_wait);
+            if !must_wait {
+                return locked;
+            }
+            wait()?;
+        }
+    }
+
+    fn signal(&self, byte: u8, is_on: bool) {
+        let kind = if is_on { libc::F_RDLCK } else { libc::F_UNLCK };
+        // Without signals nobody gives way, and a second operation is refused.
+        let _ = fcntl(&self.0, FcntlArg::F_OFD_SETLK(&byte_lock(byte, kind)));
+    }
+
+    /// True if another handle of the file gives that signal.
+    fn has_signal(&self, byte: u8) -> bool {
+        let mut lock = byte_lock(byte, libc::F_WRLCK);
+        // NFS turns a `flock` into a write lock of the whole file.
+        fcntl(&self.0, FcntlArg::F_OFD_GETLK(&mut lock)).is_ok()
+            && i32::from(lock.l_type) == libc::F_RDLCK
+    }
+}
+
+fn byte_lock(byte: u8, kind: i32) -> libc::flock {
+    libc::flock {
+        l_type: kind as i16,
+        l_whence: libc::SEEK_SET as i16,
+        l_start: byte.into(),
+        l_len: 1,
+        l_pid: 0,
+    }
+}
+
+impl Drop for KeyFile {
+    fn drop(&mut self) {
+        // Closing would not do while another thread is starting a program, which shares the file for a moment.
+        let _ = self.0.unlock();
+        (0..=WAITING_BYTE).for_each(|it| self.signal(it, false));
+    }
+}
+
+/// Keeps other backups, restores and trials of the cluster away for as long as it lives. Each removes what the one
+/// before has left. Other machines are kept away only if the cluster has a server guest.
+pub struct Exclusive {
+    _claim: Option<Claim>,
+    file: Arc<KeyFile>,
+}
+
+/// Fails if another backup, restore or trial is running.
+pub fn exclude_others(client: &mut Client) -> Result<Exclusive> {
+    exclude_others_as(client, None)
+}
+
+/// The same, but waits for a backup that gives way to `contender`.
+pub fn exclude_others_as(client: &mut Client, contender: Option<Contender>) -> Result<Exclusive> {
+    let path = client.config().key_file.clone();
+    let file = KeyFile::open(&path)?;
+    file.lock_as(
+        contender,
+        &mut waiting_for_backup(client.environment().clone()),
+    )?;
+    let claim = match client.is_inside_cluster() {
+        true => refuse_if_claimed(&path, client.unix_ms()).map(|()| None)?,
+        false => Claim::take(client, contender)?,
+    };
+    Ok(Exclusive {
+        _claim: claim,
+        file: file.into(),
+    })
+}
+
+/// Pauses between two requests that a backup give way, and says once what it waits for.
+pub fn waiting_for_backup(environment: Environment) -> impl FnMut() -> Result<()> {
+    let mut text =
+        Some("a running backup is saving its progress, and will continue afterwards".into());
+    move || {
+        if let Some(text) = text.take() {
+            (environment.progress)(Progress::Waiting { text });
+        }
+        pause(&environment, LOCK_INTERVAL)
+    }
+}
+
+fn pause(environment: &Environment, duration: Duration) -> Result<()> {
+    match environment.pause(duration) {
+        true => Err(Code::Cancelled.error("cancelled")),
+        false => Ok(()),
+    }
+}
+
+impl Exclusive {
+    /// True if somebody waits for it.
+    pub fn is_wanted(&self) -> bool {
+        self.file.has_signal(WAITING_BYTE)
+    }
+
+    /// Lets whoever waits go first, and takes the lock again when they are done.
+    pub fn let_others_pass(self, client: &mut Client) -> Result<Self> {
+        drop(self);
+        client.step("giving way to a restore or another backup; this one continues afterwards");
+        loop {
+            pause(client, HANDOVER_GRACE)?;
+            match exclude_others(client) {
+                Err(error) if error.code == Code::Busy => {}
+                locked => return locked,
+            }
+        }
+    }
+
+    /// Begins the turn of one backup. It ends early only if `has_successors` or others ask for it. A scheduled backup
+    /// also looks for guests that become due, other than those in `unfinished`.
+    pub fn begin_turn(
+        &self,
+        client: &Client,
+        has_successors: bool,
+        unfinished: Option<BTreeSet<String>>,
+    ) -> Turn {
+        self.file.signal(Contender::Restore as u8, true);
+        let running = Running {
+            file: self.file.clone(),
+            started: client.stopwatch(),
+            look_at: client.deadline(MIN_TURN),
+            has_successors,
+            unfinished,
+        };
+        Turn {
+            running: Some(running),
+            is_over: false,
+            due: Vec::new(),
+        }
+    }
+}
+
+/// The time for which one guest's backup has the repository. The default never ends.
+#[derive(Default)]
+pub struct Turn {
+    running: Option<Running>,
+    is_over: bool,
+    /// The guests that have become due meanwhile.
+    pub due: Vec<String>,
+}
+
+struct Running {
+    file: Arc<KeyFile>,
+    started: Stopwatch,
+    look_at: Deadline,
+    has_successors: bool,
+    unfinished: Option<BTreeSet<String>>,
+}
+
+impl Turn {
+    /// True if another command waits for it to end.
+    pub fn is_wanted(&self) -> bool {
+        self.running
+            .as_ref()
+            .is_some_and(|it| it.file.has_signal(WAITING_BYTE))
+    }
+
+    /// Whether the backup is to save its progress, and give way.
+    pub fn is_over(&mut self, client: &mut Client) -> bool {
+        let Some(running) = self.running.as_mut().filter(|_| !self.is_over) else {
+            return self.is_over;
+        };
+        if running.look_at.has_passed() {
+            running.look_at = client.deadline(SCHEDULE_INTERVAL);
+            running.file.signal(Contender::RequestedBackup as u8, true);
+            match &running.unfinished {
+                None => running.file.signal(Contender::ScheduledBackup as u8, true),
+                Some(unfinished) => self.due = due_guests(client, unfinished),
+            }
+        }
+        let is_long = running.started.elapsed() >= MIN_TURN;
+        self.is_over = running.file.has_signal(WAITING_BYTE)
+            || is_long && (running.has_successors || !self.due.is_empty());
+        self.is_over
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        // Those who wait already must not be refused before the lock is free.
+        if !self.file.has_signal(WAITING_BYTE) {
+            (0..WAITING_BYTE).for_each(|it| self.file.signal(it, false));
+        }
+    }
+}
+
+/// If the cluster does not answer, the backup itself will notice.
+fn due_guests(client: &mut Client, except: &BTreeSet<String>) -> Vec<String> {
+    let Ok(view) = client.view() else {
+        return Vec::new();
+    };
+    let due = schedule::due(
+        &view.state,
+        &client.outline.backup,
+        client.unix_ms() / 1000,
+        &TimeZone::system(),
+    );
+    due.backups
+        .into_iter()
+        .filter(|it| !except.contains(it))
+        .collect()
+}
