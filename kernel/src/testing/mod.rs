@@ -12,6 +12,7 @@ mod cpu;
 mod devices;
 mod disk;
 pub mod disk_program;
+mod file_disk;
 pub mod flash_program;
 pub mod heap;
 mod host;

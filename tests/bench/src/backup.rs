@@ -134,15 +134,18 @@ struct Observed {
     peak_mib: f64,
 }
 
+/// All that the lab's switch has passed to this machine so far, in bytes.
+fn sent_bytes(cluster: &Cluster) -> u64 {
+    let links: Vec<Value> = json::field(cluster.good(&["lab", "links", "--json"]), "/links");
+    let own = links
+        .iter()
+        .find(|it| it["name"] == "lab")
+        .expect("the clients' link");
+    own["to"]["counters"]["bytes"].as_u64().expect("a number")
+}
+
 fn observe(cluster: &Cluster, guest: &str) -> Observed {
-    let sent = || {
-        let links: Vec<Value> = json::field(cluster.good(&["lab", "links", "--json"]), "/links");
-        let own = links
-            .iter()
-            .find(|it| it["name"] == "lab")
-            .expect("the clients' link");
-        own["to"]["counters"]["bytes"].as_u64().expect("a number")
-    };
+    let sent = || sent_bytes(cluster);
     let (before, started) = (sent(), Instant::now());
     let mut command = cluster.command(&["backup", "run", guest, "--json"]);
     let mut tool = command
@@ -216,25 +219,17 @@ fn beside_pgbench() -> Measured {
 
 /// Repeats `load` beside a full backup, and returns the results of the runs that ended while it was reading.
 fn while_reading(cluster: &Cluster, load: impl FnMut() -> f64) -> Vec<f64> {
-    let scratch = cluster.folder().join("scratch");
-    fs::create_dir_all(&scratch).expect("a folder");
-    let staged_mib = || {
-        let stages = fs::read_dir(&scratch).expect("its folder").flatten();
-        let folders = stages.flat_map(|it| fs::read_dir(it.path().join("volumes/data/00000")));
-        folders.flatten().count() as u64 * SEGMENT_MIB
-    };
+    let before = sent_bytes(cluster);
+    let read_mib = || (sent_bytes(cluster) - before) / MIB;
     let mut command = cluster.command(&["backup", "run", "--full"]);
-    command
-        .env("HEARTH_SCRATCH", &scratch)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
+    command.stdout(Stdio::null()).stderr(Stdio::null());
     let mut tool = command.spawn().expect("the tool");
     assert!(
-        cluster.until(WHOLE, || staged_mib() > 0),
+        cluster.until(WHOLE, || read_mib() > 0),
         "the backup does not begin"
     );
     // The tail of the volume is left out, since its file system may have zeroed a few segments.
-    let is_reading = || (1..DATABASE_MIB * 9 / 10).contains(&staged_mib());
+    let is_reading = || (1..DATABASE_MIB * 9 / 10).contains(&read_mib());
     let runs = std::iter::repeat_with(load).take(2 * RUNS);
     let runs: Vec<_> = runs.take_while(|_| is_reading()).collect();
     assert!(!runs.is_empty(), "the backup has ended before pgbench");

@@ -106,6 +106,18 @@ pub const HICCUPS: [Figure; 4] = [
     figure("clock_error_ms", 1_000.0, 0),
 ];
 
+/// The figures of `bench large`.
+pub const LARGE: [Figure; 8] = [
+    figure("growth", 1.15, 2),
+    figure("restic_ratio", 1.5, 2),
+    figure("repeated_share", 0.15, 3),
+    figure("scratch_bytes", 0.01, 5),
+    figure("restore_ratio", 1.2, 2),
+    figure("file_mib", 64.0, 0),
+    figure("restic_runs", 30.0, 0),
+    figure("peak_mib", 300.0, 0),
+];
+
 /// The figure of `bench stalls`.
 pub const STALL_FAILURES: Figure = figure("stall_failures", 0.0, 0);
 

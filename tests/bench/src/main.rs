@@ -12,7 +12,8 @@
 //! by their board's, which passes with instructions. [`web`] times the API and the page on fake boards,
 //! [`backup`] watches backups in a lab, and [`fleet`] times sites that Kubernetes steers. [`outages`] cuts a lab's
 //! links, and [`silicon`] looks for what only a real board would show. [`record`] keeps the results for the docs.
-//! [`containers`] has the figures of container guests, and [`hiccups`] upsets disks.
+//! [`containers`] has the figures of container guests, [`large`] those of large backups, and [`hiccups`] upsets
+//! disks.
 
 mod backup;
 mod bare;
@@ -29,6 +30,7 @@ mod hiccups;
 mod io;
 mod io_linux;
 mod kvm;
+mod large;
 mod measure;
 mod memory;
 mod migrate;
@@ -146,9 +148,10 @@ fn run(options: &Options) -> bool {
         print!("{}", table(&counted));
     }
     if options.record {
-        // `wall` has the keys of `io`, by another clock, and `hiccups` has one of `outages`.
+        // `wall` has the keys of `io`, by another clock, `hiccups` has one of `outages`, and those of `large`
+        // say nothing by themselves.
         let prefix = match subject.command {
-            "wall" | "hiccups" => subject.command,
+            "wall" | "hiccups" | "large" => subject.command,
             _ => "",
         };
         record::store(prefix, &json);

@@ -9,7 +9,7 @@ use crate::io_linux::Clock;
 use crate::measure::Measured;
 use crate::{
     backup, card, containers, crypto, drbd, figures, firmware, fleet, hiccups, io, io_linux, kvm,
-    measure, migrate, outages, pages, protect, services, silicon, volumes, web,
+    large, measure, migrate, outages, pages, protect, services, silicon, volumes, web,
 };
 
 type Measure = fn() -> Measured;
@@ -176,6 +176,11 @@ const SUBJECTS: &[Subject] = &[
         command: "hiccups",
         figures: &figures::HICCUPS,
         measure: hiccups::all,
+    },
+    Subject {
+        command: "large",
+        figures: &figures::LARGE,
+        measure: large::all,
     },
     Subject {
         command: "silicon",

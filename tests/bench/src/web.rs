@@ -62,8 +62,8 @@ pub fn all() -> Measured {
     }
 }
 
-/// The release build of the tool, which `scripts/bench web` makes.
-fn tool() -> PathBuf {
+/// The release build of the tool, which `scripts/bench web` and `large` make.
+pub fn tool() -> PathBuf {
     let own = std::env::current_exe().expect("this program's path");
     let target = own.ancestors().nth(2).expect("Cargo's folder");
     target.join("release/hearth")

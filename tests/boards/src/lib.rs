@@ -22,6 +22,7 @@ mod udp;
 pub use boards::Boards;
 pub use kernel::testing::FakeDisk;
 pub use kernel::testing::disk_program::{Drive, Io};
+pub use kernel::testing::machine::log_to_stderr;
 pub use kernel::testing::tool_program::TOOL_KERNEL;
 pub use shared::{BoardsHandle, SharedBoards};
 pub use udp::UdpBoards;

@@ -7,7 +7,7 @@ use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::{env, fs, thread};
 
@@ -60,6 +60,7 @@ pub struct OutsideServer {
     repository: PathBuf,
     alerts: Arc<Mutex<Vec<Value>>>,
     drops_uploads: Arc<AtomicBool>,
+    served_pack_bytes: Arc<AtomicU64>,
 }
 
 impl OutsideServer {
@@ -83,6 +84,7 @@ impl OutsideServer {
             repository: folder.into(),
             alerts: Arc::default(),
             drops_uploads: Arc::default(),
+            served_pack_bytes: Arc::default(),
         };
         let shared = server.clone();
         thread::spawn(move || {
@@ -117,6 +119,11 @@ impl OutsideServer {
         self.drops_uploads.store(on, Ordering::Relaxed);
     }
 
+    /// The bytes of data and trees that have been fetched since the last call. The index is not among them.
+    pub fn take_served_pack_bytes(&self) -> u64 {
+        self.served_pack_bytes.swap(0, Ordering::Relaxed)
+    }
+
     /// Answers one request. One that a lost board breaks off has no effect.
     fn serve(&self, mut stream: &TcpStream) -> io::Result<()> {
         let (mut reader, mut head) = (BufReader::new(stream), String::new());
@@ -146,6 +153,10 @@ impl OutsideServer {
             (Ok(bytes), None) => ("200 OK", bytes),
             (Err(_), _) => ("404 Not Found", Vec::new()),
         };
+        if method == "GET" && path.starts_with("/data/") {
+            self.served_pack_bytes
+                .fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        }
         let reply = format!(
             "HTTP/1.1 {status}\r\nContent-Type: {REST_VERSION}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n",
             bytes.len()

@@ -74,7 +74,8 @@ fn code_span(cell: &str) -> Option<&str> {
 }
 
 fn figure(key: &str) -> Option<&'static Figure> {
-    let key = key.strip_prefix("hiccups.").unwrap_or(key);
+    let mut prefixes = ["hiccups.", "large."].into_iter();
+    let key = prefixes.find_map(|it| key.strip_prefix(it)).unwrap_or(key);
     subjects::all_figures().find(|it| it.key == key)
 }
 

@@ -3,6 +3,7 @@
 //! It is unmounted as soon as this process has opened its root, and lives for as long as that stays open. So nothing
 //! else on the machine sees it, and a killed process leaves no mount behind.
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -39,8 +40,8 @@ pub struct Entry<'a> {
 
 /// The contents of an open file. They may be longer than its [`Entry`] says.
 pub trait Body: Send {
-    /// Fills the start of `buffer`, and returns how much. It is less only at the end of the file.
-    fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize>;
+    /// Up to `length` bytes. They are fewer only at the end of the file.
+    fn read_at(&mut self, offset: u64, length: usize) -> io::Result<Cow<'_, [u8]>>;
 
     fn write_at(&mut self, _bytes: &[u8], _offset: u64) -> io::Result<()> {
         Err(io::ErrorKind::ReadOnlyFilesystem.into())
@@ -239,14 +240,6 @@ impl Tree {
             flags: 0,
         })
     }
-
-    fn with_body<T>(
-        &self,
-        handle: FileHandle,
-        work: impl FnOnce(&mut dyn Body) -> io::Result<T>,
-    ) -> Option<T> {
-        work(&mut **lock(&self.open_files).bodies.get_mut(&handle.0)?).ok()
-    }
 }
 
 impl Filesystem for Tree {
@@ -315,10 +308,14 @@ impl Filesystem for Tree {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let mut buffer = vec![0; size as usize];
-        match self.with_body(handle, |it| it.read_at(&mut buffer, offset)) {
-            Some(length) => reply.data(&buffer[..length]),
-            None => reply.error(Errno::EIO),
+        let mut files = lock(&self.open_files);
+        match files
+            .bodies
+            .get_mut(&handle.0)
+            .map(|it| it.read_at(offset, size as usize))
+        {
+            Some(Ok(bytes)) => reply.data(&bytes),
+            _ => reply.error(Errno::EIO),
         }
     }
 
@@ -334,9 +331,14 @@ impl Filesystem for Tree {
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        match self.with_body(handle, |it| it.write_at(data, offset)) {
-            Some(()) => reply.written(data.len() as u32),
-            None => reply.error(Errno::EIO),
+        let mut files = lock(&self.open_files);
+        match files
+            .bodies
+            .get_mut(&handle.0)
+            .map(|it| it.write_at(data, offset))
+        {
+            Some(Ok(())) => reply.written(data.len() as u32),
+            _ => reply.error(Errno::EIO),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The files that one run of restic is shown.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
@@ -81,22 +82,20 @@ impl Item {
 }
 
 impl Body for Data {
-    fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        let size = match self {
-            Self::Memory(bytes) => bytes.len() as u64,
-            Self::File(file) => file.metadata()?.len(),
-            Self::Zeros(bytes) => *bytes,
-        };
-        let length = size.saturating_sub(offset).min(buffer.len() as u64) as usize;
-        let part = &mut buffer[..length];
-        match self {
+    fn read_at(&mut self, offset: u64, length: usize) -> io::Result<Cow<'_, [u8]>> {
+        let within = |size: u64| size.saturating_sub(offset).min(length as u64) as usize;
+        Ok(match self {
             Self::Memory(bytes) => {
-                part.copy_from_slice(&bytes[offset.min(size) as usize..][..length])
+                let rest = bytes.get(offset as usize..).unwrap_or_default();
+                rest[..length.min(rest.len())].into()
             }
-            Self::File(file) => file.read_exact_at(part, offset)?,
-            Self::Zeros(_) => part.fill(0),
-        }
-        Ok(length)
+            Self::File(file) => {
+                let mut bytes = vec![0; within(file.metadata()?.len())];
+                file.read_exact_at(&mut bytes, offset)?;
+                bytes.into()
+            }
+            Self::Zeros(size) => vec![0; within(*size)].into(),
+        })
     }
 }
 

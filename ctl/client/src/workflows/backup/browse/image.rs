@@ -1,5 +1,6 @@
 //! Finds an ext4 file system in a backup, and presents it as a file for e2fsprogs.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fs::File;
 use std::io;
@@ -236,7 +237,7 @@ impl SharedVolume {
 
 impl ReadAt for SharedVolume {
     fn read_at(&mut self, bytes: &mut [u8], from: u64) -> io::Result<()> {
-        match Body::read_at(self, bytes, from)? == bytes.len() {
+        match self.remembering(|it| it.read(bytes, from))? == bytes.len() {
             true => Ok(()),
             false => Err(io::ErrorKind::UnexpectedEof.into()),
         }
@@ -244,8 +245,11 @@ impl ReadAt for SharedVolume {
 }
 
 impl Body for SharedVolume {
-    fn read_at(&mut self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.remembering(|it| it.read(buffer, offset))
+    fn read_at(&mut self, offset: u64, length: usize) -> io::Result<Cow<'_, [u8]>> {
+        let mut bytes = vec![0; length];
+        let length = self.remembering(|it| it.read(&mut bytes, offset))?;
+        bytes.truncate(length);
+        Ok(bytes.into())
     }
 
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()> {
