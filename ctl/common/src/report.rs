@@ -126,7 +126,10 @@ pub fn print(outcome: Result<Answer, Failure>, as_json: bool) -> ExitCode {
         Err(failure) => (to_text(&failure), false),
     };
     // A reader that went away, such as `head`, does not change the exit code.
-    let _ = if to_stdout {
+    let _ = if text.is_empty() {
+        // cron would mail even an empty line.
+        Ok(())
+    } else if to_stdout {
         writeln!(stdout(), "{}", text.trim_end())
     } else {
         writeln!(stderr(), "{}", text.trim_end())

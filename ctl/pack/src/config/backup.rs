@@ -249,7 +249,15 @@ pub fn verify_budget(text: &str) -> u64 {
 
 fn read_verify_budget(keys: &mut Keys<'_, '_, '_>) -> Option<u32> {
     let example = "verify_budget = \"20G\"";
-    let found = keys.amount(VERIFY_BUDGET.0, Unit::MIB, 1..=u32::MAX, example);
+    // A bare 20 would be MiB here, and a thousandth of what was meant.
+    let found = keys.parsed(VERIFY_BUDGET.0, example, |text| {
+        let mib = Unit::MIB
+            .parse(text)
+            .ok()
+            .and_then(|it| u32::try_from(it).ok());
+        let why = || format!("{text:?} is not a budget: give at least 1M, as in \"20G\"");
+        mib.filter(|it| *it > 0).ok_or_else(why)
+    });
     found.map(|it| it.value)
 }
 

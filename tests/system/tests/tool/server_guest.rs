@@ -27,7 +27,8 @@ memory = 16
 kernel = 'web.bin'
 wanted = 'stopped'
 board = 'alpha'
-disk = [{ image = 'data.img', volume = 'data', copies = 2 }]
+# With equal pools, the server goes to alpha too.
+disk = [{ image = 'data.img', volume = 'data', copies = 3 }]
 [[notify]]
 kind = 'json'
 url_file = 'alerts.url'
@@ -166,8 +167,8 @@ fn page_alerts_and_backups_outlive_the_servers_board_and_a_power_cut() {
         site.wait_for("the first backup", || !site.backups().is_empty());
         // The server's image would be larger than that.
         cluster.with_restic("test $(du -sm repository | cut -f1) -lt 10");
-        let modules = cluster.good(&["guest", "exec", "server", "--", "cat", "/proc/modules"]);
-        assert!(modules.contains("fuse"), "{modules}");
+        // Folders have this time only if restic has read them through FUSE.
+        cluster.with_restic("restic ls --no-lock -l --tag guest=db,complete latest | grep '^d.* 2001-09-0.*/volumes$'");
         cluster.good(&["backup", "get", "db", "/photo", "--to=fetched"]);
         cluster.with_restic("cmp files/photo fetched");
 

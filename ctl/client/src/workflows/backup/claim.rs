@@ -12,7 +12,7 @@ use std::{fs, iter};
 use hearth_pack::secret;
 use serde::{Deserialize, Serialize};
 
-use super::turns::{Contender, KeyFile, LOCK_INTERVAL, waiting_for_backup};
+use super::key_file::{Contender, KeyFile, LOCK_INTERVAL, waiting_for_backup};
 use crate::cluster::key_guard::server_guest;
 use crate::operations::containers::{ExecRequest, run_command};
 use crate::operations::partial_file::Access;

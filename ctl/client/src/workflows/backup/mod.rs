@@ -6,12 +6,12 @@
 //! - `run` makes backups. For each, `repository` finds the parent and takes a `snapshot`, and `job` has `volume_reader`
 //!   find what has changed. `upload` stores that in passes: it makes a `listing` of files, which a `stage` shows to
 //!   restic, through `fuse` where it can. `record` notes the outcome in the cluster state.
-//! - `stored` reads a backup back and checks it. `restore`, `trial` and `browse` build on that.
+//! - `stored` reads a backup back and checks it. `restore`, `trial`, `partial_trial` and `browse` build on that.
 //! - [`Store`] does what needs no cluster: it creates, lists, verifies and prunes repositories. `reserve` keeps
 //!   the space for that.
 //! - `damage` finds what is wrong with a repository, `salvage` saves what is sound in it, and `repair` cures it.
 //! - `rotation` reads a part of the repositories back each day.
-//! - `turns` and `claim` let one of them run at a time, also beside a server guest.
+//! - `turns` lets one of them run at a time, by the `key_file`'s lock and a `claim` in the server guest.
 //! - `rename` lets a guest's backups follow it to another name.
 //! - [`schedule`] and `retention` decide what is due and what stays. They are pure.
 
@@ -22,7 +22,9 @@ mod contents;
 mod damage;
 mod fuse;
 mod job;
+mod key_file;
 mod listing;
+mod partial_trial;
 mod prune;
 mod record;
 pub(crate) mod rename;

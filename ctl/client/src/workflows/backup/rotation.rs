@@ -1,7 +1,7 @@
 //! Reads the repositories back over time, within a budget of bytes.
 //!
-//! A *round* reads all packs, in 256 parts by the first byte of their IDs. Each day the schedule checks the structure of
-//! the repositories, and reads as many parts as the budget allows. The cluster state has the position.
+//! A *round* reads all packs, in 256 parts by the first byte of their IDs. Each day the schedule checks the
+//! repositories' structure, and reads as many parts as the budget allows. The cluster state has the position.
 
 use cluster_proto::state::types::{Operation, Verification};
 use hearth_common::source;
@@ -167,8 +167,8 @@ fn parts_to_read(record: &Verification, now: u32, bytes: u64, budget: u64) -> u1
         .unwrap_or(0)
 }
 
-/// restic's option for so many `parts` from `first` on. Its subset n/t has the packs whose first byte is n - 1 modulo t.
-/// With the bits of a part's number reversed, that is a run of parts whatever t is.
+/// restic's option for so many `parts` from `first` on. Its subset n/t has the packs whose first byte is n - 1
+/// modulo t. With the bits of a part's number reversed, that is a run of parts whatever t is.
 fn subset(first: u16, parts: u16) -> Option<String> {
     let remainder = (first as u8).reverse_bits();
     let count = Verification::PARTS.checked_div(parts)?;

@@ -26,19 +26,20 @@ impl Scratch {
     }
 
     pub fn inside(parent: &Path) -> Result<Self> {
+        Self::try_inside(parent).map_err(|error| scratch_error(parent, error))
+    }
+
+    pub fn try_inside(parent: &Path) -> std::io::Result<Self> {
         remove_abandoned(parent);
-        let create = || {
-            let folder = tempfile::Builder::new()
-                .prefix(PREFIX)
-                .permissions(Permissions::from_mode(0o700))
-                .tempdir_in(parent)?;
-            let lock = File::open(folder.path())?;
-            lock.lock().map(|()| Self {
-                folder,
-                _lock: lock,
-            })
-        };
-        create().map_err(|error| scratch_error(parent, error))
+        let folder = tempfile::Builder::new()
+            .prefix(PREFIX)
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)?;
+        let lock = File::open(folder.path())?;
+        lock.lock().map(|()| Self {
+            folder,
+            _lock: lock,
+        })
     }
 
     pub fn path(&self) -> &Path {

@@ -1,19 +1,26 @@
-//! The snapshots that backups are read from. Each guest keeps that of its newest backup, and those that a resync
-//! needs.
+//! The snapshots that backups are read from. Each guest keeps that of its newest backup, and those that a resync or
+//! an interrupted restore needs.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_proto::ids::BoardSet;
 use cluster_proto::service::jobs::JobTask;
+use el2_hyp::volume::Label;
 
-use super::restore::patching::needed_by_restore;
+use super::restore::transfer::first_staging_name;
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::snapshots::copies::{BACKUP_PREFIX, GuestVolumes};
 use crate::operations::snapshots::take::{self, change_catalogs};
+use crate::operations::volumes::Disk;
 use crate::operations::volumes::catalog::check_not_paused;
 use crate::{Client, Code, Result};
 
+/// Names the snapshots that a restore in place makes. Like a backup's, they hold nothing that exists only here, so a
+/// full pool or a later backup may delete them.
+pub const RESTORE_PREFIX: &str = "auto-backup-restore";
+/// For how long backups leave an interrupted restore alone, in seconds. A board keeps its unfinished part as long.
+const RESUMABLE_S: u64 = 86_400;
 /// How long to wait for a guest that is starting, failing over or paused.
 const STEADY_TIMEOUT: Duration = Duration::from_secs(60);
 const STEADY_POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -117,6 +124,39 @@ fn needed_by_resyncs(guest: &GuestVolumes) -> BTreeSet<u64> {
                     .skip(held.saturating_sub(1))
                     .map(|it| it.id),
             );
+        }
+    }
+    needed
+}
+
+/// True if a disk has a part of a restore of this volume, or all of one that began at `since` or later.
+pub fn is_being_restored(disk: &Disk, volume: &Label, since: u64) -> bool {
+    let mut snapshots = disk.volume(volume).into_iter().flat_map(|it| &it.snapshots);
+    disk.interrupted
+        .iter()
+        .any(|it| it.name == first_staging_name(volume).as_str())
+        || disk
+            .volume(&first_staging_name(volume))
+            .is_some_and(|it| !it.ready)
+        || snapshots.any(|it| it.name.starts_with(RESTORE_PREFIX) && it.time >= since)
+}
+
+/// The snapshots from which an interrupted restore would continue at `now`: what has arrived, and the oldest of a
+/// backup, which is its base.
+fn needed_by_restore(guest: &GuestVolumes, now: u64) -> Vec<u64> {
+    let mut needed = Vec::new();
+    for (_, disk) in &guest.disks {
+        if guest
+            .volumes
+            .iter()
+            .any(|it| is_being_restored(disk, it, now.saturating_sub(RESUMABLE_S)))
+        {
+            let all = disk
+                .snapshots(&guest.volumes)
+                .filter(|it| it.name.starts_with(BACKUP_PREFIX));
+            let (arrived, bases): (Vec<_>, Vec<_>) =
+                all.partition(|it| it.name.starts_with(RESTORE_PREFIX));
+            needed.extend(arrived.iter().chain(bases.first()).map(|it| it.id));
         }
     }
     needed

@@ -1,7 +1,4 @@
 //! Tries a restore: the newest backup boots as a guest that reaches nobody, and is removed again.
-//!
-//! A scheduled trial of a backup that exceeds the budget is *partial*. It fetches only the segments that its board
-//! lacks, and a sample of the others.
 
 use std::time::Duration;
 
@@ -17,10 +14,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::Selection;
-use super::contents::SEGMENT_BYTES;
+use super::partial_trial::{fetched_bytes, limit_to, volume_bytes};
 use super::record;
-use super::restore::blueprint::{Blueprint, PlannedVolume};
-use super::restore::difference::Baseline;
+use super::restore::blueprint::Blueprint;
 use super::restore::new_guest::{NewGuest, upload};
 use super::restore::placement::Capacity;
 use super::restore::transfer::Imported;
@@ -52,8 +48,6 @@ const AGENT_INTERVAL: Duration = Duration::from_secs(2);
 const CONSOLE_TAIL_BYTES: usize = 512;
 /// The longest part of a guest's name in that of its trial, which leaves space for the volumes' numbers.
 const NAME_BYTES: usize = 48;
-/// The most segments of one volume that a partial trial fetches as its sample.
-const SAMPLE_SEGMENTS: u64 = 64;
 /// Why a trial is skipped while no guest can start.
 const SHUTTING_DOWN: &str = "the cluster is shutting down";
 const POOL_IS_FULL: &str = "its pool was running full, and the guests need the space";
@@ -227,15 +221,6 @@ impl TrialRequest {
     }
 }
 
-fn volume_bytes(stored: &Stored) -> u64 {
-    stored
-        .contents
-        .volumes
-        .iter()
-        .map(|it| it.data_bytes())
-        .sum()
-}
-
 /// With a `budget` the trial is partial.
 fn attempt(
     client: &mut Client,
@@ -278,45 +263,6 @@ fn attempt(
         );
     }
     Ok((result, reason))
-}
-
-fn fetched_bytes(volumes: &[PlannedVolume]) -> u64 {
-    let fetched = |it: &PlannedVolume| {
-        it.difference
-            .as_ref()
-            .map_or_else(|| it.stored.data_bytes(), |it| it.data_bytes())
-    };
-    volumes.iter().map(fetched).sum()
-}
-
-/// Lets the volumes of a trial on `board` share the original's snapshot. The inner error says why that is not enough.
-fn limit_to(
-    budget: u64,
-    stored: &Stored,
-    (original, board): (&GuestVolumes, BoardId),
-    volumes: &mut [PlannedVolume],
-) -> Result<Result<()>> {
-    let own = Vec::from_iter(stored.contents.volumes.iter().filter(|it| !it.shared));
-    let has_copy = original.disk(board).is_ok();
-    if let Some(baseline) = has_copy
-        .then(|| Baseline::find(stored, original, board, &own))
-        .transpose()?
-        .flatten()
-    {
-        for volume in volumes.iter_mut().filter(|it| !it.source.volume.shared) {
-            volume.difference = Some(baseline.difference(&volume.source));
-        }
-    }
-    let Some(left) = budget.checked_sub(fetched_bytes(volumes)) else {
-        return Ok(Err(Code::NoSpace.error(
-            "it lacks the backup's snapshot, and fetching all would exceed `verify_budget`",
-        )));
-    };
-    let count = SAMPLE_SEGMENTS.min(left / SEGMENT_BYTES / own.len().max(1) as u64);
-    let mut differences = volumes.iter_mut().flat_map(|it| &mut it.difference);
-    differences
-        .try_for_each(|it| it.add_sample(count as usize))
-        .map(Ok)
 }
 
 /// True if the trial's board has deleted one of its volumes, as it does when its pool is full.

@@ -17,6 +17,7 @@ use hearth_pack::Size;
 use super::debugfs::{Inode, MAX_FOLDER_ENTRIES, unreadable};
 use super::tree::{Node, Tree};
 use super::{FetchedFiles, FileKind, printable};
+use crate::workflows::backup::scratch::Scratch;
 use crate::{Code, Environment, Error, Meter, Result};
 
 /// The deepest folder that is fetched.
@@ -33,6 +34,11 @@ pub fn check_free(path: &Path, overwrite: bool) -> Result<()> {
     let remedy = match path.symlink_metadata() {
         Ok(found) if found.is_dir() => "choose another name with --to",
         Ok(_) if !overwrite => "--force replaces it",
+        Err(_) if path.as_os_str().as_bytes().ends_with(b"/") => {
+            return Err(
+                Code::NotFound.error(format!("the folder {} does not exist", path.display()))
+            );
+        }
         _ => return Ok(()),
     };
     Err(Code::AlreadyExists.error(format!("{} exists; {remedy}", path.display())))
@@ -51,11 +57,8 @@ pub fn write(
         .parent()
         .filter(|it| !it.as_os_str().is_empty())
         .unwrap_or(Path::new("."));
-    let mut builder = tempfile::Builder::new();
-    builder
-        .prefix(".hearth-get-")
-        .permissions(Permissions::from_mode(OWNER_PERMISSIONS));
-    let staging = builder.tempdir_in(parent).map_err(failed)?;
+    // The next `get` into this folder removes what a killed one has left.
+    let staging = Scratch::try_inside(parent).map_err(|error| failed(error.kind().into()))?;
     let inode = node
         .entry
         .inode
@@ -68,6 +71,7 @@ pub fn write(
     let meter = environment.meter(format!("fetching {}", node.display()));
     let mut writer = Writer {
         tree,
+        top: node,
         fetched,
         meter,
         folders: BTreeSet::new(),
@@ -82,6 +86,8 @@ pub fn write(
 
 struct Writer<'a> {
     tree: &'a Tree,
+    /// What was asked for.
+    top: &'a Node,
     fetched: &'a mut FetchedFiles,
     meter: Meter,
     /// The inodes of the folders so far. A sound file system has none twice.
@@ -134,6 +140,8 @@ impl Writer<'_> {
             }
             FileKind::Link => {
                 let target = self.tree.file_system.read_link(inode)?;
+                let inside = self.top.locate(&target).filter(|_| depth > 0);
+                let target = inside.map_or(target, |it| [b"../".repeat(depth - 1), it].concat());
                 if !stays_inside(&target, depth) {
                     let why = format!(
                         "{} is a link to {}, outside the folder",

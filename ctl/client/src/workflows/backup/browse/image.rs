@@ -319,10 +319,17 @@ impl Image {
                 location,
             });
         }
+        let (backup, guest) = (&stored.backup, &request.guest);
+        let what = match request.partition {
+            Some(number) => {
+                format!("no partition {number} with ext4. Without --partition, the largest is read")
+            }
+            None => "no ext4 file system".into(),
+        };
+        let restore = format!("hearth backup restore {guest} --number {}", backup.number);
         Err(Code::Unsupported.error(format!(
-            "found no ext4 file system there in {0}. For any other, restore the backup as a new guest and copy the file \
-             from that (`hearth backup restore {1} --number {2} --as {1}-old`), or as a disk image (`--to {1}.img`)",
-            stored.backup, request.guest, stored.backup.number
+            "{backup} has {what}. For other file systems, restore it as a new guest and copy the file from that \
+             (`{restore} --as {guest}-old`), or as a disk image (`{restore} --to {guest}.img`)"
         )))
     }
 
@@ -381,7 +388,7 @@ fn present(stored: &Stored, volume: &SharedVolume) -> Result<Location> {
     let (scratch, volume) = (Scratch::new()?, volume.lock());
     let source = &volume.access.source;
     source.environment().note(format!(
-        "this machine cannot use FUSE (`apt install fuse3`), so all {} of {} are fetched",
+        "FUSE is turned off or missing (`apt install fuse3`), so all {} of {} are fetched",
         Size(source.volume.data_bytes()),
         source.volume.name
     ));

@@ -39,6 +39,15 @@ impl Node {
         }
     }
 
+    /// An absolute path as one from this folder, if it begins with that.
+    pub fn locate(&self, path: &[u8]) -> Option<Vec<u8>> {
+        let all = Vec::from_iter(names(path.strip_prefix(b"/")?));
+        Some(match all.strip_prefix(&self.path[..])? {
+            [] => b".".into(),
+            rest => rest.join(&b'/'),
+        })
+    }
+
     pub fn display(&self) -> String {
         format!("/{}", printable(&self.path.join(&b'/')))
     }
@@ -160,14 +169,14 @@ impl Tree {
                 continue;
             };
             links += 1;
-            let inode = self
-                .file_system
-                .stat(&[link])?
-                .remove(&link)
-                .filter(|_| links <= MAX_LINKS);
+            if links > MAX_LINKS {
+                let why = format!("{} has too many levels of symbolic links", printable(path));
+                return Err(Code::InvalidRequest.error(why));
+            }
+            let inode = self.file_system.stat(&[link])?.remove(&link);
             let target = self
                 .file_system
-                .read_link(&inode.ok_or_else(|| unreadable("a symbolic link leads nowhere"))?)?;
+                .read_link(&inode.ok_or_else(|| unreadable("a link cannot be read"))?)?;
             if target.starts_with(b"/") {
                 trail.clear();
             }

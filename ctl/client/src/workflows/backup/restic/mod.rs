@@ -5,6 +5,7 @@
 mod errors;
 mod locks;
 mod mount;
+mod process;
 mod runs;
 pub mod ssh;
 
@@ -12,32 +13,25 @@ use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{self, Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::process::{ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use hearth_pack::backup::RepositoryConfig;
-use rustix::process::{Pid, Signal, kill_process};
 
 pub use self::errors::NO_SPACE_ADVICE;
 use self::errors::{diagnose, summarize, unwrap_fatal_error};
 use self::locks::LockWatch;
 pub use self::mount::Mounted;
+pub use self::process::Running;
+use self::process::{MAX_POLL_INTERVAL, Wait, cannot_run};
 use super::fuse::WORKING_DIRECTORY;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::workflows::in_cluster::require_remote;
 use crate::{Code, Environment, Error, Progress, Result};
 
-/// restic is a process of this machine, so all waits here go by this machine's clock.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// A long wait polls less often, because restic may have to share one core with this program.
-const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The time that a command has run so far, divided by this, is the next pause.
-const POLL_DIVISOR: u32 = 32;
-/// How long restic may take to remove its lock after it was interrupted.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long to wait for another program's lock on the repository.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -66,9 +60,6 @@ const NO_FUSE_VARIABLE: &str = "HEARTH_NO_FUSE";
 /// restic's exit code for a snapshot that lacks some of its files.
 const PARTIAL_EXIT_CODE: i32 = 3;
 
-/// Passes up to that time while restic runs. Its error ends restic.
-pub type Wait<'a> = dyn FnMut(Duration) -> Result<()> + 'a;
-
 /// One repository.
 #[derive(Clone)]
 pub struct Restic {
@@ -93,13 +84,6 @@ pub struct Ended {
     pub errors: String,
 }
 
-/// A running restic. Dropping it interrupts it.
-pub struct Running {
-    child: Child,
-    errors: File,
-    _record: Option<tempfile::NamedTempFile>,
-}
-
 impl Restic {
     /// Reads the files with the secrets. The repository is not touched yet.
     pub fn open(config: &RepositoryConfig, environment: &Environment) -> Result<Self> {
@@ -114,7 +98,8 @@ impl Restic {
         if !has_password.as_ref().is_ok_and(|it| *it) {
             let why = has_password.map_or_else(|it| it.to_string(), |_| "it is empty".into());
             return Err(Code::File.error(format!(
-                "cannot read the backups' password from {}: {why}. Put it back; for a new repository, `hearth backup \
+                "cannot read the backups' password from {}: {why}. Put it back, or name it with `password_file` or \
+                 --password-file; for a new repository, `hearth backup \
                  init` makes one",
                 password.display()
             )));
@@ -378,42 +363,6 @@ impl Restic {
     }
 }
 
-impl Running {
-    fn wait(&mut self, wait: &mut Wait<'_>) -> Result<ExitStatus> {
-        let started = Instant::now();
-        loop {
-            let status = self.child.try_wait().map_err(cannot_run)?;
-            if let Some(status) = status.filter(ExitStatus::success) {
-                return Ok(status);
-            }
-            // Ctrl-C reaches restic too, and must not look like its failure.
-            wait((started.elapsed() / POLL_DIVISOR).clamp(POLL_INTERVAL, MAX_POLL_INTERVAL))?;
-            if let Some(status) = status {
-                return Ok(status);
-            }
-        }
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let started = Instant::now();
-        let is_running = |child: &mut Child| matches!(child.try_wait(), Ok(None));
-        // It may end by itself at any moment, so none of these errors matters.
-        if is_running(&mut self.child) {
-            let _ = kill_process(Pid::from_child(&self.child), Signal::INT);
-        }
-        while is_running(&mut self.child) && started.elapsed() < EXIT_TIMEOUT {
-            thread::sleep(POLL_INTERVAL);
-        }
-        let _ = self.child.kill();
-        // Not even that ends a process which waits for a file of this one.
-        while is_running(&mut self.child) && started.elapsed() < 2 * EXIT_TIMEOUT {
-            thread::sleep(POLL_INTERVAL);
-        }
-    }
-}
-
 /// Tells damage from other failures, which are passed on.
 pub fn is_damaged<T>(result: Result<T>) -> Result<bool> {
     match result {
@@ -478,12 +427,6 @@ fn parse_variable(line: &str) -> Option<(String, String)> {
     let unquote = |quote| value.strip_prefix(quote)?.strip_suffix(quote);
     let value = unquote('"').or_else(|| unquote('\'')).unwrap_or(value);
     (is_name && !value.contains('\0')).then(|| (name.into(), value.into()))
-}
-
-fn cannot_run(error: io::Error) -> Error {
-    Code::Unsupported.error(format!(
-        "cannot run restic: {error}. Backups need version 0.14 or later (`apt install restic`)"
-    ))
 }
 
 fn temporary_file(error: io::Error) -> Error {

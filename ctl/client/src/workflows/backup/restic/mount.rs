@@ -5,7 +5,8 @@ use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use super::{POLL_INTERVAL, Restic, Running};
+use super::process::POLL_INTERVAL;
+use super::{Restic, Running};
 use crate::workflows::backup::fuse::DetachedMount;
 
 /// restic's folder for a snapshot has so many digits of its ID.
@@ -13,7 +14,7 @@ const SHORT_ID_DIGITS: usize = 8;
 /// What unmounts a FUSE file system, also for an ordinary user.
 const UNMOUNT_PROGRAMS: [&str; 2] = ["fusermount3", "fusermount"];
 
-/// One snapshot of a mounted repository. restic ends by itself when the mount is closed, even if this process is killed.
+/// One snapshot of a mounted repository. restic ends when the mount is closed, even if this process is killed.
 pub struct Mounted {
     mount: DetachedMount,
     snapshot: PathBuf,

@@ -192,7 +192,9 @@ impl InPlace {
     fn patch(&self, client: &mut Client, patching: &Patching) -> Result<()> {
         let name = self.name();
         let arrived = patching.send(client, name)?;
-        client.step(format!("stopping {name}"));
+        if self.starts() {
+            client.step(format!("stopping {name}"));
+        }
         let restored = stop(client, name).and_then(|()| {
             client.uncancellable(|client| patching.roll_back(client, name, arrived, &self.keep_as))
         });

@@ -13,7 +13,7 @@ mod files;
 mod in_place;
 mod leftovers;
 pub(super) mod new_guest;
-pub(super) mod patching;
+mod patching;
 pub(super) mod placement;
 mod sharing;
 mod site;

@@ -16,14 +16,10 @@ use crate::operations::snapshots::rollback::roll_back_stopped;
 use crate::operations::snapshots::take::{discard, new_snapshot};
 use crate::operations::volumes::disks::disk_of;
 use crate::operations::volumes::{Disk, volume_name};
-use crate::workflows::backup::snapshot;
+use crate::workflows::backup::snapshot::{self, RESTORE_PREFIX, is_being_restored};
 use crate::workflows::backup::stored::{Stored, VolumeSource};
 use crate::{Client, Code, Result};
 
-/// Like a backup's, such a snapshot holds nothing that exists only here. So a full pool or a later backup may delete it.
-const RESTORE_PREFIX: &str = "auto-backup-restore";
-/// For how long backups leave an interrupted restore alone, in seconds. A board keeps its unfinished part as long.
-const RESUMABLE_S: u64 = 86_400;
 const PURPOSE: &str = "for the segments that differ from the backup";
 
 /// The volumes of a restore in place, on one board.
@@ -75,7 +71,7 @@ impl Patching {
     pub fn step(&self) -> String {
         match &self.differences {
             Some(all) => format!(
-                "{} differ from what its board has, and are fetched",
+                "{} differ from the last backup's snapshot on its board, and are fetched",
                 Size(all.iter().map(Difference::data_bytes).sum())
             ),
             None => {
@@ -112,6 +108,7 @@ impl Patching {
             let sent = difference.send(client, self.board, &staged_as, Some(snapshot.clone()));
             let number = difference.source.backup.number;
             sent.map_err(|error| {
+                let error = if error.code == Code::Cancelled { Code::Cancelled.error("cancelled") } else { error };
                 error.map_message(|why| {
                     format!("{why}. {name} is unchanged, and `hearth backup restore {name} --number {number}` continues")
                 })
@@ -184,39 +181,6 @@ fn delete(client: &mut Client, guest: &GuestVolumes, label: &Label, id: u64) {
         .owner(guest.guest)
         .map_or(guest.holders(id), BoardSet::of);
     discard(client, guest, boards, label, id);
-}
-
-/// True if a disk has a part of a restore of this volume, or all of one that began at `since` or later.
-fn is_being_restored(disk: &Disk, volume: &Label, since: u64) -> bool {
-    let mut snapshots = disk.volume(volume).into_iter().flat_map(|it| &it.snapshots);
-    disk.interrupted
-        .iter()
-        .any(|it| it.name == first_staging_name(volume).as_str())
-        || disk
-            .volume(&first_staging_name(volume))
-            .is_some_and(|it| !it.ready)
-        || snapshots.any(|it| it.name.starts_with(RESTORE_PREFIX) && it.time >= since)
-}
-
-/// The snapshots from which an interrupted restore would continue at `now`: what has arrived, and the oldest of a
-/// backup, which is its base.
-pub fn needed_by_restore(guest: &GuestVolumes, now: u64) -> Vec<u64> {
-    let mut needed = Vec::new();
-    for (_, disk) in &guest.disks {
-        if guest
-            .volumes
-            .iter()
-            .any(|it| is_being_restored(disk, it, now.saturating_sub(RESUMABLE_S)))
-        {
-            let all = disk
-                .snapshots(&guest.volumes)
-                .filter(|it| it.name.starts_with(BACKUP_PREFIX));
-            let (arrived, bases): (Vec<_>, Vec<_>) =
-                all.partition(|it| it.name.starts_with(RESTORE_PREFIX));
-            needed.extend(arrived.iter().chain(bases.first()).map(|it| it.id));
-        }
-    }
-    needed
 }
 
 /// Returns the space that the differences take. What an interrupted restore has brought is not known, so the board

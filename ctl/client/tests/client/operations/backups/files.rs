@@ -14,7 +14,7 @@ const TREE: &str = r#"mkdir -p tree/srv/photos/2026 tree/empty; cd tree
     head -c 300000 /dev/urandom >srv/photos/2026/beach.jpg; chmod 4757 srv/photos/2026/beach.jpg
     touch -d @1700000000 srv/photos/2026/beach.jpg
     echo odd >"srv/photos/$(printf 'a "b"\n\033[2J\377')"; : >srv/photos/nothing; mkfifo srv/photos/pipe
-    ln -s 2026/beach.jpg srv/photos/best; ln -s /etc/passwd srv/photos/out; ln -s /srv/photos pictures; cd .."#;
+    ln -s /srv/photos/2026/beach.jpg srv/photos/best; ln -s /etc/passwd srv/photos/out; ln -s /srv/photos pictures; cd .."#;
 const BEACH: &str = "srv/photos/2026/beach.jpg";
 
 impl Site {
@@ -84,7 +84,7 @@ fn a_folder_is_listed_and_fetched_without_the_boards_and_nothing_leaves_it() {
         (3, 2, vec![])
     );
     site.shell(
-        "diff -r --no-dereference -x out -x pipe tree/srv/photos pictures; [ ! -L pictures/out ]",
+        "diff -r --no-dereference -x out -x pipe -x best tree/srv/photos pictures; [ ! -L pictures/out ]",
     );
     let photo = site.home.join("pictures/best").metadata().unwrap();
     assert_eq!(
