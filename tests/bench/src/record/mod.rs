@@ -135,7 +135,11 @@ mod tests {
     fn every_figure_has_a_row() {
         let page = read(PAGES[0]);
         for key in crate::subjects::all_figures().map(|it| it.key) {
-            assert!(page.contains(&format!("\n| `{key}`")), "{key} has no row");
+            let has_row = |prefix: &&str| page.contains(&format!("\n| `{prefix}{key}`"));
+            assert!(
+                ["", "hiccups.", "large."].iter().any(has_row),
+                "{key} has no row"
+            );
         }
     }
 
