@@ -12,7 +12,7 @@ use std::{fs, iter};
 use hearth_pack::secret;
 use serde::{Deserialize, Serialize};
 
-use super::key_file::{Contender, KeyFile, LOCK_INTERVAL, waiting_for_backup};
+use super::key_file::{Contender, KeyFile, LOCK_INTERVAL, WAITING_BYTE, waiting_for_backup};
 use crate::cluster::key_guard::server_guest;
 use crate::operations::containers::{ExecRequest, run_command};
 use crate::operations::partial_file::Access;
@@ -34,6 +34,9 @@ struct Request {
     /// Asks a backup of the server to give way.
     #[serde(default)]
     contender: Option<Contender>,
+    /// Those to whom the holder's backup would give way.
+    #[serde(default)]
+    gives_way_to: Vec<Contender>,
 }
 
 impl Request {
@@ -42,6 +45,7 @@ impl Request {
             holder,
             release,
             contender: None,
+            gives_way_to: Vec::new(),
         }
     }
 }
@@ -50,6 +54,8 @@ impl Request {
 struct Record {
     holder: u64,
     renewed_unix_ms: u64,
+    #[serde(default)]
+    gives_way_to: Vec<Contender>,
 }
 
 /// This machine's claim. Dropping it releases it.
@@ -79,9 +85,8 @@ impl Claim {
             match send(
                 &mut own,
                 &Request {
-                    holder,
-                    release: false,
                     contender,
+                    ..Request::new(holder, false)
                 },
             ) {
                 Ok(None) => break,
@@ -101,15 +106,18 @@ impl Claim {
         }
         let (stop, stopped) = channel();
         let operation = client.environment().clone();
-        let renew = move || {
+        let file = KeyFile::open(&client.config().key_file)?;
+        let keep_renewing = move || {
             let is_due = || stopped.recv_timeout(RENEW_INTERVAL) == Err(RecvTimeoutError::Timeout);
             interrupt_if_refused(
                 &operation,
-                iter::from_fn(|| is_due().then(|| send(&mut own, &Request::new(holder, false)))),
+                iter::from_fn(|| is_due().then(|| renew(&mut own, holder, &file))),
             );
             own
         };
-        let renewer = thread::Builder::new().stack_size(STACK_BYTES).spawn(renew);
+        let renewer = thread::Builder::new()
+            .stack_size(STACK_BYTES)
+            .spawn(keep_renewing);
         let renewer = renewer
             .map_err(|error| Code::Failed.error(format!("cannot start a thread: {error}")))?;
         Ok(Some(Self {
@@ -129,6 +137,31 @@ impl Drop for Claim {
             let _ = send(&mut client, &Request::new(self.holder, true));
         }
     }
+}
+
+/// Renews a claim, and passes the signals between this machine's `file` and the server's.
+fn renew(client: &mut Client, holder: u64, file: &KeyFile) -> Result<Option<Error>> {
+    let contenders = [
+        Contender::Restore,
+        Contender::RequestedBackup,
+        Contender::ScheduledBackup,
+    ];
+    let gives_way_to = contenders
+        .into_iter()
+        .filter(|it| file.has_signal(*it as u8))
+        .collect();
+    let mut refusal = send(
+        client,
+        &Request {
+            gives_way_to,
+            ..Request::new(holder, false)
+        },
+    )?;
+    file.signal(
+        WAITING_BYTE,
+        refusal.take_if(|it| it.code == Code::Timeout).is_some(),
+    );
+    Ok(refusal)
 }
 
 /// A renewal without an answer is followed by others in time. A refusal means that the claim has expired, as when a
@@ -152,7 +185,7 @@ fn running_server(client: &mut Client) -> Result<Option<String>> {
     Ok(guest.map(|it| view.guest_name(it)))
 }
 
-/// Returns the server's refusal, if somebody else is at work. It is a timeout if they are giving way.
+/// Returns the server's refusal, if somebody else is at work. It is a timeout if one of the two has yet to give way.
 fn send(client: &mut Client, request: &Request) -> Result<Option<Error>> {
     let guest = running_server(client)?.ok_or_else(|| Code::Conflict.error("it does not run"))?;
     let input = serde_json::to_vec(request).expect("it has no map");
@@ -170,13 +203,14 @@ fn send(client: &mut Client, request: &Request) -> Result<Option<Error>> {
 /// Takes, renews or releases a claim in the server guest, which has its key in `key_file`.
 ///
 /// # Errors
-/// [`Code::Busy`] if the server or a third machine is at work, [`Code::Timeout`] if the server's backup has yet to
-/// give way, or the claim cannot be written.
+/// [`Code::Busy`] if the server or a third machine is at work, or the claim cannot be written. [`Code::Timeout`] if the
+/// server's backup has yet to give way, or if the claim is renewed and the server waits for its holder to do that.
 pub fn receive_claim(key_file: &Path, request: &[u8], unix_ms: u64) -> Result<()> {
     let Request {
         holder,
         release,
         contender,
+        gives_way_to,
     } = serde_json::from_slice(request)
         .map_err(|error| Code::InvalidRequest.error(error.to_string()))?;
     let (file, mut attempts) = (KeyFile::open(key_file)?, 0..LOCK_ATTEMPTS);
@@ -188,27 +222,47 @@ pub fn receive_claim(key_file: &Path, request: &[u8], unix_ms: u64) -> Result<()
             .ok_or_else(|| Code::Timeout.error("a backup is saving its progress"))
     });
     // Whoever has the lock during a claim is about to be refused, and must not make a renewal fail.
-    if !current_holder(key_file, unix_ms).map_or(exclusive.is_ok(), |it| it == holder) {
+    if !current_claim(key_file, unix_ms).map_or(exclusive.is_ok(), |it| it.holder == holder) {
         return Err(exclusive.err().unwrap_or_else(busy));
     }
+    let is_wanted = !gives_way_to.is_empty() && file.has_signal(WAITING_BYTE);
     let record = (!release).then_some(Record {
         holder,
         renewed_unix_ms: unix_ms,
+        gives_way_to,
     });
     let bytes = serde_json::to_vec(&record).expect("it has no map");
-    kept_config::write(&record_path(key_file), &bytes, Access::Owner)
+    kept_config::write(&record_path(key_file), &bytes, Access::Owner)?;
+    match is_wanted {
+        true => Err(Code::Timeout.error("the server waits for the backup to give way")),
+        false => Ok(()),
+    }
 }
 
-/// Fails if another machine has a claim.
-pub fn refuse_if_claimed(key_file: &Path, unix_ms: u64) -> Result<()> {
-    current_holder(key_file, unix_ms).map_or(Ok(()), |_| Err(busy()))
+/// Fails if another machine has a claim. If its backup gives way to `contender`, this asks it to, and waits. `file` is
+/// the server's key file, at `path`.
+pub fn await_unclaimed(
+    (file, path): (&KeyFile, &Path),
+    contender: Option<Contender>,
+    unix_ms: &dyn Fn() -> u64,
+    wait: &mut dyn FnMut() -> Result<()>,
+) -> Result<()> {
+    while let Some(claim) = current_claim(path, unix_ms()) {
+        if !contender.is_some_and(|it| claim.gives_way_to.contains(&it)) {
+            return Err(busy());
+        }
+        file.signal(WAITING_BYTE, true);
+        wait()?;
+    }
+    file.signal(WAITING_BYTE, false);
+    Ok(())
 }
 
 /// A claim from far in the future was made by a wrong clock, and has expired.
-fn current_holder(key_file: &Path, unix_ms: u64) -> Option<u64> {
+fn current_claim(key_file: &Path, unix_ms: u64) -> Option<Record> {
     let record: Record = serde_json::from_slice(&fs::read(record_path(key_file)).ok()?).ok()?;
     let age = Duration::from_millis(unix_ms.abs_diff(record.renewed_unix_ms));
-    (age < LIFETIME).then_some(record.holder)
+    (age < LIFETIME).then_some(record)
 }
 
 fn record_path(key_file: &Path) -> PathBuf {
@@ -244,11 +298,46 @@ mod tests {
         assert!(!ask(1, false, 10));
         drop(own_backup);
         assert!(ask(1, false, 10) && ask(1, false, 12) && !ask(2, false, 14) && !ask(2, true, 14));
-        let is_free = |minute: u64| refuse_if_claimed(&key, minute * 60_000).is_ok();
+        let is_free = |minute: u64| current_claim(&key, minute * 60_000).is_none();
         assert_eq!([0, 14, 15].map(is_free), [true, false, true]);
         let _servers_attempt = lock();
         assert!(ask(1, false, 12) && !ask(1, false, 15));
         assert!(ask(1, true, 13) && is_free(13));
+    }
+
+    #[test]
+    fn the_server_waits_only_for_a_backup_that_gives_way_to_it_and_tells_its_next_renewal() {
+        let folder = tempfile::tempdir().unwrap();
+        let key = folder.path().join("cluster.key");
+        fs::write(&key, "").unwrap();
+        let ask = |release, gives_way_to: &[Contender]| {
+            let request = Request {
+                gives_way_to: gives_way_to.into(),
+                ..Request::new(1, release)
+            };
+            receive_claim(&key, &serde_json::to_vec(&request).unwrap(), 0).map_err(|it| it.code)
+        };
+        ask(false, &[Contender::Restore]).unwrap();
+        let file = KeyFile::open(&key).unwrap();
+        file.try_lock().unwrap();
+        let mut give_way = || {
+            assert_eq!(ask(false, &[Contender::Restore]), Err(Code::Timeout));
+            ask(true, &[]).unwrap();
+            Ok(())
+        };
+        let mut outcome = |contender| {
+            await_unclaimed((&file, &key), contender, &|| 0, &mut give_way).map_err(|it| it.code)
+        };
+        let contenders = [
+            None,
+            Some(Contender::ScheduledBackup),
+            Some(Contender::Restore),
+        ];
+        assert_eq!(
+            contenders.map(&mut outcome),
+            [Err(Code::Busy), Err(Code::Busy), Ok(())]
+        );
+        assert_eq!(ask(false, &[]), Err(Code::Busy));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 
-use super::claim::{Claim, refuse_if_claimed};
+use super::claim::{Claim, await_unclaimed};
 pub use super::key_file::Contender;
 use super::key_file::{KeyFile, WAITING_BYTE, pause, waiting_for_backup};
 use super::schedule;
@@ -36,12 +36,12 @@ pub fn exclude_others(client: &mut Client) -> Result<Exclusive> {
 pub fn exclude_others_as(client: &mut Client, contender: Option<Contender>) -> Result<Exclusive> {
     let path = client.config().key_file.clone();
     let file = KeyFile::open(&path)?;
-    file.lock_as(
-        contender,
-        &mut waiting_for_backup(client.environment().clone()),
-    )?;
+    let wait = &mut waiting_for_backup(client.environment().clone());
+    file.lock_as(contender, wait)?;
     let claim = match client.is_inside_cluster() {
-        true => refuse_if_claimed(&path, client.unix_ms()).map(|()| None)?,
+        true => {
+            await_unclaimed((&file, &path), contender, &|| client.unix_ms(), wait).map(|()| None)?
+        }
         false => Claim::take(client, contender)?,
     };
     Ok(Exclusive {
