@@ -7,11 +7,9 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
-
 use super::catalog::{Backup, Catalog};
 use super::restic::{Restic, is_damaged, is_id};
-use super::salvage::Salvage;
+use super::salvage::{Salvage, lost_trees};
 use super::scratch::Scratch;
 use crate::cluster::words::listed;
 use crate::{Code, Error, Result};
@@ -22,8 +20,8 @@ const QUARANTINE: &str = "damaged";
 const UNSALVAGED: &str = "unsalvaged";
 /// restic abbreviates an ID to no fewer digits.
 const SHORT_ID_DIGITS: usize = 8;
-/// The packs that one command line names.
-const PACK_BATCH: usize = 500;
+/// The packs or trees that one command line names.
+const ID_BATCH: usize = 500;
 /// The first version of restic that saves what is sound in a damaged pack.
 const SALVAGES_SINCE: (u32, u32) = (0, 17);
 /// What `restic check` says of packs that are sound, or that it may yet read.
@@ -49,12 +47,6 @@ pub struct Damage {
     pub backups: Vec<Backup>,
     /// The same for the passes of unfinished backups.
     pub passes: Vec<Backup>,
-}
-
-/// A line of `restic find --json --pack`.
-#[derive(Deserialize)]
-struct Found {
-    snapshot: String,
 }
 
 impl Damage {
@@ -88,13 +80,20 @@ impl Damage {
             id.filter(|it| is_id(it))
         });
         let packs = Vec::from_iter(damage.packs.iter().map(String::as_str).chain(missing));
-        let users = users_of(&damage.restic, &packs)?;
+        let users = users_of(&damage.restic, &["--pack"], &packs)?;
+        let trees = match damage.must_move_packs {
+            true => lost_trees(&damage.restic, &damage.packs)?,
+            false => Vec::new(),
+        };
         for (all, affected) in [
             (catalog.complete, &mut damage.backups),
             (catalog.partial, &mut damage.passes),
         ] {
             for backup in all {
-                if users.contains(&backup.id) || lacks_data(&damage.restic, &backup)? {
+                if users.contains(&backup.id)
+                    || lacks_data(&damage.restic, &backup)?
+                    || shares_trees(&damage.restic, &backup, &trees)?
+                {
                     affected.push(backup);
                 }
             }
@@ -163,7 +162,7 @@ impl Damage {
             }
         }
         if !self.must_move_packs {
-            for batch in self.packs.chunks(PACK_BATCH) {
+            for batch in self.packs.chunks(ID_BATCH) {
                 // restic leaves a copy of each pack in its working directory.
                 let scratch = Scratch::new()?;
                 let ids = batch.iter().map(String::as_str);
@@ -254,14 +253,17 @@ fn has_digest(path: &Path, id: &str) -> io::Result<bool> {
     }
 }
 
-/// The IDs of the snapshots that need any of these packs. Those with a damaged tree may be missing.
-fn users_of(restic: &Restic, packs: &[&str]) -> Result<BTreeSet<String>> {
+/// The IDs of the snapshots in which `restic find` with these options finds any of `ids`. Those with a damaged tree
+/// may be missing.
+fn users_of(restic: &Restic, options: &[&str], ids: &[&str]) -> Result<BTreeSet<String>> {
     let mut users = BTreeSet::new();
-    for batch in packs.chunks(PACK_BATCH) {
-        match restic.run(&[&["find", "--json", "--no-lock", "--pack"], batch].concat()) {
+    for batch in ids.chunks(ID_BATCH) {
+        match restic.run(&[&["find", "--json", "--no-lock"], options, batch].concat()) {
+            // The output is not always JSON: restic puts its complaints of unreadable trees in between.
             Ok(output) => {
-                let found: Vec<Found> = serde_json::from_slice(&output).unwrap_or_default();
-                users.extend(found.into_iter().map(|it| it.snapshot));
+                let text = String::from_utf8_lossy(&output);
+                let values = text.split(r#""snapshot":""#).skip(1);
+                users.extend(values.filter_map(|it| Some(it.split_once('"')?.0.to_owned())));
             }
             // The repair then removes no backup that its plan has not named, and asks to be repeated.
             Err(error) if matches!(error.code, Code::Damaged | Code::Failed) => {}
@@ -269,6 +271,13 @@ fn users_of(restic: &Restic, packs: &[&str]) -> Result<BTreeSet<String>> {
         }
     }
     Ok(users)
+}
+
+/// True if a backup needs any of these trees. restic stops after as many matches as it was given trees, so one search
+/// of all snapshots would miss some.
+fn shares_trees(restic: &Restic, backup: &Backup, trees: &[String]) -> Result<bool> {
+    let trees = Vec::from_iter(trees.iter().map(String::as_str));
+    Ok(!users_of(restic, &["--snapshot", &backup.id, "--tree"], &trees)?.is_empty())
 }
 
 fn can_salvage(restic: &Restic) -> Result<bool> {

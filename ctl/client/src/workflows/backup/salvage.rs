@@ -42,22 +42,15 @@ impl Salvage {
     /// Reads what it can from these packs. They must still be in the repository and its index.
     pub fn read(restic: &Restic, packs: &[String]) -> Result<Self> {
         let (scratch, mut is_empty) = (Scratch::new()?, true);
-        for index in restic.list("index")? {
-            let text = restic.run(&["cat", "index", "--no-lock", &index])?;
-            let index: Index = serde_json::from_slice(&text)
-                .map_err(|why| Code::Failed.error(format!("cannot read restic's index: {why}")))?;
-            let damaged = index.packs.iter().filter(|it| packs.contains(&it.id));
-            let blobs = damaged.flat_map(|it| &it.blobs);
-            for blob in blobs.filter(|it| it.kind == "data" && is_id(&it.id)) {
-                match restic.run(&["cat", "blob", "--no-lock", &blob.id]) {
-                    Ok(bytes) => {
-                        let path = scratch.path().join(&blob.id);
-                        fs::write(&path, bytes).map_err(|error| scratch_error(&path, error))?;
-                        is_empty = false;
-                    }
-                    Err(error) if matches!(error.code, Code::Damaged | Code::Failed) => {}
-                    Err(error) => return Err(error),
+        for id in blobs_in(restic, packs, "data")? {
+            match restic.run(&["cat", "blob", "--no-lock", &id]) {
+                Ok(bytes) => {
+                    let path = scratch.path().join(&id);
+                    fs::write(&path, bytes).map_err(|error| scratch_error(&path, error))?;
+                    is_empty = false;
                 }
+                Err(error) if matches!(error.code, Code::Damaged | Code::Failed) => {}
+                Err(error) => return Err(error),
             }
         }
         Ok(Self { scratch, is_empty })
@@ -76,4 +69,23 @@ impl Salvage {
         let summary = summary.ok_or_else(|| Code::Failed.error("restic gave no summary"))?;
         forget(restic, &[&summary.snapshot_id])
     }
+}
+
+/// The IDs of the trees in these packs. A salvage loses them all, because no file can be stored as a tree.
+pub fn lost_trees(restic: &Restic, packs: &[String]) -> Result<Vec<String>> {
+    blobs_in(restic, packs, "tree")
+}
+
+fn blobs_in(restic: &Restic, packs: &[String], kind: &str) -> Result<Vec<String>> {
+    let mut ids = Vec::new();
+    for index in restic.list("index")? {
+        let text = restic.run(&["cat", "index", "--no-lock", &index])?;
+        let index: Index = serde_json::from_slice(&text)
+            .map_err(|why| Code::Failed.error(format!("cannot read restic's index: {why}")))?;
+        let wanted = index.packs.into_iter().filter(|it| packs.contains(&it.id));
+        let blobs = wanted.flat_map(|it| it.blobs);
+        let blobs = blobs.filter(|it| it.kind == kind && is_id(&it.id));
+        ids.extend(blobs.map(|it| it.id));
+    }
+    Ok(ids)
 }

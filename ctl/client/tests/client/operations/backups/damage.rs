@@ -249,6 +249,34 @@ fn planning_a_site_records_the_damage_that_it_meets() {
 }
 
 #[test]
+fn one_repair_suffices_when_a_later_backup_shares_a_sound_tree_of_the_damaged_pack() {
+    let site = &mut Site::new();
+    site.back_up("db");
+    let first = site.backups("db").pop().unwrap();
+    let (id, field) = (
+        &first.id,
+        r#"grep -o '"tree": *"[0-9a-f]*' | grep -o '[0-9a-f]*$'"#,
+    );
+    // The root is the last tree in its pack, and no other backup has it.
+    let pack = site.shell(&format!(
+        "root=$(restic cat snapshot {id} | {field}); for index in $(restic list index); do restic cat index $index; done \
+         | tr -d ' \n' | sed 's/\"id\":\"\\([0-9a-f]*\\)\",\"blobs\"/\\n\\1/g' | grep $root | cut -c 1-64"
+    ));
+    let pack = String::from_utf8(pack).unwrap();
+    site.write(0, noise(1, MIB));
+    site.back_up("db");
+    site.shell(&format!(
+        "pack=$(ls repository/data/*/{}); chmod u+w $pack; header=$(tail -c 4 $pack | od -An -tu4); \
+         printf rotten | dd of=$pack bs=1 seek=$(($(wc -c <$pack) - header - 24)) conv=notrunc",
+        pack.trim()
+    ));
+    // The new backup's trees then differ from the lost ones, as they do when the mount has another device number.
+    site.turn_off_fuse();
+    site.repair();
+    assert!(site.verify());
+}
+
+#[test]
 fn a_forced_prune_that_cannot_read_a_tree_has_a_way_out_without_a_repair() {
     let site = &mut Site::new();
     site.back_up("db");

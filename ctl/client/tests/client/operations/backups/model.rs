@@ -252,15 +252,19 @@ impl Model {
     }
 
     fn force(&mut self) {
-        let (replica, then) = (self.replica(), self.present.clone());
+        let (owner, replica) = (self.site.owner("db"), self.replica());
+        let then = self.present.clone();
         self.site.rig.boards(|it| it.turn_off(replica));
         self.write();
         self.site.rig.want(DB, Wanted::Stopped);
+        // The board with the current copy would otherwise resync the older one.
+        self.site.rig.boards(|it| it.turn_off(owner));
         self.site.rig.power(replica, true);
         let client = &mut self.site.client;
         let plan = volumes::plan_force(client, request!("guest": "db", "board": BOARDS[replica]));
         plan.unwrap().execute(client).unwrap();
         self.site.rig.want(DB, Wanted::Running);
+        self.site.rig.power(owner, true);
         self.present = then;
     }
 
