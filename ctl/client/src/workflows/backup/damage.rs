@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::catalog::{Backup, Catalog};
-use super::restic::{Restic, is_damaged, is_id};
+use super::restic::{Restic, SHORT_ID_DIGITS, is_damaged, is_id};
 use super::salvage::{Salvage, lost_trees};
 use super::scratch::Scratch;
 use crate::cluster::words::listed;
@@ -18,8 +18,6 @@ use crate::{Code, Error, Result};
 const QUARANTINE: &str = "damaged";
 /// The folder in that one where a pack waits until its sound blobs are stored again.
 const UNSALVAGED: &str = "unsalvaged";
-/// restic abbreviates an ID to no fewer digits.
-const SHORT_ID_DIGITS: usize = 8;
 /// The packs or trees that one command line names.
 const ID_BATCH: usize = 500;
 /// The first version of restic that saves what is sound in a damaged pack.

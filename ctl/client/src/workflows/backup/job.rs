@@ -55,6 +55,16 @@ pub struct Parent {
     pub contents: Contents,
 }
 
+impl Parent {
+    pub fn open(restic: &Restic, backup: &Backup) -> Result<Self> {
+        let contents = Contents::read(restic, backup)?;
+        Ok(Self {
+            backup: backup.clone(),
+            contents,
+        })
+    }
+}
+
 impl Job {
     /// Finds the copies of the snapshot that `backup` is read from.
     pub fn for_guest(

@@ -156,13 +156,11 @@ impl Store {
     ) -> Result<Pruned> {
         let now = self.environment.unix_ms() / 1000;
         let is_abandoned = |pass: &&Backup| {
-            let is_later =
-                |it: &Backup| it.repository == pass.repository && it.number >= pass.number;
             let is_unwanted =
                 |name: &String| forgotten.contains(name) || self.config.policy(name).is_none();
             pass.time + ABANDONED_AFTER_S < now
                 || pass.guest.as_ref().is_some_and(is_unwanted)
-                || catalog.of(pass.guest.as_deref()).any(is_later)
+                || catalog.is_overtaken(pass)
         };
         let abandoned = catalog.partial.iter().filter(is_abandoned);
         let unwanted = removed.iter().chain(abandoned);

@@ -5,7 +5,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::catalog::{Backup, Catalog, record_time};
-use super::contents::Contents;
 use super::job::{Job, Parent};
 use super::restic::Restic;
 use super::run::Occasion;
@@ -162,15 +161,9 @@ impl Repository {
     /// The first of these passes that has its list. One that restic has saved while its tool was killed has none.
     fn newest_pass<'a>(&self, passes: impl Iterator<Item = &'a Backup>) -> Result<Option<Parent>> {
         for pass in passes {
-            match Contents::read(&self.restic, pass) {
-                Ok(contents) => {
-                    return Ok(Some(Parent {
-                        backup: pass.clone(),
-                        contents,
-                    }));
-                }
+            match Parent::open(&self.restic, pass) {
                 Err(error) if error.code == Code::Damaged => {}
-                Err(error) => return Err(error),
+                opened => return opened.map(Some),
             }
         }
         Ok(None)
@@ -229,13 +222,7 @@ impl Repository {
         (pass, complete): (Option<Parent>, Option<&Backup>),
         (turn, attempts): (&mut Turn, &mut Attempts),
     ) -> Result<Option<Backup>> {
-        let open = |backup: &Backup| {
-            let contents = Contents::read(&self.restic, backup)?;
-            Ok(Parent {
-                backup: backup.clone(),
-                contents,
-            })
-        };
+        let open = |backup| Parent::open(&self.restic, backup);
         let parent = pass.map(Ok).or_else(|| complete.map(open));
         let (has_parent, repository) =
             (parent.is_some(), (&self.restic, self.catalog.data_bytes()));

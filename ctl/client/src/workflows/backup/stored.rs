@@ -158,7 +158,7 @@ impl Stored {
 /// A volume in a backup, with all that it takes to read it.
 #[derive(Clone)]
 pub struct VolumeSource {
-    restic: Restic,
+    pub restic: Restic,
     pub backup: Backup,
     pub volume: StoredVolume,
 }

@@ -9,6 +9,7 @@ use el2_hyp::volume::Label;
 use hearth_pack::Size;
 
 use super::contents::{SEGMENT_BYTES, StoredVolume};
+use super::key_file::pause;
 use crate::base::clock::{Deadline, Stopwatch};
 use crate::operations::volumes::block_repair::repair_from_copies;
 use crate::operations::volumes::disks::VolumeCopy;
@@ -167,9 +168,7 @@ impl VolumeReader {
         if let Some((_, bytes)) = self.read_ahead.take_if(|it| it.0 == number) {
             return Ok(bytes);
         }
-        if client.pause(pace.resume_at.remaining()) {
-            return Err(Code::Cancelled.error("cancelled"));
-        }
+        pause(client, pace.resume_at.remaining())?;
         let (own, next) = (volume.segment_bytes(number) as usize, number + 1);
         let ahead = if volume.unread.contains(&next) {
             volume.segment_bytes(next)

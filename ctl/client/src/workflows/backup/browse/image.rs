@@ -362,10 +362,8 @@ impl Image {
     /// Fails if the repository has, or the operation was cancelled.
     pub fn check(&self) -> Result<()> {
         let volume = self.volume.lock();
-        match volume.access.source.environment().is_cancelled() {
-            true => Err(Code::Cancelled.error("cancelled")),
-            false => volume.failure.clone().map_or(Ok(()), Err),
-        }
+        volume.access.source.restic.check_cancelled()?;
+        volume.failure.clone().map_or(Ok(()), Err)
     }
 }
 

@@ -314,16 +314,18 @@ impl Catalog {
         all.filter(move |it| it.guest.as_deref() == guest)
     }
 
+    /// True if the backup that `pass` belongs to, or a later one, is complete.
+    pub fn is_overtaken(&self, pass: &Backup) -> bool {
+        let mut complete = self.of(pass.guest.as_deref());
+        complete.any(|it| it.repository == pass.repository && it.number >= pass.number)
+    }
+
     /// The passes that can be continued, because no later backup is complete. The newest comes first.
     pub fn resumable(&self) -> Vec<&Backup> {
-        let is_overtaken = |pass: &Backup| {
-            let mut complete = self.of(pass.guest.as_deref());
-            complete.any(|it| it.repository == pass.repository && it.number >= pass.number)
-        };
         let mut passes = Vec::from_iter(
             self.partial
                 .iter()
-                .filter(|it| it.pass > 0 && !is_overtaken(it)),
+                .filter(|it| it.pass > 0 && !self.is_overtaken(it)),
         );
         passes.sort_by_key(|it| std::cmp::Reverse(it.progress()));
         passes

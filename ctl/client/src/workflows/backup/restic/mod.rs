@@ -57,6 +57,8 @@ const IGNORED_VARIABLES: [&str; 7] = [
 
 /// If this is set, in the environment or the environment file, backups and restores do without FUSE.
 const NO_FUSE_VARIABLE: &str = "HEARTH_NO_FUSE";
+/// restic abbreviates an ID to no fewer digits, and names a mounted snapshot's folder with so many.
+pub const SHORT_ID_DIGITS: usize = 8;
 /// restic's exit code for a snapshot that lacks some of its files.
 const PARTIAL_EXIT_CODE: i32 = 3;
 

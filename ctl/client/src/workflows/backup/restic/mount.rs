@@ -6,11 +6,9 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use super::process::POLL_INTERVAL;
-use super::{Restic, Running};
+use super::{Restic, Running, SHORT_ID_DIGITS};
 use crate::workflows::backup::fuse::DetachedMount;
 
-/// restic's folder for a snapshot has so many digits of its ID.
-const SHORT_ID_DIGITS: usize = 8;
 /// What unmounts a FUSE file system, also for an ordinary user.
 const UNMOUNT_PROGRAMS: [&str; 2] = ["fusermount3", "fusermount"];
 
