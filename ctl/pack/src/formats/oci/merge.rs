@@ -69,7 +69,7 @@ impl MergedImage {
             remaining().filter(|it| !matches!(it.0.kind, Kind::Folder | Kind::File { .. }));
         for (inode, paths) in folders.into_iter().chain(special) {
             archive
-                .add(inode, paths, &mut io::empty())
+                .add(inode, &paths[0].1, &mut io::empty())
                 .map_err(from_stream)?;
         }
 
@@ -85,16 +85,36 @@ impl MergedImage {
                 if member.length != length {
                     return Err(damaged("a layer has changed while it was read"));
                 }
-                archive.add(inode, paths, contents).map_err(from_stream)?;
+                archive
+                    .add(inode, &paths[0].1, contents)
+                    .map_err(from_stream)?;
             }
             number += 1;
             Ok(())
         })?;
+        // `mksquashfs` 4.5.1 to 4.7.5 can mistake a hard link for a file, and then misreads what follows. At the end, that
+        // can only lose further links, which `squashfs` notices.
+        for (inode, paths) in remaining() {
+            for (_, path) in &paths[1..] {
+                archive
+                    .add_link(inode, path, &paths[0].1)
+                    .map_err(from_stream)?;
+            }
+        }
         archive
             .0
             .into_inner()
             .and_then(|mut it| it.flush())
             .map_err(from_stream)
+    }
+
+    pub fn has_hard_links(&self) -> bool {
+        self.paths.windows(2).any(|it| it[0].0 == it[1].0)
+    }
+
+    /// How many entries [`Self::write`] writes.
+    pub fn entry_count(&self) -> usize {
+        self.paths.len() + 1
     }
 }
 
@@ -111,13 +131,7 @@ impl TarWriter<'_> {
         self.append(header, CONFIG_FILE.as_bytes(), b"", &mut &json[..])
     }
 
-    /// Writes an inode under the first of its paths, and the others as hard links.
-    fn add(
-        &mut self,
-        inode: &Inode,
-        paths: &[(usize, Box<[u8]>)],
-        contents: &mut dyn Read,
-    ) -> io::Result<()> {
+    fn header_of(inode: &Inode) -> Header {
         // The owner has no name, which `mksquashfs` would look up among this machine's users.
         let mut header = Header::new_gnu();
         header.set_mode(inode.mode);
@@ -125,8 +139,18 @@ impl TarWriter<'_> {
         header.set_gid(inode.gid.into());
         header.set_mtime(inode.mtime.into());
         header.set_size(0);
-        let mut hard_link = header.clone();
-        hard_link.set_entry_type(EntryType::Link);
+        header
+    }
+
+    fn add_link(&mut self, inode: &Inode, path: &[u8], first: &[u8]) -> io::Result<()> {
+        let mut header = Self::header_of(inode);
+        header.set_entry_type(EntryType::Link);
+        self.append(header, path, first, &mut io::empty())
+    }
+
+    /// Writes an inode under the first of its paths.
+    fn add(&mut self, inode: &Inode, path: &[u8], contents: &mut dyn Read) -> io::Result<()> {
+        let mut header = Self::header_of(inode);
         let mut link: &[u8] = b"";
         match &inode.kind {
             Kind::File { length, .. } => header.set_size(*length),
@@ -148,12 +172,7 @@ impl TarWriter<'_> {
         }
         self.0
             .append_pax_extensions(inode.xattrs.iter().map(|it| (&*it.0, &*it.1)))?;
-        let first = &paths[0].1;
-        self.append(header, first, link, contents)?;
-        for (_, path) in &paths[1..] {
-            self.append(hard_link.clone(), path, first, &mut io::empty())?;
-        }
-        Ok(())
+        self.append(header, path, link, contents)
     }
 
     /// Long names take GNU's form, because `mksquashfs` 4.5 strips a leading `/` or `../` from a pax link target.

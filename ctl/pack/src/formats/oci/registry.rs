@@ -1,8 +1,6 @@
 //! Asks a registry through `skopeo`, which brings authentication, credential helpers, mirrors and proxies.
 
-use std::env;
 use std::ffi::OsString;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -48,30 +46,37 @@ impl Registry<'_> {
         let mut destination = OsString::from("dir:");
         destination.push(folder.blobs());
 
-        let mut command = Command::new("skopeo");
-        command
-            .args((!has_signature_policy()).then_some("--insecure-policy"))
-            .args(["copy", "--quiet", "--remove-signatures", "--retry-times=2"])
-            .args(
-                self.reference
-                    .is_loopback()
-                    .then_some("--src-tls-verify=false"),
-            )
-            .arg(self.reference.skopeo_name(Some(digest)))
-            .arg(destination)
-            .stdout(Stdio::null());
-        self.run(&mut command, || {
-            let bytes = folder.stored_bytes();
-            // skopeo stores the manifest too, and compares a blob's size only at its end.
-            if bytes > manifest.bytes + MAX_DOCUMENT_BYTES {
-                return Err(damaged(
-                    "the registry sends more than the manifest declares",
-                ));
-            }
-            scratch.check_space(0)?;
-            self.task.report("pulling", bytes, Some(manifest.bytes))?;
-            Ok(bytes)
-        })?;
+        let copy = |options: &[&str]| {
+            let mut command = Command::new("skopeo");
+            command
+                .args(options)
+                .args(["copy", "--quiet", "--remove-signatures", "--retry-times=2"])
+                .args(
+                    self.reference
+                        .is_loopback()
+                        .then_some("--src-tls-verify=false"),
+                )
+                .arg(self.reference.skopeo_name(Some(digest)))
+                .arg(&destination)
+                .stdout(Stdio::null());
+            self.try_run(&mut command, || {
+                let bytes = folder.stored_bytes();
+                // skopeo stores the manifest too, and compares a blob's size only at its end.
+                if bytes > manifest.bytes + MAX_DOCUMENT_BYTES {
+                    return Err(damaged(
+                        "the registry sends more than the manifest declares",
+                    ));
+                }
+                scratch.check_space(0)?;
+                self.task.report("pulling", bytes, Some(manifest.bytes))?;
+                Ok(bytes)
+            })
+        };
+        let outcome = match copy(&[])? {
+            Err(errors) if lacks_policy(&errors) => copy(&["--insecure-policy"])?,
+            outcome => outcome,
+        };
+        outcome.map_err(|it| explain(self.reference.host(), &it))?;
         Layout::Folder(folder.path().into()).image_of(digest, manifest)
     }
 
@@ -95,7 +100,17 @@ impl Registry<'_> {
     }
 
     /// Runs skopeo, unless `tick` fails first. That returns how many bytes have arrived.
-    fn run(&self, command: &mut Command, mut tick: impl FnMut() -> Result<u64>) -> Result<()> {
+    fn run(&self, command: &mut Command, tick: impl FnMut() -> Result<u64>) -> Result<()> {
+        self.try_run(command, tick)?
+            .map_err(|it| explain(self.reference.host(), &it))
+    }
+
+    /// The same, with skopeo's standard error as an inner error.
+    fn try_run(
+        &self,
+        command: &mut Command,
+        mut tick: impl FnMut() -> Result<u64>,
+    ) -> Result<std::result::Result<(), String>> {
         let host = self.reference.host();
         let skopeo =
             Helper::spawn(command).map_err(|it| missing_program("skopeo", "skopeo", &it))?;
@@ -113,10 +128,7 @@ impl Registry<'_> {
             }
             Ok(())
         })?;
-        match outcome.status.success() {
-            true => Ok(()),
-            false => Err(explain(host, &outcome.errors)),
-        }
+        Ok(outcome.status.success().then_some(()).ok_or(outcome.errors))
     }
 }
 
@@ -137,16 +149,17 @@ impl Source for Registry<'_> {
     }
 }
 
-/// skopeo enforces a policy if there is one, but refuses to copy without one (containers-policy.json(5)).
-fn has_signature_policy() -> bool {
-    let has_policy = |folder: &Path| {
-        !matches!(
-            folder.join("containers/policy.json").try_exists(),
-            Ok(false)
-        )
-    };
-    has_policy(Path::new("/etc"))
-        || env::home_dir().is_some_and(|it| has_policy(&it.join(".config")))
+/// skopeo enforces a policy if there is one, but refuses to copy without one (containers-policy.json(5)). Only it knows
+/// where it looks. It says so before it contacts the registry, whose own words come later in a message.
+pub(super) fn lacks_policy(errors: &str) -> bool {
+    let message = errors
+        .split_once("level=fatal msg=")
+        .map(|it| it.1.trim_start_matches('"'));
+    let cause = message.and_then(|it| it.strip_prefix("Error loading trust policy: "));
+    cause.is_some_and(|it| {
+        it.starts_with("no policy.json file found")
+            || it.starts_with("open ") && it.contains("no such file")
+    })
 }
 
 /// Turns skopeo's standard error into a fact and a remedy. Its exit code does not tell the causes apart.

@@ -2,7 +2,7 @@
 //! compression level.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, BufRead as _, BufReader, Seek as _, Write};
 use std::process::{ChildStdin, Command, Stdio};
 
 use super::error::{Result, into_stream, missing_program, printable, refused};
@@ -12,6 +12,7 @@ use crate::formats::image_store::scratch::Scratch;
 use crate::formats::image_store::task::Task;
 
 const PROGRAM: &str = "mksquashfs";
+const READER: &str = "unsquashfs";
 
 /// Lets the program's absence be noticed before a long download.
 pub fn check_installed() -> Result<()> {
@@ -38,6 +39,8 @@ pub fn make(image: &MergedImage, task: &Task<'_>) -> Result<File> {
             "-no-progress",
         ])
         .args(["-comp", "zstd", "-Xcompression-level", "3"])
+        // Versions 4.5 and 4.7 to 4.7.4 can damage files with blocks of zeros. Those compress to almost nothing.
+        .arg("-no-sparse")
         .args(["-mem", "32M", "-processors", "2"])
         .args(["-root-mode", "755", "-root-uid", "0", "-root-gid", "0"])
         // This caps all times, so it replaces the current time and changes no file's. Version 4.5 ignores `-root-time`.
@@ -65,7 +68,31 @@ pub fn make(image: &MergedImage, task: &Task<'_>) -> Result<File> {
             "check that squashfs-tools is 4.5.1 or newer, and that this machine has memory to spare",
         ));
     }
-    written.map(|()| scratch.file)
+    written?;
+    if image.has_hard_links() && count_entries(&scratch.file, task)? < image.entry_count() {
+        return Err(refused(
+            "has lost hard links in mksquashfs, which is a rare fault of that program",
+            "repeat the command, or install a newer squashfs-tools than 4.7.5",
+        ));
+    }
+    Ok(scratch.file)
+}
+
+fn count_entries(squashfs: &File, task: &Task<'_>) -> Result<usize> {
+    let mut listing = Scratch::new(task.folder)?.file;
+    let mut command = Command::new(READER);
+    command
+        .args(["-ls", "-dest", "root"])
+        .arg(path_of(squashfs)?)
+        .stdout(listing.try_clone()?);
+    let program =
+        Helper::spawn(&mut command).map_err(|it| missing_program(READER, "squashfs-tools", &it))?;
+    program.wait(|| task.check_cancelled())?;
+    listing.rewind()?;
+    let mut lines = BufReader::new(listing).split(b'\n');
+    Ok(lines.try_fold(0, |count, line| {
+        line.map(|it| count + usize::from(it.starts_with(b"root/")))
+    })?)
 }
 
 /// The program's standard input.
