@@ -8,6 +8,7 @@
 //! - `storage` turns the disks into the container's root.
 //! - `container` starts processes in it, and checks its health.
 //! - `log` keeps their output.
+//! - `shares` mounts folders of a NAS, and `compose` is the program that runs a Compose guest's projects.
 //! - `agent` answers the board, and `clock` follows its time.
 //! - `sys` has all `unsafe` code, and `support` small helpers.
 
@@ -15,14 +16,18 @@
 
 mod agent;
 mod clock;
+mod compose;
 mod container;
 mod lifecycle;
 mod log;
 mod machine;
 mod network;
+mod shares;
 mod storage;
 mod support;
 #[allow(unsafe_code)]
 mod sys;
 
+#[doc(hidden)]
+pub use compose::run_by_name;
 pub use lifecycle::run;

@@ -2,21 +2,25 @@
 
 use std::io::{self, Read as _};
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
+use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::settings::Settings;
 use hearth_init_protocol::{EXIT_PREFIX, FAILURE_PREFIX, OUTPUT_PREFIX};
 
-use crate::agent::Agent;
+use crate::agent::{Agent, Reporter, Started};
+use crate::compose::Instructions;
 use crate::container::spec::Spec;
 use crate::container::{Container, health, process};
 use crate::log::Log;
-use crate::log::mask::Masker;
+use crate::log::mask::{Masker, is_secret};
+use crate::shares::Shares;
 use crate::storage::data::DataVolume;
+use crate::storage::engine;
 use crate::storage::root::{REPLACED_VOLUMES, Root, has_replaced_volumes};
-use crate::support::{background, print_line, say, warn_on_error};
+use crate::support::{background, lock, print_line, say, warn_on_error};
 use crate::{machine, network, storage};
 
 /// The container starts without an address after this time.
@@ -27,6 +31,7 @@ const LAST_LINE_BYTES: usize = 240;
 
 enum Event {
     NetworkReady,
+    SharesChanged,
     PowerKey,
     Ended(u8),
 }
@@ -51,7 +56,7 @@ fn boot() -> io::Result<()> {
     machine::remove_boot_files()?;
     let guest = Guest {
         log: Arc::new(Log::load(&Path::new(storage::DATA).join("log"))),
-        masker: Masker::new(settings.secrets.0.values()),
+        masker: Masker::new(masked_values(&settings)),
         settings,
         data,
         sender,
@@ -59,6 +64,11 @@ fn boot() -> io::Result<()> {
     };
     guest.run_and_report();
     Ok(())
+}
+
+fn masked_values(settings: &Settings) -> Vec<String> {
+    let secrets = settings.secrets.0.iter().filter(|it| is_secret(it.0, it.1));
+    secrets.map(|it| it.1.clone()).collect()
 }
 
 fn post(sender: &Sender<Event>, event: Event) {
@@ -111,8 +121,22 @@ impl Guest {
 
     /// Returns the exit code, or `None` if the power button was pressed before the start.
     fn run_container(&self) -> io::Result<Option<u8>> {
-        let spec = Spec::new(storage::mount_image()?, &self.settings)?;
-        let root = Root::assemble(&spec.digest, &spec.volumes)?;
+        let mut spec = Spec::new(storage::mount_image()?, &self.settings)?;
+        let root = Root::assemble(&spec)?;
+        let extras = Extras::of(&self.settings);
+        let shares = Shares::prepare(
+            storage::ROOT.as_ref(),
+            &extras.shares,
+            &mut spec.entrypoint.env,
+        )?;
+        let shares = Arc::new(shares);
+        if spec.is_compose {
+            let instructions = Instructions {
+                update: extras.update,
+                secrets: masked_values(&self.settings),
+            };
+            engine::prepare(&instructions, &shares)?;
+        }
         if has_replaced_volumes() {
             self.log.note(&format!(
                 "a path became a volume again, and kept its newer files. The older ones are in {REPLACED_VOLUMES} \
@@ -133,6 +157,24 @@ impl Guest {
             return Ok(None);
         }
 
+        let started = Arc::new(OnceLock::new());
+        let mut agent = Some(self.agent(
+            &started,
+            root,
+            Reporter::new(shares.clone(), spec.is_compose),
+        ));
+        self.mount_shares(&shares, spec.is_compose)?;
+        // The engine decides for each of its containers.
+        while !spec.is_compose && !shares.unmounted().is_empty() {
+            agent
+                .take()
+                .into_iter()
+                .try_for_each(|it| self.start_services(it))?;
+            if let Ok(Event::PowerKey) = self.events.recv() {
+                return Ok(None);
+            }
+        }
+
         let (output, writer) = process::pipe()?;
         let (log, masker) = (self.log.clone(), self.masker.clone());
         let collector = background(move || collect(output, masker, &log))?;
@@ -141,25 +183,47 @@ impl Guest {
             post(&sender, Event::Ended(code))
         })?);
         say("the container has started. `hearth guest logs` shows its output");
-        warn_on_error(self.start_services(&container, root));
+        let health = health::start(&container, &self.data, &self.masker)?;
+        started.get_or_init(|| Started {
+            container: container.clone(),
+            health,
+        });
+        warn_on_error(agent.into_iter().try_for_each(|it| self.start_services(it)));
         let code = self.supervise(&container);
         // The end of its PID 1 has ended all writers. The thread has reported any failure itself.
         let _ = collector.join();
         Ok(Some(code))
     }
 
-    fn start_services(&self, container: &Arc<Container>, root: Root) -> io::Result<()> {
-        let health = health::start(container, &self.data, &self.masker)?;
-        let agent = Agent {
-            container: container.clone(),
+    fn mount_shares(&self, shares: &Arc<Shares>, is_compose: bool) -> io::Result<()> {
+        let (announced, log, sender) = (
+            Arc::new(Mutex::new(shares.clone())),
+            self.log.clone(),
+            self.sender.clone(),
+        );
+        shares.start(move |news| {
+            log.note(news);
+            if is_compose {
+                warn_on_error(engine::announce_shares(&lock(&announced)));
+            }
+            post(&sender, Event::SharesChanged);
+        })
+    }
+
+    fn agent(&self, started: &Arc<OnceLock<Started>>, root: Root, reporter: Reporter) -> Agent {
+        Agent {
+            started: started.clone(),
             data: self.data.clone(),
             log: self.log.clone(),
             root: Arc::new(root),
             masker: self.masker.clone(),
-            health,
+            reporter,
             commands: Default::default(),
             change_count: None,
-        };
+        }
+    }
+
+    fn start_services(&self, agent: Agent) -> io::Result<()> {
         background(move || agent.serve())?;
         let log = self.log.clone();
         background(move || log.keep_saving())?;
@@ -175,7 +239,7 @@ impl Guest {
             });
             match self.events.recv_timeout(timeout) {
                 Ok(Event::Ended(code)) => return code,
-                Ok(Event::NetworkReady) => {}
+                Ok(Event::NetworkReady | Event::SharesChanged) => {}
                 Ok(Event::PowerKey) => {
                     // A container that cannot write would use up its time.
                     self.data.wait_until_thawed();

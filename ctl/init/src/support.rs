@@ -1,9 +1,14 @@
-//! Errors, threads and the console.
+//! Errors, threads, the console, and two helpers for files and time.
 
 use std::fmt::Display;
+use std::fs::{self, File};
 use std::io::{self, Write as _};
+use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use nix::time::{ClockId, clock_gettime};
 
 /// Less than a huge page, which would make a whole stack resident.
 const STACK_BYTES: usize = 1 << 20;
@@ -55,6 +60,20 @@ pub fn background(
     job: impl FnOnce() -> io::Result<()> + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
     spawn(|| warn_on_error(job()))
+}
+
+/// The time since the kernel has started.
+pub fn uptime() -> Duration {
+    clock_gettime(ClockId::CLOCK_BOOTTIME).map_or(Duration::ZERO, Duration::from)
+}
+
+/// Replaces a file in one step, so that neither a reader nor a crash meets half of it.
+pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let temporary = path.with_added_extension("new");
+    let mut file = File::create(&temporary)?;
+    file.write_all(bytes)?;
+    file.sync_data()?;
+    fs::rename(temporary, path)
 }
 
 /// Locks `mutex`. A panic aborts the init, so none is ever poisoned.

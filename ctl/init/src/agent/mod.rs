@@ -1,6 +1,7 @@
 //! The guest agent. Its thread opens no file on the data volume, so it can always answer the thaw.
 
 mod commands;
+mod report;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -9,7 +10,7 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
 use std::os::fd::AsFd as _;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -27,21 +28,31 @@ use crate::storage::data::DataVolume;
 use crate::storage::root::Root;
 use crate::support::{Context as _, lock, spawn};
 use commands::Commands;
+pub use report::Reporter;
 
 const PORT_NAME: &str = "org.qemu.guest_agent.0";
+/// How the names of Docker's own interfaces begin. No client reaches their addresses.
+const DOCKER_INTERFACES: [&str; 3] = ["docker", "br-", "veth"];
 /// A port cannot be waited on while its other end is closed. A board never closes it.
 const RECONNECT_INTERVAL: Duration = Duration::from_millis(200);
 /// A count of the changes that nobody has fetched for so long is out of date.
 const CHANGES_LIFETIME: Duration = Duration::from_secs(5);
 
-pub struct Agent {
+/// A container that has started.
+pub struct Started {
     pub container: Arc<Container>,
+    /// `None` without a HEALTHCHECK.
+    pub health: Option<Arc<Mutex<Verdict>>>,
+}
+
+pub struct Agent {
+    /// Empty while the container waits for its shares.
+    pub started: Arc<OnceLock<Started>>,
     pub data: Arc<DataVolume>,
     pub log: Arc<Log>,
     pub root: Arc<Root>,
     pub masker: Masker,
-    /// `None` without a HEALTHCHECK.
-    pub health: Option<Arc<Mutex<Verdict>>>,
+    pub reporter: Reporter,
     pub commands: Commands,
     /// The thread that counts the changes. It also returns when it finished.
     pub change_count: Option<JoinHandle<(io::Result<Changes>, Instant)>>,
@@ -97,6 +108,9 @@ impl Agent {
             "hearth-health" => Ok(json!(self.state().map_or(Health::Starting, |it| {
                 it.health.unwrap_or(Health::Healthy)
             }))),
+            "hearth-stream" if arguments["data"] == hearth_init_protocol::report::request() => {
+                Ok(json!(self.reporter.report(&self.data).encode()))
+            }
             "hearth-stream" => {
                 let reply = match arguments["data"].as_str().and_then(stream::decode) {
                     Some(request) => self
@@ -115,9 +129,9 @@ impl Agent {
         Ok(match request {
             Request::Log(start) => Reply::Log(self.log.read(start)),
             Request::Start(command) => {
-                self.commands.start(command, |command, streams| {
-                    self.container.exec(command, streams)
-                })?;
+                let container = self.started()?.container.clone();
+                self.commands
+                    .start(command, |command, streams| container.exec(command, streams))?;
                 Reply::Done
             }
             Request::Transfer(transfer) => Reply::Output(self.commands.transfer(&transfer)?),
@@ -149,19 +163,26 @@ impl Agent {
         Ok(None)
     }
 
+    fn started(&self) -> io::Result<&Started> {
+        self.started
+            .get()
+            .ok_or_else(|| io::Error::other("the container has not started yet"))
+    }
+
     fn state(&self) -> io::Result<State> {
-        if let Some(code) = self.container.entrypoint.exit_code() {
+        let Started { container, health } = self.started()?;
+        if let Some(code) = container.entrypoint.exit_code() {
             return Err(io::Error::other(format!(
                 "the container exited with code {code}"
             )));
         }
-        let verdict = self.health.as_deref().map(lock);
+        let verdict = health.as_deref().map(lock);
         Ok(State {
-            digest: self.container.spec.digest.clone(),
-            uptime_ms: self.container.started.elapsed().as_millis() as u64,
+            digest: container.spec.digest.clone(),
+            uptime_ms: container.started.elapsed().as_millis() as u64,
             health: verdict.as_ref().map(|it| it.health),
             health_output: verdict.map(|it| it.output.clone()).unwrap_or_default(),
-            volumes: self.container.spec.volumes.clone(),
+            volumes: container.spec.volumes.clone(),
         })
     }
 }
@@ -179,7 +200,8 @@ fn open_port() -> io::Result<File> {
 
 fn interfaces() -> io::Result<Value> {
     let mut interfaces = BTreeMap::<String, (String, Vec<Value>)>::new();
-    for entry in nix::ifaddrs::getifaddrs()? {
+    let is_internal = |name: &str| DOCKER_INTERFACES.iter().any(|it| name.starts_with(it));
+    for entry in nix::ifaddrs::getifaddrs()?.filter(|it| !is_internal(&it.interface_name)) {
         let (mac, addresses) = interfaces.entry(entry.interface_name).or_default();
         let Some(address) = entry.address else {
             continue;

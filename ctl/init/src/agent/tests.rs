@@ -167,3 +167,20 @@ proptest! {
         prop_assert_eq!(sync.chunks(step).flat_map(receive).collect::<Vec<_>>(), b"\xff{\"return\":7}\n");
     }
 }
+
+#[test]
+fn the_kernel_log_names_a_killed_process() {
+    for cause in ["Out of memory", "Memory cgroup out of memory"] {
+        let record = format!(
+            "3,512,7000000,-;{cause}: Killed process 81 (my (app)) total-vm:1kB, anon-rss:1kB\n"
+        );
+        assert_eq!(
+            report::killed_process(&record),
+            Some(("my (app)".into(), Duration::from_secs(7)))
+        );
+    }
+    assert_eq!(
+        report::killed_process("6,1,2,-;docker0: port 1 entered forwarding state"),
+        None
+    );
+}

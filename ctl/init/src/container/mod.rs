@@ -7,7 +7,7 @@ pub mod process;
 pub mod spec;
 #[cfg(test)]
 mod tests;
-mod user;
+pub mod user;
 
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{chroot, fchown};
@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs, io};
 
 use hearth_init_protocol::stream;
+use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::process::{Gid, Pid, PidfdFlags, Uid, pidfd_open};
 use rustix::thread::{
     CapabilitySet, ThreadNameSpaceType, UnshareFlags, move_into_thread_name_spaces,
@@ -72,8 +73,10 @@ impl Container {
         let entrypoint = Arc::new(Process::default());
         let (process, program) = (entrypoint.clone(), spec.entrypoint.clone());
         let (sender, pidfd) = mpsc::channel();
-        spawn(
-            move || match create_namespaces().and_then(|()| launch(&program, streams, true)) {
+        spawn(move || {
+            match create_namespaces(program.is_privileged)
+                .and_then(|()| launch(&program, streams, true))
+            {
                 Ok(child) => {
                     process.adopt(&child);
                     _ = sender.send(
@@ -83,8 +86,8 @@ impl Container {
                     on_exit(process.reap(child));
                 }
                 Err(error) => _ = sender.send(Err(error)),
-            },
-        )?;
+            }
+        })?;
         let pidfd = pidfd.recv().map_err(io::Error::other)??;
         Ok(Self {
             spec,
@@ -122,8 +125,17 @@ fn explain_failure(error: io::Error, entrypoint: &Process) -> io::Error {
     })
 }
 
-fn create_namespaces() -> io::Result<()> {
+fn create_namespaces(is_privileged: bool) -> io::Result<()> {
     sys::unshare(UnshareFlags::NEWNS | UnshareFlags::NEWPID)?;
+    if is_privileged {
+        // The init's mounts reach the engine, and the engine's reach only the containers that ask for them.
+        for flags in [
+            MountPropagationFlags::DOWNSTREAM,
+            MountPropagationFlags::SHARED,
+        ] {
+            mount_change(ROOT, flags | MountPropagationFlags::REC)?;
+        }
+    }
     // An initramfs allows no `pivot_root`. A mount on top of it hides it as well, also from those who enter later.
     env::set_current_dir(ROOT)?;
     rustix::mount::mount_move(".", "/")?;
@@ -141,7 +153,7 @@ fn launch(
     let (name, arguments) = arguments
         .split_first()
         .ok_or_else(|| io::Error::other("no command was given"))?;
-    let user = User::look_up(&program.user)?;
+    let user = User::look_up_in("/".as_ref(), &program.user)?;
     if is_entrypoint {
         fs::create_dir_all(workdir).context(format_args!("create {workdir}"))?;
     }
@@ -163,6 +175,9 @@ fn launch(
     let mut capabilities = CAPABILITIES;
     let may_mount = program.env.get(ALLOW_MOUNT).is_some_and(|it| it == "1");
     capabilities.set(CapabilitySet::SYS_ADMIN, may_mount);
+    if program.is_privileged {
+        capabilities = CapabilitySet::all();
+    }
     let setup = sys::ChildSetup {
         mounts_proc: is_entrypoint,
         has_terminal: program.has_terminal,

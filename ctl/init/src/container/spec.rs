@@ -4,13 +4,18 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
+use hearth_init_protocol::extras::{Extras, SuppliedFile, plain_variables};
 use hearth_init_protocol::image::{HealthCheck, ImageConfig};
 use hearth_init_protocol::settings::Settings;
 use hearth_init_protocol::stream::Command;
 use nix::sys::signal::Signal;
 
+use crate::storage::engine;
+
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Docker gives each service its own time. This ends before the cluster pulls the guest's plug.
+const ENGINE_STOP_TIMEOUT: Duration = Duration::from_secs(110);
 /// The real-time signals, as glibc and Docker number them.
 const SIGRTMIN: i32 = 34;
 const SIGRTMAX: i32 = 64;
@@ -23,6 +28,8 @@ pub struct Program {
     pub user: String,
     pub workdir: String,
     pub has_terminal: bool,
+    /// It has all capabilities.
+    pub is_privileged: bool,
 }
 
 pub struct Spec {
@@ -33,10 +40,14 @@ pub struct Spec {
     pub stop_signal: i32,
     pub stop_timeout: Duration,
     pub health_check: Option<HealthCheck>,
+    /// The image is Docker's engine.
+    pub is_compose: bool,
+    pub files: BTreeMap<String, SuppliedFile>,
 }
 
 impl Spec {
     pub fn new(image: ImageConfig, settings: &Settings) -> io::Result<Self> {
+        let (extras, plain) = (Extras::of(settings), plain_variables(settings));
         let settings = settings.clone();
         let arguments = match settings.entrypoint {
             Some(entrypoint) => [entrypoint, settings.command.unwrap_or_default()],
@@ -49,11 +60,14 @@ impl Spec {
             .skip_while(String::is_empty)
             .collect();
         let mut env = BTreeMap::from([("PATH".into(), DEFAULT_PATH.into())]);
-        env.extend(
-            variables(&image.env)
-                .chain(settings.secrets.0)
-                .chain(settings.env),
-        );
+        env.extend(variables(&image.env).chain(settings.secrets.0).chain(plain));
+        if let Some(path) = env.get_mut("PATH").filter(|_| extras.is_compose) {
+            *path = format!("{}:{path}", engine::program_folder());
+        }
+        let usual_stop_timeout = match extras.is_compose {
+            true => ENGINE_STOP_TIMEOUT,
+            false => DEFAULT_STOP_TIMEOUT,
+        };
         let mut volumes: Vec<_> = image
             .volumes
             .iter()
@@ -76,13 +90,16 @@ impl Spec {
                 user: settings.user.unwrap_or(image.user),
                 workdir: absolute(&image.workdir),
                 has_terminal: false,
+                is_privileged: extras.is_compose,
             },
             volumes,
             stop_signal,
             stop_timeout: settings
                 .stop_timeout_ms
-                .map_or(DEFAULT_STOP_TIMEOUT, Duration::from_millis),
+                .map_or(usual_stop_timeout, Duration::from_millis),
             health_check: image.health_check,
+            is_compose: extras.is_compose,
+            files: extras.files,
         })
     }
 
@@ -105,6 +122,7 @@ impl Spec {
             user: command.user.unwrap_or(user),
             workdir: command.workdir.unwrap_or(workdir),
             has_terminal,
+            is_privileged: self.is_compose,
         }
     }
 }

@@ -2,6 +2,9 @@
 
 use std::fs;
 use std::io;
+use std::path::Path;
+
+use crate::storage::tree::resolve;
 
 /// A larger file is ignored.
 const MAX_DATABASE_BYTES: u64 = 1 << 20;
@@ -16,13 +19,10 @@ pub struct User {
 }
 
 impl User {
-    /// Reads the files under this thread's root.
-    pub fn look_up(text: &str) -> io::Result<Self> {
-        Self::parse(
-            text,
-            &read_database("/etc/passwd")?,
-            &read_database("/etc/group")?,
-        )
+    /// Reads the files under `root`.
+    pub fn look_up_in(root: &Path, text: &str) -> io::Result<Self> {
+        let read = |path| read_database(&root.join(resolve(root, path)?));
+        Self::parse(text, &read("/etc/passwd")?, &read("/etc/group")?)
     }
 
     /// `text` is `user` or `user:group`. A number needs no entry, and a named group is the only one.
@@ -86,7 +86,7 @@ fn parse_id(text: &str) -> Option<u32> {
     text.parse().ok().filter(|it| *it != u32::MAX)
 }
 
-fn read_database(path: &str) -> io::Result<String> {
+fn read_database(path: &Path) -> io::Result<String> {
     match fs::metadata(path) {
         Ok(it) if it.is_file() && it.len() <= MAX_DATABASE_BYTES => {
             Ok(String::from_utf8_lossy(&fs::read(path)?).into_owned())

@@ -4,7 +4,31 @@ use std::sync::Arc;
 
 /// Shorter values, such as `1` or `yes`, would match all over the log.
 const MIN_SECRET_BYTES: usize = 4;
+/// A longer number is more likely an account or a code than a port, a user or a limit.
+const MAX_SETTING_DIGITS: usize = 6;
 const MASK: &[u8] = b"***";
+
+/// Values that are settings rather than secrets.
+const SWITCHES: [&str; 7] = [
+    "true", "false", "none", "null", "auto", "enabled", "disabled",
+];
+/// Parts of the names of variables whose values are always masked.
+const SECRET_NAMES: [&str; 6] = ["PASS", "PWD", "SECRET", "TOKEN", "KEY", "PIN"];
+
+/// Whether the name of a variable says that it is a secret.
+pub fn is_secret_name(name: &str) -> bool {
+    SECRET_NAMES
+        .iter()
+        .any(|it| name.to_ascii_uppercase().contains(it))
+}
+
+/// Whether a variable of an environment file is masked. A number is so only under the name of a secret.
+pub fn is_secret(name: &str, value: &str) -> bool {
+    let is_switch = SWITCHES.iter().any(|it| value.eq_ignore_ascii_case(it));
+    let is_number =
+        value.len() <= MAX_SETTING_DIGITS && value.bytes().all(|it| it.is_ascii_digit());
+    !is_switch && (!is_number || is_secret_name(name))
+}
 
 /// Masks one stream. Its output does not depend on how the input is divided.
 #[derive(Clone)]

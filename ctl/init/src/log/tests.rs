@@ -94,6 +94,19 @@ fn overlapping_and_cut_secrets_are_masked_and_short_ones_are_not() {
     assert_eq!(masker.finish(), b"hun");
 }
 
+#[test]
+fn switches_and_plain_numbers_are_no_secrets() {
+    for (name, value, expected) in [
+        ("MAX_CLIENTS", "10000", false),
+        ("USE_PASSWORD", "True", false),
+        ("DB_PASSWORD", "10000", true),
+        ("CHAT_ID", "123456789", true),
+        ("DATABASE_URL", "postgres://app:hunter2@db", true),
+    ] {
+        assert_eq!(super::mask::is_secret(name, value), expected, "{name}");
+    }
+}
+
 proptest! {
     #[test]
     fn no_secret_survives_any_division(secrets in vec("[ab]{4,7}", 1..4), chunks in vec("[ab]{0,9}", 0..9)) {

@@ -36,8 +36,9 @@ const FSCK_UNCORRECTED: i32 = 4;
 
 const TRIM_INTERVAL: Duration = Duration::from_hours(1);
 const MIN_TRIM_BYTES: u64 = 1 << 20;
-/// With less free space the volume counts as full.
-const MIN_FREE_BYTES: u64 = 1 << 20;
+/// The volume counts as full with less than a hundredth free, but within these bounds. A database fails well before the
+/// last block is gone, since it allocates whole segments.
+const FULL_BELOW_BYTES: (u64, u64) = (1 << 20, 64 << 20);
 
 /// What the start of a disk says about it.
 #[derive(Debug, PartialEq)]
@@ -173,8 +174,18 @@ impl DataVolume {
     }
 
     pub fn is_full(&self) -> bool {
-        rustix::fs::fstatvfs(&self.folder)
-            .is_ok_and(|it| it.f_bavail * it.f_bsize < MIN_FREE_BYTES || it.f_favail == 0)
+        rustix::fs::fstatvfs(&self.folder).is_ok_and(|it| {
+            let needed =
+                (it.f_blocks * it.f_bsize / 100).clamp(FULL_BELOW_BYTES.0, FULL_BELOW_BYTES.1);
+            it.f_bavail * it.f_bsize < needed || it.f_favail == 0
+        })
+    }
+
+    pub fn used_percent(&self) -> u8 {
+        rustix::fs::fstatvfs(&self.folder).map_or(0, |it| {
+            let used = it.f_blocks.saturating_sub(it.f_bfree);
+            (100 * used / (used + it.f_bavail).max(1)) as u8
+        })
     }
 
     /// Flushes the file system, and blocks its writers until the thaw. Both can be repeated.

@@ -1,11 +1,13 @@
 //! The three disks. `data` is the ext4 file system, `volumes` the folders on it, and `root` mounts those over the
-//! image. `tree` walks and copies folders.
+//! image. `supplied` adds the operator's files, and `engine` what Docker needs. `tree` walks and copies folders.
 
 pub mod data;
+pub mod engine;
 pub mod root;
+mod supplied;
 #[cfg(test)]
 mod tests;
-mod tree;
+pub mod tree;
 mod volumes;
 
 use std::fs::{self, File};

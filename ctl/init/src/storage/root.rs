@@ -12,7 +12,9 @@ use rustix::mount::{MountFlags, UnmountFlags, mount_bind, unmount};
 
 use super::tree::{self, if_present, resolve};
 use super::volumes::{REPLACED, Volumes};
-use super::{DATA, IMAGE, ROOT};
+use super::{DATA, IMAGE, ROOT, supplied};
+use crate::container::spec::Spec;
+use crate::container::user::User;
 use crate::machine::mount;
 use crate::network;
 use crate::support::Context as _;
@@ -23,6 +25,8 @@ const UPPER: &str = "/data/layer/upper";
 const WORK: &str = "/data/layer/work";
 /// A symbolic link to the digest of the layer's image. A layer without it is half made or half removed.
 const LAYER_DIGEST: &str = "/data/layer/digest";
+/// Stands for the digest of every engine. Its layer holds the projects' absolute bind mounts, and outlives updates.
+const ENGINE_LAYER: &str = "compose";
 /// With these features a layer could not be read over another image.
 const OVERLAY_OPTIONS: &str = "index=off,metacopy=off,redirect_dir=off,xino=off";
 
@@ -59,15 +63,25 @@ pub struct Root {
 }
 
 impl Root {
-    /// Mounts everything but `/proc` at [`ROOT`]. The layer of an image with another `digest` is discarded, after new
+    /// Mounts everything but `/proc` at [`ROOT`]. The layer of an image with another digest is discarded, after new
     /// volumes have taken their files from it.
-    pub fn assemble(digest: &str, volumes: &[String]) -> io::Result<Self> {
+    pub fn assemble(spec: &Spec) -> io::Result<Self> {
         let root = Path::new(ROOT);
         let image = format!("{IMAGE}/{ROOT_FOLDER}");
+        let digest = if spec.is_compose {
+            ENGINE_LAYER
+        } else {
+            &spec.digest
+        };
+        // A user that the image lacks is reported when the container starts.
+        let user = User::look_up_in(image.as_ref(), &spec.entrypoint.user).ok();
         let volumes = Volumes {
             data: DATA.as_ref(),
-            wanted: volumes,
+            wanted: &spec.volumes,
+            files: &Vec::from_iter(spec.files.keys().cloned()),
+            owner: user.map(|it| (it.uid, it.gid)),
         };
+        let owner = volumes.owner;
         let layer_digest = if_present(fs::read_link(LAYER_DIGEST))?;
         if layer_digest.is_none() {
             replace_layer(&image, digest)?;
@@ -95,14 +109,29 @@ impl Root {
         mount("overlay", root, "overlay", MountFlags::NODEV, &options)?;
 
         let volumes = volumes.to_mount(root)?;
-        mount_kernel_file_systems(root)?;
-        for volume in volumes {
+        mount_kernel_file_systems(root, spec.is_compose)?;
+        for volume in &volumes {
             bind(&volume.folder, root, &volume.path)?;
+        }
+        let is_kept = |path: &str| {
+            resolve(root, path)
+                .is_ok_and(|it| volumes.iter().any(|volume| it.starts_with(&volume.target)))
+        };
+        let (kept, others) = spec
+            .files
+            .clone()
+            .into_iter()
+            .partition(|it| is_kept(&it.0));
+        for (files, folder) in [(kept, DATA), (others, LAYER)] {
+            supplied::write(root, &files, &Path::new(folder).join("supplied"), owner)?;
         }
         if has_replaced_volumes() {
             bind(&Path::new(DATA).join(REPLACED), root, REPLACED_VOLUMES)?;
         }
-        for file in network::FILES {
+        for file in network::FILES
+            .into_iter()
+            .filter(|it| !spec.files.contains_key(*it))
+        {
             bind(file.as_ref(), root, file)?;
         }
         let ignored = TEMPORARY_FOLDERS
@@ -154,19 +183,15 @@ fn replace_layer(image: &str, digest: &str) -> io::Result<()> {
     replace().context("create the writable layer")
 }
 
-fn mount_kernel_file_systems(root: &Path) -> io::Result<()> {
+fn mount_kernel_file_systems(root: &Path, is_privileged: bool) -> io::Result<()> {
     let inside = |path| resolve(root, path).map(|it| root.join(it));
     let (dev, sys) = (inside("/dev")?, inside("/sys")?);
     let inert = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
     fs::create_dir_all(inside("/proc")?).context("create /proc")?;
-    mount("sysfs", &sys, "sysfs", inert | MountFlags::RDONLY, "")?;
-    mount(
-        "cgroup",
-        sys.join("fs/cgroup"),
-        "cgroup2",
-        inert | MountFlags::RDONLY,
-        "",
-    )?;
+    let mut settings = inert;
+    settings.set(MountFlags::RDONLY, !is_privileged);
+    mount("sysfs", &sys, "sysfs", settings, "")?;
+    mount("cgroup", sys.join("fs/cgroup"), "cgroup2", settings, "")?;
     mount("tmpfs", &dev, "tmpfs", MountFlags::NOSUID, "mode=755")?;
     mount("shm", dev.join("shm"), "tmpfs", inert, "mode=1777")?;
     mount("mqueue", dev.join("mqueue"), "mqueue", inert, "")?;
@@ -190,7 +215,7 @@ fn mount_kernel_file_systems(root: &Path) -> io::Result<()> {
 }
 
 /// Mounts the file or folder `source` at the container's `path`.
-fn bind(source: &Path, root: &Path, path: &str) -> io::Result<()> {
+pub(super) fn bind(source: &Path, root: &Path, path: &str) -> io::Result<()> {
     let target = root.join(resolve(root, path)?);
     let bind = || {
         if source.is_dir() {

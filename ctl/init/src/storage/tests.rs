@@ -2,6 +2,7 @@ use std::fs;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
+use hearth_init_protocol::extras::SuppliedFile;
 use proptest::prelude::*;
 use rustix::fs::{CWD, FileType, Mode, XattrFlags};
 use tempfile::TempDir;
@@ -37,11 +38,16 @@ impl Disk {
         let volumes = Volumes {
             data: self.0.path(),
             wanted: &wanted,
+            files: &["/supplied".into()],
+            owner: None,
         };
         let (view, upper) = (self.path("view"), self.path("upper"));
         volumes.set_aside_outdated(&view, &upper)?;
         volumes.create(&view, &upper, || Ok(()))?;
-        let contents = |folder: &Path| fs::read_to_string(folder.join("file")).unwrap_or_default();
+        let contents = |path: &Path| {
+            let read = fs::read_to_string(path).or_else(|_| fs::read_to_string(path.join("file")));
+            read.unwrap_or_default()
+        };
         let mounts = volumes.to_mount(&self.path("view"))?;
         Ok(mounts
             .iter()
@@ -129,9 +135,10 @@ fn a_returning_volume_keeps_newer_files_and_sets_the_older_ones_aside() {
 #[test]
 fn a_volume_that_cannot_be_created_causes_no_second_copy_of_another() {
     let disk = Disk::new();
-    for path in ["upper/a/file", "view/a/file", "view/b"] {
+    for path in ["upper/a/file", "view/a/file"] {
         disk.write(path, "data");
     }
+    rustix::fs::mknodat(CWD, disk.path("view/b"), FileType::Fifo, Mode::RUSR, 0).unwrap();
     for _ in 0..2 {
         disk.boot(&["/a", "/b"]).unwrap_err();
     }
@@ -150,11 +157,44 @@ fn two_names_of_one_folder_are_one_volume() {
 }
 
 #[test]
-fn root_files_and_link_loops_cannot_be_volumes() {
+fn a_file_becomes_a_volume_and_leaves_the_layer() {
     let disk = Disk::new();
-    disk.write("view/file", "");
+    for path in ["upper/etc/app.conf", "view/etc/app.conf"] {
+        disk.write(path, "mine");
+    }
+    for _ in 0..2 {
+        assert_eq!(
+            disk.boot(&["/etc/app.conf", "/supplied"]).unwrap(),
+            ["etc/app.conf=mine", "supplied="]
+        );
+        assert!(!disk.path("upper/etc/app.conf").exists());
+    }
+    assert!(disk.path("volumes/%2Fsupplied").is_file());
+}
+
+#[test]
+fn a_supplied_file_is_written_once_for_each_version() {
+    let disk = Disk::new();
+    let boot = |text: &str| {
+        let files = [(
+            "/etc/app.conf".into(),
+            SuppliedFile::new(text.as_bytes(), 0o640),
+        )]
+        .into();
+        super::supplied::write(&disk.path("view"), &files, &disk.path("record"), None).unwrap();
+        fs::read_to_string(disk.path("view/etc/app.conf")).unwrap()
+    };
+    assert_eq!(boot("first"), "first");
+    disk.write("view/etc/app.conf", "the app's");
+    assert_eq!(boot("first"), "the app's");
+    assert_eq!(boot("second"), "second");
+}
+
+#[test]
+fn the_root_and_link_loops_cannot_be_volumes() {
+    let disk = Disk::new();
     symlink("loop", disk.path("view/loop")).unwrap();
-    for path in ["/a/..", "/file", "/loop"] {
+    for path in ["/a/..", "/loop"] {
         assert!(disk.boot(&[path]).unwrap_err().to_string().contains(path));
     }
     assert_eq!(fs::read_dir(disk.path("volumes")).unwrap().count(), 0);

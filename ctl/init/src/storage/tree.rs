@@ -68,9 +68,9 @@ pub fn walk(
     Ok(())
 }
 
-/// Whether `folder` is one, and has a file or a symbolic link anywhere below it.
+/// Whether `folder` has a file or a symbolic link anywhere below it, or is a file itself.
 pub fn has_files(folder: &Path) -> io::Result<bool> {
-    let mut found = false;
+    let mut found = folder.is_file();
     if folder.is_dir() {
         walk(folder, |_, it| {
             found |= it.is_file() || it.is_symlink();
@@ -88,9 +88,24 @@ pub fn if_present<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-/// Removes a folder with its contents, if it exists.
-pub fn remove(folder: &Path) -> io::Result<()> {
-    if_present(fs::remove_dir_all(folder)).map(drop)
+/// Removes a file, or a folder with its contents, if it exists.
+pub fn remove(path: &Path) -> io::Result<()> {
+    let removed = if path.is_file() {
+        fs::remove_file(path)
+    } else {
+        fs::remove_dir_all(path)
+    };
+    if_present(removed).map(drop)
+}
+
+/// Creates `to` as a [`copy`] of the file or folder `from`.
+pub fn copy_anew(from: &Path, to: &Path) -> io::Result<()> {
+    if from.is_file() {
+        fs::copy(from, to)?;
+        return copy_attributes(from, to);
+    }
+    fs::create_dir(to)?;
+    copy(from, to)
 }
 
 /// Makes the empty folder `to` a copy of `from`, with all attributes and hard links. Busybox's `cp` would drop extended

@@ -1,7 +1,9 @@
-//! The container's volumes. Each is a folder on the data volume, named by its percent-encoded path, and never deleted.
+//! The container's volumes. Each is a folder or a file on the data volume, named by its percent-encoded path, and never
+//! deleted.
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode, utf8_percent_encode};
@@ -30,6 +32,10 @@ pub struct Volumes<'a> {
     pub data: &'a Path,
     /// The paths that are volumes now.
     pub wanted: &'a [String],
+    /// The paths of the files that the operator supplies.
+    pub files: &'a [String],
+    /// The user and group of a volume at whose path the image has nothing.
+    pub owner: Option<(u32, u32)>,
 }
 
 impl Volumes<'_> {
@@ -91,7 +97,7 @@ impl Volumes<'_> {
             match within_outer {
                 Some(folder) => fs::rename(folder, &volume.folder),
                 None => self
-                    .seed(&view.join(&volume.target), &volume.folder)
+                    .seed(&view.join(&volume.target), &volume)
                     .map(|()| copied.push(written)),
             }
             .context(format_args!("create the volume {}", volume.path))?;
@@ -102,7 +108,7 @@ impl Volumes<'_> {
     /// Removes the `copied` folders, each in one step: what a crash left of one would count as newer than its volume.
     fn remove_copied(&self, copied: &[PathBuf]) -> io::Result<()> {
         let staging = self.data.join(STAGING);
-        for folder in copied.iter().filter(|it| it.is_dir()) {
+        for folder in copied.iter().filter(|it| it.is_dir() || it.is_file()) {
             fs::rename(folder, &staging)?;
             tree::remove(&staging)?;
         }
@@ -127,16 +133,26 @@ impl Volumes<'_> {
         Ok(volumes)
     }
 
-    /// After a crash the `folder` is either complete or absent.
-    fn seed(&self, source: &Path, folder: &Path) -> io::Result<()> {
+    /// After a crash the volume is either complete or absent.
+    fn seed(&self, source: &Path, volume: &Volume) -> io::Result<()> {
         let staging = self.data.join(STAGING);
-        fs::create_dir(&staging)?;
         if source.try_exists()? {
             // Half a copy must not keep the data volume full.
-            tree::copy(source, &staging).or_else(|error| tree::remove(&staging).and(Err(error)))?;
+            tree::copy_anew(source, &staging)
+                .or_else(|error| tree::remove(&staging).and(Err(error)))?;
             rustix::fs::syncfs(File::open(&staging)?)?;
+        } else {
+            match self.files.contains(&volume.path) {
+                true => File::create(&staging).map(drop)?,
+                false => fs::create_dir(&staging)?,
+            }
+            lchown(
+                &staging,
+                self.owner.map(|it| it.0),
+                self.owner.map(|it| it.1),
+            )?;
         }
-        fs::rename(staging, folder)
+        fs::rename(staging, &volume.folder)
     }
 
     fn stored(&self, root: &Path) -> io::Result<Vec<Volume>> {
@@ -191,6 +207,7 @@ impl Volume {
     fn subfolder(&self, target: &Path) -> Option<PathBuf> {
         let inner = target.strip_prefix(&self.target).ok()?;
         let folder = self.folder.join(inner);
-        (resolve(&self.folder, inner).ok()? == inner && folder.is_dir()).then_some(folder)
+        (resolve(&self.folder, inner).ok()? == inner && (folder.is_dir() || folder.is_file()))
+            .then_some(folder)
     }
 }

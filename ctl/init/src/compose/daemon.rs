@@ -1,0 +1,348 @@
+//! The engine's entrypoint: it runs Docker, starts the projects, reports their state, and tries an update.
+
+use std::fs;
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::Arc;
+use std::sync::mpsc::{self, Sender};
+use std::time::{Duration, Instant};
+use std::{env, thread};
+
+use hearth_init_protocol::report::{EngineReport, ServiceState};
+use nix::sys::signal::{SigSet, Signal};
+use rustix::process::{Pid, kill_process};
+use serde_json::{Value, json};
+
+use super::docker::{Daemon, Docker, SOCKET};
+use super::store::Stage;
+use super::update::{Obstacle, Update, Verdict};
+use super::{Engine, gate};
+use crate::storage::tree::if_present;
+use crate::support::{Context as _, spawn};
+
+/// The operator's own settings for Docker, if any.
+const DOCKER_SETTINGS: &str = "/etc/docker/daemon.json";
+const CONTAINERS: &str = "/var/lib/docker/containers";
+/// How often Docker is asked whether it has started.
+const START_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the services are looked at while one of them is about to change, and otherwise.
+const BUSY_INTERVAL: Duration = Duration::from_secs(2);
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a project that does not start waits for the next attempt.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+/// How much of a failed service's log is copied into the engine's.
+const QUOTED_LINES: u32 = 500;
+/// How much of each log is searched for what a crash has left.
+const LOG_TAIL_BYTES: u64 = 64 << 10;
+/// The chain that closes the ports during a trial.
+const CHAIN: &str = "HEARTH-TRIAL";
+
+enum Event {
+    Stop,
+    DockerEnded(bool),
+    /// With the lines that explain it.
+    Failed(String),
+}
+
+/// Runs until Docker has ended, and returns the exit code.
+pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
+    // A full volume must not keep Docker from starting, since the services are the way to free space.
+    engine.warn(set_time_zone());
+    engine.warn(repair_logs(CONTAINERS.as_ref()));
+    let settings = engine.shared.join("daemon.json");
+    let own = if_present(fs::read(DOCKER_SETTINGS))?;
+    fs::write(&settings, docker_settings(own.as_deref())?.to_string())?;
+    if engine.trial()?.is_some() {
+        close_ports()?;
+    }
+    let mut dockerd = Command::new("dockerd")
+        .arg("--config-file")
+        .arg(settings)
+        .spawn()
+        .context("run dockerd")?;
+    let pid = Pid::from_child(&dockerd);
+    // Docker has not inherited this. If memory runs out, a service is the one to go.
+    let signals = SigSet::from(Signal::SIGTERM);
+    signals.thread_block()?;
+    fs::write("/proc/self/oom_score_adj", "-900")?;
+    fs::write(format!("/proc/{}/oom_score_adj", dockerd.id()), "-500")?;
+
+    let (sender, events) = mpsc::channel();
+    post_when_done(&sender, move || signals.wait().ok().map(|_| Event::Stop))?;
+    post_when_done(&sender, move || {
+        Some(Event::DockerEnded(
+            dockerd.wait().is_ok_and(|it| it.success()),
+        ))
+    })?;
+    post_when_done(&sender, move || {
+        supervise(&Arc::new(engine))
+            .err()
+            .map(|it| Event::Failed(it.to_string()))
+    })?;
+    let mut failure = None;
+    for event in events {
+        match event {
+            Event::DockerEnded(has_succeeded) => {
+                // After Docker's own last words, so that `hearth why` shows it.
+                failure.iter().for_each(|it| eprintln!("{it}"));
+                return Ok(u8::from(!has_succeeded || failure.is_some()));
+            }
+            Event::Failed(why) => failure = Some(why),
+            Event::Stop => {}
+        }
+        // It may have ended already.
+        let _ = kill_process(pid, rustix::process::Signal::TERM);
+    }
+    Ok(1)
+}
+
+fn post_when_done(
+    sender: &Sender<Event>,
+    job: impl FnOnce() -> Option<Event> + Send + 'static,
+) -> io::Result<()> {
+    let sender = sender.clone();
+    spawn(move || job().map(|it| sender.send(it))).map(drop)
+}
+
+/// Reports the services' state. It returns only if a trial fails, or a thread cannot start.
+fn supervise(engine: &Arc<Engine<Daemon>>) -> io::Result<()> {
+    let started = Instant::now();
+    while !engine.docker.is_running() {
+        thread::sleep(START_INTERVAL);
+    }
+    let mut trial = engine.begin()?;
+
+    let (sender, changes) = mpsc::sync_channel(1);
+    let (keeper, on_start) = (engine.clone(), sender.clone());
+    spawn(move || {
+        let mut unmounted = gate::unmounted_shares(&keeper.shared);
+        loop {
+            let before = std::mem::replace(&mut unmounted, gate::unmounted_shares(&keeper.shared));
+            keeper.warn(keeper.start_projects(before != unmounted, || _ = on_start.try_send(())));
+            thread::sleep(BUSY_INTERVAL);
+        }
+    })?;
+    spawn(move || {
+        loop {
+            // It fails while Docker shuts down.
+            let _ = Daemon::watch(|| _ = sender.try_send(()));
+            thread::sleep(BUSY_INTERVAL);
+        }
+    })?;
+    loop {
+        if let Some(update) = &trial
+            && engine.try_to_pass(update, started)?
+        {
+            trial = None;
+        }
+        let is_busy = !engine.publish().is_ok_and(|it| is_steady(&it)) || trial.is_some();
+        // A burst of events causes one survey.
+        thread::sleep(BUSY_INTERVAL);
+        if !is_busy {
+            let _ = changes.recv_timeout(IDLE_INTERVAL);
+        }
+    }
+}
+
+/// False if a service's state can change without an event.
+fn is_steady(report: &EngineReport) -> bool {
+    let mut services = report.projects.iter().flat_map(|it| &it.services);
+    !services.any(|it| matches!(it.state, ServiceState::Starting | ServiceState::Restarting))
+}
+
+impl<D: Docker> Engine<D> {
+    fn warn(&self, result: io::Result<()>) {
+        result.unwrap_or_else(|it| self.output.say(&format!("hearth-compose: {it}")));
+    }
+
+    /// Begins the trial that the settings ask for, and returns it. Any other staged update is discarded.
+    pub(super) fn begin(&self) -> io::Result<Option<Update>> {
+        let (trial, _lock) = (self.trial()?, self.lock()?);
+        match &trial {
+            Some(update) => self.begin_trial(update)?,
+            None => self.warn(self.discard_update()),
+        }
+        Ok(trial)
+    }
+
+    /// Starts the projects that have not been started, finishes what an interrupted order has left, and repeats a
+    /// failed start if that is due or `has_new_share`.
+    pub(super) fn start_projects(
+        &self,
+        has_new_share: bool,
+        on_start: impl Fn(),
+    ) -> io::Result<()> {
+        let Some(_lock) = self.try_lock()? else {
+            return Ok(());
+        };
+        if self.has_half_staged_update()? {
+            self.discard_update()?;
+        }
+        for project in self.store.projects()? {
+            let name = &project.name;
+            let is_pending = self.store.has(name, Stage::Pending);
+            let age = || {
+                fs::metadata(self.outcome_file(name))
+                    .ok()?
+                    .modified()
+                    .ok()?
+                    .elapsed()
+                    .ok()
+            };
+            let is_due = match self.outcome(name) {
+                None => true,
+                Some(Ok(())) => is_pending,
+                Some(Err(_)) => has_new_share || age().is_none_or(|it| it >= RETRY_INTERVAL),
+            };
+            if !is_due {
+                continue;
+            }
+            self.output.hide(&project.secrets);
+            let earlier = self.outcome(name);
+            let result = match is_pending {
+                true => self.finish_pending(name),
+                false => self.resume(&project, self.trial()?.is_some()),
+            };
+            if self.outcome(name) != earlier {
+                self.warn(result.context(format_args!("start {name}")));
+            }
+            on_start();
+        }
+        Ok(())
+    }
+
+    /// Opens the ports if the trial has passed, and returns whether it has.
+    fn try_to_pass(&self, update: &Update, started: Instant) -> io::Result<bool> {
+        let is_late = started.elapsed() > Duration::from_secs(update.timeout_s);
+        match self.judge(update) {
+            Ok(Verdict::Passed) => {
+                // No client may write to data that could still go back.
+                self.forget_update()?;
+                self.output
+                    .say("hearth-compose: the update has passed, so the ports are opened");
+                open_ports()?;
+                self.warn(self.lock().and_then(|_lock| self.prune()));
+                Ok(true)
+            }
+            Ok(Verdict::Failed(obstacle)) => Err(self.explain(&obstacle, "")),
+            Ok(Verdict::Undecided(obstacle)) if is_late => {
+                Err(self.explain(&obstacle, &format!("after {} s, ", update.timeout_s)))
+            }
+            Err(error) if is_late => Err(error),
+            Ok(Verdict::Undecided(_)) | Err(_) => Ok(false),
+        }
+    }
+
+    fn explain(&self, obstacle: &Obstacle, when: &str) -> io::Error {
+        let Obstacle {
+            project,
+            service,
+            why,
+        } = obstacle;
+        let mut text = String::new();
+        let mut quote = |line: &str| {
+            text.extend([service, " | ", line, "\n"]);
+            Ok(())
+        };
+        // The reason stands without the log.
+        let _ = self.logs(
+            project,
+            Some(service),
+            Some(QUOTED_LINES),
+            false,
+            &mut quote,
+        );
+        io::Error::other(self.output.mask(&format!(
+            "{text}{when}{project}/{service} {why}\nThe ports stay closed until `hearth guest update --back` undoes \
+             the update"
+        )))
+    }
+}
+
+/// The defaults, under the operator's `own` settings. Docker listens only on its socket, whatever those say.
+pub(super) fn docker_settings(own: Option<&[u8]>) -> io::Result<Value> {
+    let mut settings = json!({"log-level": "error"});
+    let own: serde_json::Map<_, _> = serde_json::from_slice(own.unwrap_or(b"{}"))
+        .context(format_args!("read {DOCKER_SETTINGS}"))?;
+    if own.get("log-driver").is_none_or(|it| it == "json-file") {
+        settings["log-opts"] = json!({"max-size": "2m", "max-file": "3"});
+    }
+    for (key, value) in own {
+        settings[key] = value;
+    }
+    settings["hosts"] = json!([format!("unix://{SOCKET}")]);
+    Ok(settings)
+}
+
+/// Compose files mount these two files. They follow the guest's variable `TZ`.
+fn set_time_zone() -> io::Result<()> {
+    let zones = Path::new("/usr/share/zoneinfo");
+    let name = env::var("TZ").ok().filter(|it| zones.join(it).is_file());
+    let name = name.unwrap_or("Etc/UTC".into());
+    for (path, contents) in [
+        ("/etc/localtime", fs::read(zones.join(&name))?),
+        ("/etc/timezone", format!("{name}\n").into()),
+    ] {
+        if if_present(fs::read(path))?.as_ref() != Some(&contents) {
+            fs::write(path, contents).context(format_args!("write {path}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// Cuts off the lines that a crash has torn. Docker would show nothing that follows them.
+pub(super) fn repair_logs(containers: &Path) -> io::Result<()> {
+    for entry in if_present(fs::read_dir(containers))?.into_iter().flatten() {
+        let entry = entry?;
+        let path = entry
+            .path()
+            .join(format!("{}-json.log", entry.file_name().display()));
+        let Some(file) = if_present(fs::File::options().read(true).write(true).open(path))? else {
+            continue;
+        };
+        let length = file.metadata()?.len();
+        let start = length.saturating_sub(LOG_TAIL_BYTES);
+        let mut tail = vec![0; (length - start) as usize];
+        file.read_exact_at(&mut tail, start)?;
+        let sound = tail.split(|it| *it == 0).next().unwrap_or_default();
+        let end = sound
+            .iter()
+            .rposition(|it| *it == b'\n')
+            .map_or(0, |it| it + 1);
+        if end < tail.len() {
+            file.set_len(start + end as u64)?;
+        }
+    }
+    Ok(())
+}
+
+/// Drops new connections from the network, also to services in the guest's own network namespace.
+fn close_ports() -> io::Result<()> {
+    set_rules(&format!(
+        ":{CHAIN} - [0:0]\n-I PREROUTING -i eth+ -m conntrack --ctstate NEW -j {CHAIN}\n-A {CHAIN} -p tcp -j DROP\n\
+         -A {CHAIN} -p udp ! --dport 68 -j DROP"
+    ))
+}
+
+fn open_ports() -> io::Result<()> {
+    set_rules(&format!("-F {CHAIN}"))
+}
+
+fn set_rules(rules: &str) -> io::Result<()> {
+    for program in ["iptables-restore", "ip6tables-restore"] {
+        let mut child = Command::new(program)
+            .arg("--noflush")
+            .stdin(Stdio::piped())
+            .spawn()?;
+        write!(
+            child.stdin.take().expect("it is piped"),
+            "*mangle\n{rules}\nCOMMIT\n"
+        )?;
+        if !child.wait()?.success() {
+            return Err(io::Error::other(format!("{program} has failed")));
+        }
+    }
+    Ok(())
+}

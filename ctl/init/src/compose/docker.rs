@@ -1,0 +1,306 @@
+//! Docker's API, and the Compose program.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::io::{self, BufRead as _, BufReader, Read, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use hearth_init_protocol::stream::Health;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
+
+use super::output::Output;
+use crate::support::{Context as _, uptime};
+
+pub const SOCKET: &str = "/run/docker.sock";
+const COMPOSE: &str = "/usr/libexec/docker/cli-plugins/docker-compose";
+const PROJECT_LABEL: &str = "com.docker.compose.project";
+/// The events that change a service's state.
+const EVENTS: &str =
+    r#"{"type":["container"],"event":["start","die","destroy","pause","unpause","health_status"]}"#;
+const MAX_LINE_BYTES: u64 = 64 << 10;
+/// How many of its last complaints make up Compose's error.
+const ERROR_LINES: usize = 20;
+/// A pull prints a line for each piece of each layer.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+/// The unit of a process's start time in `/proc`.
+const CLOCK_TICK: Duration = Duration::from_millis(10);
+
+/// A container of a Compose project.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Container {
+    pub id: String,
+    /// The name that Compose has for its project.
+    pub project: String,
+    pub service: String,
+    pub image_id: String,
+    pub run: Run,
+    pub health: Option<Health>,
+    /// How often Docker has started it again after an exit.
+    pub restarts: u64,
+    /// The sources of its mounts.
+    pub mounts: Vec<PathBuf>,
+    /// Each like `8080:80/tcp`.
+    pub ports: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub enum Run {
+    /// It has never started.
+    #[default]
+    Created,
+    /// For so long.
+    Running(Duration),
+    Restarting,
+    Exited {
+        has_failed: bool,
+    },
+}
+
+/// What the engine needs of Docker.
+pub trait Docker: Sync {
+    fn is_running(&self) -> bool;
+    fn containers(&self) -> io::Result<Vec<Container>>;
+    /// Each image's ID and tags.
+    fn images(&self) -> io::Result<Vec<(String, Vec<String>)>>;
+    fn image_id(&self, reference: &str) -> io::Result<Option<String>>;
+    fn tag(&self, id: &str, reference: &str) -> io::Result<()>;
+    /// Removes a tag, or an image by its ID. That fails if a container uses it.
+    fn remove_image(&self, name: &str) -> io::Result<()>;
+    /// The folders of a project's named volumes.
+    fn volumes(&self, project: &str) -> io::Result<Vec<PathBuf>>;
+    /// Runs Compose in `folder`, and gives `print` each line of its standard output.
+    fn compose(
+        &self,
+        folder: &Path,
+        arguments: &[&str],
+        output: &Output,
+        print: &mut (dyn FnMut(&str) -> io::Result<()> + Send),
+    ) -> io::Result<()>;
+}
+
+/// The real one.
+pub struct Daemon;
+
+impl Daemon {
+    /// Calls `on_change` whenever a container may have changed, until Docker ends.
+    pub fn watch(mut on_change: impl FnMut()) -> io::Result<()> {
+        let (_, mut events) = request("GET", &format!("/events?filters={}", escaped(EVENTS)))?;
+        // Something may have happened before the subscription.
+        on_change();
+        while events.read(&mut [0; 4096])? > 0 {
+            on_change();
+        }
+        Ok(())
+    }
+}
+
+impl Docker for Daemon {
+    fn is_running(&self) -> bool {
+        request("GET", "/_ping").is_ok_and(|it| it.0 == 200)
+    }
+
+    fn containers(&self) -> io::Result<Vec<Container>> {
+        let listed = call("GET", "/containers/json?all=1")?.unwrap_or_default();
+        let is_service = |it: &&Value| it["Labels"]["com.docker.compose.oneoff"] == "False";
+        let mut containers = Vec::new();
+        for entry in items(&listed).filter(is_service) {
+            let details = call("GET", &format!("/containers/{}/json", text(&entry["Id"])))?;
+            containers.extend(details.map(|it| Container::parse(&it, process_age)));
+        }
+        Ok(containers)
+    }
+
+    fn images(&self) -> io::Result<Vec<(String, Vec<String>)>> {
+        let listed = call("GET", "/images/json")?.unwrap_or_default();
+        let describe = |it: &Value| (text(&it["Id"]), items(&it["RepoTags"]).map(text).collect());
+        Ok(items(&listed).map(describe).collect())
+    }
+
+    fn image_id(&self, reference: &str) -> io::Result<Option<String>> {
+        let image = call("GET", &format!("/images/{}/json", escaped(reference)))?;
+        Ok(image.map(|it| text(&it["Id"])))
+    }
+
+    fn tag(&self, id: &str, reference: &str) -> io::Result<()> {
+        let tagged = call(
+            "POST",
+            &format!("/images/{id}/tag?repo={}", escaped(reference)),
+        )?;
+        let missing = || io::Error::other(format!("an image of {reference} has been removed"));
+        tagged.map(drop).ok_or_else(missing)
+    }
+
+    fn remove_image(&self, name: &str) -> io::Result<()> {
+        call("DELETE", &format!("/images/{}", escaped(name))).map(drop)
+    }
+
+    fn volumes(&self, project: &str) -> io::Result<Vec<PathBuf>> {
+        let listed = call("GET", "/volumes")?.unwrap_or_default();
+        let own = items(&listed["Volumes"]).filter(|it| it["Labels"][PROJECT_LABEL] == project);
+        Ok(own.map(|it| text(&it["Mountpoint"]).into()).collect())
+    }
+
+    fn compose(
+        &self,
+        folder: &Path,
+        arguments: &[&str],
+        output: &Output,
+        print: &mut (dyn FnMut(&str) -> io::Result<()> + Send),
+    ) -> io::Result<()> {
+        let mut child = Command::new(COMPOSE)
+            .args(["--ansi", "never", "--progress", "plain"])
+            .args(arguments)
+            .current_dir(folder)
+            .env("PWD", folder)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .context("run Compose")?;
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        let complaints = std::thread::scope(|scope| {
+            // If that ends early, so does Compose.
+            scope.spawn(|| lines(stdout.expect("it is piped")).try_for_each(|it| print(&it)));
+            relay_progress(lines(stderr.expect("it is piped")), output)
+        });
+        let status = child.wait()?;
+        match status.success() {
+            true => Ok(()),
+            false if complaints.is_empty() => {
+                Err(io::Error::other(format!("Compose has ended with {status}")))
+            }
+            false => Err(io::Error::other(complaints)),
+        }
+    }
+}
+
+/// Passes Compose's progress and warnings on, and returns its other lines.
+fn relay_progress(lines: impl Iterator<Item = String>, output: &Output) -> String {
+    let (mut complaints, mut last_piece) = (VecDeque::new(), None::<Instant>);
+    for line in lines.filter(|it| !it.trim().is_empty()) {
+        let is_piece = line.contains("Downloading") || line.contains("Extracting");
+        if let Some((_, warning)) = line.split_once("level=warning msg=") {
+            output.say(&format!(
+                "warning: {}",
+                warning.trim_matches('"').replace("\\\"", "\"")
+            ));
+        } else if !line.starts_with(' ') || !complaints.is_empty() && line.starts_with("  ") {
+            complaints.push_back(line);
+            complaints.drain(..complaints.len().saturating_sub(ERROR_LINES));
+        } else if !is_piece || last_piece.is_none_or(|it| it.elapsed() >= PROGRESS_INTERVAL) {
+            last_piece = is_piece.then(Instant::now).or(last_piece);
+            output.say(line.trim());
+        }
+    }
+    Vec::from(complaints).join("\n")
+}
+
+/// Longer lines are split.
+fn lines(source: impl Read) -> impl Iterator<Item = String> {
+    let mut reader = BufReader::new(source);
+    std::iter::from_fn(move || {
+        let mut line = Vec::new();
+        let length = (&mut reader)
+            .take(MAX_LINE_BYTES)
+            .read_until(b'\n', &mut line)
+            .ok()?;
+        (length > 0).then(|| String::from_utf8_lossy(&line).trim_end_matches('\n').into())
+    })
+}
+
+impl Container {
+    /// Reads what `docker inspect` says. `age` tells for how long a process has run.
+    pub fn parse(details: &Value, age: impl Fn(u64) -> Option<Duration>) -> Self {
+        let (state, labels) = (&details["State"], &details["Config"]["Labels"]);
+        let has_failed = state["ExitCode"] != 0 || state["Error"] != "";
+        let run = match state["Status"].as_str() {
+            Some("running" | "paused") => {
+                Run::Running(state["Pid"].as_u64().and_then(age).unwrap_or_default())
+            }
+            Some("restarting") => Run::Restarting,
+            Some("created") => Run::Created,
+            _ => Run::Exited { has_failed },
+        };
+        let bindings = details["NetworkSettings"]["Ports"]
+            .as_object()
+            .into_iter()
+            .flatten();
+        let mut ports = Vec::from_iter(bindings.flat_map(|(inner, outer)| {
+            items(outer).map(move |it| format!("{}:{inner}", text(&it["HostPort"])))
+        }));
+        ports.dedup();
+        Self {
+            id: text(&details["Id"]),
+            project: text(&labels[PROJECT_LABEL]),
+            service: text(&labels["com.docker.compose.service"]),
+            image_id: text(&details["Image"]),
+            run,
+            health: serde_json::from_value(state["Health"]["Status"].clone()).ok(),
+            restarts: details["RestartCount"].as_u64().unwrap_or(0),
+            mounts: items(&details["Mounts"])
+                .map(|it| text(&it["Source"]).into())
+                .collect(),
+            ports,
+        }
+    }
+}
+
+/// Docker's own start times follow the wall clock, which the board sets after a boot.
+fn process_age(pid: u64) -> Option<Duration> {
+    let status = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let ticks: u64 = status
+        .rsplit_once(')')?
+        .1
+        .split(' ')
+        .nth(20)?
+        .parse()
+        .ok()?;
+    let started = Duration::from_millis(ticks.saturating_mul(CLOCK_TICK.as_millis() as u64));
+    Some(uptime().saturating_sub(started))
+}
+
+pub fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+pub fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().into()
+}
+
+fn escaped(text: &str) -> String {
+    utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
+}
+
+/// Returns the status and the body. With HTTP/1.0, that has no chunks and ends with the connection.
+fn request(method: &str, path: &str) -> io::Result<(u16, impl Read + use<>)> {
+    let mut socket = UnixStream::connect(SOCKET).context("reach Docker")?;
+    socket
+        .write_all(format!("{method} {path} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())?;
+    let (mut reader, mut head) = (BufReader::new(socket), String::new());
+    while reader.read_line(&mut head)? > "\r\n".len() {}
+    let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
+    Ok((
+        status.ok_or_else(|| io::Error::other("Docker does not answer"))?,
+        reader,
+    ))
+}
+
+/// Returns `None` for something that does not exist.
+fn call(method: &str, path: &str) -> io::Result<Option<Value>> {
+    let (status, mut body) = request(method, path)?;
+    let mut json = Vec::new();
+    body.read_to_end(&mut json)?;
+    match status {
+        404 => Ok(None),
+        200..300 if json.is_empty() => Ok(Some(Value::Null)),
+        200..300 => Ok(Some(serde_json::from_slice(&json)?)),
+        _ => Err(io::Error::other(format!(
+            "Docker refuses: {}",
+            text(&serde_json::from_slice::<Value>(&json).unwrap_or_default()["message"])
+        ))),
+    }
+}

@@ -1,0 +1,163 @@
+//! What the data volume records about each project, in `.hearth` beside the projects' folders.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+
+use hearth_init_protocol::project::{Bundle, Order};
+use serde::{Deserialize, Serialize};
+
+use crate::storage::tree::{self, if_present};
+use crate::support::{Context as _, replace_file};
+
+const RECORDS: &str = ".hearth/projects";
+const SUMMARY_FILE: &str = "summary";
+const BUNDLE_FILE: &str = "bundle";
+
+/// How far a version of a project has come. A project has at most one version in each.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// It waits for an update.
+    Staged,
+    /// It has passed the checks, and its files may be half written.
+    Pending,
+    /// Its files are written, and it should run.
+    Current,
+    /// Its files are written, and it was taken down.
+    Down,
+}
+
+/// What is often needed of a version. It holds secrets, and so is not `Debug`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct Project {
+    pub name: String,
+    pub version: String,
+    /// What Compose calls it. Its file may choose that.
+    pub compose_name: String,
+    /// The image of each service.
+    pub images: BTreeMap<String, String>,
+    /// The values to mask.
+    pub secrets: Vec<String>,
+}
+
+pub struct Store {
+    root: PathBuf,
+}
+
+impl Store {
+    pub fn new(root: &Path) -> Self {
+        Self { root: root.into() }
+    }
+
+    /// The folder with a project's files.
+    pub fn folder(&self, name: &str) -> PathBuf {
+        self.root.join(name)
+    }
+
+    /// A path for the engine's other records.
+    pub fn private(&self, name: &str) -> PathBuf {
+        self.root.join(".hearth").join(name)
+    }
+
+    fn path(&self, name: &str, stage: Stage) -> PathBuf {
+        self.root
+            .join(RECORDS)
+            .join(name)
+            .join(format!("{stage:?}").to_lowercase())
+    }
+
+    /// The names of all projects, also of those that are down.
+    pub fn names(&self) -> io::Result<Vec<String>> {
+        let entries = if_present(fs::read_dir(self.root.join(RECORDS)))?
+            .into_iter()
+            .flatten();
+        let names = entries.map(|it| Ok(it?.file_name().to_string_lossy().into_owned()));
+        let mut names = names.collect::<io::Result<Vec<_>>>()?;
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// The newest version of each project that should run.
+    pub fn projects(&self) -> io::Result<Vec<Project>> {
+        let names = self.names()?;
+        let found = names
+            .iter()
+            .map(|it| self.first(it, &[Stage::Pending, Stage::Current]));
+        found.filter_map(Result::transpose).collect()
+    }
+
+    /// The version in the first of these `stages` that has one.
+    pub fn first(&self, name: &str, stages: &[Stage]) -> io::Result<Option<Project>> {
+        let json = self.read_first(name, stages, SUMMARY_FILE)?;
+        Ok(json.map(|it| serde_json::from_slice(&it)).transpose()?)
+    }
+
+    /// The files of the same.
+    pub fn bundle(&self, name: &str, stages: &[Stage]) -> io::Result<Option<Bundle>> {
+        let bytes = self.read_first(name, stages, BUNDLE_FILE)?;
+        match bytes.map(|it| Order::decode(&it)) {
+            None => Ok(None),
+            Some(Ok(Order::Up(bundle))) => Ok(Some(bundle)),
+            Some(_) => Err(io::Error::other(format!("the record of {name} is damaged"))),
+        }
+    }
+
+    fn read_first(&self, name: &str, stages: &[Stage], file: &str) -> io::Result<Option<Vec<u8>>> {
+        let read =
+            |stage: &Stage| if_present(fs::read(self.path(name, *stage).join(file))).transpose();
+        stages.iter().find_map(read).transpose()
+    }
+
+    pub fn has(&self, name: &str, stage: Stage) -> bool {
+        self.path(name, stage).join(SUMMARY_FILE).exists()
+    }
+
+    /// Records a version. It exists from the moment at which its summary does.
+    pub fn put(&self, stage: Stage, project: &Project, bundle: &Bundle) -> io::Result<()> {
+        let put = || {
+            let folder = self.path(&project.name, stage);
+            self.remove(&project.name, stage)?;
+            fs::create_dir_all(&folder)?;
+            fs::write(folder.join(BUNDLE_FILE), Order::Up(bundle.clone()).encode())?;
+            self.write_durably(&folder.join(SUMMARY_FILE), &serde_json::to_vec(project)?)
+        };
+        put().context(format_args!("record the project {}", project.name))
+    }
+
+    /// Replaces a file in one step, after all that has been written to the data volume so far.
+    pub fn write_durably(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        self.flush()?;
+        fs::create_dir_all(self.private(""))?;
+        replace_file(path, bytes)?;
+        self.flush()
+    }
+
+    /// Moves a version to another stage, if there is one.
+    pub fn advance(&self, name: &str, from: Stage, to: Stage) -> io::Result<()> {
+        if self.has(name, from) {
+            self.flush()?;
+            self.remove(name, to)?;
+            fs::rename(self.path(name, from), self.path(name, to))?;
+            self.flush()?;
+        }
+        Ok(())
+    }
+
+    pub fn remove(&self, name: &str, stage: Stage) -> io::Result<()> {
+        if_present(fs::remove_file(self.path(name, stage).join(SUMMARY_FILE)))?;
+        tree::remove(&self.path(name, stage))
+    }
+
+    /// Deletes a project's folder, and then its records.
+    pub fn delete(&self, name: &str) -> io::Result<()> {
+        tree::remove(&self.folder(name))?;
+        tree::remove(&self.root.join(RECORDS).join(name))?;
+        self.flush()
+    }
+
+    /// Flushes the data volume. Docker does not flush the layers that it pulls.
+    pub fn flush(&self) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(File::open(&self.root)?)?)
+    }
+}
