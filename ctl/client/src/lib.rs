@@ -49,7 +49,7 @@
 //! | `plan`: how every change is checked and run | [`Plan`], [`Planned`], [`Loss`] |
 //! | `operations` on boards | [`boards`], [`power`], [`events`], [`lock`] |
 //! | … on guests | [`guests`], [`migrate`], [`scheduling`], [`protection`], [`policy`], [`guest_agent`] |
-//! | … on container guests | [`containers`] |
+//! | … on container guests | [`containers`], [`compose`] |
 //! | … on data | [`volumes`], [`replicas`], [`snapshots`], [`templates`] |
 //! | … on load balancing | [`services`], [`groups`] |
 //! | … on any of these | [`why`] |
@@ -118,6 +118,7 @@ pub use workflows::apply;
 pub use workflows::backup;
 pub use workflows::bug_report;
 pub use workflows::clone;
+pub use workflows::compose;
 pub use workflows::create;
 pub use workflows::edit;
 pub use workflows::in_cluster;

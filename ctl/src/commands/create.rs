@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use clap::ArgGroup;
 use cluster_proto::manifest::DEFAULT_PRIORITY;
+use hearth_client::compose::{ComposeProject, wait_for_services};
 use hearth_client::containers::{DEFAULT_HEALTH_TIMEOUT_S, wait_healthy};
 use hearth_client::create::{
     ContainerGuestRequest, CreateGuestRequest, CreatedFromImage, ImageGuestRequest,
@@ -21,10 +22,11 @@ use hearth_pack as pack;
 
 use super::applied;
 use super::confirm::{Prompt, confirmed, show};
-use super::container::options::ContainerOptions;
+use super::container::options::{ContainerOptions, DockerOptions};
 use super::execute::run_plan;
 use super::policy::PolicyOptions;
 use super::{Output, Target, WaitOptions, cancel_on_interrupt};
+use crate::render;
 
 const ABOUT: &str = "\
 With --image or --iso the guest is called NAME, and boots that disk by UEFI:
@@ -41,6 +43,10 @@ With --container it runs a container image, from a registry or an archive:
 It gets 256M of memory, a NIC, and a thin volume NAME-data of 4G. The command waits up to 5 minutes until the \
 container is healthy, and shows its last lines if it exits.
 
+With --compose it runs Docker, and starts the Compose project in that folder (`hearth compose --help`):
+
+  hearth guest create apps --compose ./paperless --memory 2G --size 32G
+
 Otherwise FILE has a [[guest]] table as in cluster.toml (`hearth pack --help`); or the options describe the \
 guest. Its images are uploaded to one board. A second board fetches a copy, and others do when they have to start \
 the guest. With --wait the command returns when the guest runs.
@@ -52,13 +58,14 @@ no virtio console, and only writable disks.";
 /// Create a guest in a running cluster.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{ABOUT}\n\n{EXIT_CODES}"))]
-#[command(group = ArgGroup::new("described").args(["name", "image", "iso", "container"]).multiple(true))]
+#[command(group = ArgGroup::new("described").args(["name", "image", "iso", "container", "compose"]).multiple(true))]
+#[command(group = ArgGroup::new("containerised").args(["container", "compose"]).multiple(true))]
 #[command(mut_group("PolicyOptions", |it| it.requires("described")))]
-#[command(mut_group("ContainerOptions", |it| it.requires("container").conflicts_with_all(["name", "image", "iso"])))]
+#[command(mut_group("ContainerOptions", |it| it.requires("containerised").conflicts_with_all(["name", "image", "iso"])))]
 // Otherwise `guest create -- FILE` would take the file for a container's command.
 #[command(mut_arg("command", |it| it.last(false)))]
 pub struct Arguments {
-    /// With --image, --iso or --container, the guest's name; otherwise a file with its table.
+    /// With --image, --iso, --container or --compose, the guest's name; otherwise a file with its table.
     #[arg(value_name = "NAME|FILE", required_unless_present = "name", conflicts_with_all = ["name", "kernel"])]
     file: Option<PathBuf>,
     /// The name of a guest with --kernel.
@@ -107,6 +114,8 @@ pub struct Arguments {
     #[command(flatten)]
     container: ContainerOptions,
     #[command(flatten)]
+    _docker: DockerOptions,
+    #[command(flatten)]
     policy: PolicyOptions,
 }
 
@@ -114,12 +123,17 @@ pub struct Arguments {
 #[derive(clap::Args)]
 #[group(requires = "source", conflicts_with_all = ["name", "kernel", "initrd", "command_line", "disks"])]
 #[command(next_help_heading = "Images")]
-#[command(group = ArgGroup::new("source").args(["image", "iso", "container"]).multiple(true))]
+#[command(group = ArgGroup::new("source").args(["image", "iso", "container", "compose"]).multiple(true))]
 struct ImageOptions {
     /// The container image to run: a reference such as nginx:1.27, an OCI archive, or a file of `docker save`.
     #[arg(long, value_name = "IMAGE")]
     #[arg(conflicts_with_all = ["image", "iso", "checksum", "raw", "ssh_keys", "packages", "user_data", "firmware"])]
     container: Option<String>,
+    /// The folder of a Compose project to run; may be given several times. The guest gets 1G and a volume of 16G by
+    /// default, and --container can name the engine's archive.
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["entrypoint", "volumes", "command", "user"])]
+    #[arg(conflicts_with_all = ["image", "iso", "checksum", "raw", "ssh_keys", "packages", "user_data", "firmware"])]
+    compose: Vec<PathBuf>,
     /// The disk to boot: a file, an http(s) URL, or a template of `hearth image`.
     #[arg(long, value_name = "FILE|URL|TEMPLATE")]
     image: Option<String>,
@@ -209,9 +223,19 @@ impl Arguments {
         })
     }
 
-    fn container_request(&self, image: &str) -> Result<ContainerGuestRequest> {
+    fn container_request(&self, client: &Client) -> Result<ContainerGuestRequest> {
+        let projects = self
+            .source
+            .compose
+            .iter()
+            .map(|it| ComposeProject::read(client, it));
+        let projects = projects.collect::<Result<Vec<_>>>()?;
         let common = self.image_request()?;
-        let mut request = ContainerGuestRequest::new(&common.name, image);
+        let mut request = ContainerGuestRequest::new(
+            &common.name,
+            self.source.container.clone().unwrap_or_default(),
+        );
+        request.compose = Some(projects).filter(|it| !it.is_empty());
         (request.memory_mib, request.vcpus) = (common.memory_mib, common.vcpus);
         (request.size_mib, request.copies) = (common.size_mib, common.copies);
         (request.board, request.address) = (common.board, common.address);
@@ -280,7 +304,18 @@ fn run_from_container(
     let plan = plan_from_container(client, request)?;
     let mut answer = show_and_run(client, plan, request.save)?;
     let (name, created) = (&request.name, &mut answer.created);
-    if wait.waits() && !request.stopped {
+    if let Some(projects) = &request.compose {
+        for project in projects {
+            let started = wait_for_services(client, name, project.name(), Some(wait))?;
+            created.complete = started
+                .complete
+                .map(|it| it && created.complete != Some(false));
+            created.done += &format!("\n{}", render::text(&started).trim_end());
+        }
+        if let Ok(Explanation::Guest(explanation)) = why::query(client, name) {
+            created.explanation = Some(*explanation);
+        }
+    } else if wait.waits() && !request.stopped {
         let health = wait_healthy(client, name, wait.timeout().unwrap_or(Duration::MAX));
         (created.complete, created.explanation) = (Some(health.is_ok()), None);
         if let Err(why) = health {
@@ -309,11 +344,12 @@ fn show_and_run(
 
 pub fn run(arguments: &Arguments) -> Result<Output> {
     arguments.target.change(|client| {
-        if let Some(image) = &arguments.source.container {
+        if arguments.source.container.is_some() || !arguments.source.compose.is_empty() {
             let wait = arguments
                 .wait
                 .resolve(Wait::Seconds(DEFAULT_HEALTH_TIMEOUT_S));
-            return run_from_container(client, &arguments.container_request(image)?, wait);
+            let request = arguments.container_request(client)?;
+            return run_from_container(client, &request, wait);
         }
         if arguments.source.image.is_some() || arguments.source.iso.is_some() {
             let (guest, policy) = (arguments.image_request()?, arguments.policy.given());

@@ -256,7 +256,7 @@ impl Set {
         settings.stay = placement.stay;
         settings.protect = placement.protect.clone();
         settings.on_poweroff = placement.on_poweroff.clone();
-        settings.container = self.container.change();
+        settings.container = self.container.change()?;
         let env_file = self.container.shared.env_file.clone();
         let (kernel, initrd) = (machine.kernel.clone(), machine.initrd.clone());
         let is_only_policy = settings == Settings::default()

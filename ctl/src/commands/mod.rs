@@ -13,7 +13,7 @@ mod clone;
 pub mod config;
 mod confirm;
 mod console;
-mod container;
+pub mod container;
 mod create;
 mod edit;
 pub mod events;

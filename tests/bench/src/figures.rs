@@ -90,6 +90,12 @@ pub const CONTAINERS: &[Figure] = &[
     figure("server_guest_mib", 512.0, 0),
 ];
 
+/// The figures of `bench compose`.
+pub const COMPOSE: &[Figure] = &[
+    figure("engine_mib", 100.0, 0),
+    figure("restart_overhead", 0.1, 3),
+];
+
 /// The figures of `bench outages`.
 pub const OUTAGES: [Figure; 4] = [
     figure("needless_reboots", 0.0, 0),

@@ -163,6 +163,11 @@ const SUBJECTS: &[Subject] = &[
         measure: containers::all,
     },
     Subject {
+        command: "compose",
+        figures: figures::COMPOSE,
+        measure: containers::compose::all,
+    },
+    Subject {
         command: "fleet",
         figures: &figures::FLEET,
         measure: fleet::all,

@@ -26,20 +26,25 @@ pub struct Registry {
 impl Registry {
     /// Starts an empty registry on a free port of 127.0.0.1.
     pub fn start() -> Self {
-        Self::start_with(None)
+        Self::start_at("127.0.0.1")
+    }
+
+    /// Starts one on another address of this machine's loopback device, which a lab's guests can reach.
+    pub fn start_at(address: &str) -> Self {
+        Self::start_with(address, None)
     }
 
     /// Starts one that needs the credentials of [`Self::docker_config`].
     pub fn start_private() -> Self {
-        Self::start_with(Some(ACCOUNT_HASHED))
+        Self::start_with("127.0.0.1", Some(ACCOUNT_HASHED))
     }
 
-    fn start_with(account: Option<&str>) -> Self {
+    fn start_with(address: &str, account: Option<&str>) -> Self {
         let folder = TempDir::new().unwrap();
         let path = |name| folder.path().join(name);
         let mut settings = json!({
             "version": "0.1",
-            "http": {"addr": "127.0.0.1:0"},
+            "http": {"addr": format!("{address}:0")},
             "storage": {"filesystem": {"rootdirectory": folder.path()}},
         });
         if let Some(account) = account {

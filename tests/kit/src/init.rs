@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::Micros;
+use hearth_init_protocol::extras::Extras;
+use hearth_init_protocol::project::PROGRAM;
+use hearth_init_protocol::report::{self, Report};
 use hearth_init_protocol::settings::Settings;
 use hearth_init_protocol::stream::{
     self, Changes, Command, Health, LogPage, LogStart, MAX_DATA_BYTES, Output, Reply, Request,
@@ -10,10 +13,13 @@ use hearth_init_protocol::stream::{
 };
 use hearth_init_protocol::{EXIT_PREFIX, OUTPUT_PREFIX};
 
+use crate::FakeCompose;
+
 /// How many lines of the log an ending container repeats on its console.
 const LAST_LINES: u32 = 20;
 
-type Run = Box<dyn FnMut(&FakeCommand) -> Option<CommandResult> + Send>;
+type Runner<'a> = dyn FnMut(&FakeCommand) -> Option<CommandResult> + Send + 'a;
+type Run = Box<Runner<'static>>;
 
 /// How containers behave. The keys of its maps are guests' names or images' digests.
 #[derive(Default)]
@@ -26,6 +32,10 @@ pub struct FakeInit {
     pub exits: BTreeMap<String, u8>,
     /// What every container has written outside its volumes.
     pub changes: Changes,
+    /// What the inits report, by their guests' names.
+    pub reports: BTreeMap<String, Report>,
+    /// The projects of all Compose guests.
+    pub compose: FakeCompose,
     /// True while no init has opened its port.
     pub is_absent: bool,
     /// Is called at each transfer until it ends the command. Without it, every command behaves like `cat`.
@@ -79,6 +89,10 @@ impl FakeContainer {
         }
     }
 
+    fn is_compose(&self) -> bool {
+        Extras::of(&self.settings).is_compose
+    }
+
     fn entry<T: Copy>(&self, map: &BTreeMap<String, T>) -> Option<T> {
         map.get(&self.name)
             .or(map.get(&self.settings.digest))
@@ -100,7 +114,10 @@ impl FakeInit {
     /// What the guest prints on its console before it powers off; `None` if its container keeps running.
     #[must_use]
     pub fn exit_output(&self, container: &FakeContainer) -> Option<String> {
-        let code = container.entry(&self.exits)?;
+        let fails_trial = self
+            .compose
+            .fails_trial(&container.name, &Extras::of(&container.settings));
+        let code = container.entry(&self.exits).or(fails_trial.then_some(1))?;
         let tail = String::from_utf8_lossy(&self.log[self.tail_offset(LAST_LINES)..]);
         let lines = String::from_iter(tail.lines().flat_map(|it| [OUTPUT_PREFIX, it, "\r\n"]));
         Some(format!("{lines}{EXIT_PREFIX}{code}\r\n"))
@@ -108,6 +125,17 @@ impl FakeInit {
 
     /// The answer to `hearth-stream`.
     pub fn answer(&mut self, container: &FakeContainer, message: &str, now: Micros) -> String {
+        if message == report::request() {
+            let mut report = self
+                .reports
+                .get(&container.name)
+                .cloned()
+                .unwrap_or_default();
+            report.engine = container
+                .is_compose()
+                .then(|| self.compose.report(&container.name));
+            return report.encode().expect("the report fits");
+        }
         let reply = match stream::decode(message).expect("a request") {
             Request::Log(start) => Reply::Log(self.log_page(start)),
             Request::Start(command) => {
@@ -125,7 +153,16 @@ impl FakeInit {
                 .iter_mut()
                 .find(|it| it.command.id == transfer.id && !it.is_closed)
             {
-                Some(command) => Reply::Output(command.transfer(&transfer, self.run.as_mut())),
+                Some(command) if command.command.arguments == [PROGRAM, "order"] => {
+                    let mut obey = |it: &FakeCommand| {
+                        it.has_input_ended
+                            .then(|| self.compose.obey(&it.guest, &it.stdin))
+                    };
+                    Reply::Output(command.transfer(&transfer, Some(&mut obey)))
+                }
+                Some(command) => Reply::Output(
+                    command.transfer(&transfer, self.run.as_mut().map(|it| it.as_mut() as _)),
+                ),
                 None => Reply::Failed("there is no such command".into()),
             },
             Request::Close(id) => {
@@ -170,7 +207,7 @@ impl FakeInit {
 }
 
 impl FakeCommand {
-    fn transfer(&mut self, transfer: &Transfer, run: Option<&mut Run>) -> Output {
+    fn transfer(&mut self, transfer: &Transfer, run: Option<&mut Runner<'_>>) -> Output {
         let known = (self.stdin.len() as u64).checked_sub(transfer.input_offset);
         self.stdin.extend(part(
             &transfer.input,

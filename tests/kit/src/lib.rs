@@ -18,6 +18,7 @@
 
 mod board;
 mod cluster;
+mod compose;
 mod containers;
 mod disk;
 mod export;
@@ -43,6 +44,7 @@ use cluster_proto::wire::auth::ClusterKey;
 
 pub use board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 pub use cluster::Cluster;
+pub use compose::FakeCompose;
 pub use disk::{Disk, Pool, Snapshot, Volume};
 pub use images::truncated_qcow2;
 pub use init::{CommandResult, FakeCommand, FakeContainer, FakeInit};

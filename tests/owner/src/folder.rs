@@ -92,6 +92,8 @@ pub fn write_downloads() {
     write("seed.img", sector_with(IMAGE_STAMP));
     Image::tiny("v1").write_archive(Path::new("app-1.tar"));
     Image::tiny("v2").write_archive(Path::new("app-2.tar"));
+    fs::create_dir_all("shop").expect("the folder is writable");
+    write("shop/compose.yaml", "services: {}");
     let mut image = vec![0; 128];
     image[56..60].copy_from_slice(b"ARM\x64");
     // The ID that the rig's boards report.
@@ -127,7 +129,15 @@ pub fn guest_table(name: &str, source: Source, copies: usize, is_stopped: bool) 
         Source::Template => ("memory = 16", volume + "\ntemplate = \"base\""),
         Source::Container => (
             "memory = 128\ninitrd = \"idle\"",
-            "[guest.container]\nimage = \"./app-1.tar\"\nsize = \"32M\"".into(),
+            // This costs no draw, and gives both kinds.
+            format!(
+                "[guest.container]\nimage = \"./app-1.tar\"\nsize = \"32M\"{}",
+                if name.ends_with(['0', '3', '6', '9']) {
+                    ""
+                } else {
+                    "\ncompose = []"
+                }
+            ),
         ),
     };
     let rules = match copies {
@@ -138,6 +148,14 @@ pub fn guest_table(name: &str, source: Source, copies: usize, is_stopped: bool) 
         "\n[[guest]]\nname = \"{name}\"\nkernel = \"disks\"\nwanted = \"{wanted}\"\n{keys}\n[[guest.nic]]\n{storage}\n\
          copies = {copies}\n{rules}"
     )
+}
+
+/// Whether the configuration makes this guest a Compose guest.
+pub fn is_compose(name: &str) -> bool {
+    let document = parse();
+    let container =
+        position(&document, "guest", name).and_then(|it| document["guest"][it].get("container"));
+    container.is_some_and(|it| it.get("compose").is_some())
 }
 
 fn parse() -> DocumentMut {

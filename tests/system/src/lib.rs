@@ -28,6 +28,7 @@ pub mod client;
 mod clock;
 pub mod cluster;
 pub mod cluster_disks;
+pub mod compose;
 pub mod console;
 pub mod disk;
 pub mod gdb;

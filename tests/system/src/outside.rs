@@ -13,7 +13,8 @@ use std::{env, fs, thread};
 
 use serde_json::{Value, json};
 
-const ADDRESS: &str = "192.0.2.1";
+/// That further address.
+pub const ADDRESS: &str = "192.0.2.1";
 const IN_NAMESPACE: &str = "HEARTH_TEST_IN_NAMESPACE";
 const ALERTS_PATH: &str = "/alerts";
 /// The version of restic's REST protocol whose listings have sizes.

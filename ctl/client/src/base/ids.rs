@@ -214,7 +214,8 @@ identifiers! {
         ShuttingDown = "shutting_down",
         /// The configuration has `encrypt = true`, and a board does not follow it.
         Unencrypted = "unencrypted",
-        /// A guest fails its `check`, or has yet to pass it after the restart that this caused.
+        /// A guest fails its `check`, or has yet to pass it after the restart that this caused. Or a container lacks
+        /// space, memory or a share, or one of its Compose services fails.
         CheckFailing = "check_failing",
         /// A repository of backups was found to be damaged, and has not been repaired.
         BackupDamaged = "backup_damaged",

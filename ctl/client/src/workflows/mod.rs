@@ -4,6 +4,7 @@ pub mod apply;
 pub mod backup;
 pub mod bug_report;
 pub mod clone;
+pub mod compose;
 pub mod create;
 pub mod edit;
 pub mod in_cluster;

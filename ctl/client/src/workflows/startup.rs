@@ -17,6 +17,7 @@ use crate::operations::volumes::provision::{
 use crate::operations::{containers, lock, templates};
 use crate::queries::status::{ClusterStatus, GuestStatus};
 use crate::workflows::apply::{ApplyPlan, ApplyRequest, plan_sparing, upload_lost};
+use crate::workflows::compose::configured;
 use crate::{Client, ClusterView, Result, Waited};
 
 /// How long the other guests get to start while one waits for a template, which only the operator can add.
@@ -24,7 +25,7 @@ const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until all boards have joined, all wanted guests run and all services are healthy. Volumes that guests have
 /// never had are created on the way, and lost images are uploaded. The timeout applies before and after that,
-/// separately.
+/// separately. In the end, Compose guests get the projects that they lack.
 ///
 /// # Errors
 /// The configuration cannot be read, or a volume cannot be created.
@@ -51,7 +52,7 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
     let limit = (has_volumes && create_initial(client)?).then_some(TEMPLATE_TIMEOUT);
     let timeout = timeout.into_iter().chain(limit).min();
     let mut tried = BTreeSet::new();
-    wait_asking(client, timeout, &mut |client, view| {
+    let waited = wait_asking(client, timeout, &mut |client, view| {
         let lost = lost(view);
         if lost.is_subset(&tried) {
             return Ok(pending_startup(&cluster, view));
@@ -59,7 +60,13 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
         tried.extend(lost);
         upload_lost(client)?;
         Ok(vec!["waiting for the guests' images".into()])
-    })
+    })?;
+    if waited == Waited::Complete && has_volumes {
+        // Changed files are left to `apply`.
+        let left = configured::send(client, true, |_, has_earlier| !has_earlier)?;
+        client.notes(left);
+    }
+    Ok(waited)
 }
 
 /// Creates the volumes that the guests of a newly started cluster have never had. The cluster state says which.

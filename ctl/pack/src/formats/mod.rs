@@ -3,6 +3,7 @@
 //! `oci` makes a disk of a container image.
 
 pub mod boot;
+pub(crate) mod compose_engine;
 pub mod container_runtime;
 pub mod content;
 mod debian;

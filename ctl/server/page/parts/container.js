@@ -28,15 +28,16 @@ export function useContainerSource(placeholder) {
   return { source, isPreparing: !!upload && !source && !upload.error, isRefused: !!upload?.error, picker };
 }
 
-/** @param {{ name: string, isGroup?: boolean }} props */
-export function UpdateButton({ name, isGroup = false }) {
+/** @param {{ name: string, isGroup?: boolean, isCompose?: boolean }} props */
+export function UpdateButton({ name, isGroup = false, isCompose = false }) {
   const [isOpen, setOpen] = useState(false);
   return html`<${Action} kind=${isGroup ? "small" : undefined} opensDialog onClick=${() => setOpen(true)}>Update<//>
-    ${isOpen && html`<${UpdateDialog} name=${name} isGroup=${isGroup} onClose=${() => setOpen(false)} />`}`;
+    ${isOpen && html`<${UpdateDialog} name=${name} isGroup=${isGroup} isCompose=${isCompose}
+      onClose=${() => setOpen(false)} />`}`;
 }
 
-/** @param {{ name: string, isGroup: boolean, onClose: () => void }} props */
-function UpdateDialog({ name, isGroup, onClose }) {
+/** @param {{ name: string, isGroup: boolean, isCompose: boolean, onClose: () => void }} props */
+function UpdateDialog({ name, isGroup, isCompose, onClose }) {
   const { source, isPreparing, isRefused, picker } = useContainerSource("The newest image of its tag");
   const submit = (/** @type {Fields} */ { back }) => {
     onClose();
@@ -46,8 +47,10 @@ function UpdateDialog({ name, isGroup, onClose }) {
     onSubmit=${submit} onCancel=${onClose}>
     <p>${isGroup
       ? "Its members are replaced one at a time, and lose all their files."
-      : "It restarts with the new image, and goes back to a snapshot if that does not become healthy."}</p>
-    ${picker}
+      : isCompose
+        ? "All projects restart with their newest images, and go back to a snapshot if a healthy service then fails."
+        : "It restarts with the new image, and goes back to a snapshot if that does not become healthy."}</p>
+    ${!isCompose && picker}
     <label class="check">
       <input type="checkbox" name="back" />
       <span>Undo the last update instead
@@ -57,8 +60,8 @@ function UpdateDialog({ name, isGroup, onClose }) {
   <//>`;
 }
 
-/** @param {{ present?: Api<"ContainerSettings"> }} props */
-export function ContainerFields({ present }) {
+/** @param {{ present?: Api<"ContainerSettings">, isCompose?: boolean }} props */
+export function ContainerFields({ present, isCompose = !!present?.compose }) {
   const texts = present ? asFields(present) : {};
   /** @param {string} name @param {string} label @param {string} hint @param {object} [more] */
   const area = (name, label, hint, more) => html`<${Field} label=${label} hint=${hint}>
@@ -76,21 +79,26 @@ export function ContainerFields({ present }) {
     ${present?.secrets.map((name) => html`<label class="check" key=${name}>
       <input type="checkbox" name="unset ${name}" /><span>Remove the secret ${name}</span>
     </label>`)}
-    ${area("volumes", "Kept paths", "One on each line. An update keeps only these and the image's own volumes.")}
-    <details>
-      <summary>Command and user</summary>
-      <div class="stack">
-        ${area("command", "Command", "One argument on each line.", { placeholder: "As the image" })}
-        <${Input} label="User" name="user" placeholder="As the image" defaultValue=${texts.user} />
-      </div>
-    </details>`;
+    ${area("shares", "Shares of a NAS",
+      "One on each line, such as /films=nfs://nas/films or /photos=smb://anna@nas/photos. An SMB password is the " +
+      "secret SHARE_PASSWORD.", { onInput: validate })}
+    ${!isCompose && html`
+      ${area("volumes", "Kept paths", "One on each line. An update keeps only these and the image's own volumes.")}
+      <details>
+        <summary>Command and user</summary>
+        <div class="stack">
+          ${area("command", "Command", "One argument on each line.", { placeholder: "As the image" })}
+          <${Input} label="User" name="user" placeholder="As the image" defaultValue=${texts.user} />
+        </div>
+      </details>`}`;
 }
 
 /** @param {Fields} fields Those of ContainerFields, for a new guest. */
-export function containerKeys({ env, secrets, volumes, command, user }) {
+export function containerKeys({ env, secrets, shares, volumes, command, user }) {
   return {
     env: variables(env),
     secrets: variables(secrets),
+    shares: variables(shares),
     volumes: lines(volumes).map((it) => it.trim()),
     command: command ? lines(command) : undefined,
     user,
@@ -109,6 +117,8 @@ export function containerChange(fields, present) {
   return {
     env: Object.fromEntries(Object.entries(after.env).filter(([name, value]) => before.env[name] !== value)),
     secrets: after.secrets,
+    shares: after.shares,
+    remove: Object.keys(before.shares).filter((it) => !Object.hasOwn(after.shares, it)),
     unset: dropped.filter((name) => !Object.hasOwn(after.env, name) && !Object.hasOwn(after.secrets, name)),
     volumes: fields.volumes === shown.volumes ? undefined : after.volumes,
     command: fields.command === shown.command ? undefined : after.command ?? [],
@@ -121,10 +131,11 @@ export function containerChange(fields, present) {
  * @param {Api<"ContainerSettings">} settings
  * @returns {Fields}
  */
-function asFields({ env, volumes, command, user }) {
+function asFields({ env, shares = {}, volumes, command, user }) {
   const joined = (/** @type {string[]} */ all) => all.join("\n").trim() || undefined;
   return {
     env: joined(Object.entries(env).map((it) => it.join("=")).filter((it) => !/[\r\n]/.test(it))),
+    shares: joined(Object.entries(shares).map((it) => it.join("="))),
     volumes: joined(volumes),
     command: joined(command ?? []),
     user: user || undefined,

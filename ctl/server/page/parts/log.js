@@ -18,3 +18,11 @@ export function LogText({ label, text, kind = "" }) {
   return html`<pre class="log ${kind}" ref=${element} role="group" aria-label=${label} tabindex="0"
     onScroll=${scrolled}>${text || "It has logged nothing."}</pre>`;
 }
+
+/** A terminal's escape sequences, such as colours, and control characters other than tabs and line feeds. */
+const CONTROLS = /(?![\t\n\r])\p{Cc}(\[[0-?]*[ -/]*[@-~])?|\r/gu;
+
+/** @param {string} text What a container has printed. */
+export function withoutControls(text) {
+  return text.replace(CONTROLS, "");
+}

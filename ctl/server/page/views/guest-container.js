@@ -7,18 +7,19 @@ import { html } from "../html.js";
 import { Badge, Card, Facts, Problem, loaded } from "../parts/basics.js";
 import { ContainerFields, UpdateButton, containerChange } from "../parts/container.js";
 import { Prompt } from "../parts/dialog.js";
-import { LogText } from "../parts/log.js";
+import { LogText, withoutControls } from "../parts/log.js";
 import { isAdmin, mayStop, operatesCluster } from "../store.js";
+import { Projects } from "./guest-compose.js";
 
 /** @typedef {import("../parts/dialog.js").Fields} Fields */
 
 const STATUS_REFRESH_MS = 5_000;
 const LOG_REFRESH_MS = 1_000;
+/** The log of a container that does not run is read from its volume. */
+const ENDED_LOG_REFRESH_MS = 5_000;
 const FIRST_LOG_LINES = 500;
 const KEPT_LOG_CHARACTERS = 256 * 1_024;
 const SHORT_DIGEST_LENGTH = "sha256:".length + 12;
-/** A terminal's escape sequences, such as colours, and control characters other than tabs and line feeds. */
-const CONTROLS = /(?![\t\n\r])\p{Cc}(\[[0-?]*[ -/]*[@-~])?|\r/gu;
 
 /** @type {Record<string, Tone>} */
 const HEALTH_TONES = { starting: "busy", healthy: "good", unhealthy: "bad" };
@@ -31,14 +32,16 @@ export function ContainerSummary({ guest }) {
     everyMs: STATUS_REFRESH_MS,
   });
   const mayUpdate = mayStop(guest) && operatesCluster() && !guest.group && (guest.manager !== "file" || isAdmin());
-  const tools = mayUpdate && html`<${UpdateButton} name=${guest.name} />`;
-  return html`<${Card} title="Container" tools=${tools}>
-    ${loaded(status, ({ image, digest, health, health_output, volumes, ended }) => html`
+  const isCompose = !!status.data?.compose;
+  const tools = mayUpdate && html`<${UpdateButton} name=${guest.name} isCompose=${isCompose} />`;
+  return html`${isCompose && html`<${Projects} guest=${guest} />`}<${Card} title=${isCompose ? "Engine" : "Container"} tools=${tools}>
+    ${loaded(status, ({ image, digest, health, health_output, volumes, used_percent, ended }) => html`
       <${Facts} rows=${[
         ["Image", image ? html`<code>${image}</code>` : "–"],
         !!digest && ["Digest", html`<code title=${digest}>${digest.slice(0, SHORT_DIGEST_LENGTH)}</code>`],
         health && ["Health", html`<${Badge} label=${health} tone=${HEALTH_TONES[health] ?? "idle"} />`],
-        volumes.length > 0 && ["Kept paths", listOf(volumes)],
+        volumes.length > 0 && !isCompose && ["Kept paths", listOf(volumes)],
+        used_percent != null && ["Data volume", `${used_percent} % full`],
         ended?.exit_code != null && ["Last exit code", ended.exit_code],
       ]} />
       ${health === "unhealthy" && health_output && html`<${LogText} label="Health check" text=${health_output} />`}`)}
@@ -51,7 +54,7 @@ export function GuestLogs({ guest }) {
   return html`<${Card} title="Logs">
     ${problem && html`<${Problem} tone="warn" text=${problem} />`}
     ${(text !== undefined || !problem) && loaded({ data: text }, (all) =>
-      html`<${LogText} kind="tall" label="Log of ${guest.name}" text=${all.replace(CONTROLS, "")} />`)}
+      html`<${LogText} kind="tall" label="Log of ${guest.name}" text=${withoutControls(all)} />`)}
   <//>`;
 }
 
@@ -71,7 +74,7 @@ function useLog(name) {
             const query = offset == null ? `tail=${FIRST_LOG_LINES}` : `offset=${offset}`;
             /** @type {Api<"ContainerLog">} */
             const page = await get(path`/guests/${name}/logs?` + query, controller.signal);
-            // A container that has ended has no offset, and only its last lines.
+            // A container that has ended has no offset.
             const isContinued = offset != null && page.offset != null;
             text = `${isContinued ? text : ""}${page.text}`.slice(-KEPT_LOG_CHARACTERS);
             offset = page.offset;
@@ -80,7 +83,8 @@ function useLog(name) {
         } catch (error) {
           setLog({ text, problem: messageOf(error) });
         }
-        await new Promise((resolve) => setTimeout(resolve, LOG_REFRESH_MS));
+        const pauseMs = text && offset == null ? ENDED_LOG_REFRESH_MS : LOG_REFRESH_MS;
+        await new Promise((resolve) => setTimeout(resolve, pauseMs));
       }
     };
     follow();
@@ -97,12 +101,14 @@ export function ContainerSettings({ name, container, mayChange }) {
     <p>A running guest gets these at its next start.</p>
     <${ContainerFields} present=${container} />
   <//>`;
-  const { env, secrets, volumes, entrypoint, command, user } = container;
+  const { env, secrets, volumes, shares = {}, files = [], entrypoint, command, user } = container;
   return html`<${Card} title="Container" tools=${mayChange && tools}>
     <${Facts} rows=${[
       ["Variables", listOf(Object.entries(env).map((it) => it.join("=")))],
       ["Secrets", listOf(secrets)],
       ["Further kept paths", listOf(volumes)],
+      ["Shares", listOf(Object.entries(shares).map((it) => it.join("=")))],
+      files.length > 0 && ["Supplied files", listOf(files)],
       entrypoint && ["Entrypoint", html`<code>${entrypoint.join(" ")}</code>`],
       command && ["Command", html`<code>${command.join(" ")}</code>`],
       !!user && ["User", user],

@@ -1,4 +1,4 @@
-// Makes a guest from a disk image, a template or a container image.
+// Makes a guest from a disk image, a template, a container image or a Compose file.
 import { useEffect, useRef, useState } from "preact/hooks";
 import { decide, ending, isFinished, startTask, watch } from "../actions.js";
 import { messageOf, path } from "../api.js";
@@ -9,6 +9,7 @@ import {
   Card, Field, Heading, Input, NAME_INPUT, Problem, Select, Sentence, submitted, valueOf,
 } from "../parts/basics.js";
 import { BootCheck, useBootCheck } from "../parts/boot-check.js";
+import { ProjectFields, projectOf } from "../parts/compose.js";
 import { ContainerFields, containerKeys, useContainerSource } from "../parts/container.js";
 import { TaskBadge, TaskOutcome } from "../parts/tasks.js";
 import { DropZone, useUpload } from "../parts/upload.js";
@@ -28,7 +29,7 @@ const SSH_KEY = "hearth.ssh-key";
 /** The name of a container image's template, which no firmware can boot. */
 const CONTAINER_TEMPLATE = /^oci-[0-9a-f]{32}$/;
 
-/** How the forms for the two kinds of image differ. `tab` is the new guest's tab that opens. */
+/** How the forms for the kinds of guest differ. `tab` is the new guest's tab that opens. */
 const KINDS = [
   {
     id: "", label: "Disk image", route: "/guests", tab: "console", useSource, details: Login, keys: loginKeys,
@@ -40,6 +41,12 @@ const KINDS = [
     useSource: () => useContainerSource("postgres:17"), details: Container, keys: containerKeys,
     noSource: "Choose what the guest runs: name an image, or drop an archive.",
     memoryMib: 256, diskGib: "4", check: "As the image",
+  },
+  {
+    id: "compose", label: "Compose file", route: "/container-guests", tab: "", useSource: useProject,
+    details: EngineSettings, noSource: "",
+    keys: (/** @type {Fields} */ fields) => ({ ...containerKeys(fields), compose: [projectOf(fields)] }),
+    memoryMib: 1_024, diskGib: "16", check: "Docker answers",
   },
 ];
 /** @typedef {typeof KINDS[number]} Kind */
@@ -81,7 +88,7 @@ function Form({ status, kind }) {
   return html`
     ${!hasDisks && html`<${Problem} tone="warn" text=${NO_DISKS} />`}
     <form class="stack narrow" onSubmit=${submit}>
-      <${Card} title="Image">${picker}<//>
+      <${Card} title=${kind.id === "compose" ? "Project" : "Image"}>${picker}<//>
       <fieldset class="stack" disabled=${isBusy || isRefused}>
         <${Machine} status=${status} kind=${kind} />
         <${kind.details} />
@@ -220,6 +227,14 @@ function Machine({ status, kind }) {
 
 function Container() {
   return html`<${Card} title="Container"><${ContainerFields} /><//>`;
+}
+
+function useProject() {
+  return { source: {}, isPreparing: false, isRefused: false, picker: html`<${ProjectFields} />` };
+}
+
+function EngineSettings() {
+  return html`<${Card} title="For all of its projects"><${ContainerFields} isCompose /><//>`;
 }
 
 function Login() {

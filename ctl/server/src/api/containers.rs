@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use hearth_client::containers::{self, ContainerLog, LogRequest, SecretValues};
+use hearth_client::compose::ComposeProject;
+use hearth_client::containers::{self, ContainerLog, LogRequest, SecretValues, SuppliedFiles};
 use hearth_client::create::{ContainerGuestRequest, CreatedFromImage, plan_from_container};
 use hearth_client::policy::Policy;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
 use hearth_client::{Client, Code, Plan as _, Wait, edit};
+use hearth_pack::container::ENGINE_ARCHIVE;
 use hearth_pack::oci::Reference;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -47,6 +49,15 @@ struct NewContainerGuest {
     /// Absolute paths in the container that an update keeps, beside the image's VOLUMEs.
     #[serde(default)]
     volumes: Vec<String>,
+    /// The URL of a NAS's share for each path at which one is mounted, such as `nfs://nas.lan/films`.
+    #[serde(default)]
+    shares: BTreeMap<String, String>,
+    /// The texts of files that the container gets before it starts, by their paths. They are never shown again.
+    #[serde(default)]
+    files: SuppliedFiles,
+    /// Instead of `container`: makes it a Compose guest that starts these projects. Its defaults are 1 GiB of memory
+    /// and a volume of 16 GiB. `archive` can be the engine, if the server has none.
+    compose: Option<Vec<ComposeProject>>,
     /// Replaces the image's CMD.
     command: Option<Vec<String>>,
     /// Replaces the image's ENTRYPOINT.
@@ -100,6 +111,9 @@ struct UpdateContainer {
     back: bool,
     /// How many seconds the new container has to become healthy; 300 by default.
     timeout_s: Option<u64>,
+    /// New files for projects of a Compose guest, which go back with the rest.
+    #[serde(default)]
+    compose: Vec<ComposeProject>,
 }
 
 /// Asks to replace a group's members with ones of another image. The default is the newest image of its tag.
@@ -125,6 +139,8 @@ struct LogQuery {
     tail: Option<u32>,
     /// Continue at the `offset` of an earlier answer.
     offset: Option<u64>,
+    /// Read the log that this snapshot has, such as `failed-update`.
+    snapshot: Option<String>,
 }
 
 pub fn routes() -> Vec<Route> {
@@ -147,6 +163,7 @@ pub fn routes() -> Vec<Route> {
         route("update_container", "POST /guests/{guest}/update")
             .task(Cluster(Operator), update)
             .summary("Update the image of {guest}")
+            .with_secrets_at("/compose")
             .description("Unless the guest is up to date, its plan awaits confirmation."),
         route("update_container_group", "POST /groups/{name}/update")
             .task(Cluster(Admin), update_group)
@@ -160,9 +177,13 @@ fn create(job: &mut Job, new: NewContainerGuest) -> ApiResult<CreatedFromImage> 
         job.who.require(Admin, "changing cluster.toml")?;
     }
     let image = chosen_image(job, new.container, new.archive)?;
-    let image = image.ok_or_else(|| {
-        ApiError::invalid("the request names no image: give `container` or `archive`")
-    })?;
+    let image = image
+        .or(new.compose.as_ref().map(|_| String::new()))
+        .ok_or_else(|| {
+            ApiError::invalid(
+                "the request names no image: give `container`, `archive` or `compose`",
+            )
+        })?;
     let mut request = ContainerGuestRequest::new(new.name, image);
     request.memory_mib = new.memory_mib;
     request.size_mib = new.size_mib;
@@ -170,6 +191,7 @@ fn create(job: &mut Job, new: NewContainerGuest) -> ApiResult<CreatedFromImage> 
     request.env = new.env;
     request.secrets = new.secrets;
     request.volumes = new.volumes;
+    (request.shares, request.files, request.compose) = (new.shares, new.files, new.compose);
     request.command = new.command;
     request.entrypoint = new.entrypoint;
     request.user = new.user;
@@ -193,6 +215,7 @@ fn create(job: &mut Job, new: NewContainerGuest) -> ApiResult<CreatedFromImage> 
 fn read_log(call: &Call, client: &mut Client, query: LogQuery) -> ApiResult<ContainerLog> {
     let mut request = LogRequest::new(call.name("guest"));
     (request.tail, request.offset) = (query.tail, query.offset);
+    request.snapshot = query.snapshot;
     Ok(containers::read_log(client, &request)?)
 }
 
@@ -204,9 +227,11 @@ fn update(job: &mut Job, update: UpdateContainer) -> ApiResult<Updated> {
         .ok_or_else(|| Code::Conflict.error(format!("{guest} is not a container guest")))?;
     let mut request = UpdateRequest::new(guest);
     (request.back, request.timeout_s) = (update.back, update.timeout_s);
+    request.compose = update.compose;
     request.container = match chosen_image(job, update.container, update.archive)? {
         // Going back pulls nothing unless the request names an image.
         None if update.back => None,
+        None if present.image == ENGINE_ARCHIVE => Some(present.image),
         // An operator can give a guest any settings disk, so what that names is checked like a request.
         None => Some(registry_image(&job.who, present.image)?),
         chosen => chosen,

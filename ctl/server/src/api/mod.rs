@@ -6,6 +6,7 @@
 pub mod backups;
 mod boards;
 mod cluster;
+mod compose;
 mod console;
 mod containers;
 mod create;
@@ -52,6 +53,7 @@ pub fn routes() -> Vec<Route> {
         edit::routes,
         console::routes,
         containers::routes,
+        compose::routes,
         exec::routes,
         boards::routes,
         volumes::routes,

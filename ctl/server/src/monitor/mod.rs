@@ -208,10 +208,12 @@ impl Watcher {
             };
             let mut details = StatusDetails::ask(client, &view)?;
             match earlier {
-                Some(_) if slow.is_due(client, SLOW_INTERVAL) => {
-                    details.ask_expensive(client, &view)?
+                Some(earlier) => {
+                    details.keep_expensive(&earlier);
+                    if slow.is_due(client, SLOW_INTERVAL) {
+                        details.ask_expensive(client, &view)?;
+                    }
                 }
-                Some(earlier) => details.keep_expensive(&earlier),
                 // The first status should not wait for guests' agents.
                 None => (*quick, *slow) = Default::default(),
             }

@@ -49,6 +49,14 @@ pub struct Arguments {
     /// The program and its arguments.
     #[arg(required = true, trailing_var_arg = true)]
     command: Vec<String>,
+    #[command(flatten)]
+    options: Options,
+}
+
+/// How a command is run.
+#[derive(clap::Args)]
+#[group(id = "ExecOptions")]
+pub struct Options {
     /// Give it a terminal in any case.
     #[arg(long, short)]
     tty: bool,
@@ -70,26 +78,52 @@ pub struct Arguments {
     #[command(flatten)]
     escape: Escape,
     #[command(flatten)]
-    target: Target,
+    pub target: Target,
 }
 
 pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
-    let client = &mut arguments.target.connect()?;
-    let mut request = ExecRequest::new(&arguments.guest, &arguments.command);
-    request.env = Vec::from_iter(
-        arguments
-            .env
-            .iter()
-            .map(|(name, value)| format!("{name}={value}")),
-    );
-    (request.user, request.workdir) = (arguments.user.clone(), arguments.workdir.clone());
+    let options = &arguments.options;
+    let request = options.request(&arguments.guest, &arguments.command);
+    options.run(&mut options.target.connect()?, &request, json)
+}
+
+impl Options {
+    pub fn request(&self, guest: &str, command: &[String]) -> ExecRequest {
+        let mut request = ExecRequest::new(guest, command);
+        request.env = Vec::from_iter(
+            self.env
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        );
+        (request.user, request.workdir) = (self.user.clone(), self.workdir.clone());
+        request
+    }
+
+    pub fn run(&self, client: &mut Client, request: &ExecRequest, json: bool) -> Result<Output> {
+        let has_terminal = self.tty || !self.no_tty && is_on_terminal();
+        execute(client, request, has_terminal, self.escape.key, json)
+    }
+}
+
+pub fn is_on_terminal() -> bool {
+    stdin().is_terminal() && stdout().is_terminal()
+}
+
+/// Without `json`, this ends the process with the command's exit code.
+pub fn execute(
+    client: &mut Client,
+    request: &ExecRequest,
+    has_terminal: bool,
+    escape: EscapeKey,
+    json: bool,
+) -> Result<Output> {
     if json {
         let input = whole_input()?;
         cancel_on_interrupt()?;
-        let output = run_command(client, &request, &input, Duration::MAX)?;
+        let output = run_command(client, request, &input, Duration::MAX)?;
         return Ok(Output::document(&output)?.failed_if(output.exit_code != 0));
     }
-    let code = match attach(client, &request, arguments) {
+    let code = match attach(client, request, has_terminal, escape) {
         Err(error) if error.code == Code::Cancelled => INTERRUPTED,
         other => other?,
     };
@@ -114,17 +148,20 @@ fn whole_input() -> Result<Vec<u8>> {
 }
 
 /// Runs the command on this process's input and output, and returns its exit code.
-fn attach(client: &mut Client, request: &ExecRequest, arguments: &Arguments) -> Result<u8> {
+fn attach(
+    client: &mut Client,
+    request: &ExecRequest,
+    has_terminal: bool,
+    escape: EscapeKey,
+) -> Result<u8> {
     let interrupt = Interrupt::catch_all().code(Code::Failed)?;
     thread::spawn(move || {
         while !interrupt.wait(Duration::from_hours(1)) {}
         cancel_token().cancel();
     });
-    let has_terminal =
-        arguments.tty || !arguments.no_tty && stdin().is_terminal() && stdout().is_terminal();
     let mut session = ExecSession::start(client, request, has_terminal.then(terminal_size))?;
-    let _raw = has_terminal.then(|| Raw::console_of(&request.guest, arguments.escape.key));
-    let code = relay(client, &mut session, arguments.escape.key);
+    let _raw = has_terminal.then(|| Raw::console_of(&request.guest, escape));
+    let code = relay(client, &mut session, escape);
     session.close(client);
     code
 }

@@ -11,8 +11,8 @@ use crate::commands::{Output, Target};
 
 /// Print a container's output.
 ///
-/// The log keeps the last 1 MiB of standard output and standard error, across restarts. Secrets are masked. Of a
-/// container that does not run, only the last lines can be read. A terminal gets no escape sequences.
+/// The log keeps the last 1 MiB of standard output and standard error, across restarts. Secrets are masked. The log
+/// of a container that does not run is read from its volume, which needs e2fsprogs and FUSE. A terminal gets no escape sequences.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Arguments {
@@ -24,6 +24,9 @@ pub struct Arguments {
     /// Begin so many lines before the end.
     #[arg(long, short = 'n', value_name = "LINES")]
     tail: Option<u32>,
+    /// Print the log that this snapshot has, such as failed-update.
+    #[arg(long, value_name = "NAME", conflicts_with = "follow")]
+    snapshot: Option<String>,
     #[command(flatten)]
     target: Target,
 }
@@ -31,7 +34,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     let client = &mut arguments.target.connect()?;
     let mut request = LogRequest::new(&arguments.guest);
-    request.tail = arguments.tail;
+    (request.tail, request.snapshot) = (arguments.tail, arguments.snapshot.clone());
     if arguments.follow {
         let mut reader = LogReader::open(client, &request)?;
         loop {

@@ -1,5 +1,6 @@
 //! The commands and options for container guests.
 
+pub mod compose;
 pub mod exec;
 pub mod logs;
 pub mod options;

@@ -1,5 +1,8 @@
 //! `hearth guest update`.
 
+use std::path::PathBuf;
+
+use hearth_client::compose::ComposeProject;
 use hearth_client::edit::is_in_file;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
 use hearth_client::{Client, Result};
@@ -16,6 +19,9 @@ use crate::commands::{Output, Target, applied};
 /// and this tool's kernel and init. If it exits or does not become healthy, or on Ctrl-C, it returns to its old image
 /// and data. Files outside its volumes are discarded, and the plan lists them. A stopped guest stays stopped.
 ///
+/// A Compose guest pulls the newest images of all its projects, and tries them with its ports closed. If a service that
+/// was healthy does not become so again, all projects go back. What they have written to a NAS does not.
+///
 /// A group's members are replaced one at a time, and lose all their files.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
@@ -28,6 +34,9 @@ pub struct Arguments {
     /// Another image, such as postgres:17.2, or an archive; by default the present tag is resolved again.
     #[arg(long, value_name = "IMAGE")]
     container: Option<String>,
+    /// New files for a project of a Compose guest, which go back with the rest; may be given several times.
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["back", "group"])]
+    compose: Vec<PathBuf>,
     /// How long the new container gets to become healthy (90, or 20m); by default 5 minutes.
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     timeout: Option<u64>,
@@ -55,6 +64,11 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     };
     let output = |it: &Updated| Answer::new(it.done.clone(), it).into();
     arguments.target.change(|client| {
+        let projects = arguments
+            .compose
+            .iter()
+            .map(|it| ComposeProject::read(client, it));
+        request.compose = projects.collect::<Result<_>>()?;
         let plan = plan_update(client, &request)?;
         let changes_file = plan.request.group || is_in_file(client, &request.guest)?;
         let run =

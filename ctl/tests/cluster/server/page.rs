@@ -187,6 +187,16 @@ fn a_container_is_created_and_updated_and_the_server_guest_offers_less() {
 }
 
 #[test]
+fn a_compose_file_is_pasted_corrected_and_taken_down() {
+    let site = site_for_containers();
+    test_images::Image::tiny("engine")
+        .write_archive(&site.boards.folder().join("hearth-compose.tar"));
+    browse(&site.link(), "compose.js", |order| {
+        panic!("unknown order {order:?}")
+    });
+}
+
+#[test]
 fn markup_from_a_guest_stays_text() {
     let mut site = Site::start();
     drive(&mut site, "hostile.js");

@@ -1,5 +1,6 @@
 //! The figures of container guests. `docs/reference/figures.md#containers` has their methods.
 
+pub mod compose;
 pub mod footprint;
 pub mod pull;
 pub mod server;

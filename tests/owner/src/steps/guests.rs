@@ -6,6 +6,7 @@ use crate::facts::{Facts, Guest};
 use crate::folder::{self, Source};
 use crate::oracle::{IMAGE_STAMP, Rule};
 use crate::owner::{Fault, IO_TIMEOUT, Outcome, Owner, START_TIMEOUT, require};
+use crate::rack;
 
 const MAX_GUESTS: usize = 4;
 const MAX_VOLUMES: usize = 3;
@@ -123,12 +124,37 @@ pub fn create_container(owner: &mut Owner) -> Outcome {
 pub fn update_container(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| it.is_container)?;
     let version = owner.dice.u8(1..=2);
+    let new_images_work = [None, Some(true), Some(false)][owner.dice.usize(..3)];
+    rack::with(|it| it.boards.init.compose.new_images_work = new_images_work);
     owner.allow_reboot(&guest);
     let line = format!(
         "guest update {} --container ./app-{version}.tar",
         guest.name
     );
-    owner.request(&line, false).map(drop)
+    let outcome = owner.request(&line, false);
+    // The fake engine does not forget a trial, as a real one does that has passed or gone back.
+    rack::with(|it| it.boards.init.compose.new_images_work = None);
+    outcome.map(drop)
+}
+
+pub fn use_project(owner: &mut Owner) -> Outcome {
+    let guest = owner.pick_guest(|it| it.is_container && folder::is_compose(&it.name))?;
+    let is_possible = guest.owner.is_some() && owner.fault.is_none();
+    for (verb, has_project) in [
+        ("up ./shop", true),
+        ("restart shop", true),
+        ("down shop", false),
+    ] {
+        if !owner.request(&format!("compose {} {verb}", guest.name), is_possible)? {
+            break;
+        }
+        let key = (guest.name.clone(), "shop".into());
+        let is_present = rack::with(|it| it.boards.init.compose.projects.contains_key(&key));
+        Rule::RequestsKeepTheirWord.ensure(is_present == has_project, || {
+            format!("`compose {verb}` had no effect")
+        })?;
+    }
+    Ok(())
 }
 
 pub fn start(owner: &mut Owner) -> Outcome {

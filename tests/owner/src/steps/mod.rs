@@ -38,6 +38,11 @@ pub const REQUESTS: &[Kind] = &[
     kind("apply+guest", 8, guests::create_by_file),
     kind("apply+container", 2, guests::create_container),
     on_guest("guest update", 4, guests::update_container),
+    on_guest(
+        "compose up+compose restart+compose down",
+        4,
+        guests::use_project,
+    ),
     on_guest("guest start", 4, guests::start),
     on_guest("guest stop", 5, guests::stop),
     on_guest("guest restart", 2, guests::restart),
@@ -130,6 +135,8 @@ mod tests {
                 "board log",
                 "board test",
                 "completions",
+                "compose logs",
+                "compose ps",
                 "events",
                 "guest list",
                 "guest show",
@@ -165,6 +172,8 @@ mod tests {
         (
             "it needs a guest with a real operating system or firmware",
             &[
+                "compose exec",
+                "compose login",
                 "guest console",
                 "guest eject",
                 "guest exec",

@@ -20,13 +20,13 @@ fn start(test: &str, memory_mib: u32) -> Cluster {
 
 /// Runs a command whose words have no spaces.
 #[track_caller]
-fn hearth(cluster: &Cluster, line: &str) -> String {
+pub(super) fn hearth(cluster: &Cluster, line: &str) -> String {
     cluster.good(&Vec::from_iter(line.split(' ')))
 }
 
 /// Returns all output of a command that must end with `code`.
 #[track_caller]
-fn exits(cluster: &Cluster, code: i32, line: &str) -> String {
+pub(super) fn exits(cluster: &Cluster, code: i32, line: &str) -> String {
     let output = cluster.run(&Vec::from_iter(line.split(' ')));
     let text = String::from_utf8_lossy(&[output.stderr, output.stdout].concat()).into_owned();
     assert_eq!(output.status.code(), Some(code), "{line}: {text}");
@@ -34,7 +34,7 @@ fn exits(cluster: &Cluster, code: i32, line: &str) -> String {
 }
 
 #[track_caller]
-fn assert_has(text: &str, parts: &[&str]) {
+pub(super) fn assert_has(text: &str, parts: &[&str]) {
     for part in parts {
         assert!(text.contains(part), "no {part:?} in {text}");
     }
@@ -53,7 +53,7 @@ fn wait_for_check(cluster: &Cluster, guest: &str) {
     assert!(cluster.until(WHOLE, || is_healthy(why())), "{}", why());
 }
 
-fn get(cluster: &Cluster, address: &str, path: &str) -> String {
+pub(super) fn get(cluster: &Cluster, address: &str, path: &str) -> String {
     let (mut connection, mut answer) = (cluster.connect(address), String::new());
     write!(connection, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
     connection.read_to_string(&mut answer).unwrap();
@@ -108,7 +108,7 @@ fn push_revision(cluster: &Cluster, registry: &Registry, tag: &str, archive: &st
 }
 
 /// An image that destroys PostgreSQL's data, and exits.
-fn broken_image() -> Image {
+pub(super) fn broken_image() -> Image {
     let script =
         "/busybox rm -r /var/lib/postgresql/data/*; echo the conversion has failed; exit 7";
     let busybox = fs::read(paths::material("busybox")).unwrap();
@@ -313,6 +313,47 @@ fn postgresql_is_updated_and_goes_back_with_its_data() {
     shell(cluster, GUEST, "test -e /root/notes");
     cluster.is_in_sync();
     assert_has(&hearth(cluster, "apply"), &["matches its configuration"]);
+}
+
+#[test]
+fn a_container_has_its_files_and_reports_a_full_volume_a_killed_process_and_its_whole_log() {
+    let cluster = &start("container_troubles", 384);
+    fs::write(cluster.folder().join("app.conf"), "supplied").unwrap();
+    let image = paths::material("containers/s6.tar");
+    let options = "--memory 128M --size 32M --user abc --volume /new --volume /etc/app.conf --entrypoint sleep";
+    let files = "--file /etc/app.conf=app.conf --stop-timeout 0";
+    hearth(
+        cluster,
+        &format!(
+            "guest create app --container {} {options} {files} -- 1d",
+            image.display()
+        ),
+    );
+    shell(
+        cluster,
+        "app",
+        "echo ' and changed' >>/etc/app.conf; touch /new/mine; seq 30000 >/proc/1/fd/1",
+    );
+    let trouble = || exits(cluster, 1, "status --check");
+    shell(
+        cluster,
+        "app",
+        "tail /dev/zero || cat /dev/zero >/new/large || sync",
+    );
+    assert_has(
+        &trouble(),
+        &["its data volume is full", "the process tail was killed"],
+    );
+    hearth(cluster, "guest set app --size 64M");
+    assert!(cluster.until(WHOLE, || !trouble().contains("is full")));
+
+    hearth(cluster, "guest shutdown app");
+    assert!(hearth(cluster, "guest logs app").starts_with("1\n2\n"));
+    hearth(cluster, "guest start app");
+    assert_eq!(
+        shell(cluster, "app", "cat /etc/app.conf"),
+        "supplied and changed\n"
+    );
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Guests on a board: the guest machine, their lifecycle, and their isolation.
 
+mod compose;
 mod conformance;
 mod containers;
 mod dead;

@@ -2,17 +2,20 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::{Path, PathBuf};
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
+use hearth_init_protocol::extras::{Extras, SuppliedFile, plain_variables};
 use hearth_init_protocol::settings::Settings;
 use hearth_pack::FirmwareStore;
-use hearth_pack::container::{ContainerPin, KnownContainer};
+use hearth_pack::container::{ContainerPin, KnownContainer, read_supplied_file};
 use schemars::JsonSchema;
-use serde::{Deserialize, Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::operations::firmware::download::download;
-use crate::{Client, ClusterView, Result};
+use crate::workflows::create::image_table::path_text;
+use crate::{Client, ClusterView, Code, Result};
 
 /// Secret variables of a request. Their values are never printed or serialised, so a stored plan cannot have any.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
@@ -28,6 +31,69 @@ impl Serialize for SecretValues {
     /// Writes null for each value. Reading that fails, which is better than a guest with empty passwords.
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.keys().map(|name| (name, ())))
+    }
+}
+
+/// Files that a container gets, by their paths in it. In JSON they are texts, which are read and never written.
+#[derive(Clone, Debug, Default, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "BTreeMap<String, String>")]
+pub struct SuppliedFiles(BTreeMap<String, (SuppliedFile, Option<PathBuf>)>);
+
+impl SuppliedFiles {
+    /// Adds the file `source` of this machine.
+    ///
+    /// # Errors
+    /// It cannot be read, or is too large.
+    pub fn read(&mut self, path: &str, source: &Path) -> Result<()> {
+        let file = read_supplied_file(source).map_err(|why| Code::File.error(why))?;
+        self.0
+            .insert(without_needless_slashes(path), (file, Some(source.into())));
+        Ok(())
+    }
+
+    /// Adds them to `extras`, and returns the sources of those that have one, as the configuration would name them.
+    pub(crate) fn add_to(
+        &self,
+        client: &Client,
+        extras: &mut Extras,
+    ) -> Result<BTreeMap<String, String>> {
+        let mut sources = BTreeMap::new();
+        for (path, (file, source)) in &self.0 {
+            extras.files.insert(path.clone(), file.clone());
+            if let Some(source) = source {
+                sources.insert(path.clone(), path_text(client, source)?);
+            }
+        }
+        Ok(sources)
+    }
+}
+
+/// A path in a container as its settings have it. An invalid one stays invalid.
+pub(crate) fn without_needless_slashes(path: &str) -> String {
+    let parts = path
+        .split('/')
+        .enumerate()
+        .filter(|it| it.0 == 0 || !it.1.is_empty());
+    Vec::from_iter(parts.map(|it| it.1)).join("/")
+}
+
+impl Serialize for SuppliedFiles {
+    /// Like [`SecretValues`].
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_map(self.0.keys().map(|path| (path, ())))
+    }
+}
+
+impl<'de> Deserialize<'de> for SuppliedFiles {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let texts = BTreeMap::<String, String>::deserialize(deserializer)?.into_iter();
+        let file = |(path, text): (String, String)| {
+            (
+                without_needless_slashes(&path),
+                (SuppliedFile::new(text.as_bytes(), 0o644), None),
+            )
+        };
+        Ok(Self(texts.map(file).collect()))
     }
 }
 
@@ -55,15 +121,27 @@ pub struct ContainerSettings {
     pub stop_timeout_s: Option<u32>,
     /// The volume with its data.
     pub volume: String,
+    /// True if it runs Compose projects.
+    #[serde(default)]
+    pub compose: bool,
+    /// The URL of the NAS's share at each of these paths.
+    #[serde(default)]
+    pub shares: BTreeMap<String, String>,
+    /// The paths of the files that it is supplied with.
+    #[serde(default)]
+    pub files: Vec<String>,
 }
 
 impl From<&KnownContainer> for ContainerSettings {
     fn from(known: &KnownContainer) -> Self {
-        let settings = known.settings.clone();
+        let (settings, extras) = (known.settings.clone(), Extras::of(&known.settings));
         Self {
+            compose: extras.is_compose,
+            shares: extras.shares,
+            files: extras.files.into_keys().collect(),
             image: settings.reference,
             digest: settings.digest,
-            env: settings.env,
+            env: plain_variables(&known.settings),
             secrets: settings.secrets.0.into_keys().collect(),
             volumes: settings.volumes,
             command: settings.command,

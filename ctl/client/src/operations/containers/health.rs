@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::state::types::{CheckProbe, Phase};
+use hearth_init_protocol::project::ON_TRIAL;
 use hearth_init_protocol::stream::{Health, LogStart, Reply, Request, State};
 
+use super::conditions::{self, Conditions};
 use super::status::try_asking;
 use super::{ContainerEnd, ask_state, plain_line};
 use crate::cluster::key_guard::Use;
@@ -58,6 +60,24 @@ pub fn wait_healthy(client: &mut Client, guest: &str, timeout: Duration) -> Resu
     })
 }
 
+/// Waits until a Compose guest's engine passes its HEALTHCHECK. The guest's own check may concern any of its services.
+pub(crate) fn wait_for_healthcheck(
+    client: &mut Client,
+    guest: &str,
+    timeout: Duration,
+) -> Result<()> {
+    wait(client, guest, timeout, |_, _, state| {
+        let reason = match state.health_output.trim() {
+            ON_TRIAL => "its services are starting, with their ports closed",
+            _ => "Docker is starting",
+        };
+        state
+            .health
+            .is_some_and(|it| it != Health::Healthy)
+            .then(|| reason.into())
+    })
+}
+
 /// Waits until the entrypoint runs, and `obstacle` finds nothing.
 fn wait(
     client: &mut Client,
@@ -86,7 +106,12 @@ fn wait(
         }
         let pending = match ask_state(client, view, id) {
             Some(state) => obstacle(view, id, &state),
-            None => Some("its container has not started yet".into()),
+            None => {
+                let troubles =
+                    conditions::ask(client, view, id).map(|it| Conditions::of(name, &it).troubles);
+                let trouble = troubles.and_then(|it| it.into_iter().next());
+                Some(trouble.unwrap_or("its container has not started yet".into()))
+            }
         };
         Ok(Vec::from_iter(pending.map(|it| format!("{name}: {it}"))))
     })?;

@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::health::may_have_ended;
-use super::{ContainerEnd, is_unavailable, unexpected};
+use super::{ContainerEnd, is_unavailable, stored_log, unexpected};
 use crate::operations::guest_agent::InitPort;
 use crate::{Client, Code, Error, Result};
 
@@ -30,6 +30,8 @@ pub struct LogRequest {
     pub tail: Option<u32>,
     /// Begin at the `offset` of an earlier answer. This overrides `tail`.
     pub offset: Option<u64>,
+    /// Read the log that this snapshot has, such as `failed-update`.
+    pub snapshot: Option<String>,
 }
 
 impl LogRequest {
@@ -50,7 +52,7 @@ pub struct ContainerLog {
     pub guest: String,
     /// The output, with invalid UTF-8 replaced. It may contain escape sequences.
     pub text: String,
-    /// Where the next request continues; `null` if the container does not run, and `text` has at most its last lines.
+    /// Where the next request continues; `null` if the container does not run.
     pub offset: Option<u64>,
     /// Remarks for the user, such as that the container has ended.
     pub notices: Vec<String>,
@@ -68,17 +70,54 @@ pub struct LogUpdate {
     pub is_at_end: bool,
 }
 
-/// Returns a container's output, or the last lines of one that has ended.
+/// Returns a container's output. That of one which does not run is read from its data volume, which needs e2fsprogs and
+/// FUSE. Without those, its last lines are returned.
 ///
 /// # Errors
-/// There is no such guest, it is not a container, or its board or init does not answer.
+/// There is no such guest or snapshot, it is not a container, or its board or init does not answer.
 pub fn read_log(client: &mut Client, request: &LogRequest) -> Result<ContainerLog> {
     let mut reader = LogReader::open(client, request)?;
-    let log = reader.read(client)?;
-    match reader.outage {
-        Some(error) if !matches!(error.code, Code::Conflict | Code::Busy) => Err(error),
-        _ => Ok(log),
+    if request.snapshot.is_some() {
+        return Ok(ContainerLog {
+            guest: request.guest.clone(),
+            text: read_stored(client, request)?,
+            offset: None,
+            notices: Vec::new(),
+        });
     }
+    let mut log = reader.read(client)?;
+    match reader.outage {
+        Some(error) if !matches!(error.code, Code::Conflict | Code::Busy) => return Err(error),
+        // One that follows the log gets the rest when the container runs again.
+        Some(_) if !reader.has_read && request.offset.is_none() => match read_stored(client, request) {
+            Ok(text) => log.text = text,
+            Err(error) if error.code == Code::Cancelled => return Err(error),
+            Err(why) => log.notices.push(format!(
+                "only its last lines can be read now: {why}. If it keeps restarting, `hearth guest shutdown {}` helps",
+                request.guest
+            )),
+        },
+        _ => {}
+    }
+    Ok(log)
+}
+
+fn read_stored(client: &mut Client, request: &LogRequest) -> Result<String> {
+    let (start, log) = stored_log::read(client, &request.guest, request.snapshot.as_deref())?;
+    let skipped = match (request.offset, request.tail) {
+        (None, Some(count)) => {
+            let lines = log
+                .split_inclusive(|it| *it == b'\n')
+                .rev()
+                .take(count as usize);
+            log.len() - lines.map(<[u8]>::len).sum::<usize>()
+        }
+        (offset, _) => offset
+            .unwrap_or(0)
+            .saturating_sub(start)
+            .min(log.len() as u64) as usize,
+    };
+    Ok(String::from_utf8_lossy(&log[skipped..]).into_owned())
 }
 
 /// Follows a container's output.
@@ -198,10 +237,9 @@ impl LogReader {
                 };
                 let lines = end.last_lines[skipped..].iter();
                 update.output = lines.flat_map(|it| it.bytes().chain([b'\n'])).collect();
-                update.notices.push(format!(
-                    "the container of {name} {}. Only its last lines can be read until it runs again",
-                    end.outcome()
-                ));
+                update
+                    .notices
+                    .push(format!("the container of {name} {}", end.outcome()));
             }
             None if self.outage.is_none() => update.notices.push(error.message.clone()),
             None => {}

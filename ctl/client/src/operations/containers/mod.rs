@@ -1,12 +1,14 @@
 //! The daily work with container guests. `docs/internals/containers.md` has the design.
 //!
 //! `logs`, `exec` and `status` talk to a guest's init, and `health` waits for it. `end` reads what a container that has
-//! ended left on its console. All of that is untrusted, and `text` makes it safe to show.
+//! ended left on its console, and `stored_log` what it left on its volume. `conditions` turns an init's report into
+//! troubles. All of that is untrusted, and `text` makes it safe to show.
 //!
 //! `definition` reads a guest's settings from the boards, and `pins` records them in the lock. `templates` gives the
 //! pools an image, and `cleanup` removes it again. `older_init` names the guests that need an update.
 
 pub(crate) mod cleanup;
+pub(crate) mod conditions;
 pub(crate) mod definition;
 mod end;
 mod exec;
@@ -15,14 +17,16 @@ mod logs;
 mod older_init;
 pub(crate) mod pins;
 mod status;
+mod stored_log;
 pub(crate) mod templates;
 mod text;
 
-pub use definition::{ContainerSettings, SecretValues};
+pub use definition::{ContainerSettings, SecretValues, SuppliedFiles};
 pub use end::ContainerEnd;
 pub use exec::{
     CommandOutput, ExecRequest, ExecSession, ExecUpdate, MAX_OUTPUT_BYTES, run_command,
 };
+pub(crate) use health::wait_for_healthcheck;
 pub use health::{DEFAULT_HEALTH_TIMEOUT_S, wait_healthy, wait_started};
 pub use hearth_init_protocol::stream::TerminalSize;
 pub use logs::{ContainerLog, LogReader, LogRequest, LogUpdate, MAX_LOG_READ_BYTES, read_log};

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
+use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::stream::{Changes, Health, Reply, Request, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::conditions::{self, Conditions};
 use super::definition::settings_of;
 use super::{ContainerEnd, plain_line};
 use crate::base::ids::identifiers;
@@ -47,6 +49,14 @@ pub struct ContainerStatus {
     pub volumes: Vec<String>,
     /// How it last ended, if it is stopped or has failed recently.
     pub ended: Option<ContainerEnd>,
+    /// What is wrong with its space, memory, shares or Compose services, a sentence each.
+    #[serde(default)]
+    pub troubles: Vec<String>,
+    /// How much of its data volume is in use, if it runs.
+    pub used_percent: Option<u8>,
+    /// True if it runs Compose projects.
+    #[serde(default)]
+    pub compose: bool,
 }
 
 /// Returns the state of a guest's container.
@@ -70,6 +80,11 @@ impl ContainerStatus {
         if let Ok(Some(settings)) = settings_of(client, view, guest) {
             status.image = Some(plain_line(&settings.reference));
             status.digest = Some(plain_line(&settings.digest));
+            status.compose = Extras::of(&settings).is_compose;
+        }
+        if let Some(report) = conditions::ask(client, view, guest) {
+            status.troubles = Conditions::of(&view.guest_name(guest), &report).troubles;
+            status.used_percent = Some(report.used_percent);
         }
         if let Some(state) = ask_state(client, view, guest) {
             status.uptime_s = Some(state.uptime_ms / 1000);
@@ -88,7 +103,7 @@ impl ContainerStatus {
 
     /// The notes of `hearth why`.
     pub(crate) fn notes(&self) -> Vec<String> {
-        let mut notes = Vec::new();
+        let mut notes = self.troubles.clone();
         if let Some(end) = &self.ended {
             notes.push(format!(
                 "when its container last ended, it {}",

@@ -6,7 +6,7 @@ use cluster_proto::service::jobs::ImportTarget;
 use cluster_proto::wire::frame::VERSION_8;
 use hearth_init_protocol::settings::Settings;
 use hearth_pack::DiskImage;
-use hearth_pack::container::{EMPTY_TEMPLATE, template_name};
+use hearth_pack::container::{EMPTY_TEMPLATE, ENGINE_ARCHIVE, template_name};
 use hearth_pack::oci::Reference;
 
 use crate::operations::volumes::disks::{disks, mib, volume_name};
@@ -31,7 +31,11 @@ pub(crate) fn require_support(view: &ClusterView) -> Result<()> {
 /// An image whose path, if it is a file, starts in the working directory, as the configuration would name it.
 pub(crate) fn reference_text(client: &Client, typed: &str) -> Result<String> {
     let reference = typed.parse::<Reference>().code(Code::InvalidRequest)?;
-    let Some(file) = reference.path() else {
+    // That name stands for the engine that came with the tool.
+    let Some(file) = reference
+        .path()
+        .filter(|it| typed != ENGINE_ARCHIVE || it.exists())
+    else {
         return Ok(typed.into());
     };
     let absolute = |it: &Path| path::absolute(it).map_err(|error| Error::file("find", it, error));
@@ -60,6 +64,14 @@ pub(crate) fn resolve(client: &Client, reference: &str) -> Result<String> {
     Ok(client
         .resolve_container(&locate(client, reference)?)?
         .to_string())
+}
+
+/// The paths of an image's VOLUMEs.
+pub(crate) fn volumes_of(client: &Client, reference: &str, digest: &str) -> Result<Vec<String>> {
+    let digest = digest.parse().code(Code::InvalidRequest)?;
+    Ok(client
+        .container_config(&locate(client, reference)?, &digest)?
+        .volumes)
 }
 
 /// Pulls an image and adds its template, unless a pool has that.

@@ -9,9 +9,11 @@ use cluster_proto::service::guest_agent::{
 };
 use cluster_proto::state::types::{Origin, Phase};
 use cluster_proto::wire::frame::VERSION_8;
+use hearth_init_protocol::report::{self, Report};
 use hearth_init_protocol::stream::{self, MAX_MESSAGE_BYTES, Reply, Request};
 
 use super::port::POLL_INTERVAL;
+use crate::cluster::key_guard::Use;
 use crate::operations::volumes::task::new_job_id;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -171,6 +173,52 @@ impl InitPort {
             is_moving: guest.moving.is_some() || is_arriving,
             is_fresh,
         })
+    }
+}
+
+/// Asks the inits of these guests for their reports, all at once. Those that have not answered in time are left out.
+pub(crate) fn ask_reports(
+    client: &mut Client,
+    view: &ClusterView,
+    guests: impl IntoIterator<Item = GuestId>,
+    timeout: Duration,
+) -> Result<Vec<(GuestId, Report)>> {
+    let mut open = Vec::new();
+    for guest in guests
+        .into_iter()
+        .filter(|it| client.permit(view, *it, Use::Reach).is_ok())
+    {
+        let location = InitPort::open(view, guest).ok().and_then(|it| it.location);
+        if let Some(location) = location.filter(|it| view.report(it.board).is_some()) {
+            open.push((Message::new(guest, report::request())?, location));
+        }
+    }
+    let (started, mut reports) = (client.stopwatch(), Vec::new());
+    loop {
+        let mut silent = Vec::new();
+        for (mut message, location) in std::mem::take(&mut open) {
+            if silent.contains(&location.board) {
+                open.push((message, location));
+                continue;
+            }
+            match message.poll(client, location)? {
+                Some(GuestAgentStatus::Done | GuestAgentStatus::Refused) => {
+                    let report = str::from_utf8(&message.answer)
+                        .ok()
+                        .and_then(Report::decode);
+                    reports.extend(report.map(|it| (message.guest, it)));
+                }
+                Some(GuestAgentStatus::Absent | GuestAgentStatus::Silent) => {}
+                status => {
+                    silent.extend(status.is_none().then_some(location.board));
+                    open.push((message, location));
+                }
+            }
+        }
+        if open.is_empty() || started.elapsed() >= timeout || client.is_cancelled() {
+            return Ok(reports);
+        }
+        client.sleep((started.elapsed() / 4).clamp(MIN_PAUSE, POLL_INTERVAL));
     }
 }
 

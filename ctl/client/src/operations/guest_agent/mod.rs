@@ -17,4 +17,5 @@ pub use answers::ClaimedAddress;
 pub use freeze::FreezeOutcome;
 pub(crate) use freeze::while_frozen;
 pub use init_port::InitPort;
+pub(crate) use init_port::ask_reports;
 pub use last_output::{LastOutput, last_output};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::ids::{BoardId, Epoch, GuestId};
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::load::BoardLoad;
 use hearth_pack::backup::BackupConfig;
@@ -17,6 +17,7 @@ use crate::operations::boards::alerts::{self, Alert};
 use crate::operations::boards::damage::{self, BoardDamage};
 use crate::operations::boards::load::{self, reporting_boards};
 use crate::operations::boards::storage::{self, BoardStorage};
+use crate::operations::containers::conditions::{self, Conditions};
 use crate::operations::containers::older_init_notes;
 use crate::operations::groups::Sources;
 use crate::operations::guest_agent::{ClaimedAddress, claimed_addresses};
@@ -59,6 +60,8 @@ pub struct StatusDetails {
     checkpoints: Vec<(GuestId, CheckpointStats)>,
     /// By name, since they are kept for long enough that a guest's number may pass to another.
     agent_addresses: BTreeMap<String, Vec<ClaimedAddress>>,
+    /// What the inits of container guests have reported, by name for the same reason, and in which epoch.
+    conditions: BTreeMap<String, (Epoch, Conditions)>,
     /// Notes on snapshots, templates, containers' inits and a key rotation.
     notes: Vec<String>,
 }
@@ -86,12 +89,15 @@ impl StatusDetails {
             resyncs: replicas::ask_resyncs(client, view, None)?,
             checkpoints: checkpoints::ask(client, view, None)?,
             agent_addresses: BTreeMap::new(),
+            conditions: BTreeMap::new(),
             notes: Vec::new(),
         })
     }
 
     /// Adds what is expensive or rarely changes: guests' agents, versions, the pools' listings, and a key rotation.
+    /// After [`Self::keep_expensive`], a container that does not answer now keeps its earlier troubles.
     pub fn ask_expensive(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        self.notes.clear();
         self.ask_guest_agents(client, view)?;
         self.ask_versions(client, view)?;
         self.ask_pools(client, view)?;
@@ -107,6 +113,7 @@ impl StatusDetails {
     /// Adds the same from an earlier round instead.
     pub fn keep_expensive(&mut self, earlier: &Self) {
         self.agent_addresses.clone_from(&earlier.agent_addresses);
+        self.conditions.clone_from(&earlier.conditions);
         self.versions.clone_from(&earlier.versions);
         self.notes.clone_from(&earlier.notes);
     }
@@ -124,6 +131,18 @@ impl StatusDetails {
         let claims = claimed_addresses(client, view, view.state.guests().map(|it| it.0))?;
         let named = claims.into_iter().map(|(id, it)| (view.guest_name(id), it));
         self.agent_addresses = named.collect();
+        self.ask_containers(client, view)
+    }
+
+    pub(super) fn ask_containers(&mut self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        self.conditions
+            .retain(|name, _| view.guest_named(name).is_ok());
+        for (guest, report) in conditions::ask_all(client, view)? {
+            let name = view.guest_name(guest);
+            let conditions = Conditions::of(&name, &report);
+            self.conditions
+                .insert(name, (view.state.epoch(guest), conditions));
+        }
         Ok(())
     }
 
@@ -178,6 +197,14 @@ impl StatusDetails {
         }
         status.add_alerts(&self.alerts);
         status.add_symptoms(&self.symptoms);
+        for (name, (epoch, conditions)) in &self.conditions {
+            if view
+                .guest_named(name)
+                .is_ok_and(|it| view.state.is_live(it) && view.state.epoch(it) == *epoch)
+            {
+                status.add_conditions(name, conditions);
+            }
+        }
         for (board, health) in &self.health {
             status.add_health(&view.board_name(*board), health);
         }

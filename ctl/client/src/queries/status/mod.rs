@@ -64,8 +64,10 @@ pub fn guests(client: &mut Client) -> Result<GuestList> {
     })
 }
 
-/// Like [`query`] without versions, the pools' snapshots or guests' agents. It also returns the underlying view.
+/// Like [`query`] without versions, the pools' snapshots or guests' addresses. It also returns the underlying view.
 pub(crate) fn query_with_view(client: &mut Client) -> Result<(ClusterStatus, ClusterView)> {
     let view = client.view()?;
-    Ok((StatusDetails::ask(client, &view)?.status(&view), view))
+    let mut details = StatusDetails::ask(client, &view)?;
+    details.ask_containers(client, &view)?;
+    Ok((details.status(&view), view))
 }

@@ -14,6 +14,7 @@ use crate::operations::boards::damage::BoardDamage;
 use crate::operations::boards::health::Throttle;
 use crate::operations::boards::load::percent;
 use crate::operations::boards::storage::{self, BoardStorage};
+use crate::operations::containers::conditions::Conditions;
 use crate::operations::guests::health::SymptomId;
 
 impl ClusterStatus {
@@ -88,6 +89,24 @@ impl ClusterStatus {
                 self.notes.push(format!("guest {name}: {text}"));
             }
         }
+    }
+
+    /// Adds what a container's init has reported. Its troubles share an identifier, since that enum may gain no variant.
+    pub(super) fn add_conditions(&mut self, guest: &str, conditions: &Conditions) {
+        let row = self.guests.iter_mut().find(|it| it.name == guest);
+        if let Some((row, trouble)) = row.zip(conditions.troubles.first()) {
+            row.trouble_id.get_or_insert(TroubleId::CheckFailing);
+            row.trouble.get_or_insert_with(|| trouble.clone());
+        }
+        for trouble in &conditions.troubles {
+            self.add_guest_trouble(guest, TroubleId::CheckFailing.with(trouble));
+        }
+        self.notes.extend(
+            conditions
+                .notes
+                .iter()
+                .map(|it| format!("guest {guest}: {it}")),
+        );
     }
 
     /// Adds a board's temperature and throttling.

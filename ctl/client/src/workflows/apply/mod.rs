@@ -39,6 +39,7 @@ use crate::operations::lock;
 use crate::operations::volumes::provision::Compared;
 use crate::plan::executor::{self, Effects, Request, stale_plan};
 use crate::plan::loss::Loss;
+use crate::workflows::compose::configured::{self, Unsent};
 use crate::workflows::kept_config;
 use crate::{Client, Code, Plan, Planned, Preview, Result, WithCode as _};
 use prepare::Prepared;
@@ -92,8 +93,19 @@ pub(crate) fn plan_sparing(
     spared: Vec<String>,
 ) -> Result<ApplyPlan> {
     lock::rebuild_if_missing(client)?;
-    let prepared = Prepared::new(client, request, None, &[], &spared)?;
+    let mut prepared = Prepared::new(client, request, None, &[], &spared)?;
     client.notes(prepared.plan.images.notes());
+    let (unsent, remarks) = configured::survey(client)?;
+    client.notes(remarks);
+    for project in &unsent {
+        prepared.report.done = "nothing was changed".into();
+        prepared.report.changes.push(PlannedChange {
+            kind: ObjectKind::Guest,
+            name: project.guest.clone(),
+            change: project.describe(),
+            at_next_start: false,
+        });
+    }
     Ok(ApplyPlan {
         request: request.clone(),
         configuration: prepared.digest(),
@@ -158,7 +170,32 @@ impl<'a> Request for &'a ApplyPlan {
     }
 
     fn run(&self, client: &mut Client, prepared: Prepared<'a>, _: &Effects) -> Result<Applied> {
-        let applied = prepared.run(client)?;
-        kept_config::keep_for_server(client).map(|()| applied)
+        let mut applied = prepared.run(client)?;
+        kept_config::keep_for_server(client)?;
+        let planned = &self.report.changes;
+        let projects = Vec::from_iter(
+            planned
+                .iter()
+                .filter(|it| it.change.contains(configured::GETS_FILES)),
+        );
+        if !projects.is_empty() {
+            let is_planned = |it: &Unsent, _| {
+                projects
+                    .iter()
+                    .any(|planned| planned.change == it.describe())
+            };
+            let left =
+                configured::send(client, self.request.wait, is_planned).map_err(|error| {
+                    error.map_message(|why| {
+                        format!("the configuration is applied, except for a project: {why}")
+                    })
+                })?;
+            applied.next.extend(left);
+            if applied.changes.is_empty() {
+                applied.done = "the projects are sent".into();
+            }
+            applied.changes.extend(projects.into_iter().cloned());
+        }
+        Ok(applied)
     }
 }

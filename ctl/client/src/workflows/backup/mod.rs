@@ -50,6 +50,7 @@ mod verify;
 mod volume_reader;
 
 pub use crate::operations::backup_schedule as schedule;
+pub(crate) use browse::read_folder;
 pub use browse::{BackupFile, BrowseRequest, FetchedFiles, FileKind, FileList};
 pub use catalog::{Backup, Selection};
 pub use jiff::tz::TimeZone;

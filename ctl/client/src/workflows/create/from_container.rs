@@ -3,20 +3,27 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use hearth_init_protocol::extras::{Extras, plain_variables};
+use hearth_init_protocol::project::Order;
 use hearth_init_protocol::settings::{Secrets, Settings};
-use hearth_pack::container::{ContainerPin, DEFAULT_DATA_MIB, DEFAULT_MEMORY_MIB, KnownContainer};
+use hearth_pack::container::{
+    COMPOSE_DEFAULTS_MIB, ContainerPin, DEFAULT_DATA_MIB, DEFAULT_MEMORY_MIB, ENGINE_ARCHIVE,
+    KnownContainer,
+};
 use hearth_pack::oci::Digest;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use toml_edit::{Array, ArrayOfTables, InlineTable, Table, value};
+use toml_edit::{Array, ArrayOfTables, InlineTable, Table, Value, value};
 
 use super::defaults::Defaults;
 use super::from_image::{CreatedFromImage, Prepared, wait_for_boards};
 use super::image_table::{list, path_text, size_text};
-use crate::operations::containers::{SecretValues, templates};
+use crate::operations::containers::{SecretValues, SuppliedFiles, templates};
 use crate::operations::load::without_lines;
 use crate::operations::policy::{Policy, set};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::workflows::compose::configured::folder_text;
+use crate::workflows::compose::{ComposeProject, order};
 use crate::{Client, Code, Planned, Result, Wait, WithCode as _};
 
 /// What a board needs for its copies of the kernel and the initrd, in MiB.
@@ -67,6 +74,15 @@ pub struct ContainerGuestRequest {
     /// Paths that are kept besides the image's VOLUMEs.
     #[serde(default)]
     pub volumes: Vec<String>,
+    /// The URL of a NAS's share for each path at which one is mounted.
+    #[serde(default)]
+    pub shares: BTreeMap<String, String>,
+    /// Files that it gets before it starts.
+    #[serde(default)]
+    pub files: SuppliedFiles,
+    /// Makes it a Compose guest, which starts these projects. An empty `image` then stands for this tool's engine, and
+    /// the defaults are 1 GiB of memory and a volume of 16 GiB.
+    pub compose: Option<Vec<ComposeProject>>,
     /// Replaces the image's CMD.
     pub command: Option<Vec<String>>,
     /// Replaces its ENTRYPOINT, and then its CMD does not apply.
@@ -122,9 +138,13 @@ impl Request for ContainerGuestRequest {
                 "give either an environment file or secrets, not both",
             ));
         }
-        let known = self.resolve(client)?;
+        if self.stopped && self.projects().next().is_some() {
+            let why = "only a running guest can take a project: do not create it stopped, or shut it down afterwards";
+            return Err(refusal(Code::InvalidRequest, why));
+        }
+        let (known, file_sources) = self.resolve(client)?;
         let build = |defaults: &Defaults<'_>, policy: &Policy| {
-            self.table(defaults, policy, &known.settings)
+            self.table(defaults, policy, &known.settings, &file_sources)
         };
         let prepared = Prepared::new(
             client,
@@ -142,7 +162,9 @@ impl Request for ContainerGuestRequest {
                 without_lines(error)
             }
         })?;
-        Ok((prepared.effects(), (prepared, known.pin.digest)))
+        let mut effects = prepared.effects();
+        effects.steps.extend(self.remarks(client, &known));
+        Ok((effects, (prepared, known.pin.digest)))
     }
 
     fn pin(&mut self, _: &Client, (_, digest): &Self::Found) {
@@ -155,7 +177,25 @@ impl Request for ContainerGuestRequest {
         (prepared, _): Self::Found,
         approved: &Effects,
     ) -> Result<CreatedFromImage> {
-        prepared.run(client, approved, self.wait)
+        let created = prepared.run(client, approved, self.wait)?;
+        let guest = &self.name;
+        for project in self.projects() {
+            let name = project.name();
+            let sent = order::wait_for_engine(client, guest).and_then(|_| {
+                client.step(format!("sending {name} to {guest}"));
+                order::run(client, guest, &Order::Up(project.bundle.clone()))
+            });
+            sent.map_err(|error| {
+                let folder = project.folder.as_ref().map_or("FOLDER".into(), |it| it.display().to_string());
+                error.map_message(|why| {
+                    format!(
+                        "guest {guest} is created, but {name} has not started: {why}\n`hearth compose {guest} up \
+                         {folder}` sends it again"
+                    )
+                })
+            })?;
+        }
+        Ok(created)
     }
 }
 
@@ -169,9 +209,40 @@ impl ContainerGuestRequest {
         }
     }
 
-    fn resolve(&self, client: &Client) -> Result<KnownContainer> {
+    fn projects(&self) -> impl Iterator<Item = &ComposeProject> {
+        self.compose.iter().flatten()
+    }
+
+    /// What those who know Docker would not expect.
+    fn remarks(&self, client: &Client, known: &KnownContainer) -> Vec<String> {
+        let name = &self.name;
+        if self.compose.is_some() {
+            let starts = self
+                .projects()
+                .map(|it| format!("it starts the project {}", it.name()));
+            let ports = "the ports that its projects publish are open to the network, at the guest's own address";
+            return starts.chain([ports.into()]).collect();
+        }
+        let mut remarks =
+            vec!["all of its ports are open to the network, at the guest's own address".into()];
+        // Pulling the image reports whatever keeps this from being known.
+        let image_volumes = templates::volumes_of(client, &known.pin.image, &known.pin.digest);
+        if self.volumes.is_empty() && image_volumes.is_ok_and(|it| it.is_empty()) {
+            remarks.push(format!(
+                "warning: its image has no VOLUME, so an update would keep none of its files. Name the paths of its \
+                 data with --volume, or later with `hearth guest set {name} --volume PATH`"
+            ));
+        }
+        remarks
+    }
+
+    /// Also returns the sources of its supplied files.
+    fn resolve(&self, client: &Client) -> Result<(KnownContainer, BTreeMap<String, String>)> {
         let mut pin = ContainerPin::default();
-        pin.image = templates::reference_text(client, &self.image)?;
+        pin.image = match self.compose.is_some() && self.image.is_empty() {
+            true => ENGINE_ARCHIVE.into(),
+            false => templates::reference_text(client, &self.image)?,
+        };
         pin.digest = match &self.digest {
             Some(digest) => digest
                 .parse::<Digest>()
@@ -179,7 +250,7 @@ impl ContainerGuestRequest {
                 .to_string(),
             None => templates::resolve(client, &pin.image)?,
         };
-        let settings = Settings {
+        let mut settings = Settings {
             reference: pin.image.clone(),
             entrypoint: self.entrypoint.clone(),
             command: self.command.clone(),
@@ -190,11 +261,16 @@ impl ContainerGuestRequest {
             stop_timeout_ms: self.stop_timeout_s.map(|it| u64::from(it) * 1000),
             ..Settings::default()
         };
-        Ok(KnownContainer {
+        let mut extras = Extras::default();
+        (extras.is_compose, extras.shares) = (self.compose.is_some(), self.shares.clone());
+        let file_sources = self.files.add_to(client, &mut extras)?;
+        extras.store(&mut settings);
+        let known = KnownContainer {
             guest: self.name.clone(),
             pin,
             settings,
-        })
+        };
+        Ok((known, file_sources))
     }
 
     /// The guest's table. Its paths start in the configuration's folder.
@@ -203,19 +279,21 @@ impl ContainerGuestRequest {
         defaults: &Defaults<'_>,
         policy: &Policy,
         settings: &Settings,
+        file_sources: &BTreeMap<String, String>,
     ) -> Result<Table> {
+        let usual_mib = match self.compose {
+            Some(_) => COMPOSE_DEFAULTS_MIB,
+            None => (DEFAULT_MEMORY_MIB, DEFAULT_DATA_MIB),
+        };
         let path = |file: &Option<PathBuf>| {
             file.as_ref()
                 .map(|it| path_text(defaults.client, it))
                 .transpose()
         };
-        let (state, memory_mib) = (
-            &defaults.view.state,
-            self.memory_mib.unwrap_or(DEFAULT_MEMORY_MIB),
-        );
+        let (state, memory_mib) = (&defaults.view.state, self.memory_mib.unwrap_or(usual_mib.0));
         let is_first = !state.guests().any(|it| state.is_container(it.0));
         let needed = memory_mib.saturating_add(if is_first { RUNTIME_MIB } else { 0 });
-        let volume_mib = self.size_mib.unwrap_or(DEFAULT_DATA_MIB);
+        let volume_mib = self.size_mib.unwrap_or(usual_mib.1);
         let home = defaults.home(self.board.as_deref(), volume_mib, needed, !self.stopped)?;
 
         let mut guest = Table::from_iter([
@@ -233,7 +311,12 @@ impl ContainerGuestRequest {
         set(&mut guest, "kernel", path(&self.kernel)?);
         set(&mut guest, "initrd", path(&self.initrd)?);
 
-        let mut container = settings_keys(settings);
+        let mut container = settings_keys(settings, file_sources);
+        if self.compose.is_some() {
+            let folders = self.projects().filter_map(|it| it.folder.as_ref());
+            let folders = folders.map(|it| folder_text(defaults.client, it));
+            container["compose"] = value(folders.collect::<Result<Array>>()?);
+        }
         set(&mut container, "env_file", path(&self.env_file)?);
         container["volume"] = value(
             self.data_volume
@@ -258,14 +341,27 @@ impl ContainerGuestRequest {
     }
 }
 
-/// The keys of `[guest.container]` for these settings. Secrets are only named.
-pub(crate) fn settings_keys(settings: &Settings) -> Table {
-    let mut keys = Table::from_iter([("image", &settings.reference)]);
+/// The keys of `[guest.container]` for these settings. Secrets are only named, and so are files without a source.
+pub(crate) fn settings_keys(settings: &Settings, file_sources: &BTreeMap<String, String>) -> Table {
+    let (mut keys, extras) = (Table::new(), Extras::of(settings));
+    let is_usual_engine = extras.is_compose && settings.reference == ENGINE_ARCHIVE;
     set(
         &mut keys,
-        "env",
-        Some(InlineTable::from_iter(&settings.env)).filter(|it| !it.is_empty()),
+        "image",
+        Some(&settings.reference).filter(|_| !is_usual_engine),
     );
+    set(&mut keys, "compose", extras.is_compose.then(Array::new));
+    let source = |path: &String| file_sources.get(path).map_or(true.into(), Value::from);
+    for (key, table) in [
+        ("env", InlineTable::from_iter(&plain_variables(settings))),
+        ("shares", InlineTable::from_iter(&extras.shares)),
+        (
+            "files",
+            extras.files.keys().map(|it| (it, source(it))).collect(),
+        ),
+    ] {
+        set(&mut keys, key, Some(table).filter(|it| !it.is_empty()));
+    }
     set(
         &mut keys,
         "secrets",

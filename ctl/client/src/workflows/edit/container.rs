@@ -1,13 +1,16 @@
 //! The `[guest.container]` of a guest that is edited.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
+use hearth_init_protocol::extras::Extras;
 use hearth_pack::container::{KnownContainer, env_file_warning, read_env_file};
 use toml_edit::{InlineTable, Item, Table, TableLike, value};
 
 use super::editor::Editor;
 use super::file::{carry_keys, spell_out};
 use super::request::ContainerChange;
+use crate::operations::containers::definition::without_needless_slashes;
 use crate::operations::policy::set;
 use crate::operations::volumes::disks::volume_sizes;
 use crate::plan::executor::refusal;
@@ -22,6 +25,8 @@ pub struct ContainerTable {
     pub known: KnownContainer,
     /// The file from which a request has read the secrets.
     env_file: Option<String>,
+    /// The same for each of the supplied files.
+    file_sources: BTreeMap<String, String>,
     /// The size that a request has given the data volume.
     size_mib: Option<u32>,
 }
@@ -31,13 +36,14 @@ impl ContainerTable {
         Self {
             known,
             env_file: None,
+            file_sources: BTreeMap::new(),
             size_mib: None,
         }
     }
 
     /// Its keys, without those for replication.
     pub fn keys(&self) -> Table {
-        let mut keys = settings_keys(&self.known.settings);
+        let mut keys = settings_keys(&self.known.settings, &self.file_sources);
         if let Some(file) = &self.env_file {
             keys.remove("secrets");
             keys["env_file"] = value(file);
@@ -76,14 +82,26 @@ impl ContainerTable {
 
     fn carry_into(&self, before: &Self, table: &mut dyn TableLike) {
         let (mut old, mut new) = (before.keys(), self.keys());
-        // The file's variables keep their layout and comments.
-        if let Some(env) = table.get_mut("env").and_then(Item::as_table_like_mut) {
-            let [old, new] = [&mut old, &mut new].map(|it| {
-                it.remove("env")
-                    .and_then(|it| it.into_table().ok())
-                    .unwrap_or_default()
-            });
-            carry_keys(env, &old, &new, &|_, _| false);
+        // With its source, the next `apply` would bring a file's old contents back.
+        let [old_files, new_files] = [before, self].map(|it| Extras::of(&it.known.settings).files);
+        if let Some(files) = old.get_mut("files").and_then(Item::as_table_like_mut) {
+            for (path, _) in new_files
+                .iter()
+                .filter(|it| old_files.get(it.0) != Some(it.1))
+            {
+                files.remove(path);
+            }
+        }
+        // The other entries of these keep their sources, layout and comments.
+        for key in ["env", "shares", "files"] {
+            if let Some(entries) = table.get_mut(key).and_then(Item::as_table_like_mut) {
+                let [old, new] = [&mut old, &mut new].map(|it| {
+                    it.remove(key)
+                        .and_then(|it| it.into_table().ok())
+                        .unwrap_or_default()
+                });
+                carry_keys(entries, &old, &new, &|_, _| false);
+            }
         }
         carry_keys(table, &old, &new, &|_, _| false);
         // With its environment file, the next `apply` would bring the old secrets back.
@@ -166,6 +184,21 @@ impl Editor<'_> {
             .retain(|it, _| !change.secrets.0.contains_key(it));
         settings.env.extend(change.env.clone());
         settings.secrets.0.extend(change.secrets.0.clone());
+        let mut extras = Extras::of(settings);
+        for path in change.remove.iter().map(|it| without_needless_slashes(it)) {
+            if extras.shares.remove(&path).is_none() && extras.files.remove(&path).is_none() {
+                let why = format!(
+                    "{name} has no share or supplied file at {path}: `hearth guest show {name}` lists them"
+                );
+                return Err(refusal(Code::NotFound, why));
+            }
+        }
+        let shares = change.shares.iter();
+        extras
+            .shares
+            .extend(shares.map(|(path, url)| (without_needless_slashes(path), url.clone())));
+        container.file_sources = change.files.add_to(self.client, &mut extras)?;
+        extras.store(settings);
         if let Some(volumes) = &change.volumes {
             settings.volumes.clone_from(volumes);
         }

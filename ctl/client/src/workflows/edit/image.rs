@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use hearth_common::source::Source;
+use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::settings::PreviousImage;
 use hearth_pack::container::{
     KnownContainer, RuntimePin, data_volume_of, is_clone_of, template_name,
@@ -38,6 +39,8 @@ pub(crate) struct ImageVersion {
     /// `None` for this tool's kernel and initrd.
     pub runtime: Option<RuntimePin>,
     pub previous: Option<PreviousImage>,
+    /// The staged update of its Compose projects that the guest may try.
+    pub trial: Option<String>,
 }
 
 impl ImageVersion {
@@ -48,6 +51,7 @@ impl ImageVersion {
             reference: pin.image,
             digest: pin.digest,
             runtime: pin.runtime,
+            trial: Extras::of(&settings).update,
             previous: settings.previous,
         })
     }
@@ -60,6 +64,9 @@ impl ImageVersion {
         (known.pin.image, known.pin.digest) = (self.reference.clone(), self.digest.clone());
         known.settings.reference.clone_from(&self.reference);
         known.settings.previous.clone_from(&self.previous);
+        let mut extras = Extras::of(&known.settings);
+        extras.update.clone_from(&self.trial);
+        extras.store(&mut known.settings);
         if !table.is_some_and(names_runtime) {
             known.pin.runtime.clone_from(&self.runtime);
         }

@@ -8,7 +8,7 @@ use cluster_proto::manifest::NicAddress;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::operations::containers::SecretValues;
+use crate::operations::containers::{SecretValues, SuppliedFiles};
 use crate::operations::policy::Policy;
 
 /// The `address` of a request that leaves a NIC to the network's DHCP server.
@@ -129,6 +129,12 @@ pub struct ContainerChange {
     pub unset: Vec<String>,
     /// All paths that are kept besides the image's VOLUMEs.
     pub volumes: Option<Vec<String>>,
+    /// Shares of a NAS to add or replace: the URL for each path.
+    pub shares: BTreeMap<String, String>,
+    /// Files to supply, or to supply anew.
+    pub files: SuppliedFiles,
+    /// The paths of shares to unmount, and of files that are no longer supplied. The container keeps those files.
+    pub remove: Vec<String>,
     /// Replaces the image's CMD; empty for the image's own.
     pub command: Option<Vec<String>>,
     /// The same for its ENTRYPOINT.

@@ -5,20 +5,23 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Operation, Wanted};
+use hearth_init_protocol::extras::Extras;
 use storage::dataset_info::MAX_SNAPSHOTS;
 
 use super::snapshots::{self, EarlierSnapshots, FAILED};
-use super::{ImageChange, Prepared, UpdateRequest, Updated, describe, losses};
+use super::{ImageChange, Prepared, UpdateRequest, Updated, describe, losses, projects};
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
-use crate::operations::containers::{cleanup, wait_healthy};
+use crate::operations::containers::definition::settings_of;
+use crate::operations::containers::{cleanup, wait_for_healthcheck, wait_healthy};
 use crate::operations::guests::checks;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, is_stopped, wait_running};
 use crate::operations::guests::stopping::{longest_grace, stop_operation};
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::snapshots::{RollbackRequest, TakeSnapshotRequest, plan_rollback};
 use crate::plan::executor::{Effects, refusal, refuse_if_cancelled};
+use crate::workflows::compose::order;
 use crate::workflows::edit::image::{StoredImage, check_swap, swap_image};
 use crate::{Client, ClusterView, Code, Error, Loss, LossKind, Plan as _, Planned, Result};
 
@@ -30,6 +33,16 @@ pub(crate) struct GuestUpdate {
     snapshot: String,
     earlier: EarlierSnapshots,
     should_run: bool,
+    is_compose: bool,
+    /// It is a Compose guest whose Docker answers, so its projects are updated too.
+    has_projects: bool,
+    has_shares: bool,
+}
+
+/// An update of projects that their guest has prepared.
+pub(super) struct Staged {
+    trial: String,
+    has_news: bool,
 }
 
 impl GuestUpdate {
@@ -64,7 +77,15 @@ impl GuestUpdate {
         } else {
             &images.old
         };
+        let extras = settings_of(client, view, guest)?
+            .map(|it| Extras::of(&it))
+            .unwrap_or_default();
+        let engine =
+            (extras.is_compose && !request.back).then(|| order::ask_engine(client, view, guest));
         let update = Self {
+            is_compose: extras.is_compose,
+            has_projects: engine.iter().flatten().any(|it| !it.is_on_trial),
+            has_shares: !extras.shares.is_empty(),
             request: request.clone(),
             guest,
             snapshot: snapshots::name_for(&kept.digest)?,
@@ -75,7 +96,19 @@ impl GuestUpdate {
                 .guest(guest)
                 .is_some_and(|it| it.wanted == Wanted::Running),
         };
-        if !request.back && update.images.old == update.images.new {
+        let is_unchanged = !request.back && update.images.old == update.images.new;
+        let is_on_trial = engine.iter().flatten().any(|it| it.is_on_trial);
+        // A new engine may be the cure for a Docker that does not start.
+        if engine.is_some()
+            && !update.has_projects
+            && (is_unchanged || is_on_trial || !request.compose.is_empty())
+        {
+            return Err(refusal(
+                Code::Conflict,
+                update.why_projects_must_wait(is_on_trial),
+            ));
+        }
+        if is_unchanged && !update.has_projects {
             return Ok(update
                 .images
                 .up_to_date(name, &update.unfinished_work(view)));
@@ -106,6 +139,23 @@ impl GuestUpdate {
         Ok(())
     }
 
+    fn why_projects_must_wait(&self, is_on_trial: bool) -> String {
+        let name = &self.request.guest;
+        let why = match (self.should_run, is_on_trial) {
+            (false, _) => format!(
+                "{name} is stopped, and pulls its images itself: `hearth guest start {name}` starts it"
+            ),
+            (true, true) => format!(
+                "{name} is still trying its last update, and opens its ports if that passes"
+            ),
+            (true, false) => format!("Docker does not run in {name} yet: see `hearth why {name}`"),
+        };
+        match self.earlier.previous_digest() {
+            Some(_) => format!("{why}\n{}", self.way_back()),
+            None => why,
+        }
+    }
+
     /// What an interrupted update may have left to do.
     fn unfinished_work(&self, view: &ClusterView) -> String {
         let name = &self.request.guest;
@@ -131,6 +181,12 @@ impl GuestUpdate {
 
     fn steps(&self, view: &ClusterView) -> Vec<String> {
         let (name, mut steps) = (&self.request.guest, self.images.steps());
+        if self.has_projects {
+            steps.extend(projects::steps(
+                &self.request,
+                self.images.old != self.images.new,
+            ));
+        }
         steps.push(match self.request.back {
             true => format!("roll {name} back to snapshot {}", self.snapshot),
             false => format!(
@@ -141,20 +197,30 @@ impl GuestUpdate {
         if view.state.successor(self.guest).is_some() {
             steps.push("apply its pending changes too, which going back does not undo".into());
         }
-        steps.push(match (self.should_run, self.request.back) {
-            (false, _) => "leave it stopped, so the image is not tried".into(),
-            (true, true) => "start it again".into(),
-            (true, false) => format!(
+        match (self.should_run, self.request.back) {
+            (false, _) => steps.push("leave it stopped, so the image is not tried".into()),
+            (true, true) => steps.push("start it again".into()),
+            (true, false) if self.has_projects => steps.extend(projects::trial_steps(&self.request)),
+            (true, false) => steps.push(format!(
                 "go back to the old image and that snapshot if the new container exits, or is not healthy within {} s",
                 self.request.timeout().as_secs()
-            ),
-        });
+            )),
+        }
+        if self.has_shares {
+            steps.push("what is written to its shares on a NAS does not go back".into());
+        }
         steps
     }
 
     fn losses(&self, client: &mut Client, view: &ClusterView) -> Result<Vec<Loss>> {
         let name = &self.request.guest;
-        let restart = format!("{name} is shut down once the image is stored, and started again");
+        let restart = match self.has_projects {
+            true => format!(
+                "{name} is shut down with all its projects once the images are stored, and started again. A service \
+                 with a new image loses the files outside its mounts"
+            ),
+            false => format!("{name} is shut down once the image is stored, and started again"),
+        };
         let mut all = Vec::from_iter(
             self.should_run
                 .then(|| Loss::new(LossKind::Memory, name, restart)),
@@ -170,12 +236,15 @@ impl GuestUpdate {
             }));
         } else {
             self.check_snapshot_space(client)?;
-            all.extend(losses::of_new_image(
-                client,
-                view,
-                self.guest,
-                &self.images,
-            )?);
+            // An engine keeps all its files.
+            if !self.is_compose {
+                all.extend(losses::of_new_image(
+                    client,
+                    view,
+                    self.guest,
+                    &self.images,
+                )?);
+            }
             all.extend(self.earlier.losses(client, name));
         }
         Ok(all)
@@ -210,7 +279,23 @@ impl GuestUpdate {
         }
     }
 
-    pub(super) fn run(&self, client: &mut Client) -> Result<Updated> {
+    /// Has a Compose guest pull its projects' images.
+    pub(super) fn stage(&self, client: &mut Client) -> Result<Option<Staged>> {
+        if !self.has_projects {
+            return Ok(None);
+        }
+        let trial = projects::new_trial()?;
+        let has_news = projects::stage(client, &self.request, &trial)?;
+        Ok(Some(Staged { trial, has_news }))
+    }
+
+    pub(super) fn run(mut self, client: &mut Client, staged: Option<Staged>) -> Result<Updated> {
+        if let Some(Staged { trial, has_news }) = staged {
+            if !has_news && self.images.old == self.images.new {
+                return Ok(self.images.unchanged(&self.request.guest, ""));
+            }
+            self.images.new.trial = Some(trial);
+        }
         let before = client.view()?;
         let (snapshot, remark) = match self.request.back {
             true => self.run_back(client)?,
@@ -218,7 +303,14 @@ impl GuestUpdate {
         };
         cleanup::remove_unused(client, &before.state);
         let (name, image) = (&self.request.guest, describe(&self.images.new));
+        projects::record_folders(client, &self.request)?;
         let done = match self.should_run {
+            true if self.is_compose && self.request.back => {
+                format!("{name} has gone back\n{remark}")
+            }
+            true if self.is_compose => {
+                format!("{name} is updated, and its ports are open\n{remark}")
+            }
             true => format!("{name} runs {image}, and is healthy\n{remark}"),
             false => format!(
                 "{name} has {image}. It is stopped: `hearth guest start {name}` starts it\n{remark}"
@@ -308,7 +400,8 @@ impl GuestUpdate {
         });
         let outcome = match restored {
             Ok(()) if has_run => format!(
-                "{name} is back on its old image and data. Snapshot {FAILED} keeps what the new container wrote"
+                "{name} is back on its old image and data. Snapshot {FAILED} keeps what the new container wrote, and \
+                 `hearth guest logs {name} --snapshot {FAILED}` shows its log"
             ),
             Ok(()) => format!("{name} keeps its old image and data"),
             Err(why) => format!("{name} could not go back: {why}. {}", self.way_back()),
@@ -362,7 +455,15 @@ impl GuestUpdate {
             return Ok(());
         }
         client.uncancellable(|client| submit(client, self.want(Wanted::Running)))?;
-        wait_healthy(client, &self.request.guest, self.request.timeout())
+        match self.is_compose {
+            // The guest keeps the time itself, so that it never opens its ports after this has given up.
+            true => wait_for_healthcheck(
+                client,
+                &self.request.guest,
+                self.request.timeout() + order::ENGINE_TIMEOUT,
+            ),
+            false => wait_healthy(client, &self.request.guest, self.request.timeout()),
+        }
     }
 
     /// Starts the guest again after a failure, if it ran before.

@@ -11,7 +11,7 @@ use super::ImageChange;
 use crate::operations::containers::definition::settings_of;
 use crate::operations::containers::{ask_changes, ask_state, plain_line, templates};
 use crate::workflows::edit::image::ImageVersion;
-use crate::{Client, ClusterView, Code, Loss, LossKind, Result, WithCode as _};
+use crate::{Client, ClusterView, Loss, LossKind, Result};
 
 /// The most files that a plan names.
 const MAX_NAMED_FILES: usize = 10;
@@ -68,16 +68,16 @@ pub(super) fn of_new_image(
     ))
 }
 
-/// Images spell a path with or without its first and last slash.
-fn has_path(paths: &[String], path: &str) -> bool {
+/// Whether one of the `volumes` is `path`, or has it inside. Images spell a path with or without its first slash.
+fn has_path(volumes: &[String], path: &str) -> bool {
     let root = Path::new("/");
-    paths.iter().any(|it| root.join(it) == root.join(path))
+    volumes
+        .iter()
+        .any(|it| root.join(path).starts_with(root.join(it)))
 }
 
 fn volumes_of(client: &Client, image: &ImageVersion) -> Result<Vec<String>> {
-    let reference = templates::locate(client, &image.reference)?;
-    let digest = image.digest.parse().code(Code::InvalidRequest)?;
-    Ok(client.container_config(&reference, &digest)?.volumes)
+    templates::volumes_of(client, &image.reference, &image.digest)
 }
 
 fn describe_files(changes: &Changes) -> String {

@@ -1,21 +1,26 @@
 //! Gives a container guest or a group another image, and goes back if that does not become healthy.
 //!
 //! `guest` and `group` do that. `snapshots` keeps the way back, and `losses` describes what a new image discards.
+//! `projects` adds what a Compose guest needs.
 
 mod group;
 mod guest;
 mod losses;
+mod projects;
 mod snapshots;
 
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
 use hearth_init_protocol::settings::PreviousImage;
+use hearth_pack::container::ENGINE_ARCHIVE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::operations::containers::{DEFAULT_HEALTH_TIMEOUT_S, cleanup, templates};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::workflows::compose::ComposeProject;
+use crate::workflows::compose::order::is_compose;
 use crate::workflows::edit::image::{ImageVersion, has_own_runtime, newest_runtime};
 use crate::{Client, ClusterView, Code, Planned, Result};
 use group::GroupUpdate;
@@ -44,6 +49,9 @@ pub struct UpdateRequest {
     pub back: bool,
     /// The new image's digest. A plan sets it, so that a tag that moves meanwhile changes nothing.
     pub digest: Option<String>,
+    /// New files for projects of a Compose guest, which are tried together with the new images.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub compose: Vec<ComposeProject>,
 }
 
 /// The result of an update.
@@ -91,6 +99,12 @@ impl Request for UpdateRequest {
             );
         }
         let view = client.view()?;
+        let is_compose =
+            |client: &mut Client| is_compose(client, &view, view.guest_named(&self.guest)?);
+        if !self.compose.is_empty() && (self.back || self.group || !is_compose(client)?) {
+            let why = "new files are for the projects of a Compose guest, and not for going back";
+            return Err(Code::InvalidRequest.error(why));
+        }
         match view.guest_named(&self.guest) {
             _ if self.group => GroupUpdate::check(client, &view, self),
             Ok(guest) => GuestUpdate::check(client, &view, guest, self),
@@ -120,9 +134,13 @@ impl Request for UpdateRequest {
         if has_source && images.new.digest != images.old.digest {
             templates::ensure(client, &images.new.reference, &images.new.digest)?;
         }
+        let staged = match &prepared {
+            Prepared::Guest(update) => update.stage(client),
+            _ => Ok(None),
+        };
         // A pull can take long enough for the guest to be changed or replaced.
-        let result = executor::recheck(client, self, approved).and_then(|it| match it {
-            Prepared::Guest(update) => update.run(client),
+        let result = staged.and_then(|staged| match executor::recheck(client, self, approved)? {
+            Prepared::Guest(update) => update.run(client, staged),
             Prepared::Group(update) => update.run(client),
             Prepared::UpToDate(answer) => Ok(answer),
         });
@@ -184,6 +202,12 @@ impl ImageChange {
             (None, Some(pending)) => ImageVersion::of(client, view, pending)?.reference,
             (None, None) => old.reference.clone(),
         };
+        // A tool without the engine's archive can still update the projects.
+        let lacks_engine = reference == ENGINE_ARCHIVE
+            && templates::locate(client, &reference)
+                .is_ok_and(|it| it.path().is_some_and(|it| !it.exists()));
+        let digest =
+            digest.or((lacks_engine && reference == old.reference).then(|| old.digest.clone()));
         let digest = digest.map_or_else(|| templates::resolve(client, &reference), Ok);
         let is_missing_file = || {
             templates::locate(client, &reference)
@@ -204,6 +228,8 @@ impl ImageChange {
             digest,
             runtime,
             previous: old.previous.clone(),
+            // The snapshot has the staged update, which must not be tried again.
+            trial: old.trial.clone().filter(|_| !request.back),
         };
         if new != old && !request.back {
             new.previous = Some(PreviousImage {
@@ -237,13 +263,18 @@ impl ImageChange {
         }
     }
 
-    fn up_to_date(&self, name: &str, remark: &str) -> (Effects, Prepared) {
-        let done = format!("{name} is already up to date{remark}");
-        let answer = Updated {
+    fn unchanged(&self, name: &str, remark: &str) -> Updated {
+        Updated {
             changed: false,
-            ..self.answer(name, done, None)
-        };
-        (Effects::default(), Prepared::UpToDate(answer))
+            ..self.answer(name, format!("{name} is already up to date{remark}"), None)
+        }
+    }
+
+    fn up_to_date(&self, name: &str, remark: &str) -> (Effects, Prepared) {
+        (
+            Effects::default(),
+            Prepared::UpToDate(self.unchanged(name, remark)),
+        )
     }
 }
 

@@ -4,6 +4,7 @@ mod absent_boards;
 mod backups;
 mod clones;
 mod cluster;
+mod compose;
 mod container_definitions;
 mod container_streams;
 mod container_updates;

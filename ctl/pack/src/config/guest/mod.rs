@@ -250,8 +250,8 @@ pub fn read_machine(
     let vcpus = read_vcpus(&mut keys);
     let container = Container::find(&mut keys, own_name.as_ref().ok(), former.as_ref(), shared);
     let has_firmware = starts_by_firmware(&mut keys);
-    let default_mib = match container {
-        Some(_) => Some(container::DEFAULT_MEMORY_MIB),
+    let default_mib = match &container {
+        Some(container) => Some(container.defaults_mib().0),
         None => has_firmware.then_some(DEFAULT_FIRMWARE_MEMORY_MIB),
     };
     let memory = read_guest_memory(&mut keys, default_mib);

@@ -33,6 +33,7 @@ use std::sync::{MutexGuard, PoisonError};
 
 use hearth_init_protocol::image::ImageConfig;
 
+use crate::formats::compose_engine;
 use crate::formats::content::Content;
 use crate::formats::disk_image::DiskImage;
 use crate::formats::image_store::task::Task;
@@ -108,6 +109,12 @@ impl ImageStore {
         let task = &self.container_task(reference, observer);
         match reference {
             Reference::Registry(reference) => Registry { reference, task }.resolve(),
+            Reference::File(path) if path.ends_with(compose_engine::ARCHIVE) && !path.exists() => {
+                Err(error::refused(
+                    "is missing, and has the engine that Compose guests run",
+                    compose_engine::HOW_TO_GET,
+                ))
+            }
             Reference::File(path) => self.container_cache().layout(path, task)?.resolve(),
         }
     }

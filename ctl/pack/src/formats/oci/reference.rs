@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use super::Digest;
+use crate::formats::compose_engine;
 
 /// The longest text that names an image.
 pub const MAX_REFERENCE_BYTES: usize = 512;
@@ -45,11 +46,14 @@ impl Reference {
         }
     }
 
-    /// Makes a relative path start from `folder`.
+    /// Makes a relative path start from `folder`. Compose's engine may also have come with this program.
     #[must_use]
     pub fn relative_to(self, folder: &Path) -> Self {
         match self {
             Self::Registry(_) => self,
+            Self::File(path) if path == Path::new(compose_engine::ARCHIVE) => {
+                Self::File(compose_engine::locate(folder))
+            }
             Self::File(path) => Self::File(folder.join(path).components().collect()),
         }
     }

@@ -94,9 +94,32 @@ impl Superblock {
     }
 }
 
+/// Where a volume's segments come from.
+pub trait Segments: Send {
+    /// The volume's size.
+    fn bytes(&self) -> u64;
+    /// What is missing at the end of a segment reads as zeros.
+    fn read(&self, number: u32) -> Result<Vec<u8>>;
+    fn check_cancelled(&self) -> Result<()>;
+}
+
+impl Segments for RandomAccess {
+    fn bytes(&self) -> u64 {
+        self.source.volume.bytes
+    }
+
+    fn read(&self, number: u32) -> Result<Vec<u8>> {
+        RandomAccess::read(self, number)
+    }
+
+    fn check_cancelled(&self) -> Result<()> {
+        self.source.restic.check_cancelled()
+    }
+}
+
 /// A volume whose segments are fetched when they are read. Writes stay in memory.
 struct Volume {
-    access: RandomAccess,
+    access: Box<dyn Segments>,
     /// The one that was used last comes first.
     cache: VecDeque<(u32, Vec<u8>)>,
     /// Where the file system begins. The offsets below count from there.
@@ -112,7 +135,7 @@ struct Volume {
 
 impl Volume {
     fn bytes(&self) -> u64 {
-        self.access.source.volume.bytes - self.start
+        self.access.bytes() - self.start
     }
 
     /// Fills `part`, which lies within one page.
@@ -192,9 +215,9 @@ fn pieces(
 struct SharedVolume(Arc<Mutex<Volume>>);
 
 impl SharedVolume {
-    fn new(source: VolumeSource) -> Self {
+    fn new(access: impl Segments + 'static) -> Self {
         Self(Arc::new(Mutex::new(Volume {
-            access: source.random_access(),
+            access: Box::new(access),
             cache: VecDeque::new(),
             start: 0,
             written: BTreeMap::new(),
@@ -289,7 +312,7 @@ impl Image {
             guest.is_container() || guest.machine.has_firmware(),
         ));
         for stored_volume in chosen {
-            let volume = SharedVolume::new(stored.source(stored_volume));
+            let volume = SharedVolume::new(stored.source(stored_volume).random_access());
             let mut found = volume.file_systems()?;
             found.retain(|it| request.partition.is_none_or(|number| number == it.0));
             let Some(&(number, offset, superblock)) = found.iter().max_by_key(|it| it.2.bytes)
@@ -312,7 +335,7 @@ impl Image {
                 ));
             }
             volume.lock().start = offset;
-            let location = present(stored, &volume)?;
+            let location = present(&stored.source(stored_volume), &volume)?;
             return Ok(Self {
                 superblock,
                 volume,
@@ -331,6 +354,22 @@ impl Image {
             "{backup} has {what}. For other file systems, restore it as a new guest and copy the file from that \
              (`{restore} --as {guest}-old`), or as a disk image (`{restore} --to {guest}.img`)"
         )))
+    }
+
+    /// The file system that fills a volume; `None` if that has no ext4.
+    pub fn of_volume(segments: impl Segments + 'static) -> Result<Option<Self>> {
+        let (volume, mut block) = (SharedVolume::new(segments), [0; 1024]);
+        volume.lock().read(&mut block, SUPERBLOCK_OFFSET)?;
+        let Some(superblock) = Superblock::parse(&block) else {
+            return Ok(None);
+        };
+        let no_fuse =
+            || Code::Unsupported.error("reading a volume's files needs FUSE (`apt install fuse3`)");
+        Ok(Some(Self {
+            superblock,
+            location: mount(&volume).ok_or_else(no_fuse)?,
+            volume,
+        }))
     }
 
     /// The size of the volume, from the start of the file system on.
@@ -362,13 +401,12 @@ impl Image {
     /// Fails if the repository has, or the operation was cancelled.
     pub fn check(&self) -> Result<()> {
         let volume = self.volume.lock();
-        volume.access.source.restic.check_cancelled()?;
+        volume.access.check_cancelled()?;
         volume.failure.clone().map_or(Ok(()), Err)
     }
 }
 
-/// Mounts the file system's bytes, or else copies them all.
-fn present(stored: &Stored, volume: &SharedVolume) -> Result<Location> {
+fn mount(volume: &SharedVolume) -> Option<Location> {
     let (bytes, body) = (volume.lock().bytes(), volume.clone());
     let entry = Entry {
         path: FILE_NAME,
@@ -376,15 +414,23 @@ fn present(stored: &Stored, volume: &SharedVolume) -> Result<Location> {
         modified: SystemTime::UNIX_EPOCH,
         link: None,
     };
-    if stored.restic.may_use_fuse()
-        && let Ok(mount) = fuse::mount([entry].into_iter(), move |it| {
-            it.accept(Box::new(body.clone()))
-        })
+    let mount = fuse::mount([entry].into_iter(), move |it| {
+        it.accept(Box::new(body.clone()))
+    });
+    mount.ok().map(Location::Mounted)
+}
+
+/// Mounts the file system's bytes, or else copies them all.
+fn present(source: &VolumeSource, volume: &SharedVolume) -> Result<Location> {
+    if let Some(mounted) = source
+        .restic
+        .may_use_fuse()
+        .then(|| mount(volume))
+        .flatten()
     {
-        return Ok(Location::Mounted(mount));
+        return Ok(mounted);
     }
     let (scratch, volume) = (Scratch::new()?, volume.lock());
-    let source = &volume.access.source;
     source.environment().note(format!(
         "FUSE is turned off or missing (`apt install fuse3`), so all {} of {} are fetched",
         Size(source.volume.data_bytes()),

@@ -2,11 +2,12 @@
 //!
 //! `image` finds a file system, and presents it as a file whose segments are fetched when they are read. `debugfs`
 //! has e2fsprogs parse that, in a process of its own. `tree` gives the files the paths that their guest sees, and
-//! `extract` writes them. All that a file system says is hostile.
+//! `extract` writes them. `live` reads a volume on the boards in the same way. All that a file system says is hostile.
 
 mod debugfs;
 mod extract;
 mod image;
+mod live;
 mod tree;
 
 use std::os::unix::ffi::OsStrExt as _;
@@ -16,6 +17,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use self::debugfs::FileSystem;
+pub(crate) use self::live::read_folder;
 use self::tree::Tree;
 use super::catalog::{Backup, Selection};
 use super::store::Store;

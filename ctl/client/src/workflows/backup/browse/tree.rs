@@ -20,7 +20,7 @@ pub struct Tree {
     pub file_system: FileSystem,
     root: Node,
     /// A container's volumes, by their paths.
-    volumes: BTreeMap<Names, u32>,
+    volumes: BTreeMap<Names, FolderEntry>,
     is_container: bool,
 }
 
@@ -85,19 +85,22 @@ impl Tree {
         let stored = tree.children_at(b"volumes")?;
         tree.root.entry.inode = tree.find(b"layer/upper")?.and_then(|it| it.entry.inode);
         let mut volumes = BTreeMap::new();
-        for entry in stored.into_iter().filter(|it| it.kind == FileKind::Folder) {
+        for entry in stored
+            .into_iter()
+            .filter(|it| matches!(it.kind, FileKind::Folder | FileKind::File))
+        {
             let path = Vec::from_iter(percent_decode(&entry.name));
             // Under a volume the layer is empty. Files there mean that this path has ceased to be one.
             let is_current = tree.children_at(&path)?.is_empty();
             let path = Vec::from_iter(names(&path));
             if is_current && !path.iter().any(|it| it == b".." || it.contains(&0)) {
-                volumes.extend(entry.inode.map(|it| (path, it)));
+                volumes.insert(path, entry);
             }
         }
         Ok(Self { volumes, ..tree })
     }
 
-    fn children_at(&self, path: &[u8]) -> Result<Vec<FolderEntry>> {
+    pub fn children_at(&self, path: &[u8]) -> Result<Vec<FolderEntry>> {
         let found = self
             .find(path)?
             .filter(|it| it.entry.kind == FileKind::Folder);
@@ -117,9 +120,15 @@ impl Tree {
             .flatten()
             .filter(|it| !self.is_container || it.kind != FileKind::Other);
         let mut all = BTreeMap::from_iter(entries.map(|it| (it.name.clone(), it)));
-        for (path, inode) in &self.volumes {
+        for (path, volume) in &self.volumes {
             match path.strip_prefix(&parent.path[..]) {
-                Some([name]) => drop(all.insert(name.clone(), folder(name, Some(*inode)))),
+                Some([name]) => drop(all.insert(
+                    name.clone(),
+                    FolderEntry {
+                        name: name.clone(),
+                        ..volume.clone()
+                    },
+                )),
                 Some([name, ..]) => drop(
                     all.entry(name.clone())
                         .or_insert_with(|| folder(name, None)),

@@ -101,6 +101,7 @@ pub(super) fn read_data(
     keys: &mut Keys<'_, '_, '_>,
     owner: &Owner<'_>,
     pin: Option<&ContainerPin>,
+    default_mib: u32,
     volumes: &mut Volumes,
 ) -> Checked<PlannedDisk> {
     let span = keys.span.clone();
@@ -111,7 +112,7 @@ pub(super) fn read_data(
         MIN_DATA_MIB..=MAX_SIZE_MIB,
         "size = \"8G\"",
     );
-    let bytes = u64::from(size.as_ref().map_or(DEFAULT_DATA_MIB, |it| it.value)) << 20;
+    let bytes = u64::from(size.as_ref().map_or(default_mib, |it| it.value)) << 20;
     let copies = keys
         .number("copies", 1..=REPLICAS as u8, EXAMPLE_COPIES)
         .unwrap_or_else(|| {

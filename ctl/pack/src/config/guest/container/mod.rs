@@ -1,10 +1,11 @@
 //! The key `container`, which expands into a kernel, an initrd and their disks (`docs/internals/containers.md`).
 //!
-//! `settings` and `env_file` make the settings disk, and `disks` adds the volumes. `pin` is what a guest keeps although
-//! its table leaves it open.
+//! `settings`, `env_file` and `extras` make the settings disk, and `disks` adds the volumes. `pin` is what a guest keeps
+//! although its table leaves it open.
 
 mod disks;
 mod env_file;
+mod extras;
 pub(crate) mod pin;
 mod settings;
 
@@ -25,18 +26,25 @@ use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 use crate::formats::container_runtime;
 
+#[doc(hidden)]
+pub use crate::formats::compose_engine::ARCHIVE as ENGINE_ARCHIVE;
 pub(crate) use disks::modules_disk;
 pub use disks::{
     DATA_SERIAL, DEFAULT_DATA_MIB, EMPTY_TEMPLATE, IMAGE_SERIAL, data_volume_of, is_clone_of,
     is_container_template, is_image_volume, template_name,
 };
 pub use env_file::{env_file_warning, parse_env_file, read_env_file};
+#[doc(hidden)]
+pub use extras::read_supplied_file;
 pub use pin::{ContainerPin, KnownContainer, RuntimePin};
 pub use settings::SETTINGS_NAME;
 pub(crate) use settings::settings_image;
 
 /// The memory of a container guest unless it says otherwise, in MiB.
 pub const DEFAULT_MEMORY_MIB: u32 = 256;
+/// The memory and the size of the data volume of a Compose guest unless it says otherwise, in MiB.
+#[doc(hidden)]
+pub const COMPOSE_DEFAULTS_MIB: (u32, u32) = (1 << 10, 16 << 10);
 /// The least memory in which Debian's kernel and the init start, in MiB.
 pub const MIN_MEMORY_MIB: u32 = 128;
 
@@ -97,6 +105,20 @@ impl<'i> Container<'i> {
             earlier,
             store: shared.firmware.clone(),
         })
+    }
+
+    fn is_compose(&self) -> bool {
+        self.table
+            .as_ref()
+            .is_ok_and(|it| it.value.contains_key("compose"))
+    }
+
+    /// Its memory and the size of its data volume unless it says otherwise, in MiB.
+    pub(crate) fn defaults_mib(&self) -> (u32, u32) {
+        match self.is_compose() {
+            true => COMPOSE_DEFAULTS_MIB,
+            false => (DEFAULT_MEMORY_MIB, DEFAULT_DATA_MIB),
+        }
     }
 
     fn runtime(&self) -> Option<&RuntimePin> {
@@ -182,7 +204,13 @@ impl<'i> Container<'i> {
             problems,
         );
         let settings = self.read_settings(&mut keys, owner, images);
-        let data = disks::read_data(&mut keys, owner, self.pins.first(), volumes);
+        let data = disks::read_data(
+            &mut keys,
+            owner,
+            self.pins.first(),
+            self.defaults_mib().1,
+            volumes,
+        );
         let all = settings.and_then(|settings| {
             let data = data?;
             let image = disks::image_disk(&data, &settings.digest, &self.pins);

@@ -17,6 +17,7 @@ use crate::config::images::{FoundImage, Images, digest};
 use crate::config::pins::random_salt;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
+use crate::formats::compose_engine;
 use crate::formats::content::Unusable;
 use crate::formats::oci::Reference;
 
@@ -37,14 +38,17 @@ impl Container<'_> {
         owner: &Owner<'_>,
         images: &mut Images,
     ) -> Checked<Settings> {
-        let image = keys.required_text("image", "image = \"postgres:17\"");
+        let image = match self.is_compose() && !keys.has("image") {
+            true => Ok(Located::new(compose_engine::ARCHIVE, keys.span.clone())),
+            false => keys.required_text("image", "image = \"postgres:17\""),
+        };
         let stop_timeout = keys.time(
             "stop_timeout",
             Unit::SECONDS,
             0..=MAX_STOP_TIMEOUT_S,
             "stop_timeout = \"30s\"",
         );
-        let volumes = keys.parsed_list("volumes", "volumes = [\"/srv\"]", parse_path);
+        let volumes = keys.parsed_list("volumes", "volumes = [\"/srv\"]", parse_volume);
         let mut settings = Settings {
             previous: self.earlier.as_ref().and_then(|it| it.previous.clone()),
             entrypoint: read_arguments(keys, "entrypoint"),
@@ -58,8 +62,10 @@ impl Container<'_> {
             stop_timeout_ms: stop_timeout.map(|it| u64::from(it.value) * 1000),
             ..Settings::default()
         };
+        let extras = self.read_extras(keys, owner, images, &settings.secrets);
+        extras.store(&mut settings);
         let image = image?;
-        if !settings.secrets.0.is_empty() {
+        if !settings.secrets.0.is_empty() || !extras.files.is_empty() {
             settings.salt = self.salt(owner).map_err(|why| {
                 keys.table_problem(why, "make the configuration's folder writable")
             })?;
@@ -212,14 +218,21 @@ fn read_env(keys: &mut Keys<'_, '_, '_>) -> BTreeMap<String, String> {
     variables
 }
 
-/// Checks a path of `volumes`, and drops its needless slashes.
-fn parse_path(text: &str) -> Result<String, String> {
+fn parse_volume(text: &str) -> Result<String, String> {
+    match text.contains(':') {
+        true => Err(format!(
+            "{text:?} names a source, which a volume cannot have: give only the path in the container. --file supplies \
+             a file, --share mounts a folder of a NAS, and a project of --compose brings its own folders"
+        )),
+        false => parse_path(text, "a volume"),
+    }
+}
+
+/// Checks a path in the container, and drops its needless slashes.
+pub(super) fn parse_path(text: &str, what: &str) -> Result<String, String> {
     let parts = Vec::from_iter(text.split('/').filter(|it| !it.is_empty()));
     let is_plain = |part: &&str| ![".", ".."].contains(part) && !part.contains(char::is_control);
     match parts[..] {
-        _ if text.contains(':') => Err(format!(
-            "{text:?} names a source, which a volume cannot have: give only the path in the container"
-        )),
         [first, ..]
             if text.starts_with('/')
                 && parts.iter().all(is_plain)
@@ -228,7 +241,7 @@ fn parse_path(text: &str) -> Result<String, String> {
             Ok(format!("/{}", parts.join("/")))
         }
         _ => Err(format!(
-            "{text:?} cannot be a volume: give an absolute path such as /srv, outside /dev, /proc and /sys"
+            "{text:?} cannot be {what}: give an absolute path such as /srv, outside /dev, /proc and /sys"
         )),
     }
 }

@@ -1,0 +1,140 @@
+//! What an init reports about its guest's space, memory, shares and Compose services, as troubles and notes.
+
+use std::time::Duration;
+
+use cluster_proto::ids::GuestId;
+use hearth_common::plural::counted;
+use hearth_init_protocol::report::{Report, ServiceState};
+
+use super::plain_line;
+use crate::operations::guest_agent::ask_reports;
+use crate::queries::status::troubles::rough_duration;
+use crate::{Client, ClusterView, Result};
+
+/// How long the inits get to answer.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// A killed process is a trouble for so long, which is enough to be notified. Then it is a note for a day.
+const KILL_IS_TROUBLE_S: u64 = 15 * 60;
+const KILL_IS_NOTED_S: u64 = 24 * 3600;
+const NEARLY_FULL_PERCENT: u8 = 90;
+/// The most troubles of one guest that are spelled out.
+const MAX_TROUBLES: usize = 8;
+
+/// The sentences about one guest.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Conditions {
+    pub troubles: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+/// The reports of all container guests that run and answer.
+pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<(GuestId, Report)>> {
+    let guests = view.state.guests().map(|it| it.0);
+    ask_reports(
+        client,
+        view,
+        guests.filter(|it| view.state.is_live(*it)),
+        TIMEOUT,
+    )
+}
+
+/// The report of one, if it runs and its init makes any.
+pub(crate) fn ask(client: &mut Client, view: &ClusterView, guest: GuestId) -> Option<Report> {
+    Some(ask_reports(client, view, [guest], TIMEOUT).ok()?.pop()?.1)
+}
+
+/// Completes the sentence "the service …".
+pub(crate) fn describe(state: ServiceState) -> &'static str {
+    match state {
+        ServiceState::Starting => "is starting",
+        ServiceState::Running => "runs",
+        ServiceState::Healthy => "is healthy",
+        ServiceState::Unhealthy => "fails its health check",
+        ServiceState::Restarting => "keeps exiting",
+        ServiceState::Waiting => "waits for a share",
+        ServiceState::Completed => "has completed",
+        ServiceState::Failed => "has exited, or cannot start",
+    }
+}
+
+impl Conditions {
+    /// It quotes no output of a container, since viewers may read it.
+    pub fn of(guest: &str, report: &Report) -> Self {
+        let mut this = Self::default();
+        let grow = format!("`hearth guest set {guest} --size SIZE` grows it while the guest runs");
+        if report.is_full {
+            this.troubles
+                .push(format!("its data volume is full. {grow}"));
+        } else if report.used_percent >= NEARLY_FULL_PERCENT {
+            this.notes.push(format!(
+                "its data volume is {} % full. {grow}",
+                report.used_percent
+            ));
+        }
+        if let Some((process, age_s)) = report
+            .last_killed
+            .as_ref()
+            .filter(|it| it.1 < KILL_IS_NOTED_S)
+        {
+            let fact = format!(
+                "the process {} was killed for lack of memory",
+                plain_line(process)
+            );
+            let remedy =
+                format!("`hearth guest set {guest} --memory SIZE --restart` gives the guest more");
+            match *age_s < KILL_IS_TROUBLE_S {
+                true => this.troubles.push(format!("{fact}. {remedy}")),
+                false => this.notes.push(format!(
+                    "{fact} {} ago. {remedy}",
+                    rough_duration(age_s * 1000)
+                )),
+            }
+        }
+        for (path, why) in &report.missing_shares {
+            this.troubles.push(format!(
+                "it waits for its share {}: {}",
+                plain_line(path),
+                plain_line(why)
+            ));
+        }
+        if let Some(engine) = &report.engine {
+            if engine.is_on_trial {
+                this.troubles.push(format!(
+                    "its ports are closed while it tries an update. `hearth guest update {guest} --back` undoes that"
+                ));
+            }
+            for project in &engine.projects {
+                let name = plain_line(&project.name);
+                if project.failure.is_some() {
+                    this.troubles.push(format!(
+                        "the project {name} cannot be started. `hearth compose {guest} ps` says why"
+                    ));
+                }
+                let failing = project.services.iter().filter(|it| it.state.is_trouble());
+                for service in failing
+                    .filter(|it| it.state != ServiceState::Failed || project.failure.is_none())
+                {
+                    let (path, state) = (
+                        format!("{name}/{}", plain_line(&service.name)),
+                        describe(service.state),
+                    );
+                    this.troubles.push(match service.state {
+                        ServiceState::Waiting => format!("the service {path} {state}"),
+                        _ => format!("the service {path} {state}. `hearth compose {guest} logs {path}` may say why"),
+                    });
+                }
+            }
+        }
+        if let Some(excess) = this
+            .troubles
+            .len()
+            .checked_sub(MAX_TROUBLES)
+            .filter(|it| *it > 0)
+        {
+            this.troubles.truncate(MAX_TROUBLES);
+            this.troubles
+                .push(format!("it has {}", counted(excess, "further trouble")));
+        }
+        this
+    }
+}

@@ -1,0 +1,91 @@
+//! Reads the log of a container that does not run, from its data volume or a snapshot of that.
+
+use crate::operations::snapshots::copies::GuestVolumes;
+use crate::operations::volumes::disks::VolumeCopy;
+use crate::operations::volumes::download::{Dataset, Download};
+use crate::workflows::backup::read_folder;
+use crate::{Client, Code, Result};
+
+use cluster_proto::service::jobs::ExportMode;
+
+use super::MAX_LOG_READ_BYTES;
+
+/// The init's folder on the data volume. It has a file for each segment of the log, named by its number.
+const LOG_FOLDER: &str = "log";
+const SEGMENT_BYTES: u64 = 64 << 10;
+
+/// Returns the offset at which the kept log begins, and that log.
+pub(super) fn read(
+    client: &mut Client,
+    guest: &str,
+    snapshot: Option<&str>,
+) -> Result<(u64, Vec<u8>)> {
+    let volumes = GuestVolumes::query(client, guest)?;
+    let board = volumes.current(snapshot)?.primary;
+    let no_volume = || Code::NotFound.error(format!("no board has the data volume of {guest}"));
+    let (name, volume) = volumes
+        .volumes
+        .first()
+        .zip(volumes.on(board).next())
+        .ok_or_else(no_volume)?;
+    let (dataset, bytes) = match snapshot {
+        Some(snapshot) => {
+            let id = volumes.find(board, snapshot)?.id;
+            (
+                Dataset::Snapshot(id),
+                volume.snapshot(id).ok_or_else(no_volume)?.bytes,
+            )
+        }
+        None => (Dataset::Volume, volume.bytes),
+    };
+    let download = Download {
+        name,
+        copy: VolumeCopy { board, bytes },
+        dataset,
+        base: None,
+        mode: ExportMode::Verified,
+    };
+    let mut read = |offset, buffer: &mut [u8]| download.read_part(client, offset, buffer);
+    let files = read_folder(bytes, &mut read, LOG_FOLDER, MAX_LOG_READ_BYTES as u64)?;
+    Ok(join(files))
+}
+
+/// As the init does, this drops what precedes a gap, and what a crash has turned into NUL bytes.
+fn join(files: Vec<(Vec<u8>, Vec<u8>)>) -> (u64, Vec<u8>) {
+    let numbered = files.into_iter().filter_map(|(name, bytes)| {
+        let number: u32 = str::from_utf8(&name).ok()?.parse().ok()?;
+        Some((u64::from(number) * SEGMENT_BYTES, bytes))
+    });
+    let mut segments = Vec::from_iter(numbered);
+    segments.sort_unstable();
+    let (mut start, mut log) = (0, Vec::new());
+    for (offset, bytes) in segments {
+        let sound = bytes.split(|it| *it == 0).next().unwrap_or_default();
+        if !sound.is_empty() && offset != start + log.len() as u64 {
+            (start, log) = (offset, Vec::new());
+        }
+        log.extend(sound);
+    }
+    (start, log)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn segments_are_joined_by_number_from_the_last_gap_on() {
+        let full = |byte| vec![byte; SEGMENT_BYTES as usize];
+        let files = [
+            ("10", b"end\0\0".to_vec()),
+            ("9", full(b'b')),
+            ("7", full(b'a')),
+            ("x", full(b'x')),
+        ];
+        let (start, log) = join(files.map(|it| (it.0.into(), it.1)).into());
+        assert_eq!(
+            (start, log),
+            (9 * SEGMENT_BYTES, [full(b'b'), b"end".into()].concat())
+        );
+    }
+}
