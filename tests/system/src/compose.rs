@@ -33,6 +33,20 @@ pub fn registry() -> Registry {
 }
 
 impl Cluster {
+    /// Gives its guests the lab's gateway, which `[lab]` must turn on.
+    ///
+    /// # Panics
+    /// If its configuration cannot be rewritten.
+    pub fn use_gateway(&self) {
+        let path = self.folder().join("cluster.toml");
+        let text = fs::read_to_string(&path).expect("the configuration");
+        fs::write(
+            path,
+            text.replace("[cluster]\n", "[cluster]\ngateway = '10.7.0.254'\n"),
+        )
+        .expect("a file");
+    }
+
     /// Copies those projects into its folder, with a `.env` each, and writes Docker's settings for the `registry`.
     ///
     /// # Panics

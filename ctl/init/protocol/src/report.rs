@@ -14,6 +14,8 @@ const TAG: u8 = 64;
 #[serde(default)]
 #[non_exhaustive]
 pub struct Report {
+    /// The time since the guest has booted.
+    pub uptime_s: u64,
     /// How much of the data volume is in use.
     pub used_percent: u8,
     /// Writes to it fail, or are about to.

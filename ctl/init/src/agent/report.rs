@@ -43,6 +43,7 @@ impl Reporter {
         (report.used_percent, report.is_full) = (data.used_percent(), data.is_full());
         report.last_killed = (self.last_killed.clone())
             .map(|(name, at)| (name, uptime().saturating_sub(at).as_secs()));
+        report.uptime_s = uptime().as_secs();
         report.missing_shares = self.shares.troubles();
         report.engine = self.is_compose.then(|| {
             let path = engine::shared_folder().join(REPORT_FILE);

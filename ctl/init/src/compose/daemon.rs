@@ -36,6 +36,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const QUOTED_LINES: u32 = 500;
 /// How much of each log is searched for what a crash has left.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
+const WAYS_OUT: &str = "The ports stay closed until the guest goes back, or `hearth-compose accept` in it keeps the update";
 /// The chain that closes the ports during a trial.
 const CHAIN: &str = "HEARTH-TRIAL";
 
@@ -109,7 +110,15 @@ fn post_when_done(
 /// Reports the services' state. It returns only if a trial fails, or a thread cannot start.
 fn supervise(engine: &Arc<Engine<Daemon>>) -> io::Result<()> {
     let started = Instant::now();
+    let timeout = engine
+        .trial()?
+        .map_or(Duration::MAX, |it| Duration::from_secs(it.timeout_s));
     while !engine.docker.is_running() {
+        if started.elapsed() > timeout {
+            return Err(io::Error::other(format!(
+                "Docker has not started in time\n{WAYS_OUT}"
+            )));
+        }
         thread::sleep(START_INTERVAL);
     }
     let mut trial = engine.begin()?;
@@ -180,6 +189,7 @@ impl<D: Docker> Engine<D> {
         if self.has_half_staged_update()? {
             self.discard_update()?;
         }
+        self.warn(self.finish_down());
         for project in self.store.projects()? {
             let name = &project.name;
             let is_pending = self.store.has(name, Stage::Pending);
@@ -203,7 +213,7 @@ impl<D: Docker> Engine<D> {
             let earlier = self.outcome(name);
             let result = match is_pending {
                 true => self.finish_pending(name),
-                false => self.resume(&project, self.trial()?.is_some()),
+                false => self.resume(&project),
             };
             if self.outcome(name) != earlier {
                 self.warn(result.context(format_args!("start {name}")));
@@ -216,14 +226,24 @@ impl<D: Docker> Engine<D> {
     /// Opens the ports if the trial has passed, and returns whether it has.
     fn try_to_pass(&self, update: &Update, started: Instant) -> io::Result<bool> {
         let is_late = started.elapsed() > Duration::from_secs(update.timeout_s);
-        match self.judge(update) {
+        let verdict = match self.judge(update) {
+            // `hearth-compose accept` has ended it.
+            _ if self.trial()?.is_none() => Ok(Verdict::Passed),
+            Ok(Verdict::Unfinished) if is_late => Ok(Verdict::Passed),
+            verdict => verdict,
+        };
+        match verdict {
             Ok(Verdict::Passed) => {
                 // No client may write to data that could still go back.
                 self.forget_update()?;
                 self.output
                     .say("hearth-compose: the update has passed, so the ports are opened");
                 open_ports()?;
-                self.warn(self.lock().and_then(|_lock| self.prune()));
+                // Whoever has the lock may keep it for long, and the next boot or order prunes too.
+                self.warn(
+                    self.try_lock()
+                        .and_then(|it| it.map_or(Ok(()), |_lock| self.prune())),
+                );
                 Ok(true)
             }
             Ok(Verdict::Failed(obstacle)) => Err(self.explain(&obstacle, "")),
@@ -231,7 +251,7 @@ impl<D: Docker> Engine<D> {
                 Err(self.explain(&obstacle, &format!("after {} s, ", update.timeout_s)))
             }
             Err(error) if is_late => Err(error),
-            Ok(Verdict::Undecided(_)) | Err(_) => Ok(false),
+            Ok(Verdict::Undecided(_) | Verdict::Unfinished) | Err(_) => Ok(false),
         }
     }
 
@@ -255,8 +275,7 @@ impl<D: Docker> Engine<D> {
             &mut quote,
         );
         io::Error::other(self.output.mask(&format!(
-            "{text}{when}{project}/{service} {why}\nThe ports stay closed until `hearth guest update --back` undoes \
-             the update"
+            "{text}{when}{project}/{service} {why}\n{WAYS_OUT}"
         )))
     }
 }

@@ -94,6 +94,8 @@ impl Folder {
         let Some(contents) = &new.contents else {
             return Ok(open_folder(&parent, name, Some(new.mode))?.is_some());
         };
+        // This removes only an empty folder, such as Docker creates in place of a missing file that is mounted.
+        let _ = unlinkat(&parent, name, AtFlags::REMOVEDIR);
         let sent = old.and_then(|it| it.contents.as_ref());
         let is_ours = match self.read(path)? {
             Found::Nothing => true,
@@ -103,8 +105,6 @@ impl Folder {
         if !is_ours && !is_forced {
             return Ok(false);
         }
-        // Docker creates a folder in place of a missing file that is mounted.
-        let _ = unlinkat(&parent, name, AtFlags::REMOVEDIR);
         // An entrypoint may have given the file to the app's user.
         let present = openat(&parent, name, READ_FLAGS, Mode::empty()).map(File::from);
         let present = present.ok().and_then(|it| it.metadata().ok());

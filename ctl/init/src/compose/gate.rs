@@ -28,12 +28,19 @@ pub fn needed_share<'a>(mounts: &[PathBuf], shares: &'a [PathBuf]) -> Option<&'a
     let mounts = mounts
         .iter()
         .filter(|it| it.is_absolute() && it.parent().is_some());
-    let mounts = Vec::from_iter(mounts.map(|it| it.canonicalize().unwrap_or_else(|_| it.clone())));
     shares.iter().find(|share| {
         mounts
-            .iter()
+            .clone()
             .any(|it| it.starts_with(share) || share.starts_with(it))
     })
+}
+
+/// Only the container that is starting may wait for this, since it blocks in a share whose NAS is away.
+fn resolved(path: PathBuf) -> PathBuf {
+    path.is_absolute()
+        .then(|| path.canonicalize().ok())
+        .flatten()
+        .unwrap_or(path)
 }
 
 pub fn run(arguments: &[String]) -> io::Result<u8> {
@@ -42,7 +49,8 @@ pub fn run(arguments: &[String]) -> io::Result<u8> {
     if let Some(bundle) = option("--bundle").filter(|_| !shares.is_empty()) {
         let config: Value =
             serde_json::from_slice(&fs::read(Path::new(bundle).join("config.json"))?)?;
-        let mounts = Vec::from_iter(items(&config["mounts"]).map(|it| text(&it["source"]).into()));
+        let mounts =
+            Vec::from_iter(items(&config["mounts"]).map(|it| resolved(text(&it["source"]).into())));
         if let Some(share) = needed_share(&mounts, &shares) {
             let why = format!("the share {} is not mounted", share.display());
             // containerd looks for the reason there.

@@ -140,6 +140,8 @@ fn run_command(arguments: &[String]) -> io::Result<u8> {
     match Vec::from_iter(arguments.iter().map(String::as_str))[..] {
         ["serve"] => daemon::serve(engine),
         ["check"] => engine.check().map(|()| 0),
+        ["accept"] if engine.trial()?.is_some() => engine.accept().map(|()| 0),
+        ["accept"] => Err(io::Error::other("no update is being tried")),
         ["order"] => Ok(orders::obey(&engine)),
         ["exec", project, service, ref rest @ ..] => orders::exec(&engine, project, service, rest),
         _ => Err(io::Error::other(

@@ -80,6 +80,7 @@ impl<D: Docker> Engine<D> {
             ));
         }
         let lock = self.lock()?;
+        self.finish_down()?;
         // A staged update describes the projects as they were.
         self.discard_update()?;
         Ok(lock)

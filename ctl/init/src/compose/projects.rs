@@ -20,8 +20,32 @@ use crate::support::replace_file;
 pub const INSTALLED: [Stage; 2] = [Stage::Current, Stage::Down];
 /// Projects are checked in folders below this one.
 const CANDIDATES: &str = "candidates";
+/// Records the project that is being taken down.
+const LEAVING: &str = "leaving";
 /// A project's images are pulled before it is changed, so starting it needs no registry.
 const UP: [&str; 4] = ["up", "--detach", "--pull=never", "--remove-orphans"];
+
+const NO_NETWORK: &str = "\nThe guest needs a router and a name server. With a fixed address, it gets `gateway` and `dns` \
+     of [cluster] at its next start. A lab also needs `gateway = true` under [lab]";
+const NO_ACCESS: &str =
+    "\nCheck the image's name. If it is private, run `hearth compose GUEST login` first";
+/// A part of Docker's error, and what to do about that.
+const PULL_ADVICE: [(&str, &str); 7] = [
+    ("network is unreachable", NO_NETWORK),
+    ("dial tcp: lookup", NO_NETWORK),
+    ("unauthorized", NO_ACCESS),
+    ("denied", NO_ACCESS),
+    ("no basic auth", NO_ACCESS),
+    (
+        "no space left",
+        "\n`hearth guest set GUEST --size SIZE` grows the guest's volume",
+    ),
+    (
+        "HTTP response to HTTPS client",
+        "\nList a registry without HTTPS under `insecure-registries`, in a file that `hearth guest set GUEST --file \
+         /etc/docker/daemon.json=FILE --restart` supplies",
+    ),
+];
 
 impl<D: Docker> Engine<D> {
     /// Adds or changes a project. If it then does not start, it returns to its earlier files.
@@ -37,9 +61,7 @@ impl<D: Docker> Engine<D> {
         };
         let now = self.states(&project, &self.docker.containers()?);
         let has_other_image = |it: &Container| {
-            let was_other =
-                |old: &Container| old.service == it.service && old.image_id != it.image_id;
-            it.run != Run::Created && before.iter().any(was_other)
+            it.run != Run::Created && before.iter().all(|old| old.image_id != it.image_id)
         };
         let outcome = match earlier.filter(|it| it.1.files != bundle.files) {
             _ if now.iter().any(|it| it.1 == ServiceState::Waiting) => {
@@ -53,7 +75,10 @@ impl<D: Docker> Engine<D> {
             Some((project, mut bundle)) => {
                 self.output.say("going back to the earlier files");
                 bundle.replace.clear();
-                self.store.put(Stage::Pending, &project, &bundle)?;
+                // Files that were only half written count as the ones to go back from.
+                self.store.put(Stage::Staged, &project, &bundle)?;
+                self.store.advance(name, Stage::Pending, Stage::Current)?;
+                self.store.advance(name, Stage::Staged, Stage::Pending)?;
                 match self.finish_pending(name) {
                     Ok(()) => "runs with its earlier files".into(),
                     Err(why) => {
@@ -80,9 +105,11 @@ impl<D: Docker> Engine<D> {
         if self.store.folder(&name).exists() {
             candidate.files = Folder::create(&self.store.folder(&name))?.preview(&old, &bundle)?;
         }
-        let secrets = [&bundle, &candidate]
+        let mut secrets = [&bundle, &candidate]
             .map(|it| variables::secrets(&it.files))
             .concat();
+        secrets.sort_unstable();
+        secrets.dedup();
         self.output.hide(&secrets);
         let folder = self.candidate_folder(&name);
         tree::remove(&folder)?;
@@ -99,7 +126,10 @@ impl<D: Docker> Engine<D> {
             )
         };
         let project = Project {
-            images: services.map(image_of).collect(),
+            images: services
+                .filter(|it| it.1["scale"] != 0 && it.1["deploy"]["replicas"] != 0)
+                .map(image_of)
+                .collect(),
             version: bundle.version.clone(),
             name,
             compose_name,
@@ -217,8 +247,13 @@ impl<D: Docker> Engine<D> {
     pub(super) fn pull(&self, folder: &Path, services: &[&str]) -> io::Result<()> {
         let arguments = [&["pull", "--ignore-buildable", "--"], services].concat();
         self.compose(folder, &arguments).map_err(|why| {
+            let why = why.to_string();
+            let advice = PULL_ADVICE
+                .iter()
+                .find(|it| why.contains(it.0))
+                .map_or("", |it| it.1);
             io::Error::other(format!(
-                "an image cannot be pulled, so nothing has changed:\n{why}"
+                "an image cannot be pulled, so nothing has changed:\n{why}{advice}"
             ))
         })
     }
@@ -287,7 +322,8 @@ impl<D: Docker> Engine<D> {
             self.containers_of(project)?,
             self.store.folder(&project.name),
         );
-        self.compose(&folder, &UP)?;
+        self.store.set_outdated(&project.name, true)?;
+        self.replace_containers(&project.name)?;
         let is_outdated = |it: &Container| {
             let has_stayed =
                 |old: &Container| old.id == it.id && matches!(old.run, Run::Running(_));
@@ -313,20 +349,27 @@ impl<D: Docker> Engine<D> {
         }
     }
 
-    /// Starts what Docker has not started by itself. Only an update `replaces` containers here.
-    pub(super) fn resume(&self, project: &Project, replaces: bool) -> io::Result<()> {
-        let containers = self.containers_of(project)?;
+    fn replace_containers(&self, name: &str) -> io::Result<()> {
+        self.compose(&self.store.folder(name), &UP)?;
+        self.store.set_outdated(name, false)
+    }
+
+    /// Starts what Docker has not started by itself. It replaces containers only to complete a change or an update.
+    pub(super) fn resume(&self, project: &Project) -> io::Result<()> {
+        let (containers, name) = (self.containers_of(project)?, &project.name);
         let is_running = |it: &Container| matches!(it.run, Run::Running(_));
         let exists = |service: &String| containers.iter().any(|it| it.service == *service);
-        let folder = self.store.folder(&project.name);
-        let result = match replaces {
-            true => self.compose(&folder, &UP),
+        let result = match self.store.is_outdated(name) {
+            true => self.replace_containers(name),
             false if containers.iter().all(is_running) && project.images.keys().all(exists) => {
                 Ok(())
             }
-            false => self.compose(&folder, &[&UP[..], &["--no-recreate"]].concat()),
+            false => self.compose(
+                &self.store.folder(name),
+                &[&UP[..], &["--no-recreate"]].concat(),
+            ),
         };
-        self.record_outcome(&project.name, result)
+        self.record_outcome(name, result)
     }
 
     pub(super) fn outcome_file(&self, name: &str) -> PathBuf {
@@ -367,7 +410,42 @@ impl<D: Docker> Engine<D> {
 
     /// Removes a project's containers and networks.
     pub(super) fn down(&self, name: &str, with_data: bool) -> io::Result<()> {
-        let project = self.require(name, &[Stage::Pending, Stage::Current, Stage::Down])?;
+        self.require(name, &[Stage::Pending, Stage::Current, Stage::Down])?;
+        // It lies in memory if the volume is full, which is a reason to delete a project.
+        let (intent, path) = (
+            serde_json::to_vec(&(name, with_data))?,
+            self.store.private(LEAVING),
+        );
+        self.store
+            .write_durably(&path, &intent)
+            .or_else(|_| fs::write(self.shared.join(LEAVING), &intent))?;
+        self.finish_down()
+    }
+
+    /// Completes the removal that has begun, if any has.
+    pub(super) fn finish_down(&self) -> io::Result<()> {
+        for path in [self.store.private(LEAVING), self.shared.join(LEAVING)] {
+            let Some(intent) = if_present(fs::read(&path))? else {
+                continue;
+            };
+            let (name, with_data): (String, bool) = serde_json::from_slice(&intent)?;
+            let result = self.remove(&name, with_data);
+            if result.is_ok() || self.docker.is_running() {
+                fs::remove_file(path)?;
+                self.store.flush()?;
+            }
+            result?;
+        }
+        Ok(())
+    }
+
+    fn remove(&self, name: &str, with_data: bool) -> io::Result<()> {
+        let Some(project) = self
+            .store
+            .first(name, &[Stage::Pending, Stage::Current, Stage::Down])?
+        else {
+            return Ok(());
+        };
         // Away from its files, Compose goes by the labels. So this works whatever has happened to those.
         let mut arguments = vec![
             "--project-name",

@@ -94,11 +94,7 @@ impl<D: Docker> Engine<D> {
             .outcome(&project.name)
             .and_then(Result::err)
             .filter(|_| !is_starting);
-        for name in project
-            .images
-            .keys()
-            .filter(|_| is_starting || failure.is_some())
-        {
+        for name in project.images.keys() {
             if report.services.iter().all(|it| it.name != *name) {
                 report.services.push(ServiceReport {
                     name: name.clone(),

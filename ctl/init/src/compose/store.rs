@@ -13,6 +13,7 @@ use crate::support::{Context as _, replace_file};
 
 const RECORDS: &str = ".hearth/projects";
 const SUMMARY_FILE: &str = "summary";
+const OUTDATED_FILE: &str = "outdated";
 const BUNDLE_FILE: &str = "bundle";
 
 /// How far a version of a project has come. A project has at most one version in each.
@@ -149,8 +150,32 @@ impl Store {
         tree::remove(&self.path(name, stage))
     }
 
+    /// Whether a project's containers may be older than its files and images.
+    pub fn is_outdated(&self, name: &str) -> bool {
+        self.root
+            .join(RECORDS)
+            .join(name)
+            .join(OUTDATED_FILE)
+            .exists()
+    }
+
+    pub fn set_outdated(&self, name: &str, is_outdated: bool) -> io::Result<()> {
+        let path = self.root.join(RECORDS).join(name).join(OUTDATED_FILE);
+        match is_outdated {
+            true => File::create(path).map(drop),
+            false => tree::remove(&path),
+        }
+    }
+
     /// Deletes a project's folder, and then its records.
     pub fn delete(&self, name: &str) -> io::Result<()> {
+        // A service may have left a remote file system mounted there.
+        let inside = format!(" {}/", self.folder(name).display());
+        if fs::read_to_string("/proc/self/mounts")?.contains(&inside) {
+            return Err(io::Error::other(format!(
+                "something is still mounted in the folder of {name}, so that is kept. Reboot the guest, and try again"
+            )));
+        }
         tree::remove(&self.folder(name))?;
         tree::remove(&self.root.join(RECORDS).join(name))?;
         self.flush()

@@ -454,6 +454,44 @@ fn a_project_that_is_down_stays_so_and_keeps_its_files_until_they_are_deleted() 
 }
 
 #[test]
+fn a_removal_that_was_killed_is_finished() {
+    let guest = Guest::new();
+    guest.up(shop(), &[]).unwrap();
+    fs::write(guest.engine.store.private("leaving"), r#"["shop", false]"#).unwrap();
+    guest.engine.start_projects(false, || {}).unwrap();
+    assert!(guest.running().is_empty() && guest.engine.publish().unwrap().projects.is_empty());
+}
+
+#[test]
+fn files_that_were_half_written_go_back_too() {
+    let guest = Guest::new();
+    guest.up(shop(), &[("a", "old")]).unwrap();
+    fs::create_dir_all(guest.path("z/data")).unwrap();
+    let mut bundle = project(shop(), &[("a", "new"), ("z", "")]);
+    bundle.replace.insert("z".into());
+    assert!(
+        guest
+            .obey(Order::Up(bundle))
+            .unwrap_err()
+            .contains("runs with its earlier files")
+    );
+    assert_eq!(fs::read_to_string(guest.path("a")).unwrap(), "old");
+}
+
+#[test]
+fn an_accepted_update_reaches_the_containers_also_after_a_boot() {
+    let mut guest = Guest::new();
+    guest.up(shop(), &[]).unwrap();
+    guest.publish("db", "db-2");
+    guest.stage(Vec::new()).unwrap();
+    guest.engine = Guest::engine(guest.folder.path(), &guest.docker, Some("one"));
+    guest.engine.accept().unwrap();
+    guest.boot(Some("one"));
+    assert!(guest.engine.trial().unwrap().is_none());
+    assert_eq!(guest.running(), ["db-2", "web-1"]);
+}
+
+#[test]
 fn two_projects_cannot_have_one_name_in_compose() {
     let guest = Guest::new();
     guest.up(shop(), &[]).unwrap();
@@ -647,6 +685,6 @@ proptest! {
     #[test]
     fn any_environment_file_is_read(text in "[a=\"'\\\\#é \n]{0,20}") {
         let all = files(&[(".env", &text)]);
-        prop_assert!(variables::secrets(&all).len() <= variables::names(&all).len());
+        prop_assert!(variables::secrets(&all).is_empty() || !variables::names(&all).is_empty());
     }
 }

@@ -43,6 +43,8 @@ struct Required {
 #[derive(Debug, PartialEq)]
 pub enum Verdict {
     Passed,
+    /// All services are up that have to be, and other projects are still being started.
+    Unfinished,
     /// A service is not up yet.
     Undecided(Obstacle),
     Failed(Obstacle),
@@ -191,10 +193,20 @@ impl<D: Docker> Engine<D> {
     /// Gives the projects their new images and files, which take effect as they are started. It can be repeated.
     pub(super) fn begin_trial(&self, update: &Update) -> io::Result<()> {
         self.move_tags(&update.new_images)?;
-        let names = self.store.names()?;
-        names
-            .iter()
-            .try_for_each(|it| self.store.advance(it, Stage::Staged, Stage::Pending))
+        for name in self.store.names()? {
+            self.store.set_outdated(&name, true)?;
+            self.store.advance(&name, Stage::Staged, Stage::Pending)?;
+        }
+        Ok(())
+    }
+
+    /// Keeps the update that is being tried, whatever its services do.
+    pub(super) fn accept(&self) -> io::Result<()> {
+        while !self.docker.is_running() {
+            std::thread::sleep(std::time::Duration::from_secs(1));
+        }
+        self.trial()?.map_or(Ok(()), |it| self.begin_trial(&it))?;
+        self.forget_update()
     }
 
     /// Ends a trial that has passed, or drops the record of one that will not be made.
@@ -259,6 +271,12 @@ impl<D: Docker> Engine<D> {
                 verdict = Verdict::Undecided(obstacle);
             }
         }
-        Ok(verdict)
+        let is_unfinished =
+            verdict == Verdict::Passed && projects.iter().any(|it| self.is_starting(it));
+        Ok(if is_unfinished {
+            Verdict::Unfinished
+        } else {
+            verdict
+        })
     }
 }

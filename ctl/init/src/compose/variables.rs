@@ -29,7 +29,14 @@ pub fn secrets(files: &Files) -> Vec<String> {
     let secrets = variables.filter(|(name, value)| {
         is_secret(name, value) && (is_secret_name(name) || !public.contains(value))
     });
-    secrets.map(|it| it.1).collect()
+    // Compose takes what follows a dollar sign for a variable, and names that in a warning.
+    let with_parts = |(_, value): (String, String)| {
+        let parts = value
+            .split(['$', '{', '}'])
+            .filter(|it| *it != value && !public.contains(it));
+        Vec::from_iter(parts.map(String::from).chain([value.clone()]))
+    };
+    secrets.flat_map(with_parts).collect()
 }
 
 fn parse(text: &str) -> Vec<(String, String)> {

@@ -117,14 +117,11 @@ impl Root {
             resolve(root, path)
                 .is_ok_and(|it| volumes.iter().any(|volume| it.starts_with(&volume.target)))
         };
-        let (kept, others) = spec
+        let files = spec
             .files
-            .clone()
-            .into_iter()
-            .partition(|it| is_kept(&it.0));
-        for (files, folder) in [(kept, DATA), (others, LAYER)] {
-            supplied::write(root, &files, &Path::new(folder).join("supplied"), owner)?;
-        }
+            .iter()
+            .map(|(path, file)| (path.clone(), (file.clone(), is_kept(path))));
+        supplied::write(root, &files.collect(), [DATA, LAYER].map(Path::new), owner)?;
         if has_replaced_volumes() {
             bind(&Path::new(DATA).join(REPLACED), root, REPLACED_VOLUMES)?;
         }

@@ -11,27 +11,38 @@ use hearth_init_protocol::extras::SuppliedFile;
 use super::tree::{if_present, resolve};
 use crate::support::{Context as _, replace_file};
 
-type Files = BTreeMap<String, SuppliedFile>;
+const RECORD: &str = "supplied";
 
-/// Writes those of the `files` into `root` that differ from the ones in `record`, and then updates that. The record has
-/// to last exactly as long as the files do.
+/// Each file, and whether it lies in a volume.
+pub type Files = BTreeMap<String, (SuppliedFile, bool)>;
+
+/// Writes those of the `files` into `root` that it does not have yet. The folder `data` records them, and the folder
+/// `layer` that its own are among those.
 pub fn write(
     root: &Path,
     files: &Files,
-    record: &Path,
+    [data, layer]: [&Path; 2],
     owner: Option<(u32, u32)>,
 ) -> io::Result<()> {
-    let json = if_present(fs::read(record))?;
+    let (record, mark) = (data.join(RECORD), layer.join(RECORD));
+    let json = if_present(fs::read(&record))?;
     let written: Files = json
         .and_then(|it| serde_json::from_slice(&it).ok())
         .unwrap_or_default();
-    if written == *files {
+    if written == *files && (files.is_empty() || mark.exists()) {
         return Ok(());
     }
-    for (path, file) in files.iter().filter(|it| written.get(it.0) != Some(it.1)) {
-        write_one(root, path, file, owner).context(format_args!("write the file {path}"))?;
+    for (path, (file, is_kept)) in files {
+        // A new volume has taken the file along. One that is no volume any more has taken it away.
+        let is_present = written
+            .get(path)
+            .is_some_and(|(old, was_kept)| old == file && (*is_kept || !was_kept && mark.exists()));
+        if !is_present {
+            write_one(root, path, file, owner).context(format_args!("write the file {path}"))?;
+        }
     }
-    replace_file(record, &serde_json::to_vec(files)?)
+    replace_file(&record, &serde_json::to_vec(files)?)?;
+    replace_file(&mark, b"")
 }
 
 /// It writes in place, since the file may be a volume.

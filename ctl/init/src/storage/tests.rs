@@ -173,21 +173,35 @@ fn a_file_becomes_a_volume_and_leaves_the_layer() {
 }
 
 #[test]
-fn a_supplied_file_is_written_once_for_each_version() {
+fn a_supplied_file_is_written_once_for_each_version_and_each_layer() {
     let disk = Disk::new();
-    let boot = |text: &str| {
-        let files = [(
-            "/etc/app.conf".into(),
-            SuppliedFile::new(text.as_bytes(), 0o640),
-        )]
-        .into();
-        super::supplied::write(&disk.path("view"), &files, &disk.path("record"), None).unwrap();
-        fs::read_to_string(disk.path("view/etc/app.conf")).unwrap()
+    let boot = |text: &str, is_kept: bool| {
+        let file = SuppliedFile::new(text.as_bytes(), 0o640);
+        let files = [("/etc/app.conf".into(), (file, is_kept))].into();
+        fs::create_dir_all(disk.path("layer")).unwrap();
+        let folders = [disk.0.path(), &disk.path("layer")];
+        super::supplied::write(&disk.path("view"), &files, folders, None).unwrap();
+        let found = fs::read_to_string(disk.path("view/etc/app.conf")).unwrap();
+        disk.write("view/etc/app.conf", "the app's");
+        found
     };
-    assert_eq!(boot("first"), "first");
-    disk.write("view/etc/app.conf", "the app's");
-    assert_eq!(boot("first"), "the app's");
-    assert_eq!(boot("second"), "second");
+    let boots = [
+        ("first", false),
+        ("first", false),
+        ("second", false),
+        ("second", true),
+    ];
+    assert_eq!(
+        boots.map(|it| boot(it.0, it.1)),
+        ["first", "the app's", "second", "the app's"]
+    );
+    tree::remove(&disk.path("layer")).unwrap();
+    assert_eq!(
+        [boot("second", true), boot("second", false)],
+        ["the app's", "second"]
+    );
+    tree::remove(&disk.path("layer")).unwrap();
+    assert_eq!(boot("second", false), "second");
 }
 
 #[test]
@@ -197,7 +211,7 @@ fn the_root_and_link_loops_cannot_be_volumes() {
     for path in ["/a/..", "/loop"] {
         assert!(disk.boot(&[path]).unwrap_err().to_string().contains(path));
     }
-    assert_eq!(fs::read_dir(disk.path("volumes")).unwrap().count(), 0);
+    assert!(!disk.path("volumes").exists());
 }
 
 #[test]

@@ -112,6 +112,7 @@ fn find(
 }
 
 fn send(job: &mut Job, sent: SendProject) -> ApiResult<ProjectStarted> {
+    check_file_access(job, &sent.guest)?;
     let mut request = UpRequest::new(sent.guest, sent.project);
     (request.replace, request.wait) = (sent.replace, sent.wait);
     let plan = compose::plan_up(&mut job.client, &request)?;

@@ -15,7 +15,6 @@ use crate::measure::Measured;
 const NAME: &str = "bench-compose";
 const KEYS: [&str; 2] = ["engine_mib", "restart_overhead"];
 const EXTRA_KEYS: [&str; 3] = ["init_s", "dockerd_s", "answer_s"];
-const LAB_ADDRESS: &str = "10.7.0.254";
 const TIMEOUT: Duration = Duration::from_mins(30);
 /// By then the start's garbage is collected, and all services count as up.
 const IDLE: Duration = Duration::from_secs(30);
@@ -47,15 +46,13 @@ pub fn all() -> Measured {
 
 fn measure() -> Measured {
     let (counter, registry) = (Counter::new(NAME), registry());
-    let package = Package::default()
-        .on(&["alpha"])
-        .timed_by(LAB_ADDRESS, LAB_ADDRESS)
-        .mitigated();
+    let package = Package::default().on(&["alpha"]).mitigated();
     let cluster = new_cluster(
         NAME,
         package,
         &format!("gateway = true\nqemu = {:?}", counter.arguments()),
     );
+    cluster.use_gateway();
     cluster.bring_up();
     let numbers = |guest, script| {
         let output = cluster

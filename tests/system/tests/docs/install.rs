@@ -183,6 +183,7 @@ fn packages_bring_all_that_a_cluster_needs() {
     let brought = files(&root);
     for file in [
         "usr/bin/hearth",
+        "usr/share/hearth/hearth-compose.tar",
         "usr/share/hearth/kubernetes/chart/Chart.yaml",
         "usr/share/man/man1/hearth-guest-create.1.gz",
         "usr/share/bash-completion/completions/hearth",

@@ -15,17 +15,14 @@ use super::containers::{assert_has, broken_image, exits, get, hearth};
 
 /// Docker needs minutes on an emulated board.
 const TIMEOUT: Duration = Duration::from_mins(30);
-const LAB_ADDRESS: &str = "10.7.0.254";
 
 fn start(test: &str, boards: &'static [&'static str]) -> Cluster {
     // An earlier run has left its disks.
     let _ = fs::remove_dir_all(paths::results().join(test));
     let lab = "smp = 1\nmemory = 1400\ndisk_size = '8G'\ncache = 'unsafe'\ngateway = true\n";
-    let package = Package::default()
-        .on(boards)
-        .in_lab(lab)
-        .timed_by(LAB_ADDRESS, LAB_ADDRESS);
+    let package = Package::default().on(boards).in_lab(lab);
     let cluster = Cluster::new(test, &package);
+    cluster.use_gateway();
     cluster.bring_up();
     cluster
 }
@@ -128,9 +125,12 @@ fn a_project_keeps_its_rows_through_a_lost_board_and_updates_and_its_connections
         shell(
             cluster,
             "db",
-            "echo \"$POSTGRES_PASSWORD\" >/proc/1/fd/1; echo written >/public/index.html; sync",
+            "psql -U postgres -c \"SELECT '$POSTGRES_PASSWORD'::int\" || echo written >/public/index.html; sync",
         );
-        assert_has(&hearth(cluster, "compose apps logs db"), &["\n***\n"]);
+        assert_has(
+            &hearth(cluster, "compose apps logs db"),
+            &["integer: \"***\""],
+        );
         assert_eq!(add_order(cluster), "1");
 
         let file = cluster.folder().join("shop/compose.yaml");

@@ -16,6 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// A killed process is a trouble for so long, which is enough to be notified. Then it is a note for a day.
 const KILL_IS_TROUBLE_S: u64 = 15 * 60;
 const KILL_IS_NOTED_S: u64 = 24 * 3600;
+/// How long Docker may take to start.
+const ENGINE_START_S: u64 = 10 * 60;
 const NEARLY_FULL_PERCENT: u8 = 90;
 /// The most troubles of one guest that are spelled out.
 const MAX_TROUBLES: usize = 8;
@@ -98,6 +100,11 @@ impl Conditions {
             ));
         }
         if let Some(engine) = &report.engine {
+            if !engine.is_ready && report.uptime_s >= ENGINE_START_S {
+                this.troubles.push(format!(
+                    "Docker has not started. `hearth guest logs {guest}` may say why"
+                ));
+            }
             if engine.is_on_trial {
                 this.troubles.push(format!(
                     "its ports are closed while it tries an update. `hearth guest update {guest} --back` undoes that"

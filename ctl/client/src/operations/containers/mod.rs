@@ -40,6 +40,9 @@ use hearth_init_protocol::stream::Reply;
 
 use crate::{Code, Error};
 
+/// How the name of the snapshot that an update takes begins.
+pub(crate) const UPDATE_SNAPSHOT_PREFIX: &str = "pre-update-";
+
 /// True if an exchange has failed because the guest is stopped, starting, or out of reach for now.
 fn is_unavailable(error: &Error) -> bool {
     matches!(

@@ -18,6 +18,7 @@ use super::list::GuestSnapshot;
 use super::take::{change_catalogs, check_not_started, new_snapshot};
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
+use crate::operations::containers::UPDATE_SNAPSHOT_PREFIX;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
 use crate::operations::replicas::only_copy_note;
 use crate::operations::volumes::{SnapshotInfo, VolumeInfo, volume_name};
@@ -123,6 +124,11 @@ impl Request for RollbackRequest {
         let volumes = rollback.guest.on(rollback.current.primary);
         let is_container = rollback.guest.view.state.is_container(rollback.guest.guest);
         steps.extend(volumes.filter_map(|it| change_since(it, rollback.snapshot.id, is_container)));
+        if is_container && snapshot.starts_with(UPDATE_SNAPSHOT_PREFIX) {
+            steps.push(format!(
+                "this does not undo the update, which meets those data again. `hearth guest update {guest} --back` does"
+            ));
+        }
         if rollback.is_wanted_running() && !self.stopped {
             steps.push(format!("boot {guest} again afterwards"));
         }

@@ -106,10 +106,12 @@ pub(crate) fn plan_sparing(
             at_next_start: false,
         });
     }
+    let replaced = Vec::from_iter(unsent.iter().filter_map(Unsent::loss));
+    client.notes(replaced.iter().map(Loss::to_string));
     Ok(ApplyPlan {
         request: request.clone(),
         configuration: prepared.digest(),
-        destroys: prepared.effects().into_plan(()).destroys,
+        destroys: [prepared.effects().into_plan(()).destroys, replaced].concat(),
         report: prepared.report,
         compared: prepared.volumes.compared,
         planned_unix_ms: client.unix_ms(),

@@ -12,7 +12,7 @@ use crate::operations::guests::lifecycle::is_stopped;
 use crate::operations::load::document_of;
 use crate::workflows::create::configuration::{self, tables};
 use crate::workflows::kept_config;
-use crate::{Client, Code, Error, Result, Wait};
+use crate::{Client, Code, Error, Loss, LossKind, Result, Wait};
 
 /// What a plan says of an [`Unsent`] project.
 pub(crate) const GETS_FILES: &str = "gets the files of the project";
@@ -99,9 +99,22 @@ pub(crate) fn save(
 pub(crate) struct Unsent {
     pub guest: String,
     project: ComposeProject,
+    /// The guest is known to have other files of it.
+    has_other: bool,
 }
 
 impl Unsent {
+    /// Those files may be newer, from the page or from an update.
+    pub fn loss(&self) -> Option<Loss> {
+        let (guest, name) = (&self.guest, self.project.name());
+        let text = format!(
+            "the present files of {name} are replaced, without a snapshot. If its images change, prefer `hearth guest \
+             update {guest} --compose FOLDER`"
+        );
+        self.has_other
+            .then(|| Loss::new(LossKind::Rollback, guest, text))
+    }
+
     pub fn describe(&self) -> String {
         format!("guest {}: {GETS_FILES} {}", self.guest, self.project.name())
     }
@@ -153,7 +166,12 @@ pub(crate) fn survey(client: &mut Client) -> Result<(Vec<Unsent>, Vec<String>)> 
                 (&it.name, &it.version) == (&project.bundle.name, &project.bundle.version)
             }) {
                 let guest = guest.clone();
-                unsent.push(Unsent { guest, project });
+                let has_other = present.iter().any(|it| it.name == project.name());
+                unsent.push(Unsent {
+                    guest,
+                    project,
+                    has_other,
+                });
             }
         }
     }
@@ -170,7 +188,7 @@ pub(crate) fn send(
     let (unsent, _) = survey(client)?;
     let mut sent = Vec::new();
     for item in &unsent {
-        let (Unsent { guest, project }, name) = (item, item.project.name());
+        let (Unsent { guest, project, .. }, name) = (item, item.project.name());
         let engine = order::wait_for_engine(client, guest)?;
         let present = engine.projects.iter().find(|it| it.name == name);
         if is_wanted(item, present.is_some())

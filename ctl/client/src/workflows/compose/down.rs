@@ -55,7 +55,7 @@ impl Request for DownRequest {
         let engine = order::wait_for_engine(client, guest)?;
         let is_running = engine.projects.iter().any(|it| it.name == *project);
         let mut losses = Vec::from_iter(is_running.then(|| {
-            let text = format!("the containers of {project} are removed, with what they have written outside their mounts");
+            let text = format!("the containers of {project} are removed, with what they have written outside named volumes and bind mounts");
             Loss::new(LossKind::Memory, guest, text)
         }));
         if self.volumes || !is_running {
@@ -91,7 +91,7 @@ impl Request for DownRequest {
         Ok(Done::new(match self.volumes {
             true => format!("{project} and its data are deleted"),
             false => format!(
-                "{project} is down. Its data are kept for the next `up`, and `hearth compose {guest} down {project} \
+                "{project} is down. Its folder and named volumes are kept for the next `up`, and `hearth compose {guest} down {project} \
                  --volumes` deletes them"
             ),
         }))

@@ -102,7 +102,9 @@ pub(crate) fn run(client: &mut Client, guest: &str, order: &Order) -> Result<(u8
     let text = String::from_utf8_lossy(&output).into_owned();
     match code {
         0 | NOTHING_NEW => Ok((code, text)),
-        1 => Err(Code::Failed.error(plain_text(text.trim_end()))),
+        // The engine does not know its guest's name.
+        1 => Err(Code::Failed
+            .error(plain_text(text.trim_end()).replace(" GUEST ", &format!(" {guest} ")))),
         _ => Err(Code::Failed.error(format!(
             "the engine of {guest} has ended the command with code {code}: see `hearth why {guest}`"
         ))),

@@ -155,6 +155,15 @@ impl Editor<'_> {
                 )));
             }
         }
+        // The settings keep more than variables under such a name.
+        if change
+            .env
+            .keys()
+            .chain(&change.unset)
+            .any(|it| it.contains(' '))
+        {
+            return Err(invalid("a variable's name cannot have a space".into()));
+        }
         container.size_mib = change.size_mib;
         let settings = &mut container.known.settings;
         for variable in &change.unset {

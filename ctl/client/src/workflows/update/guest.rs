@@ -60,6 +60,9 @@ impl GuestUpdate {
             );
             return Err(refusal(Code::Conflict, why));
         }
+        let extras = settings_of(client, view, guest)?
+            .map(|it| Extras::of(&it))
+            .unwrap_or_default();
         let earlier = EarlierSnapshots::list(client, name)?;
         let digest = match request.back {
             true => Some(earlier.previous_digest().ok_or_else(|| {
@@ -67,7 +70,8 @@ impl GuestUpdate {
                     "{name} has no update to undo: it has had none that succeeded, or that snapshot was deleted. If \
                      you have backups, `hearth backup restore {name}` returns to one"
                 );
-                refusal(Code::NotFound, why)
+                let accept = format!(". `hearth guest exec {name} -- hearth-compose accept` ends a trial of an update");
+                refusal(Code::NotFound, why + if extras.is_compose { &accept } else { "" })
             })?),
             false => request.digest.clone(),
         };
@@ -77,9 +81,6 @@ impl GuestUpdate {
         } else {
             &images.old
         };
-        let extras = settings_of(client, view, guest)?
-            .map(|it| Extras::of(&it))
-            .unwrap_or_default();
         let engine =
             (extras.is_compose && !request.back).then(|| order::ask_engine(client, view, guest));
         let update = Self {
@@ -152,6 +153,9 @@ impl GuestUpdate {
         };
         match self.earlier.previous_digest() {
             Some(_) => format!("{why}\n{}", self.way_back()),
+            None if is_on_trial => format!(
+                "{why}. Its snapshot is gone: `hearth guest exec {name} -- hearth-compose accept` keeps the update"
+            ),
             None => why,
         }
     }

@@ -7,7 +7,7 @@ use crate::operations::snapshots::{self, DeleteSnapshotRequest, GuestSnapshot, p
 use crate::{Client, Code, Loss, LossKind, Plan as _, Result, SnapshotName, VolumeSize};
 
 /// The digest follows in Base32, since its hexadecimal form is too long for a name.
-const PREFIX: &str = "pre-update-";
+const PREFIX: &str = crate::operations::containers::UPDATE_SNAPSHOT_PREFIX;
 const ALGORITHM: &str = "sha256:";
 const DIGEST_BYTES: usize = 32;
 /// Keeps what a new container wrote before its update went back.

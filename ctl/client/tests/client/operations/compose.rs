@@ -187,11 +187,13 @@ fn an_update_of_projects_takes_a_snapshot_only_for_news_and_goes_back_if_its_tri
     rig.boards(|it| it.init.compose.new_images_work = Some(true));
     assert!(update(client).unwrap().snapshot.is_some());
     assert_eq!(planned(client), [""; 0]);
-    // If going back kept the update's name in the settings, the guest would try that again, and now fail.
-    rig.boards(|it| it.init.compose.new_images_work = Some(false));
     rig.boards(|it| it.write("app", 0, b"2"));
+    rig.want(APP, Wanted::Stopped);
     let back = stored(plan_update(client, request!("guest": "app", "back": true)));
     back.execute(client).unwrap();
+    // If the settings still named the update, the guest would try that again, and now fail.
+    rig.boards(|it| it.init.compose.new_images_work = Some(false));
+    rig.want(APP, Wanted::Running);
     assert_eq!(data(client), b'1');
 }
 

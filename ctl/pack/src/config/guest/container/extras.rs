@@ -62,6 +62,21 @@ impl Container<'_> {
             }
         }
         extras.shares = read_shares(keys, secrets);
+        let is_engines = |path: &String| {
+            ["/projects", "/run", "/var/lib/docker"]
+                .iter()
+                .any(|it| Path::new(path).starts_with(it) || Path::new(it).starts_with(path))
+        };
+        if let Some(path) = extras
+            .shares
+            .keys()
+            .find(|it| extras.is_compose && is_engines(it))
+        {
+            keys.table_problem(
+                format!("the engine manages {path}, and would delete a share's files there"),
+                "mount the share below /mnt, and name that path in the Compose file",
+            );
+        }
         extras.files = read_files(keys, owner, images, &extras.files);
         if extras != Extras::default()
             && self
