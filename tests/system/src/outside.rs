@@ -46,9 +46,10 @@ pub fn rerun_in_own_network() -> Option<Command> {
     let script = format!(
         r#"PATH=$PATH:/usr/sbin:/sbin; ip link set lo up; ip address add {ADDRESS}/32 dev lo; exec "$0" "$@""#
     );
+    // FUSE needs a mount namespace that belongs to the new user namespace.
     let mut command = Command::new("unshare");
     command
-        .args(["--map-root-user", "--net", "sh", "-ec", &script])
+        .args(["--map-root-user", "--net", "--mount", "sh", "-ec", &script])
         .arg(env::current_exe().expect("this program"))
         .envs([(IN_NAMESPACE, "1"), ("no_proxy", "*"), ("NO_PROXY", "*")]);
     env::var_os(IN_NAMESPACE).is_none().then_some(command)

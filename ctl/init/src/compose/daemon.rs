@@ -15,7 +15,7 @@ use nix::sys::signal::{SigSet, Signal};
 use rustix::process::{Pid, kill_process};
 use serde_json::{Value, json};
 
-use super::docker::{Daemon, Docker, SOCKET};
+use super::docker::{Daemon, Docker, SOCKET, lines};
 use super::store::Stage;
 use super::update::{Obstacle, Update, Verdict};
 use super::{Engine, gate};
@@ -27,6 +27,8 @@ const DOCKER_SETTINGS: &str = "/etc/docker/daemon.json";
 const CONTAINERS: &str = "/var/lib/docker/containers";
 /// How often Docker is asked whether it has started.
 const START_INTERVAL: Duration = Duration::from_millis(250);
+/// How long Docker's last lines may arrive after its end. A shim can keep their pipe open.
+const LAST_WORDS_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often the services are looked at while one of them is about to change, and otherwise.
 const BUSY_INTERVAL: Duration = Duration::from_secs(2);
 const IDLE_INTERVAL: Duration = Duration::from_secs(60);
@@ -42,6 +44,8 @@ const CHAIN: &str = "HEARTH-TRIAL";
 
 enum Event {
     Stop,
+    /// A line of Docker's log.
+    Said(String),
     DockerEnded(bool),
     /// With the lines that explain it.
     Failed(String),
@@ -61,6 +65,7 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     let mut dockerd = Command::new("dockerd")
         .arg("--config-file")
         .arg(settings)
+        .stderr(Stdio::piped())
         .spawn()
         .context("run dockerd")?;
     let pid = Pid::from_child(&dockerd);
@@ -71,6 +76,13 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     fs::write(format!("/proc/{}/oom_score_adj", dockerd.id()), "-500")?;
 
     let (sender, events) = mpsc::channel();
+    let (log, said) = (dockerd.stderr.take().expect("it is piped"), sender.clone());
+    // containerd's shims ignore the log level.
+    spawn(move || {
+        lines(log)
+            .filter(|it| !it.contains(" level=info "))
+            .try_for_each(|it| said.send(Event::Said(it)))
+    })?;
     post_when_done(&sender, move || signals.wait().ok().map(|_| Event::Stop))?;
     post_when_done(&sender, move || {
         Some(Event::DockerEnded(
@@ -83,20 +95,25 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
             .map(|it| Event::Failed(it.to_string()))
     })?;
     let mut failure = None;
-    for event in events {
-        match event {
-            Event::DockerEnded(has_succeeded) => {
-                // After Docker's own last words, so that `hearth why` shows it.
-                failure.iter().for_each(|it| eprintln!("{it}"));
-                return Ok(u8::from(!has_succeeded || failure.is_some()));
+    let has_succeeded = loop {
+        match events.recv().map_err(io::Error::other)? {
+            Event::DockerEnded(has_succeeded) => break has_succeeded,
+            Event::Said(line) => {
+                eprintln!("{line}");
+                continue;
             }
             Event::Failed(why) => failure = Some(why),
             Event::Stop => {}
         }
         // It may have ended already.
         let _ = kill_process(pid, rustix::process::Signal::TERM);
+    };
+    while let Ok(Event::Said(line)) = events.recv_timeout(LAST_WORDS_TIMEOUT) {
+        eprintln!("{line}");
     }
-    Ok(1)
+    // It comes last, so that `hearth why` shows it.
+    failure.iter().for_each(|it| eprintln!("{it}"));
+    Ok(u8::from(!has_succeeded || failure.is_some()))
 }
 
 fn post_when_done(

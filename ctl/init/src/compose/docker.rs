@@ -200,7 +200,7 @@ fn relay_progress(lines: impl Iterator<Item = String>, output: &Output) -> Strin
 }
 
 /// Longer lines are split.
-fn lines(source: impl Read) -> impl Iterator<Item = String> {
+pub fn lines(source: impl Read) -> impl Iterator<Item = String> {
     let mut reader = BufReader::new(source);
     std::iter::from_fn(move || {
         let mut line = Vec::new();

@@ -549,6 +549,23 @@ fn a_trial_outlives_a_reboot_and_passes_only_with_all_that_was_up() {
 }
 
 #[test]
+fn a_failed_trial_blames_the_dependency_and_not_what_waits_for_it() {
+    let mut guest = Guest::new();
+    guest.up(shop(), &[]).unwrap();
+    guest.stage(Vec::new()).unwrap();
+    guest.boot(Some("one"));
+    let verdict = |restarts| {
+        guest.world(|it| {
+            (it.containers[0].0.run, it.containers[1].0.run) = (Run::Created, Run::Restarting);
+            it.containers[1].0.restarts = restarts;
+        });
+        guest.verdict()
+    };
+    assert!(matches!(verdict(3), Verdict::Undecided(it) if it.service == "web"));
+    assert!(matches!(verdict(8), Verdict::Failed(it) if it.service == "web"));
+}
+
+#[test]
 fn a_service_that_was_down_before_does_not_fail_a_trial() {
     let mut guest = Guest::new();
     guest.publish("web", "bad");

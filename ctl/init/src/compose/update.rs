@@ -218,7 +218,7 @@ impl<D: Docker> Engine<D> {
 
     pub(super) fn judge(&self, update: &Update) -> io::Result<Verdict> {
         let (projects, containers) = (self.store.projects()?, self.docker.containers()?);
-        let mut verdict = Verdict::Passed;
+        let mut obstacles = Vec::new();
         for required in &update.required {
             let Some(project) = projects.iter().find(|it| it.name == required.project) else {
                 continue;
@@ -250,11 +250,17 @@ impl<D: Docker> Engine<D> {
                     ServiceState::Starting => ("is still starting", false),
                 },
             };
-            // Compose stops at a dependency that is slow to become healthy, and the next attempt may get further.
-            let may_recover = states
-                .iter()
-                .any(|it| matches!(it.1, ServiceState::Unhealthy | ServiceState::Waiting))
-                && failing.is_none_or(|it| it.0.run == Run::Created);
+            // Compose stops at a dependency that is not healthy yet, and its next attempt may get further.
+            let is_held_up = failing.is_none_or(|it| it.0.run == Run::Created);
+            let may_recover = |state| {
+                matches!(
+                    state,
+                    ServiceState::Unhealthy | ServiceState::Restarting | ServiceState::Waiting
+                )
+            };
+            let is_final = is_final
+                && is_settled
+                && !(is_held_up && states.iter().any(|it| may_recover(it.1)));
             let error = self.outcome(&project.name).and_then(Result::err);
             let obstacle = Obstacle {
                 project: required.project.clone(),
@@ -264,19 +270,14 @@ impl<D: Docker> Engine<D> {
                     String::from_iter(error.map(|it| format!(": {it}")))
                 ),
             };
-            if is_final && is_settled && !may_recover {
-                return Ok(Verdict::Failed(obstacle));
-            }
-            if verdict == Verdict::Passed {
-                verdict = Verdict::Undecided(obstacle);
-            }
+            obstacles.push(((!is_final, is_held_up), obstacle));
         }
-        let is_unfinished =
-            verdict == Verdict::Passed && projects.iter().any(|it| self.is_starting(it));
-        Ok(if is_unfinished {
-            Verdict::Unfinished
-        } else {
-            verdict
+        // A service that has run is more likely the cause than one that waits for it.
+        Ok(match obstacles.into_iter().min_by_key(|it| it.0) {
+            Some(((false, _), obstacle)) => Verdict::Failed(obstacle),
+            Some((_, obstacle)) => Verdict::Undecided(obstacle),
+            None if projects.iter().any(|it| self.is_starting(it)) => Verdict::Unfinished,
+            None => Verdict::Passed,
         })
     }
 }

@@ -17,7 +17,7 @@ export function ProjectFields({ name, source }) {
   return html`
     ${!name && html`<${Input} label="Project name" name="project" placeholder="paperless" required maxlength="40"
       pattern="[a-z0-9][a-z0-9_\\-]*" autocapitalize="off" hint="Lower-case letters, digits, - and _." />`}
-    ${area("Compose file", "As the app publishes it. The command hearth compose also sends the other files that it mounts.",
+    ${area("Compose file", "As the app publishes it. To send files that it mounts, use hearth compose.",
       { name: "text", rows: 14, required: true, defaultValue: source?.text })}
     ${area(".env", variablesHint, { name: "variables", rows: 4 })}`;
 }

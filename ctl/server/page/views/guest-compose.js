@@ -101,7 +101,7 @@ function Editor({ guest, name, source, onClose }) {
       const project = projectOf(fields, name && source ? { name, file: source.file } : undefined);
       const task = await ending(await startTask("POST", path`/guests/${guest}/compose`, { project, wait: "no" }));
       if (task.state === "succeeded") onClose();
-      else setProblem(task.error?.message ?? "It was cancelled.");
+      else setProblem(task.error?.trouble ?? "It was cancelled.");
     } catch (error) {
       setProblem(messageOf(error));
     }

@@ -15,7 +15,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
         "viewer",
         true,
         "whoami sign_out status overview list_guests get_guest explain_guest guest_load list_events stream list_tasks \
-         get_task get_protection list_snapshots list_guest_volumes list_backups get_container",
+         get_task get_protection list_snapshots list_guest_volumes list_backups get_container list_projects",
     ),
     (
         "viewer",
@@ -30,7 +30,7 @@ const ROUTES: [(&str, bool, &str); 6] = [
          migrate_guest cancel_migration protect_guest take_snapshot delete_snapshot roll_back save_guest console \
          console_output export_volume diff_volume check_volume grow_volume set_copies move_copy list_images \
          download_image delete_image back_up_guest try_restore restore_backup get_guest_settings container_log exec \
-         shell",
+         shell send_project get_project project_log restart_project remove_project",
     ),
     (
         "operator",

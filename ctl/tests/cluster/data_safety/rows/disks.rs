@@ -181,8 +181,11 @@ pub const ROWS: &[Row] = &[
         covers: "apply, volume create",
         steps: &[
             Run("guest stop db --wait", "stopped"),
-            Wipe("alpha"),
+            // While beta is on, the boards would rebuild alpha's copy from it.
+            Off("beta"),
             Wipe("beta"),
+            Wipe("alpha"),
+            On("beta"),
             Refused("apply --yes --restart", 1,
                     "start over with `hearth volume create data --from seed.img --size 4M`"),
             Run("volume create data --from seed.img --size 4M", "made volume data"),
