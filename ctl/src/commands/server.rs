@@ -1,8 +1,8 @@
 //! `hearth server`.
 
+use std::fmt;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
-use std::{env, fmt};
 
 use hearth_client::in_cluster::SignIn;
 use hearth_client::server_guest::{self, InstallRequest, Installed, ServerStatus};
@@ -17,8 +17,6 @@ use crate::always_waits::AlwaysWaits;
 use crate::render::Render;
 
 const ARCHIVE_NAME: &str = "hearth-server.tar";
-/// Where the archive is looked for, from this program's folder: beside it, in a checkout, and in a package.
-const ARCHIVE_FOLDERS: [&str; 3] = ["", "package", "../share/hearth"];
 
 const ABOUT: &str = "\
 The page, scheduled backups and alerts then need no other machine. `hearth guest logs server` shows its log.";
@@ -134,11 +132,9 @@ impl Install {
 
 /// The archive that was `given`, or else the one that belongs to this program.
 pub(super) fn find_archive(given: Option<&Path>) -> Option<PathBuf> {
-    given.map(PathBuf::from).or_else(|| {
-        let program = env::current_exe().ok()?;
-        let paths = ARCHIVE_FOLDERS.map(|it| program.with_file_name(it).join(ARCHIVE_NAME));
-        paths.iter().find_map(|it| it.canonicalize().ok())
-    })
+    given
+        .map(PathBuf::from)
+        .or_else(|| hearth_pack::container::packaged_archive(ARCHIVE_NAME))
 }
 
 impl Render for SignIn {

@@ -9,7 +9,10 @@ mod wire;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hearth_init_protocol::image::ImageConfig;
+use hearth_init_protocol::project::Order;
+use hearth_init_protocol::report::Report;
 use hearth_init_protocol::settings::Settings;
+use hearth_init_protocol::share::Share;
 use hearth_init_protocol::stream::{Reply, Request, decode, encode};
 use libfuzzer_sys::fuzz_target;
 
@@ -24,6 +27,18 @@ fn check_messages(text: &str) {
     }
 }
 
+fn check_compose(bytes: &[u8], text: &str) {
+    let _ = text.parse::<Share>();
+    if let Ok(order) = Order::decode(bytes) {
+        assert!(Order::decode(&order.encode()) == Ok(order));
+    }
+    let report = serde_json::from_slice::<Report>(bytes).ok();
+    if let Some(message) = report.and_then(Report::encode) {
+        assert!(Report::decode(&message).is_some());
+    }
+    let _ = Report::decode(text);
+}
+
 fn check_agent(bytes: &[u8]) {
     let mut parser = wire::Parser::default();
     let mut receive = |bytes: &[u8]| parser.receive(bytes, |_, arguments| Ok(arguments.clone()));
@@ -36,6 +51,7 @@ fuzz_target!(|bytes: &[u8]| {
     check_messages(&String::from_utf8_lossy(bytes));
     check_messages(&STANDARD.encode(bytes));
     check_agent(bytes);
+    check_compose(bytes, &String::from_utf8_lossy(bytes));
     let _ = serde_json::from_slice::<ImageConfig>(bytes);
     let settings = Settings::from_disk(bytes);
     if let Some(disk) = settings.as_ref().and_then(Settings::to_disk) {

@@ -25,6 +25,9 @@ use crate::support::{Context as _, spawn};
 /// The operator's own settings for Docker, if any.
 const DOCKER_SETTINGS: &str = "/etc/docker/daemon.json";
 const CONTAINERS: &str = "/var/lib/docker/containers";
+/// Docker, containerd and each container's shim have small heaps, which huge pages would round up to 2 MiB each.
+/// Containers do not inherit these.
+const GO_SETTINGS: [(&str, &str); 1] = [("GODEBUG", "disablethp=1")];
 /// How often Docker is asked whether it has started.
 const START_INTERVAL: Duration = Duration::from_millis(250);
 /// How long Docker's last lines may arrive after its end. A shim can keep their pipe open.
@@ -65,6 +68,7 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     let mut dockerd = Command::new("dockerd")
         .arg("--config-file")
         .arg(settings)
+        .envs(GO_SETTINGS)
         .stderr(Stdio::piped())
         .spawn()
         .context("run dockerd")?;

@@ -2,12 +2,16 @@
 //!
 //! - `daemon` is the engine's entrypoint. It runs Docker, and keeps the projects started.
 //! - `orders` carries out what the tool asks.
-//! - Both use an [`Engine`], whose work is in `projects` (sending and starting), `update` and `services` (their state).
+//! - Both use an [`Engine`], whose work is in `checks` (new files), `projects` (starting and removing), `update` and
+//!   `services` (their state).
 //! - `store` keeps the projects' records, `files` writes their folders, and `variables` finds their secrets.
 //! - `docker` talks to Docker and Compose, and `gate` keeps a container from starting without its share.
 
+mod checks;
 mod daemon;
 mod docker;
+#[cfg(test)]
+mod fake_docker;
 mod files;
 mod gate;
 mod orders;

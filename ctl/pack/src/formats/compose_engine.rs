@@ -10,19 +10,25 @@ pub const ARCHIVE: &str = "hearth-compose.tar";
 /// What to do without it.
 pub(crate) const HOW_TO_GET: &str = "Hearth's packages include it. Otherwise run `scripts/package compose` in a checkout, \
      which builds no Rust, and copy target/package/hearth-compose.tar beside cluster.toml";
-/// Where it is looked for, from this program's folder.
+/// Where archives are looked for, from this program's folder: beside it, in a checkout, and in a package.
 const FOLDERS: [&str; 3] = ["", "package", "../share/hearth"];
 
-/// The archive in a configuration's `folder`, or else the one that came with this program.
+/// The archive of that name which came with this program.
+pub fn packaged_archive(name: &str) -> Option<PathBuf> {
+    let program = env::current_exe().ok()?;
+    FOLDERS
+        .iter()
+        .find_map(|it| program.with_file_name(it).join(name).canonicalize().ok())
+}
+
+/// The engine in a configuration's `folder`, or else the one that came with this program.
 pub(crate) fn locate(folder: &Path) -> PathBuf {
-    let program = env::current_exe().unwrap_or_default();
-    let installed = FOLDERS.map(|it| program.with_file_name(it));
-    let folders = installed
-        .into_iter()
-        .chain(debian::in_checkout(".guests/containers"));
     let own = folder.join(ARCHIVE);
-    let mut candidates = [own.clone()]
+    let set_up = debian::in_checkout(".guests/containers").map(|it| it.join(ARCHIVE));
+    let candidates = [Some(own.clone()), set_up, packaged_archive(ARCHIVE)];
+    candidates
         .into_iter()
-        .chain(folders.map(|it| it.join(ARCHIVE)));
-    candidates.find(|it| it.is_file()).unwrap_or(own)
+        .flatten()
+        .find(|it| it.is_file())
+        .unwrap_or(own)
 }

@@ -12,7 +12,8 @@ use crate::commands::{Output, Target};
 /// Print a container's output.
 ///
 /// The log keeps the last 1 MiB of standard output and standard error, across restarts. Secrets are masked. The log
-/// of a container that does not run is read from its volume, which needs e2fsprogs and FUSE. A terminal gets no escape sequences.
+/// of a container that does not run is read from its volume, which needs e2fsprogs and FUSE. A terminal gets no escape
+/// sequences.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]
 pub struct Arguments {

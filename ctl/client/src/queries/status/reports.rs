@@ -91,7 +91,8 @@ impl ClusterStatus {
         }
     }
 
-    /// Adds what a container's init has reported. Its troubles share an identifier, since that enum may gain no variant.
+    /// Adds what a container's init has reported. Its troubles share an identifier, since that enum may gain no
+    /// variant.
     pub(super) fn add_conditions(&mut self, guest: &str, conditions: &Conditions) {
         let row = self.guests.iter_mut().find(|it| it.name == guest);
         if let Some((row, trouble)) = row.zip(conditions.troubles.first()) {

@@ -178,8 +178,8 @@ pub(crate) fn survey(client: &mut Client) -> Result<(Vec<Unsent>, Vec<String>)> 
     Ok((unsent, remarks))
 }
 
-/// Sends those projects that [`survey`] finds and `is_wanted` agrees to, and returns what is left to do. That also learns
-/// whether the guest has an earlier version.
+/// Sends those projects that [`survey`] finds and `is_wanted` agrees to, and returns what is left to do. That also
+/// learns whether the guest has an earlier version.
 pub(crate) fn send(
     client: &mut Client,
     waits: bool,

@@ -92,8 +92,8 @@ impl MergedImage {
             number += 1;
             Ok(())
         })?;
-        // `mksquashfs` 4.5.1 to 4.7.5 can mistake a hard link for a file, and then misreads what follows. At the end, that
-        // can only lose further links, which `squashfs` notices.
+        // `mksquashfs` 4.5.1 to 4.7.5 can mistake a hard link for a file, and then misreads what follows. At the end,
+        // that can only lose further links, which `squashfs` notices.
         for (inode, paths) in remaining() {
             for (_, path) in &paths[1..] {
                 archive

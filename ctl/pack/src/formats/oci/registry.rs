@@ -151,7 +151,7 @@ impl Source for Registry<'_> {
 
 /// skopeo enforces a policy if there is one, but refuses to copy without one (containers-policy.json(5)). Only it knows
 /// where it looks. It says so before it contacts the registry, whose own words come later in a message.
-pub(super) fn lacks_policy(errors: &str) -> bool {
+fn lacks_policy(errors: &str) -> bool {
     let message = errors
         .split_once("level=fatal msg=")
         .map(|it| it.1.trim_start_matches('"'));
@@ -235,4 +235,37 @@ pub fn explain(host: &str, errors: &str) -> ImageError {
         )
     };
     refused(format!("{what} ({})", printable(message.trim())), help)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_policy_is_done_without() {
+        for (message, is_missing) in [
+            (
+                "Error loading trust policy: open /etc/containers/policy.json: no such file or directory",
+                true,
+            ),
+            (
+                "Error loading trust policy: no policy.json file found at any of the following",
+                true,
+            ),
+            (
+                "Error loading trust policy: open /etc/containers/policy.json: permission denied",
+                false,
+            ),
+            (
+                "Source image rejected: Error loading trust policy: open x: no such file or directory",
+                false,
+            ),
+        ] {
+            assert_eq!(
+                lacks_policy(&format!("time=\"now\" level=fatal msg=\"{message}\"")),
+                is_missing,
+                "{message}"
+            );
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! The key `container`, which expands into a kernel, an initrd and their disks (`docs/internals/containers.md`).
 //!
-//! `settings`, `env_file` and `extras` make the settings disk, and `disks` adds the volumes. `pin` is what a guest keeps
-//! although its table leaves it open.
+//! `settings`, `env_file` and `extras` make the settings disk, and `disks` adds the volumes. `pin` is what a guest
+//! keeps although its table leaves it open.
 
 mod disks;
 mod env_file;
@@ -27,7 +27,7 @@ use crate::config::syntax::reported::Checked;
 use crate::formats::container_runtime;
 
 #[doc(hidden)]
-pub use crate::formats::compose_engine::ARCHIVE as ENGINE_ARCHIVE;
+pub use crate::formats::compose_engine::{ARCHIVE as ENGINE_ARCHIVE, packaged_archive};
 pub(crate) use disks::modules_disk;
 pub use disks::{
     DATA_SERIAL, DEFAULT_DATA_MIB, EMPTY_TEMPLATE, IMAGE_SERIAL, data_volume_of, is_clone_of,
