@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hearth_init_protocol::extras::Extras;
-use hearth_init_protocol::project::{Bundle, NOTHING_NEW, Order, Source};
+use hearth_init_protocol::project::{Bundle, MISTAKE, NOTHING_NEW, Order, Source};
 use hearth_init_protocol::report::{EngineReport, ProjectReport, ServiceReport, ServiceState};
 
 use crate::CommandResult;
@@ -73,7 +73,7 @@ impl FakeCompose {
         };
         let text = match order {
             Order::Up(bundle) if compose_file(&bundle).contains("invalid") => {
-                return Err("yaml: line 1: did not find expected key".into());
+                return Ok((MISTAKE, "yaml: line 1: did not find expected key".into()));
             }
             Order::Up(mut bundle) => {
                 if let Some(old) = find(&bundle.name).ok().filter(|_| bundle.is_partial) {

@@ -29,6 +29,8 @@ pub const COMPOSE_FILES: [&str; 4] = [
 pub const ON_TRIAL: &str = "an update is being tried";
 /// The exit code of an [`Order::Stage`] that has found nothing new.
 pub const NOTHING_NEW: u8 = 10;
+/// The exit code of an order whose files have a mistake. Any other failure has 1.
+pub const MISTAKE: u8 = 11;
 
 /// A file or folder.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,10 +33,15 @@ const PULL_ADVICE: [(&str, &str); 7] = [
     ),
     (
         "HTTP response to HTTPS client",
-        "\nList a registry without HTTPS under `insecure-registries`, in a file that `hearth guest set GUEST --file \
-         /etc/docker/daemon.json=FILE --restart` supplies",
+        "\nFor a registry without HTTPS, write {\"insecure-registries\": [\"HOST:PORT\"]} into daemon.json, and run `hearth \
+         guest set GUEST --file /etc/docker/daemon.json=daemon.json --restart`",
     ),
 ];
+
+/// An error that is the user's to correct.
+fn mistake(why: String) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, why)
+}
 
 impl<D: Docker> Engine<D> {
     /// Has Compose check a project in a folder of its own, and pulls the images that are missing.
@@ -121,7 +126,7 @@ impl<D: Docker> Engine<D> {
             let why = error
                 .to_string()
                 .replace(&format!("{}/", folder.display()), "");
-            io::Error::other(format!(
+            mistake(format!(
                 "Compose refuses the files of {name}, so nothing has changed:\n{why}"
             ))
         })?;
@@ -133,7 +138,7 @@ impl<D: Docker> Engine<D> {
         let Project {
             name, compose_name, ..
         } = project;
-        let refuse = |why: String| Err(io::Error::other(format!("{why}. Nothing has changed")));
+        let refuse = |why: String| Err(mistake(format!("{why}. Nothing has changed")));
         for other in self.store.names()? {
             let Some(other) = self.store.first(&other, &INSTALLED)? else {
                 continue;

@@ -25,9 +25,11 @@ use crate::support::{Context as _, spawn};
 /// The operator's own settings for Docker, if any.
 const DOCKER_SETTINGS: &str = "/etc/docker/daemon.json";
 const CONTAINERS: &str = "/var/lib/docker/containers";
-/// Docker, containerd and each container's shim have small heaps, which huge pages would round up to 2 MiB each.
-/// Containers do not inherit these.
-const GO_SETTINGS: [(&str, &str); 1] = [("GODEBUG", "disablethp=1")];
+/// Docker, containerd and each container's shim have small heaps, which huge pages would round up to 2 MiB each. They
+/// are mostly idle, so collecting garbage sooner costs little. Containers do not inherit these.
+const GO_SETTINGS: [(&str, &str); 2] = [("GODEBUG", "disablethp=1"), ("GOGC", "25")];
+/// Parts of lines that say nothing: containerd's shims ignore the log level, and the other ends every shutdown.
+const NOISE: [&str; 2] = [" level=info ", "Error shutting down http server"];
 /// How often Docker is asked whether it has started.
 const START_INTERVAL: Duration = Duration::from_millis(250);
 /// How long Docker's last lines may arrive after its end. A shim can keep their pipe open.
@@ -41,7 +43,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 const QUOTED_LINES: u32 = 500;
 /// How much of each log is searched for what a crash has left.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
-const WAYS_OUT: &str = "The ports stay closed until the guest goes back, or `hearth-compose accept` in it keeps the update";
+const WAYS_OUT: &str = "The ports stay closed until `hearth guest update --back` undoes the update, or `hearth-compose accept` in the guest keeps it";
 /// The chain that closes the ports during a trial.
 const CHAIN: &str = "HEARTH-TRIAL";
 
@@ -81,10 +83,9 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
 
     let (sender, events) = mpsc::channel();
     let (log, said) = (dockerd.stderr.take().expect("it is piped"), sender.clone());
-    // containerd's shims ignore the log level.
     spawn(move || {
         lines(log)
-            .filter(|it| !it.contains(" level=info "))
+            .filter(|it| !NOISE.iter().any(|noise| it.contains(noise)))
             .try_for_each(|it| said.send(Event::Said(it)))
     })?;
     post_when_done(&sender, move || signals.wait().ok().map(|_| Event::Stop))?;

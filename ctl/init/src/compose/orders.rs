@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use hearth_init_protocol::project::{MAX_ORDER_BYTES, NOTHING_NEW, Order, Source};
+use hearth_init_protocol::project::{MAX_ORDER_BYTES, MISTAKE, NOTHING_NEW, Order, Source};
 
 use super::docker::{Docker, Run};
 use super::projects::INSTALLED;
@@ -26,7 +26,11 @@ pub fn obey(engine: &Engine<impl Docker>) -> u8 {
         .unwrap_or_else(|error| {
             // The tool may have gone.
             let _ = writeln!(io::stdout(), "{}", engine.output.mask(&error.to_string()));
-            1
+            if error.kind() == io::ErrorKind::InvalidInput {
+                MISTAKE
+            } else {
+                1
+            }
         })
 }
 

@@ -110,6 +110,8 @@ enum Command {
         target: Target,
     },
     /// Sign the guest in to a private registry. It keeps the credentials on its volume.
+    ///
+    /// The path in Docker's warning is the guest's. `hearth guest exec GUEST -- docker logout REGISTRY` removes them.
     Login {
         /// The registry, such as ghcr.io.
         registry: String,

@@ -19,8 +19,8 @@ use crate::commands::{Output, Target, applied};
 /// and this tool's kernel and init. If it exits or does not become healthy, or on Ctrl-C, it returns to its old image
 /// and data. Files outside its volumes are discarded, and the plan lists them. A stopped guest stays stopped.
 ///
-/// A Compose guest pulls the newest images of all its projects, and tries them with its ports closed. If a service that
-/// was healthy does not become so again, all projects go back. What they have written to a NAS does not.
+/// A Compose guest must run. It pulls the newest images of all its projects, and tries them with its ports closed. If a
+/// service that was healthy does not become so again, all projects go back. What they have written to a NAS does not.
 ///
 /// A group's members are replaced one at a time, and lose all their files.
 #[derive(clap::Args)]

@@ -124,7 +124,10 @@ pub fn create_container(owner: &mut Owner) -> Outcome {
 pub fn update_container(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|it| it.is_container)?;
     let version = owner.dice.u8(1..=2);
-    let new_images_work = [None, Some(true), Some(false)][owner.dice.usize(..3)];
+    if folder::is_compose(&guest.name) {
+        use_project(owner, &guest)?;
+    }
+    let new_images_work = Some(version == 1);
     rack::with(|it| it.boards.init.compose.new_images_work = new_images_work);
     owner.allow_reboot(&guest);
     let line = format!(
@@ -137,8 +140,7 @@ pub fn update_container(owner: &mut Owner) -> Outcome {
     outcome.map(drop)
 }
 
-pub fn use_project(owner: &mut Owner) -> Outcome {
-    let guest = owner.pick_guest(|it| it.is_container && folder::is_compose(&it.name))?;
+fn use_project(owner: &mut Owner, guest: &Guest) -> Outcome {
     let is_possible = guest.owner.is_some() && owner.fault.is_none();
     for (verb, has_project) in [
         ("up ./shop", true),

@@ -37,11 +37,10 @@ pub const REQUESTS: &[Kind] = &[
     kind("guest create", 8, guests::create),
     kind("apply+guest", 8, guests::create_by_file),
     kind("apply+container", 2, guests::create_container),
-    on_guest("guest update", 4, guests::update_container),
     on_guest(
-        "compose up+compose restart+compose down",
+        "guest update+compose up+compose restart+compose down",
         4,
-        guests::use_project,
+        guests::update_container,
     ),
     on_guest("guest start", 4, guests::start),
     on_guest("guest stop", 5, guests::stop),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
 use hearth_init_protocol::extras::Extras;
-use hearth_init_protocol::project::{NOTHING_NEW, Order, PROGRAM};
+use hearth_init_protocol::project::{MISTAKE, NOTHING_NEW, Order, PROGRAM};
 use hearth_init_protocol::report::EngineReport;
 
 use crate::cluster::key_guard::Use;
@@ -100,11 +100,12 @@ pub(crate) fn run(client: &mut Client, guest: &str, order: &Order) -> Result<(u8
         Ok(true)
     })?;
     let text = String::from_utf8_lossy(&output).into_owned();
+    // The engine does not know its guest's name.
+    let why = || plain_text(text.trim_end()).replace(" GUEST ", &format!(" {guest} "));
     match code {
         0 | NOTHING_NEW => Ok((code, text)),
-        // The engine does not know its guest's name.
-        1 => Err(Code::Failed
-            .error(plain_text(text.trim_end()).replace(" GUEST ", &format!(" {guest} ")))),
+        1 => Err(Code::Failed.error(why())),
+        MISTAKE => Err(Code::InvalidRequest.error(why())),
         _ => Err(Code::Failed.error(format!(
             "the engine of {guest} has ended the command with code {code}: see `hearth why {guest}`"
         ))),

@@ -81,8 +81,11 @@ impl GuestUpdate {
         } else {
             &images.old
         };
-        let engine =
+        let mut engine =
             (extras.is_compose && !request.back).then(|| order::ask_engine(client, view, guest));
+        if engine == Some(None) && images.old == images.new && !is_stopped(view, guest) {
+            engine = Some(Some(order::wait_for_engine(client, name)?));
+        }
         let update = Self {
             is_compose: extras.is_compose,
             has_projects: engine.iter().flatten().any(|it| !it.is_on_trial),
@@ -142,21 +145,20 @@ impl GuestUpdate {
 
     fn why_projects_must_wait(&self, is_on_trial: bool) -> String {
         let name = &self.request.guest;
-        let why = match (self.should_run, is_on_trial) {
+        let way_out = match self.earlier.previous_digest() {
+            Some(_) => self.way_back(),
+            None => format!(
+                "its snapshot is gone: `hearth guest exec {name} -- hearth-compose accept` keeps the update"
+            ),
+        };
+        match (self.should_run, is_on_trial) {
             (false, _) => format!(
                 "{name} is stopped, and pulls its images itself: `hearth guest start {name}` starts it"
             ),
             (true, true) => format!(
-                "{name} is still trying its last update, and opens its ports if that passes"
+                "{name} is still trying its last update, and opens its ports if that passes\n{way_out}"
             ),
             (true, false) => format!("Docker does not run in {name} yet: see `hearth why {name}`"),
-        };
-        match self.earlier.previous_digest() {
-            Some(_) => format!("{why}\n{}", self.way_back()),
-            None if is_on_trial => format!(
-                "{why}. Its snapshot is gone: `hearth guest exec {name} -- hearth-compose accept` keeps the update"
-            ),
-            None => why,
         }
     }
 
@@ -223,6 +225,7 @@ impl GuestUpdate {
                 "{name} is shut down with all its projects once the images are stored, and started again. A service \
                  with a new image loses the files outside its mounts"
             ),
+            false if self.request.back => format!("{name} is shut down for that"),
             false => format!("{name} is shut down once the image is stored, and started again"),
         };
         let mut all = Vec::from_iter(

@@ -443,3 +443,20 @@ fn status_does_not_report_a_container_template_as_missing() {
     let notes = status::query(client).unwrap().notes.join("\n");
     assert!(!notes.contains("is missing on"), "{notes}");
 }
+
+/// A board takes a guest's disks from its package if that has the guest, and otherwise from the cluster state.
+#[test]
+fn packages_and_the_cluster_state_agree_on_the_sizes_of_a_containers_disks() {
+    let (rig, _) = super::container_streams::start();
+    let observer: std::sync::Arc<dyn hearth_pack::Observer> = std::sync::Arc::new(());
+    let (plan, _) = hearth_pack::load(&rig.path("cluster.toml"), &observer).unwrap();
+    let sizes = plan.guests[0]
+        .guest
+        .disks
+        .iter()
+        .filter_map(|it| match it.backing {
+            cluster_proto::manifest::Backing::Ephemeral { size, .. } => Some(size.sectors()),
+            _ => None,
+        });
+    assert_eq!(Vec::from_iter(sizes), [2048; 2]);
+}

@@ -42,11 +42,13 @@ const VOLUME_DIGITS: usize = 12;
 /// The guest's initrd as a disk, from which it loads modules on demand. The boards need no further image for that.
 pub(crate) fn modules_disk(start: &Start, images: &Images) -> Option<PlannedDisk> {
     let image = start.initrd?;
+    // The cluster state counts whole MiB, and a guest migrates only between boards that agree on its disks' sizes.
+    let bytes = u64::from(images.image(image).length).next_multiple_of(1 << 20);
     Some(PlannedDisk {
         disk: Disk {
             backing: Backing::Ephemeral {
                 image,
-                size: DiskSize::holding(images.image(image).length.into()).ok()?,
+                size: DiskSize::holding(bytes).ok()?,
                 overlay: None,
             },
             read_only: true,
