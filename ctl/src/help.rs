@@ -6,7 +6,9 @@ use clap::Command;
 pub const TASKS: [(&str, &[&str]); 7] = [
     (
         "Everyday",
-        &["status", "guest", "apply", "why", "events", "top", "web"],
+        &[
+            "status", "guest", "compose", "apply", "why", "events", "top", "web",
+        ],
     ),
     ("Try it on this machine", &["up", "down", "lab", "drill"]),
     ("Storage and backups", &["volume", "image", "backup"]),
