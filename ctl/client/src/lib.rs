@@ -91,7 +91,6 @@ pub use cluster::wait;
 pub use cluster::wait::{Wait, Waited};
 pub use cluster::words;
 pub use operations::boards;
-pub use operations::containers;
 pub use operations::events;
 pub use operations::groups;
 pub use operations::guest_agent;
@@ -133,3 +132,9 @@ pub use workflows::settings;
 pub use workflows::startup;
 pub use workflows::update;
 pub use workflows::upgrade;
+
+/// The daily work with container guests: their logs, commands in them, and their health.
+pub mod containers {
+    pub use crate::operations::containers::*;
+    pub use crate::workflows::container_log::read_log;
+}

@@ -66,6 +66,17 @@ impl Stopwatch {
     }
 }
 
+/// Formats milliseconds in the largest unit that suits them.
+pub(crate) fn rough_duration(ms: u64) -> String {
+    let seconds = ms / 1_000;
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
 /// The end of a timeout.
 #[derive(Clone)]
 pub struct Deadline {

@@ -4,6 +4,7 @@ pub(crate) mod bulk;
 pub mod connection;
 pub(crate) mod devices;
 pub mod key_guard;
+pub(crate) mod paths;
 pub(crate) mod pools;
 pub(crate) mod standalone;
 pub mod submit;

@@ -5,6 +5,7 @@ pub mod backup;
 pub mod bug_report;
 pub mod clone;
 pub mod compose;
+pub(crate) mod container_log;
 pub mod create;
 pub mod edit;
 pub mod in_cluster;

@@ -7,8 +7,8 @@ use hearth_common::plural::counted;
 use hearth_init_protocol::report::{Report, ServiceState};
 
 use super::plain_line;
+use crate::base::clock::rough_duration;
 use crate::operations::guest_agent::ask_reports;
-use crate::queries::status::troubles::rough_duration;
 use crate::{Client, ClusterView, Result};
 
 /// How long the inits get to answer.

@@ -13,8 +13,8 @@ use hearth_pack::container::{ContainerPin, KnownContainer, read_supplied_file};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::cluster::paths::path_text;
 use crate::operations::firmware::download::download;
-use crate::workflows::create::image_table::path_text;
 use crate::{Client, ClusterView, Code, Result};
 
 /// Secret variables of a request. Their values are never printed or serialised, so a stored plan cannot have any.

@@ -8,13 +8,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::health::may_have_ended;
-use super::{ContainerEnd, is_unavailable, stored_log, unexpected};
+use super::{ContainerEnd, is_unavailable, unexpected};
 use crate::operations::guest_agent::InitPort;
 use crate::{Client, Code, Error, Result};
 
-/// Where [`read_log`] stops. The init keeps less than this.
+/// Where [`LogReader::read`] stops. The init keeps less than this.
 pub const MAX_LOG_READ_BYTES: usize = 2 << 20;
-/// The most messages of one [`read_log`], since a hostile init may send a byte at a time.
+/// The most messages of one [`LogReader::read`], since a hostile init may send a byte at a time.
 const MAX_READ_PAGES: usize = 512;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -70,66 +70,16 @@ pub struct LogUpdate {
     pub is_at_end: bool,
 }
 
-/// Returns a container's output. That of one which does not run is read from its data volume, which needs e2fsprogs and
-/// FUSE. Without those, its last lines are returned.
-///
-/// # Errors
-/// There is no such guest or snapshot, it is not a container, or its board or init does not answer.
-pub fn read_log(client: &mut Client, request: &LogRequest) -> Result<ContainerLog> {
-    let mut reader = LogReader::open(client, request)?;
-    if request.snapshot.is_some() {
-        return Ok(ContainerLog {
-            guest: request.guest.clone(),
-            text: read_stored(client, request)?,
-            offset: None,
-            notices: Vec::new(),
-        });
-    }
-    let mut log = reader.read(client)?;
-    match reader.outage {
-        Some(error) if !matches!(error.code, Code::Conflict | Code::Busy) => return Err(error),
-        // One that follows the log gets the rest when the container runs again.
-        Some(_) if !reader.has_read && request.offset.is_none() => match read_stored(client, request) {
-            Ok(text) => log.text = text,
-            Err(error) if error.code == Code::Cancelled => return Err(error),
-            Err(why) => log.notices.push(format!(
-                "only its last lines can be read now: {why}. If it keeps restarting, `hearth guest shutdown {}` helps",
-                request.guest
-            )),
-        },
-        _ => {}
-    }
-    Ok(log)
-}
-
-fn read_stored(client: &mut Client, request: &LogRequest) -> Result<String> {
-    let (start, log) = stored_log::read(client, &request.guest, request.snapshot.as_deref())?;
-    let skipped = match (request.offset, request.tail) {
-        (None, Some(count)) => {
-            let lines = log
-                .split_inclusive(|it| *it == b'\n')
-                .rev()
-                .take(count as usize);
-            log.len() - lines.map(<[u8]>::len).sum::<usize>()
-        }
-        (offset, _) => offset
-            .unwrap_or(0)
-            .saturating_sub(start)
-            .min(log.len() as u64) as usize,
-    };
-    Ok(String::from_utf8_lossy(&log[skipped..]).into_owned())
-}
-
 /// Follows a container's output.
 pub struct LogReader {
     name: String,
     port: InitPort,
     next: LogStart,
     /// Why the last poll did not reach the init.
-    outage: Option<Error>,
+    pub(crate) outage: Option<Error>,
     /// The epoch of the last end that was reported.
     reported_end: Option<Epoch>,
-    has_read: bool,
+    pub(crate) has_read: bool,
 }
 
 impl LogReader {

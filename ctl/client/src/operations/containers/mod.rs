@@ -1,8 +1,8 @@
 //! The daily work with container guests. `docs/internals/containers.md` has the design.
 //!
 //! `logs`, `exec` and `status` talk to a guest's init, and `health` waits for it. `end` reads what a container that has
-//! ended left on its console, and `stored_log` what it left on its volume. `conditions` turns an init's report into
-//! troubles. All of that is untrusted, and `text` makes it safe to show.
+//! ended left on its console. `conditions` turns an init's report into troubles. All of that is untrusted, and `text`
+//! makes it safe to show.
 //!
 //! `definition` reads a guest's settings from the boards, and `pins` records them in the lock. `templates` gives the
 //! pools an image, and `cleanup` removes it again. `older_init` names the guests that need an update.
@@ -17,7 +17,6 @@ mod logs;
 mod older_init;
 pub(crate) mod pins;
 mod status;
-mod stored_log;
 pub(crate) mod templates;
 mod text;
 
@@ -29,7 +28,7 @@ pub use exec::{
 pub(crate) use health::wait_for_healthcheck;
 pub use health::{DEFAULT_HEALTH_TIMEOUT_S, wait_healthy, wait_started};
 pub use hearth_init_protocol::stream::TerminalSize;
-pub use logs::{ContainerLog, LogReader, LogRequest, LogUpdate, MAX_LOG_READ_BYTES, read_log};
+pub use logs::{ContainerLog, LogReader, LogRequest, LogUpdate, MAX_LOG_READ_BYTES};
 pub(crate) use older_init::{has_own_runtime, names_runtime, older_init_notes};
 pub use status::{ContainerStatus, HealthId, status};
 pub(crate) use status::{ask_changes, ask_state};

@@ -10,8 +10,8 @@ use hearth_pack::backup::{BackupConfig, Schedule};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::troubles::rough_duration;
 use super::types::ClusterStatus;
+use crate::base::clock::rough_duration;
 use crate::base::ids::{TroubleId, identifiers};
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::operations::backup_schedule::{is_overdue, is_scheduled};

@@ -5,6 +5,7 @@ use cluster_proto::limits::STEADY;
 
 use super::leaderless::no_leader;
 use super::{BoardStatus, ClusterStatus, Quorum};
+use crate::base::clock::rough_duration;
 use crate::base::ids::{BoardState, TroubleId};
 use crate::base::trouble::{SubjectId, Trouble};
 use crate::cluster::connection::{ClusterTime, QUERIES_SINCE};
@@ -218,17 +219,6 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
             rough_duration(ahead)
         )
     })
-}
-
-/// Formats milliseconds in the largest unit that suits them.
-pub(crate) fn rough_duration(ms: u64) -> String {
-    let seconds = ms / 1_000;
-    match seconds {
-        0..120 => format!("{seconds} s"),
-        120..7_200 => format!("{} min", seconds / 60),
-        7_200..172_800 => format!("{} h", seconds / 3_600),
-        _ => format!("{} days", seconds / 86_400),
-    }
 }
 
 fn board_troubles(

@@ -17,7 +17,8 @@ use toml_edit::{Array, ArrayOfTables, InlineTable, Table, Value, value};
 
 use super::defaults::Defaults;
 use super::from_image::{CreatedFromImage, Prepared, wait_for_boards};
-use super::image_table::{list, path_text, size_text};
+use super::image_table::{list, size_text};
+use crate::cluster::paths::path_text;
 use crate::operations::containers::{SecretValues, SuppliedFiles, templates};
 use crate::operations::load::without_lines;
 use crate::operations::policy::{Policy, set};

@@ -1,6 +1,6 @@
 //! Turns a request for a guest from a disk image into its `[[guest]]` table, with defaults that suit the cluster.
 
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use cluster_proto::state::types::FLASH_MEMORY_MIB;
 use el2_hyp::volume::Label;
@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use toml_edit::{Array, ArrayOfTables, Table, value};
 
 use super::defaults::Defaults;
+use crate::cluster::paths::path_text;
 use crate::operations::policy::Policy;
 use crate::operations::policy::set;
-use crate::{Client, Code, Error, Result, Wait, WithCode as _};
+use crate::{Code, Result, Wait, WithCode as _};
 
 /// The copies of the volumes, where the cluster has as many disks.
 pub(crate) const DEFAULT_COPIES: usize = 2;
@@ -212,23 +213,6 @@ impl TableBuilder<'_> {
         }
         Ok(())
     }
-}
-
-/// The path of an existing file: relative if it is in the configuration's folder, and otherwise absolute.
-pub(crate) fn path_text(client: &Client, file: &Path) -> Result<String> {
-    if !file.exists() {
-        return Err(Code::NotFound.error(format!("there is no file {}", file.display())));
-    }
-    if file.is_dir() {
-        return Err(
-            Code::InvalidRequest.error(format!("{} is a folder: name a file", file.display()))
-        );
-    }
-    let absolute = |it: &Path| path::absolute(it).map_err(|error| Error::file("find", it, error));
-    let file = absolute(file)?;
-    let folder = absolute(&client.config().path)?.with_file_name("");
-    let shortest = file.strip_prefix(folder).unwrap_or(&file);
-    Ok(shortest.display().to_string())
 }
 
 /// The value of a key that is left out if it lists nothing.

@@ -10,13 +10,14 @@ use toml_edit::{InlineTable, Item, Table, TableLike, value};
 use super::editor::Editor;
 use super::file::{carry_keys, spell_out};
 use super::request::ContainerChange;
+use crate::cluster::paths::path_text;
 use crate::operations::containers::definition::without_needless_slashes;
 use crate::operations::policy::set;
 use crate::operations::volumes::disks::volume_sizes;
 use crate::plan::executor::refusal;
 use crate::workflows::create::configuration::{put, replace};
 use crate::workflows::create::from_container::settings_keys;
-use crate::workflows::create::image_table::{path_text, size_text};
+use crate::workflows::create::image_table::size_text;
 use crate::{Code, Result};
 
 /// A container as the cluster has it, with a request's changes.

@@ -13,6 +13,7 @@ use super::file::is_in_file;
 use super::request::{Edit, NO_ADDRESS, NewDisk, NewNic, Settings};
 use super::table::{Device, GuestTable};
 use crate::cluster::connection::parse_name;
+use crate::cluster::paths::path_text;
 use crate::cluster::words::listed;
 use crate::operations::lock;
 use crate::operations::policy::{Policy, require_support, set};
@@ -22,7 +23,7 @@ use crate::operations::volumes::disks::{Disk, disks, expected_boards, unused_nam
 use crate::plan::executor::refusal;
 use crate::workflows::clone::addresses::random_mac;
 use crate::workflows::create::entry::check_name;
-use crate::workflows::create::image_table::{DEFAULT_COPIES, path_text, size_text};
+use crate::workflows::create::image_table::{DEFAULT_COPIES, size_text};
 use crate::workflows::managed::refuse_departed;
 use crate::{Client, ClusterView, Code, Error, Result};
 

@@ -31,8 +31,8 @@ pub const NO_ROW: [&str; 6] = [
     "serve, token, web",
     // They have tests of their own: `advice`, and the client library's of backups, containers and `config pull`.
     "backup, guest.backup, group.container, config",
-    // They need QEMU or the real replication engine, so the system tests have them.
-    "down, drill, lab, up, volume check",
+    // They need QEMU, Docker or the real replication engine, so the system tests have them.
+    "compose, down, drill, lab, up, volume check",
 ];
 
 /// `apply` finds nothing to do. It would fail otherwise, since it has no terminal.

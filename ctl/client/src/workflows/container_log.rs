@@ -1,21 +1,70 @@
-//! Reads the log of a container that does not run, from its data volume or a snapshot of that.
+//! Reads a container's log: from its init, or from its data volume or a snapshot of that if it does not run.
 
+use cluster_proto::service::jobs::ExportMode;
+
+use crate::operations::containers::{ContainerLog, LogReader, LogRequest, MAX_LOG_READ_BYTES};
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::VolumeCopy;
 use crate::operations::volumes::download::{Dataset, Download};
 use crate::workflows::backup::read_folder;
 use crate::{Client, Code, Result};
 
-use cluster_proto::service::jobs::ExportMode;
-
-use super::MAX_LOG_READ_BYTES;
-
 /// The init's folder on the data volume. It has a file for each segment of the log, named by its number.
 const LOG_FOLDER: &str = "log";
 const SEGMENT_BYTES: u64 = 64 << 10;
 
+/// Returns a container's output. That of one which does not run is read from its data volume, which needs e2fsprogs and
+/// FUSE. Without those, its last lines are returned.
+///
+/// # Errors
+/// There is no such guest or snapshot, it is not a container, or its board or init does not answer.
+pub fn read_log(client: &mut Client, request: &LogRequest) -> Result<ContainerLog> {
+    let mut reader = LogReader::open(client, request)?;
+    if request.snapshot.is_some() {
+        return Ok(ContainerLog {
+            guest: request.guest.clone(),
+            text: read_stored(client, request)?,
+            offset: None,
+            notices: Vec::new(),
+        });
+    }
+    let mut log = reader.read(client)?;
+    match reader.outage {
+        Some(error) if !matches!(error.code, Code::Conflict | Code::Busy) => return Err(error),
+        // One that follows the log gets the rest when the container runs again.
+        Some(_) if !reader.has_read && request.offset.is_none() => match read_stored(client, request) {
+            Ok(text) => log.text = text,
+            Err(error) if error.code == Code::Cancelled => return Err(error),
+            Err(why) => log.notices.push(format!(
+                "only its last lines can be read now: {why}. If it keeps restarting, `hearth guest shutdown {}` helps",
+                request.guest
+            )),
+        },
+        _ => {}
+    }
+    Ok(log)
+}
+
+fn read_stored(client: &mut Client, request: &LogRequest) -> Result<String> {
+    let (start, log) = read_segments(client, &request.guest, request.snapshot.as_deref())?;
+    let skipped = match (request.offset, request.tail) {
+        (None, Some(count)) => {
+            let lines = log
+                .split_inclusive(|it| *it == b'\n')
+                .rev()
+                .take(count as usize);
+            log.len() - lines.map(<[u8]>::len).sum::<usize>()
+        }
+        (offset, _) => offset
+            .unwrap_or(0)
+            .saturating_sub(start)
+            .min(log.len() as u64) as usize,
+    };
+    Ok(String::from_utf8_lossy(&log[skipped..]).into_owned())
+}
+
 /// Returns the offset at which the kept log begins, and that log.
-pub(super) fn read(
+fn read_segments(
     client: &mut Client,
     guest: &str,
     snapshot: Option<&str>,
