@@ -25,9 +25,9 @@ use crate::support::{Context as _, spawn};
 /// The operator's own settings for Docker, if any.
 const DOCKER_SETTINGS: &str = "/etc/docker/daemon.json";
 const CONTAINERS: &str = "/var/lib/docker/containers";
-/// Docker, containerd and each container's shim have small heaps, which huge pages would round up to 2 MiB each. They
-/// are mostly idle, so collecting garbage sooner costs little. Containers do not inherit these.
-const GO_SETTINGS: [(&str, &str); 2] = [("GODEBUG", "disablethp=1"), ("GOGC", "25")];
+/// Transparent huge pages are switched off. They would round up the small heaps of Docker and of each container's shim,
+/// and the kernel would keep tens of MiB free for them. Redis and MongoDB advise against them too.
+const HUGE_PAGES: &str = "/sys/kernel/mm/transparent_hugepage/enabled";
 /// Parts of lines that say nothing: containerd's shims ignore the log level, and the other ends every shutdown.
 const NOISE: [&str; 2] = [" level=info ", "Error shutting down http server"];
 /// How often Docker is asked whether it has started.
@@ -60,6 +60,7 @@ enum Event {
 pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     // A full volume must not keep Docker from starting, since the services are the way to free space.
     engine.warn(set_time_zone());
+    engine.warn(fs::write(HUGE_PAGES, "never").context("switch huge pages off"));
     engine.warn(repair_logs(CONTAINERS.as_ref()));
     let settings = engine.shared.join("daemon.json");
     let own = if_present(fs::read(DOCKER_SETTINGS))?;
@@ -70,7 +71,6 @@ pub fn serve(engine: Engine<Daemon>) -> io::Result<u8> {
     let mut dockerd = Command::new("dockerd")
         .arg("--config-file")
         .arg(settings)
-        .envs(GO_SETTINGS)
         .stderr(Stdio::piped())
         .spawn()
         .context("run dockerd")?;

@@ -1,10 +1,11 @@
 //! The figures of a Compose guest. `docs/reference/figures.md#compose` has their methods.
 
+use std::fs;
 use std::process::Stdio;
 use std::time::Duration;
 
+use hearth_pack::container_runtime::COMMAND_LINE;
 use system::compose::{registry, set_up};
-use system::uefi::path_option;
 use system::{Cluster, Package, json, outside, paths};
 
 use super::new_cluster;
@@ -65,6 +66,7 @@ fn measure() -> Measured {
         )
     };
     create_plain_guest(&cluster);
+    cluster.sleep(IDLE);
     let plain_kib = numbers("plain", AVAILABLE_KIB)[0];
     cluster.good(&["guest", "stop", "plain"]);
 
@@ -99,16 +101,17 @@ fn measure() -> Measured {
     }
 }
 
-/// A container of the same size that only sleeps.
+/// A container of the same size that only sleeps. It has no huge pages, like a Compose guest, so that the kernel's
+/// reserve for them does not hide what the engine costs.
 fn create_plain_guest(cluster: &Cluster) {
-    let image = path_option("container", &paths::material("containers/redis.tar"));
-    let options = [
-        "--memory=640M",
-        "--size=1G",
-        "--address=10.7.0.22/24",
-        "--",
-        "sleep",
-        "1d",
-    ];
-    cluster.good(&[&["guest", "create", "plain", &image], &options[..]].concat());
+    let image = paths::material("containers/redis.tar");
+    let guest = format!(
+        "\n[[guest]]\nname = 'plain'\nmemory = '640M'\ncommand_line = '{COMMAND_LINE} transparent_hugepage=never'\n\
+         container = {{ image = '{}', size = '1G', command = ['sleep', '1d'] }}\n",
+        image.display()
+    );
+    let path = cluster.folder().join("cluster.toml");
+    let text = fs::read_to_string(&path).expect("the configuration");
+    fs::write(path, text + &guest).expect("the configuration");
+    cluster.good(&["apply", "--yes"]);
 }
