@@ -135,6 +135,8 @@ impl Root {
             .iter()
             .chain(&network::FILES)
             .map(|it| resolve(root, it));
+        let mount_points = volumes.into_iter().filter(|it| it.folder.is_file());
+        let ignored = ignored.chain(mount_points.map(|it| Ok(it.target)));
         Ok(Self {
             upper: UPPER.into(),
             ignored: ignored.collect::<io::Result<_>>()?,

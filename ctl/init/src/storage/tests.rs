@@ -173,6 +173,20 @@ fn a_file_becomes_a_volume_and_leaves_the_layer() {
 }
 
 #[test]
+fn the_mount_point_of_a_file_does_not_replace_its_volume() {
+    let disk = Disk::new();
+    disk.write("volumes/%2Fetc%2Fapp.conf", "mine");
+    for path in ["upper/etc/app.conf", "view/etc/app.conf"] {
+        disk.write(path, "");
+    }
+    let alone = disk.boot(&["/etc/app.conf"]).unwrap();
+    assert_eq!(alone, ["etc/app.conf=mine"]);
+    let within_folder = disk.boot(&["/etc"]).unwrap();
+    assert_eq!(within_folder, ["etc=", "etc/app.conf=mine"]);
+    assert!(!disk.path("replaced").exists());
+}
+
+#[test]
 fn a_supplied_file_is_written_once_for_each_version_and_each_layer() {
     let disk = Disk::new();
     let boot = |text: &str, is_kept: bool| {

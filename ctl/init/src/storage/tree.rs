@@ -68,12 +68,14 @@ pub fn walk(
     Ok(())
 }
 
-/// Whether `folder` has a file or a symbolic link anywhere below it, or is a file itself.
+/// Whether `folder` has a file or a symbolic link anywhere below it, or is a file itself. Empty files do not count,
+/// since a volume that is a file leaves one behind as its mount point.
 pub fn has_files(folder: &Path) -> io::Result<bool> {
-    let mut found = folder.is_file();
+    let has_data = |it: &fs::Metadata| it.is_file() && it.len() > 0;
+    let mut found = folder.metadata().is_ok_and(|it| has_data(&it));
     if folder.is_dir() {
         walk(folder, |_, it| {
-            found |= it.is_file() || it.is_symlink();
+            found |= has_data(it) || it.is_symlink();
             Ok(())
         })?;
     }
