@@ -137,7 +137,7 @@ fn a_project_keeps_its_rows_through_a_lost_board_and_updates_and_its_connections
         let good = fs::read_to_string(&file).unwrap();
         fs::write(&file, good.replace("    ports:", "    portz:")).unwrap();
         assert_has(
-            &exits(cluster, 1, "compose apps up shop"),
+            &exits(cluster, 3, "compose apps up shop"),
             &["portz", "nothing has changed"],
         );
         fs::write(&file, good).unwrap();
