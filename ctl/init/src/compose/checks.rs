@@ -9,8 +9,7 @@ use serde_json::Value;
 
 use super::docker::{Docker, items, text};
 use super::files::Folder;
-use super::projects::INSTALLED;
-use super::store::Project;
+use super::store::{INSTALLED, Project};
 use super::{Engine, variables};
 use crate::storage::tree;
 

@@ -7,12 +7,9 @@ use std::process::Command;
 use hearth_init_protocol::project::{MAX_ORDER_BYTES, MISTAKE, NOTHING_NEW, Order, Source};
 
 use super::docker::{Docker, Run};
-use super::projects::INSTALLED;
-use super::store::Stage;
+use super::store::{INSTALLED, RUNNING};
 use super::{Engine, variables};
 use crate::support::Context as _;
-
-const RUNNING: [Stage; 2] = [Stage::Pending, Stage::Current];
 
 /// Carries out the order on standard input, and returns the exit code.
 pub fn obey(engine: &Engine<impl Docker>) -> u8 {
@@ -110,11 +107,7 @@ impl<D: Docker> Engine<D> {
 
     fn source(&self, name: &str) -> io::Result<Source> {
         self.require(name, &INSTALLED)?;
-        let files = self
-            .store
-            .bundle(name, &INSTALLED)?
-            .unwrap_or_default()
-            .files;
+        let files = self.installed_files(name)?;
         let (file, text) = variables::compose_file(&files).unwrap_or_default();
         Ok(Source {
             file: file.into(),

@@ -12,12 +12,10 @@ use super::Engine;
 use super::checks::CANDIDATES;
 use super::docker::{Container, Docker, Run};
 use super::files::Folder;
-use super::store::{Project, Stage};
+use super::store::{INSTALLED, Project, RUNNING_OR_DOWN, Stage};
 use crate::storage::tree::{self, if_present};
 use crate::support::replace_file;
 
-/// The stages whose files are in the project's folder.
-pub const INSTALLED: [Stage; 2] = [Stage::Current, Stage::Down];
 /// Records the project that is being taken down.
 const LEAVING: &str = "leaving";
 /// A project's images are pulled before it is changed, so starting it needs no registry.
@@ -218,7 +216,7 @@ impl<D: Docker> Engine<D> {
 
     /// Removes a project's containers and networks.
     pub(super) fn down(&self, name: &str, with_data: bool) -> io::Result<()> {
-        self.require(name, &[Stage::Pending, Stage::Current, Stage::Down])?;
+        self.require(name, &RUNNING_OR_DOWN)?;
         // It lies in memory if the volume is full, which is a reason to delete a project.
         let (intent, path) = (
             serde_json::to_vec(&(name, with_data))?,
@@ -248,10 +246,7 @@ impl<D: Docker> Engine<D> {
     }
 
     fn remove(&self, name: &str, with_data: bool) -> io::Result<()> {
-        let Some(project) = self
-            .store
-            .first(name, &[Stage::Pending, Stage::Current, Stage::Down])?
-        else {
+        let Some(project) = self.store.first(name, &RUNNING_OR_DOWN)? else {
             return Ok(());
         };
         // Away from its files, Compose goes by the labels. So this works whatever has happened to those.
@@ -274,7 +269,7 @@ impl<D: Docker> Engine<D> {
 
     /// The size of a project's folder and named volumes, in bytes.
     pub(super) fn measure(&self, name: &str) -> io::Result<u64> {
-        let project = self.require(name, &[Stage::Pending, Stage::Current, Stage::Down])?;
+        let project = self.require(name, &RUNNING_OR_DOWN)?;
         let mut bytes = 0_u64;
         for folder in self
             .docker

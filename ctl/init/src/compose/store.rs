@@ -29,6 +29,13 @@ pub enum Stage {
     Down,
 }
 
+/// The stages of a project that should run, the newest version first.
+pub const RUNNING: [Stage; 2] = [Stage::Pending, Stage::Current];
+/// The stages whose files are in the project's folder.
+pub const INSTALLED: [Stage; 2] = [Stage::Current, Stage::Down];
+/// The stages of a project that exists, whether or not it should run.
+pub const RUNNING_OR_DOWN: [Stage; 3] = [Stage::Pending, Stage::Current, Stage::Down];
+
 /// What is often needed of a version. It holds secrets, and so is not `Debug`.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Project {
@@ -61,11 +68,12 @@ impl Store {
         self.root.join(".hearth").join(name)
     }
 
+    fn records(&self, name: &str) -> PathBuf {
+        self.root.join(RECORDS).join(name)
+    }
+
     fn path(&self, name: &str, stage: Stage) -> PathBuf {
-        self.root
-            .join(RECORDS)
-            .join(name)
-            .join(format!("{stage:?}").to_lowercase())
+        self.records(name).join(format!("{stage:?}").to_lowercase())
     }
 
     /// The names of all projects, also of those that are down.
@@ -82,9 +90,7 @@ impl Store {
     /// The newest version of each project that should run.
     pub fn projects(&self) -> io::Result<Vec<Project>> {
         let names = self.names()?;
-        let found = names
-            .iter()
-            .map(|it| self.first(it, &[Stage::Pending, Stage::Current]));
+        let found = names.iter().map(|it| self.first(it, &RUNNING));
         found.filter_map(Result::transpose).collect()
     }
 
@@ -152,15 +158,11 @@ impl Store {
 
     /// Whether a project's containers may be older than its files and images.
     pub fn is_outdated(&self, name: &str) -> bool {
-        self.root
-            .join(RECORDS)
-            .join(name)
-            .join(OUTDATED_FILE)
-            .exists()
+        self.records(name).join(OUTDATED_FILE).exists()
     }
 
     pub fn set_outdated(&self, name: &str, is_outdated: bool) -> io::Result<()> {
-        let path = self.root.join(RECORDS).join(name).join(OUTDATED_FILE);
+        let path = self.records(name).join(OUTDATED_FILE);
         match is_outdated {
             true => File::create(path).map(drop),
             false => tree::remove(&path),
@@ -177,7 +179,7 @@ impl Store {
             )));
         }
         tree::remove(&self.folder(name))?;
-        tree::remove(&self.root.join(RECORDS).join(name))?;
+        tree::remove(&self.records(name))?;
         self.flush()
     }
 
