@@ -16,7 +16,7 @@
 //!
 //! The tag covers the header and the body's [digest](super::digest). Its key is derived from the cluster key for this
 //! stream alone ([`migration_key`]), so frames of other streams and eras are rejected. A [local](StreamKey::local)
-//! stream's tags are zero. The stream's [lap](super::lap) is added to the cluster's tag there, by exclusive or.
+//! stream's tags are zero. The stream's [lap](super::LAP_CHUNKS) is added to the cluster's tag there, by exclusive or.
 //! [`encryption`](crate::encryption) has a second form of these frames.
 
 use unaligned::{PAIR_BYTES, Pair, load, store};

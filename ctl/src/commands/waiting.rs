@@ -51,7 +51,7 @@ impl WaitOptions {
     }
 }
 
-/// The token that Ctrl-C sets after [`cancel_on_interrupt`].
+/// The token that Ctrl-C sets after `cancel_on_interrupt`.
 pub fn cancel_token() -> CancelToken {
     CANCEL.clone()
 }
