@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::state::types::{Guest, Operation, Outcome};
+use cluster_proto::state::types::{Guest, Operation, Outcome, Phase};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -146,8 +146,7 @@ fn begin(
         downtime,
     };
     if let Err(error) = propose(client, guest, to, operation) {
-        // The guest of a drained board leaves by itself as soon as another board has its volumes.
-        let is_drained = view.state.board(watched.from).is_some_and(|it| it.drained);
+        // A drain or the balancer may move the guest as soon as another board has its volumes.
         let heading = |it: &Guest| it.moving.as_ref().map_or(it.owner, |order| order.to);
         let has_left = |to| {
             to != watched.from
@@ -155,7 +154,12 @@ fn begin(
                     .view()
                     .is_ok_and(|now| now.state.guest(guest).map(heading) == Some(to))
         };
-        if !(is_drained && to.is_some_and(has_left)) {
+        let was_staying = view
+            .state
+            .guest(guest)
+            .is_some_and(|it| it.phase == Phase::Running && it.moving.is_none());
+        let is_drained = view.state.board(watched.from).is_some_and(|it| it.drained);
+        if !((was_staying || is_drained) && to.is_some_and(has_left)) {
             return Err(error);
         }
         watched.has_left_by_itself = true;
