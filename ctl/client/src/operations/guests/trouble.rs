@@ -52,6 +52,9 @@ pub(crate) fn diagnose_guest(view: &ClusterView, id: GuestId, guest: &Guest) -> 
         }
         (Wanted::Running, Phase::Running) => match replicas::degraded(view, id) {
             Some(text) => TroubleId::ReplicasDegraded.with(text),
+            None if let Some(text) = replicas::lacking_pending_volumes(view, id) => {
+                TroubleId::ReplicasDegraded.with(text)
+            }
             None if let Some(text) = obstacles::trouble(view, id) => {
                 TroubleId::Unprotected.with(text)
             }

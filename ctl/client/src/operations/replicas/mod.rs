@@ -27,7 +27,9 @@ use crate::{Client, ClusterView, Code, Result, Waited};
 
 pub(crate) use blocked::{restore_advice, why_waiting};
 pub(crate) use lookup::{board_names, boards_of, holds_image, is_read_only, names_of};
-pub(crate) use stopped::{awaits_keeper, degraded_while_stopped, undecided, view_when_verified};
+pub(crate) use stopped::{
+    awaits_keeper, degraded_while_stopped, lacking_pending_volumes, undecided, view_when_verified,
+};
 pub(crate) use waiting::before_placement;
 
 const MINUTE: Span = Span::millis(60_000);

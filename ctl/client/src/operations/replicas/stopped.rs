@@ -1,4 +1,4 @@
-//! The copies of a guest that does not run: whether its boards are verifying them, and what to do if they cannot.
+//! The copies of volumes that no running guest uses: whether the boards are verifying them, and what to do if not.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::pinned_by_volume;
@@ -56,6 +56,25 @@ pub(crate) fn degraded_while_stopped(view: &ClusterView, id: GuestId) -> Option<
         return Some("its copies are being verified".into());
     }
     view.leader.map(|_| undecided(view, id))
+}
+
+/// Names the boards that have a copy of a running guest, but lack a volume of its pending changes. The boards rebuild
+/// only the volumes that it has now, and a failover would apply the changes.
+pub(crate) fn lacking_pending_volumes(view: &ClusterView, id: GuestId) -> Option<String> {
+    let state = &view.state;
+    let lacking = boards_with(view, state.successor(id)?, Readiness::Missing) & state.in_sync(id);
+    if lacking.is_empty() {
+        return None;
+    }
+    let name = view.guest_name(id);
+    let remedy = match state.manager(id) {
+        Manager::File => "`hearth apply` creates it".into(),
+        _ => format!("Drop the changes with `hearth guest revert {name}`, and make them again"),
+    };
+    Some(format!(
+        "a volume of its pending changes is missing on {}, so it could not start there. {remedy}",
+        board_names(view, lacking)
+    ))
 }
 
 /// Describes the local volumes of a guest that has run, if its board lacks one.
@@ -157,4 +176,44 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<String> {
     Some(format!(
         "{count}: its data is missing or outdated on {boards}. {advice}"
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster_proto::state::readiness::VolumeReport;
+    use cluster_proto::state::types::{Volume, VolumeKind};
+    use cluster_proto::wire::note::Note;
+
+    use super::*;
+    use crate::operations::guests::trouble::guest_trouble;
+    use crate::testing::{ALPHA, BETA, Scene, WEB};
+
+    #[test]
+    fn a_board_that_lacks_a_pending_volume_is_a_trouble() {
+        let mut scene = Scene::new();
+        scene.replicate();
+        scene.in_sync(&[ALPHA, BETA]);
+        scene.pack([1; 3]);
+        let next = scene.create("web.next", 16);
+        let volume = Volume {
+            name: "more".try_into().unwrap(),
+            guest: next,
+            kind: VolumeKind::Replicated,
+            board: ALPHA,
+            size_mib: 1,
+            image: [0; 32],
+        };
+        scene.0.state.create_volume(&volume).unwrap();
+        scene.0.state.outfits[WEB.at()].successor = Some(next);
+        assert_eq!(guest_trouble(&scene.0, WEB, scene.web()), None);
+
+        let mut report = VolumeReport::READY;
+        report.add(next, Readiness::Missing);
+        let notes = &mut scene.0.reports[BETA.at()].as_mut().unwrap().notes;
+        notes.extend(report.parts().map(|part| Note::Volumes { part }));
+        assert_eq!(
+            guest_trouble(&scene.0, WEB, scene.web()).unwrap(),
+            "a volume of its pending changes is missing on beta, so it could not start there. `hearth apply` creates it"
+        );
+    }
 }
