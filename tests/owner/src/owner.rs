@@ -293,6 +293,15 @@ impl Owner {
         let is_waiting = |it: &Guest| it.is_wanted && it.owner.is_none();
         let waiting = Facts::read().guests.into_iter().filter(is_waiting);
         let waiting = Vec::from_iter(waiting.map(|it| it.name));
+        let boards_of_guests = || {
+            Vec::from_iter(
+                Facts::read()
+                    .guests
+                    .into_iter()
+                    .map(|it| (it.mac, it.boards)),
+            )
+        };
+        let before = BTreeMap::from_iter(boards_of_guests());
         if !self.request(&line, is_possible)? {
             self.has_unapplied_edit |= self.step.is_disturbed;
             self.may_pull_old_file |= self.step.is_disturbed;
@@ -313,6 +322,12 @@ impl Owner {
                 list(&again["changes"]).filter(|it| restart || it["at_next_start"] != true);
             // `apply` warns if a mishap keeps it from waiting until its uploads are in a pool.
             let changes = changes.filter(|it| !self.step.is_disturbed || it["kind"] != "image");
+            // The boards may have replaced the copy of one that is off meanwhile, without the pending volumes.
+            let has_moved =
+                |(mac, boards): &(Mac, Vec<usize>)| before.get(mac).is_some_and(|it| it != boards);
+            let is_copy_replaced = matches!(self.fault, Some(Fault::Off { .. }))
+                && boards_of_guests().iter().any(has_moved);
+            let changes = changes.filter(|it| !is_copy_replaced || it["kind"] != "volume");
             let changes = Vec::from_iter(changes.map(|it| it["change"].to_string()));
             Rule::RequestsKeepTheirWord.ensure(changes.is_empty(), || {
                 format!("a second `hearth apply` would do this: {changes:?}")
@@ -349,10 +364,11 @@ impl Owner {
     pub fn settle(&mut self) -> Result<(), Violation> {
         if self.fault.is_none() {
             self.wait_until_well()?;
-            if std::mem::take(&mut self.must_apply_again)
-                && self.terminal.run(&format!("apply {START_TIMEOUT}")).is_ok()
-            {
-                self.wait_until_well()?;
+            if std::mem::take(&mut self.must_apply_again) {
+                self.add_missing_templates();
+                if self.terminal.run(&format!("apply {START_TIMEOUT}")).is_ok() {
+                    self.wait_until_well()?;
+                }
             }
             self.oracle.check_copies(&Facts::read())?;
         } else {
@@ -376,6 +392,17 @@ impl Owner {
         self.check_boots()?;
         self.is_settled = true;
         Ok(())
+    }
+
+    /// Follows the notes of `apply` about volumes whose template no board has, perhaps since a card was replaced.
+    fn add_missing_templates(&mut self) {
+        let Ok(plan) = self.terminal.ask("apply --dry-run") else {
+            return;
+        };
+        let notes = list(&plan["next"]).filter_map(|it| it.as_str());
+        for note in notes.filter(|it| it.ends_with("then creates the volume")) {
+            self.follow(note, "apply");
+        }
     }
 
     fn wait_until_well(&mut self) -> Result<(), Violation> {

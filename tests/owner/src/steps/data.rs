@@ -134,7 +134,10 @@ pub fn grow(owner: &mut Owner) -> Outcome {
 pub fn grow_by_file(owner: &mut Owner) -> Outcome {
     let (guest, mib) = pick_growth(owner, |it| folder::has("guest", &it.name))?;
     let edit = |table: &mut Table| folder::volume_tables(table)[0]["size"] = value(mib as i64);
+    // `apply` says that it leaves the growth of a guest that is about to start to a later run.
+    let is_waiting = |it: &Guest| it.is_wanted && it.owner.is_none();
     match change_by_file(owner, &guest, &format!("size = {mib}"), edit, true)? {
+        true if Facts::read().guest(&guest.name).is_some_and(is_waiting) => Ok(()),
         true if owner.can_carry(&guest) => expect_size(owner, &guest, mib),
         _ => Ok(()),
     }
