@@ -203,8 +203,8 @@ pub const FIRMWARE: [Figure; 7] = [
 /// and what Debian's programs get of network and disks, as a ratio to what they get on the board without Hearth.
 pub const IO: [Figure; 16] = [
     repeatable("virtio_exit_instructions", 327.0, 1),
-    repeatable("frame_tx_instructions", 1166.0, 1),
-    repeatable("frame_rx_instructions", 1143.0, 1),
+    repeatable("frame_tx_instructions", 1163.0, 1),
+    repeatable("frame_rx_instructions", 1141.0, 1),
     repeatable("frame_local_instructions", 1746.0, 1),
     figure("block_instructions", 3000.0, 1),
     repeatable("genet_tx_instructions", 1237.0, 1),
@@ -293,14 +293,14 @@ pub const MIGRATE: [Figure; 13] = [
     figure("downtime_busy_worst_ms", 3.5, 3),
     kvm(repeatable("total_ms", 402.0, 1), 760.0),
     figure("wire_ratio", 1.01, 4),
-    repeatable("fault_instructions", 302.0, 1),
+    repeatable("fault_instructions", 291.0, 1),
     at_least("tracking_ratio", 0.8),
-    repeatable("track_start_us", 283.0, 0),
+    repeatable("track_start_us", 282.0, 0),
     repeatable("pack_instructions", 99_000.0, 0),
     repeatable("send_instructions", 5428.0, 0),
     figure("pack_ratio", 0.5, 3),
     repeatable("page_clear_instructions", 15_000.0, 0),
-    repeatable("page_sealed_instructions", 76_864.0, 0),
+    repeatable("page_sealed_instructions", 76_812.0, 0),
 ];
 
 /// Those of [`MIGRATE`] that two moves give.
@@ -311,7 +311,7 @@ pub const PAGES: &[Figure] = MIGRATE.split_at(11).1;
 
 /// The figures of a guest that is protected.
 pub const PROTECT: [Figure; 10] = [
-    repeatable("stop_quiet_us", 77.0, 0),
+    repeatable("stop_quiet_us", 75.0, 0),
     repeatable("stop_busy_us", 510.0, 0),
     repeatable("page_instructions", 7197.0, 0),
     repeatable("backup_page_instructions", 2933.0, 0),
@@ -338,10 +338,10 @@ const UNRELATED_GROWTH: f64 = 1.02;
 /// The figures of `bench services`. The `frame_` ones are those of [`IO`].
 pub const SERVICES: [Figure; 16] = [
     repeatable("service_backend_instructions", 400.0, 0),
-    repeatable("service_answer_instructions", 372.0, 0),
+    repeatable("service_answer_instructions", 362.0, 0),
     repeatable("service_forward_instructions", 1272.0, 0),
-    repeatable("frame_tx_instructions", 1166.0, 1),
-    repeatable("frame_rx_instructions", 1143.0, 1),
+    repeatable("frame_tx_instructions", 1163.0, 1),
+    repeatable("frame_rx_instructions", 1141.0, 1),
     repeatable("frame_local_instructions", 1746.0, 1),
     figure("no_service_ratio", UNRELATED_GROWTH, 3),
     figure("bystander_ratio", UNRELATED_GROWTH, 3),
