@@ -22,6 +22,10 @@ pub const LAB_LINK: &str = "lab";
 pub const SECOND: &str = ".link";
 /// QEMU's names for the network of a board's NIC, and for that of its second one.
 pub const NETDEVS: [&str; 2] = ["net", "link"];
+/// The size of QEMU's cache of translated code. When it is full, the board stops while QEMU empties it, for about a
+/// third of a millisecond per MiB. With the default of 1 GiB, that exceeds the failover timeout. With 128 MiB, a guest
+/// that runs Docker can fill the cache every ten seconds.
+const TRANSLATION_CACHE_MIB: u32 = 256;
 
 /// A board, or a witness, which is to the lab a board that needs no QEMU.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -246,7 +250,7 @@ impl Emulated {
         let mut options = vec![
             ("-name", name.into()),
             ("-M", board),
-            ("-accel", "tcg".into()),
+            ("-accel", format!("tcg,tb-size={TRANSLATION_CACHE_MIB}")),
             ("-cpu", machine.cpu.clone() + &counter.unwrap_or_default()),
             ("-smp", machine.smp.to_string()),
             ("-m", machine.memory.to_string()),
@@ -334,6 +338,12 @@ mod tests {
         assert!(words.contains("local.str=7") && words.contains("fd=8") && words.contains("fd=9"));
         assert!(words.ends_with("serial=alpha -snapshot"));
         assert!(!words.contains("-initrd"));
+    }
+
+    #[test]
+    fn the_translation_cache_is_small_enough_to_empty_within_the_failover_timeout() {
+        let words = board().arguments("alpha", [8, 9], (mac(0), 7), None, None);
+        assert!(words.join(" ").contains("-accel tcg,tb-size=256 "));
     }
 
     #[test]
