@@ -366,6 +366,7 @@ mod tests {
             include_str!("../../tests/releases/d9584c5/options.txt"),
             include_str!("../../tests/releases/9d2b74e/options.txt"),
             include_str!("../../tests/releases/657d8d4/options.txt"),
+            include_str!("../../tests/releases/384702d/options.txt"),
         ];
         for line in releases.into_iter().flat_map(str::lines) {
             let (words, options) = line.split_once(": ").expect("a command and its options");

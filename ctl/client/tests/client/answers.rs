@@ -95,13 +95,25 @@ fn assert_site_answers_stay(release: &str) {
 }
 
 #[test]
-fn answers_of_657d8d4_keep_their_keys_and_values() {
-    let release = "657d8d4";
+fn answers_of_384702d_keep_their_keys_and_values() {
+    let release = "384702d";
     assert_site_answers_stay(release);
+    assert_edit_answers_stay(release);
+}
+
+/// Checks the answers that 0.2.0 and later releases have left besides.
+fn assert_edit_answers_stay(release: &str) {
     released::<media::AttachedDisks>(release, "board-disks");
     released::<edit::Edited>(release, "guest-rename");
     released::<edit::Edited>(release, "guest-set");
     released::<edit::GuestSettings>(release, "guest-show");
+}
+
+#[test]
+fn answers_of_657d8d4_keep_their_keys_and_values() {
+    let release = "657d8d4";
+    assert_site_answers_stay(release);
+    assert_edit_answers_stay(release);
     released::<upgrade::DiskUsed>(release, "use-disk");
     released::<why::Explanation>(release, "why-container");
 }

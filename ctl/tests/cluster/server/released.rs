@@ -19,7 +19,9 @@ fn a_released_token_reads_the_released_history() {
         let site = Site::serving(boards, &[]);
         let token = fs::read_to_string(folder.path().join("reader.token")).unwrap();
         let events = site.with_secret(token.trim()).get("/events?guest=rom");
-        assert!(events.to_string().contains(release.event), "{events}");
+        if let Some(event) = release.event {
+            assert!(events.to_string().contains(event), "{events}");
+        }
         let listed = site.tokens(&["list", "--json"]);
         assert!(listed.contains(release.token_created), "{listed}");
         site.admin().get("/notifications");

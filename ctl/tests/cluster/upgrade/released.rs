@@ -15,24 +15,30 @@ pub struct Release {
     commit: &'static str,
     /// The files that hold the boards' pools.
     pools: [&'static str; 3],
-    /// An event of the guest `rom` in the server's history.
-    pub event: &'static str,
+    /// An event of the guest `rom` in the server's history, if the site has one.
+    pub event: Option<&'static str>,
     /// When the viewer's token was created, in Unix milliseconds.
     pub token_created: &'static str,
 }
 
-const RELEASES: [Release; 2] = [
+const RELEASES: [Release; 3] = [
     Release {
         commit: "9d2b74e",
         pools: ["alpha.img", "beta.img", "gamma.img"],
-        event: "rom was given to gamma",
+        event: Some("rom was given to gamma"),
         token_created: "1798624682634",
     },
     Release {
         commit: "657d8d4",
         pools: ["alpha.img", "beta.img", "gamma.ssd.img"],
-        event: "rom was assigned to gamma",
+        event: Some("rom was assigned to gamma"),
         token_created: "1798922941272",
+    },
+    Release {
+        commit: "384702d",
+        pools: ["alpha.img", "beta.img", "gamma.img"],
+        event: None,
+        token_created: "1799148814964",
     },
 ];
 
@@ -54,12 +60,15 @@ impl Release {
     /// The release's folder as its operator left it.
     pub fn unpacked(&self) -> TempDir {
         let site = TempDir::new().unwrap();
-        output_of(
-            Command::new("tar")
-                .arg("-xf")
-                .arg(self.file("site.tar.xz"))
-                .current_dir(&site),
-        );
+        let archives = ["site.tar.xz", "crds.tar.xz"].map(|name| self.file(name));
+        for archive in archives.iter().filter(|it| it.exists()) {
+            output_of(
+                Command::new("tar")
+                    .arg("-xf")
+                    .arg(archive)
+                    .current_dir(&site),
+            );
+        }
         fs::copy(self.file("cluster.toml"), site.path().join("cluster.toml")).unwrap();
         site
     }

@@ -2,6 +2,7 @@
 //! (`tests/releases`).
 
 mod d9584c5;
+mod r384702d;
 mod r657d8d4;
 mod r9d2b74e;
 mod shapes;

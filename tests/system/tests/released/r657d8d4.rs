@@ -14,7 +14,7 @@ const SITE: Site = Site {
     commit: "657d8d4",
     count: 661..=u64::MAX,
     local: 374..=u64::MAX,
-    stopped: ["twin", "later"],
+    stopped: &["twin", "later"],
 };
 
 fn settings(cluster: &Cluster, guest: &str) -> GuestSettings {

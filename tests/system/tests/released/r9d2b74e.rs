@@ -6,7 +6,7 @@ const SITE: Site = Site {
     commit: "9d2b74e",
     count: 53..=53,
     local: 53..=53,
-    stopped: ["twin", "late"],
+    stopped: &["twin", "late"],
 };
 
 #[test]

@@ -29,11 +29,12 @@ pub struct Site {
     /// The same for the guest `local`.
     pub local: RangeInclusive<u64>,
     /// The guests that commands have created, and that are stopped.
-    pub stopped: [&'static str; 2],
+    pub stopped: &'static [&'static str],
 }
 
 impl Site {
-    fn file(&self, name: &str) -> PathBuf {
+    /// One of the release's files.
+    pub fn file(&self, name: &str) -> PathBuf {
         let releases = paths::project().join("tests/releases");
         releases.join(self.commit).join(name)
     }
