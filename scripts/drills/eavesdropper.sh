@@ -1,11 +1,12 @@
 #!/bin/bash
 # Somebody records the boards' network while a guest's console, memory and volume cross it in every way that there is.
-# With `encrypt = true` he finds nothing of them. A neighbour that watches its vector registers notices nothing either.
+# By default he finds nothing of them. A neighbour that watches its vector registers notices nothing either.
 # shellcheck source-path=SCRIPTDIR source=described.bash
 . "$(dirname "${BASH_SOURCE[0]}")/described.bash"
 encrypt=${1-true}
 guests=$PWD/../../target/guests
-settings="encrypt = $encrypt\\nconsole = \"all\""
+settings='console = "all"'
+[ "$encrypt" = true ] || settings+='\nencrypt = false'
 describe alpha beta gamma >"$HEARTH_CLUSTER"
 cat >>"$HEARTH_CLUSTER" <<END
 

@@ -1,8 +1,9 @@
 #!/bin/bash
-# A cluster of the release d9584c5 gets `encrypt = true`, and is upgraded under a running guest. Meanwhile the status
+# A cluster of the release d9584c5 is upgraded under a running guest, which turns encryption on. Meanwhile the status
 # names the boards that cannot encrypt. In the end a migration shows nothing of the guest.
 # shellcheck source-path=SCRIPTDIR source=described.bash
 . "$(dirname "${BASH_SOURCE[0]}")/described.bash"
+settings='encrypt = false'
 describe alpha beta gamma >"$HEARTH_CLUSTER"
 now=$PWD/../../target/hearth.img
 
@@ -19,7 +20,7 @@ hearth drill watch web --service 10.7.0.11:7007
 hearth drill until web --members 3 --running --led
 is_readable
 
-settings='encrypt = true'
+settings=''
 describe alpha beta gamma >"$HEARTH_CLUSTER"
 hearth upgrade --image "$now" --board beta --yes
 status=$(hearth status --check) && exit 1

@@ -4,6 +4,8 @@
 
 # shellcheck source-path=SCRIPTDIR source=described.bash
 . "$(dirname "${BASH_SOURCE[0]}")/described.bash"
+# The first two releases cannot encrypt.
+settings='encrypt = false'
 # A back end has to find its clients by ARP, which `answer` does not.
 describe alpha beta gamma | sed s/answer.bin/web.bin/ >"$HEARTH_CLUSTER"
 # Another release's drill names its commit, what `hearth balance` says of its clusters, and whether it has services.

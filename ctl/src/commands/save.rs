@@ -15,8 +15,8 @@ The guest is copied while it runs, pauses for a moment, and keeps running. The f
 pause: memory, vCPUs, devices, its disks' overlays, its volumes, and its console output. `hearth guest restore` \
 resumes it from there.
 
-The file holds whatever the guest had in memory, and is not encrypted. The transfer is encrypted if the cluster has \
-`encrypt = true`. The file appears only when it is complete; Ctrl-C cancels the save, and leaves nothing behind.
+The file holds whatever the guest had in memory, and is not encrypted. The transfer is encrypted unless the cluster has \
+`encrypt = false`. The file appears only when it is complete; Ctrl-C cancels the save, and leaves nothing behind.
 
 The guest's board first takes a snapshot of its volumes, and needs free space for that. Their zeros become holes in \
 the file.

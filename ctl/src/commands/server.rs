@@ -22,8 +22,8 @@ const ABOUT: &str = "\
 The page, scheduled backups and alerts then need no other machine. `hearth guest logs server` shows its log.";
 
 const INSTALL: &str = "\
-The guest fails over like any other. It holds the cluster's key, so the cluster needs \
-`encrypt = true`. Backups need a repository on another machine.
+The guest fails over like any other. It holds the cluster's key, so the cluster must not have \
+`encrypt = false`. Backups need a repository on another machine.
 
 Repeat this command to continue after an interruption, to repair the server, to change its address, memory or image, \
 or to send it secret files that have changed. Its tokens and history stay, and so does what you leave out.";

@@ -60,8 +60,8 @@ fn boards_are_left_alone_until_it_is_safe_and_somebody_agrees() {
 
 #[test]
 fn turning_encryption_on_or_off_is_reason_enough_to_repack() {
-    let encrypted = format!("cluster.encrypt = true\n{THREE}");
-    for (before, after) in [(THREE, encrypted.as_str()), (&encrypted, THREE)] {
+    let clear = format!("cluster.encrypt = false\n{THREE}");
+    for (before, after) in [(THREE, clear.as_str()), (&clear, THREE)] {
         let boards = Boards::start(before, &NAMES, &[]);
         boards.well();
         let running = image_with_id(&boards, 0);

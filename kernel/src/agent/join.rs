@@ -58,15 +58,17 @@ pub(super) fn boot_agent(
         return None;
     }
     if !setup.is_random {
+        let (effect, way_out) = match settings.encrypt {
+            true => (
+                ", so it cannot join",
+                ", or pack all boards with `encrypt = false`",
+            ),
+            false => ("", ""),
+        };
         alert!(
             Random,
-            "cluster: this board has no vote and encrypts nothing{}: it has no source of random numbers. Give it a \
-             random seed in its device tree (/chosen, rng-seed)",
-            if settings.encrypt {
-                ", so it cannot join"
-            } else {
-                ""
-            }
+            "cluster: this board has no vote and encrypts nothing{effect}: it has no source of random numbers. Give it a \
+             random seed in its device tree (/chosen, rng-seed){way_out}"
         );
     }
     let owner = JournalOwner::of(package, agent.node().manifest(), host.net().mac())?;

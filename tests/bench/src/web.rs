@@ -113,7 +113,8 @@ impl Site {
             )
         });
         let tables: String = boards.chain(guests).collect();
-        let text = format!("cluster = {{ name = 'large', patience = 1500 }}\n{tables}");
+        let text =
+            format!("cluster = {{ name = 'large', patience = 1500, encrypt = false }}\n{tables}");
         fs::write(folder.path().join("cluster.toml"), text).expect("a writable folder");
         fs::write(folder.path().join("kernel"), [1; 5_000]).expect("a writable folder");
         let pack = |board: usize| {

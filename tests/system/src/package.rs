@@ -276,7 +276,8 @@ impl Package {
         self
     }
 
-    /// Whose streams are encrypted, also those within a board.
+    /// Whose streams are encrypted, also those within a board, as an operator's are by default. Most tests leave that
+    /// off, since an emulated cipher is slow, and the figures' peers do not encrypt.
     pub fn encrypted(mut self) -> Self {
         self.encrypted = true;
         self
@@ -335,8 +336,8 @@ impl Package {
         if let Some(ms) = self.timeout {
             text += &format!("patience = {ms}\n");
         }
-        if self.encrypted {
-            text += "encrypt = true\n";
+        if !self.encrypted {
+            text += "encrypt = false\n";
         }
         if !self.mitigated {
             text += "spectre_mitigations = false\n";

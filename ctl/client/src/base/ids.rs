@@ -212,7 +212,7 @@ identifiers! {
         Unplaceable = "unplaceable",
         BackupOverdue = "backup_overdue",
         ShuttingDown = "shutting_down",
-        /// The configuration has `encrypt = true`, and a board does not follow it.
+        /// A board does not encrypt, although the configuration does not have `encrypt = false`.
         Unencrypted = "unencrypted",
         /// A guest fails its `check`, or has yet to pass it after the restart that this caused. Or a container lacks
         /// space, memory or a share, or one of its Compose services fails.

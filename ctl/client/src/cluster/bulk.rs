@@ -146,7 +146,7 @@ impl<'a> FrameWriter<'a> {
         }
     }
 
-    /// Encrypts the frames even without `encrypt = true`.
+    /// Encrypts the frames even with `encrypt = false`.
     pub fn always_secret(self) -> Self {
         Self {
             is_always_secret: true,

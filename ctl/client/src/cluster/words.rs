@@ -420,3 +420,12 @@ pub fn denied(why: Denied) -> &'static str {
         }
     }
 }
+
+/// Why these boards cannot be in an encrypted cluster, with both ways out.
+pub(crate) fn missing_seed(boards: &str) -> String {
+    format!(
+        "{boards}: a board without a source of random numbers cannot encrypt. Give it a random seed in its device tree \
+         (/chosen, rng-seed). Or accept traffic in the clear: write `encrypt = false` under [cluster], and repack the \
+         boards"
+    )
+}

@@ -25,7 +25,7 @@ impl Fake {
     /// The boards `one`, `two` and `three`, and the running guest `web`.
     pub fn example() -> Self {
         let cluster = SharedCluster::new(Cluster::example());
-        let mut configuration = format!("cluster.name = '{NAME}'\n");
+        let mut configuration = format!("cluster.name = '{NAME}'\ncluster.encrypt = false\n");
         for (name, address) in ["one", "two", "three"].iter().zip(cluster.addresses()) {
             configuration += &format!(
                 "[[board]]\nname = '{name}'\naddress = '{}/24'\n",

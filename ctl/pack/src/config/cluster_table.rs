@@ -57,7 +57,7 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
     let key = keys.text("key", "key = \"cluster.key\"");
     let ntp = read_server(&mut keys);
     let escape = read_escape(&mut keys);
-    let encrypt = keys.is_true("encrypt", false);
+    let encrypt = keys.is_true("encrypt", true);
     let spectre_mitigations = keys.is_true("spectre_mitigations", true);
     let standalone = keys
         .truth("standalone", true)

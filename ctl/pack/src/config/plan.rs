@@ -86,7 +86,7 @@ pub struct Outline {
     pub key: Option<PathBuf>,
     /// How patient it is.
     pub pace: Timing,
-    /// Whether it says `encrypt = true`.
+    /// Whether streams are encrypted, as they are unless it says `encrypt = false`.
     pub encrypt: bool,
     /// What stays the same from one edition of the configuration to the next.
     pub lock: Lock,

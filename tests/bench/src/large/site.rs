@@ -18,7 +18,7 @@ use test_boards::{Boards, DISK_KERNEL, FakeDisk, UdpBoards, log_to_stderr};
 /// The file that is fetched, and its size.
 pub const PHOTO: (&str, u64) = ("srv/photos/2026/beach.jpg", 3_000_000);
 const CONFIGURATION: &str = "\
-cluster = { name = 'home', standalone = false }
+cluster = { name = 'home', standalone = false, encrypt = false }
 board = [{ name = 'alpha', address = '10.7.0.1/24' }]
 [[guest]]
 name = 'db'

@@ -110,8 +110,18 @@ impl Client {
         self.channel().keyring().support(board)
     }
 
+    /// The boards that have answered a greeting, but cannot encrypt although this client has to.
+    pub(super) fn boards_without_seed(&self) -> Vec<String> {
+        let boards = (0..).map(BoardId).zip(&self.outline.boards);
+        boards
+            .filter(|(id, _)| self.encryption_support(*id) == Some(Support::LacksEntropy))
+            .filter(|_| self.outline.encrypt)
+            .map(|(_, board)| board.name.to_string())
+            .collect()
+    }
+
     /// Encodes a stream's frame and sends it to a board. Without a session it is dropped, and the handshake goes on
-    /// instead. `is_always_secret` encrypts it even without `encrypt = true`.
+    /// instead. `is_always_secret` encrypts it even with `encrypt = false`.
     pub(crate) fn send_stream_frame(
         &mut self,
         board: BoardId,

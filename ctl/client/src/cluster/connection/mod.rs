@@ -486,6 +486,12 @@ impl Client {
         if let Err(standalone) = self.config.source.require_cluster() {
             return Code::Unreachable.error(standalone.message);
         }
+        let without_seed = self.boards_without_seed();
+        if !without_seed.is_empty() {
+            return Code::Unreachable.error(crate::cluster::words::missing_seed(
+                &without_seed.join(", "),
+            ));
+        }
         Code::Unreachable.error(format!(
             "no board of cluster {} answers (tried {}). Are the boards on, is this machine on their network, and were \
              they packed with this key? `hearth up` starts a lab, and `hearth lab restart BOARD` a board that was killed",

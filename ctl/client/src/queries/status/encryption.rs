@@ -8,6 +8,7 @@ use super::types::ClusterStatus;
 use crate::ClusterView;
 use crate::base::ids::{EncryptionId, TroubleId};
 use crate::cluster::connection::BoardReport;
+use crate::cluster::words::missing_seed;
 
 const EVERYTHING: &str = "commands, consoles, the log, and guests' memory and disks";
 
@@ -51,7 +52,7 @@ fn reported(report: &BoardReport, board: BoardId) -> Option<Support> {
 }
 
 impl ClusterStatus {
-    /// Says what is in the clear. That is also a trouble if the configuration asks for encryption.
+    /// Says what is in the clear. That is also a trouble unless the configuration has `encrypt = false`.
     pub(super) fn add_encryption(&mut self, is_wanted: bool) {
         self.in_the_clear = self.encryption_gaps(is_wanted);
         if is_wanted {
@@ -79,23 +80,20 @@ impl ClusterStatus {
                  (`hearth upgrade`)"
             )
         });
-        let without_entropy = boards_with(EncryptionId::LacksEntropy).map(|names| {
-            let effect = match is_wanted {
-                true => "join a cluster with `encrypt = true`".into(),
-                false => format!("encrypt, so {EVERYTHING} travel to and from it in the clear"),
-            };
-            format!(
-                "{names}: a board without a source of random numbers cannot {effect}. Give it a random seed in its \
-                 device tree (/chosen, rng-seed)"
-            )
+        let without_entropy = boards_with(EncryptionId::LacksEntropy).map(|names| match is_wanted {
+            true => missing_seed(&names),
+            false => format!(
+                "{names}: a board without a source of random numbers cannot encrypt, so {EVERYTHING} travel to and \
+                 from it in the clear. Give it a random seed in its device tree (/chosen, rng-seed)"
+            ),
         });
         let streams = boards_with(EncryptionId::Messages).map(|names| match is_wanted {
             true => format!(
-                "{names}: packed without `encrypt = true`, so guests' memory and disks can cross the network in the \
+                "{names}: packed without encryption, so guests' memory and disks can cross the network in the \
                  clear (`hearth upgrade` repacks them)"
             ),
-            false => "guests' memory and disks cross the network in the clear: `encrypt = true` under [cluster] \
-                      changes that"
+            false => "guests' memory and disks cross the network in the clear, because [cluster] has \
+                      `encrypt = false`"
                 .into(),
         });
         [older, without_entropy, streams]

@@ -53,7 +53,8 @@ pub struct ClusterStatus {
     /// The remedies in `troubles` and `notes` that one command carries out.
     #[serde(default)]
     pub advice: Vec<Advice>,
-    /// What crosses the network unencrypted, and because of which boards. With `encrypt = true` these are troubles.
+    /// What crosses the network unencrypted, and because of which boards. These are troubles unless the configuration
+    /// has `encrypt = false`.
     #[serde(default)]
     pub in_the_clear: Vec<String>,
     /// Whether the cluster has formed, which at first takes all voters.

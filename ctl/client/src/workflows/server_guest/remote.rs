@@ -55,7 +55,7 @@ pub fn require_encryption(client: &Client, view: &ClusterView) -> Result<()> {
         "the server holds the cluster's key, so its memory and volume must be encrypted in transit";
     if !client.outline.encrypt {
         return Err(Code::Configuration.error(format!(
-            "{REASON}. Add `encrypt = true` under [cluster] in {}, and run `hearth upgrade`",
+            "{REASON}. Remove `encrypt = false` from {}, and run `hearth upgrade`",
             client.config().path.display()
         )));
     }
@@ -67,7 +67,7 @@ pub fn require_encryption(client: &Client, view: &ClusterView) -> Result<()> {
     match &Vec::from_iter(in_the_clear.map(|it| it.1.name.to_string()))[..] {
         [] => Ok(()),
         names => Err(Code::Conflict.error(format!(
-            "{REASON}, and `encrypt = true` is not in effect on {}. Run `hearth upgrade`",
+            "{REASON}, and encryption is not in effect on {}. Run `hearth upgrade`",
             listed(names, "and")
         ))),
     }

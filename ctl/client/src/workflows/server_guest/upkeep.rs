@@ -71,13 +71,13 @@ pub fn reference(archive: &Path) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-/// Refuses boot packages without `encrypt = true` while a guest holds the key.
+/// Refuses boot packages with `encrypt = false` while a guest holds the key.
 pub fn refuse_unencrypted_upgrade(client: &Client, view: &ClusterView) -> Result<()> {
     match server_guest(&view.state).filter(|_| !client.outline.encrypt) {
         Some(guest) => Err(refusal(
             Code::Conflict,
             format!(
-                "guest {} holds the cluster's key, so [cluster] needs `encrypt = true`. Put that back, or run \
+                "guest {} holds the cluster's key, so [cluster] cannot have `encrypt = false`. Remove that, or run \
                  `hearth server remove` first",
                 view.guest_name(guest)
             ),

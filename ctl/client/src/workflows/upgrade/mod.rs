@@ -27,10 +27,13 @@ use hearth_pack as pack;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::base::ids::EncryptionId;
+use crate::cluster::words::missing_seed;
 use crate::operations::load::load_configuration;
 use crate::operations::lock;
 use crate::operations::volumes::disks::optional_board;
 use crate::plan::executor::{self, refusal, stale_plan};
+use crate::queries::status::encryption;
 use crate::workflows::kept_config;
 use crate::workflows::server_guest;
 use crate::{Client, ClusterView, Code, Planned, Preview, Result, WithCode as _};
@@ -311,7 +314,20 @@ impl Outdated {
         })
     }
 
+    /// A board without a random seed could not rejoin once the others encrypt.
+    fn refuse_missing_seeds(&self) -> Result<()> {
+        let boards = self.view.state.boards();
+        let without_seed = boards
+            .filter(|it| encryption::of_board(&self.view, it.0) == EncryptionId::LacksEntropy);
+        let names = Vec::from_iter(without_seed.map(|it| it.1.name.as_str()));
+        match self.configuration.settings.encrypt && !names.is_empty() {
+            true => Err(refusal(Code::Conflict, missing_seed(&names.join(", ")))),
+            false => Ok(()),
+        }
+    }
+
     fn check(&self, client: &mut Client, host: &dyn UpgradeHost) -> Result<()> {
+        self.refuse_missing_seeds()?;
         let restartable = match self.silent.first() {
             Some(why) if self.boards.is_empty() => Err(refusal(Code::Conflict, why)),
             _ => check_restartable(&self.view, &self.boards),

@@ -262,12 +262,19 @@ fn a_server_needs_an_address_an_image_and_a_remote_repository() {
 #[test]
 fn a_server_needs_encryption_in_the_file_and_on_the_boards() {
     let rig = Rig::with_pools();
+    rig.edit("'home'", "'home', encrypt = false");
+    for board in 0..3 {
+        let mut cluster = rig.fake.cluster.lock();
+        cluster.specs[board].encrypt = Some(false);
+        cluster.boot(board);
+        cluster.run(cluster_proto::ids::Span::millis(5_000));
+    }
     let client = &mut rig.connect();
     assert_fails(install(client).map(drop), Code::Configuration);
     super::key_guard::install(client);
     let error = plan_upgrade(client, request!(), &Host::new(&rig, 0)).unwrap_err();
     assert!(error.message.contains("`hearth server remove`"), "{error}");
-    rig.edit("'home'", "'home', encrypt = true");
+    rig.edit(", encrypt = false", "");
     let error = install(&mut rig.client()).map(drop).unwrap_err();
     assert!(error.message.contains("not in effect on alpha"), "{error}");
 }

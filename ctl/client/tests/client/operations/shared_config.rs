@@ -53,7 +53,6 @@ impl Site {
     /// The laptop names a kernel by its absolute path, and has backups with the default password file.
     fn new() -> Self {
         let rig = Rig::with_pools();
-        rig.edit("'home'", "'home', encrypt = true");
         rig.edit(
             "'count.elf'\nnic",
             &format!("'{}'\nnic", rig.path("count.elf").display()),

@@ -118,8 +118,8 @@ pub const ROWS: &[Row] = &[
         covers: "lab, cluster.console, cluster.ntp, cluster.escape, cluster.encrypt, cluster.patience, board.address, \
                  board.gateway, board.mac, board.memory, board.link, cluster.spectre_mitigations",
         steps: &[
-            Edit("patience = 1500", "patience = 2000\nconsole = 'all'\nntp = '10.7.0.254'\nescape = '^o'\nencrypt = true"),
-            Edit("encrypt = true", "encrypt = true\nspectre_mitigations = false"),
+            Edit("patience = 1500", "patience = 2000\nconsole = 'all'\nntp = '10.7.0.254'\nescape = '^o'\nencrypt = false"),
+            Edit("encrypt = false", "encrypt = false\nspectre_mitigations = false"),
             Edit("address = '10.7.0.1/24'", "address = '10.7.0.9/24'\ngateway = '10.7.0.254'"),
             Edit("gateway", "mac = '02:00:00:00:00:01'\nmemory = 1024\ngateway"),
             Edit("[[board]]\nname = 'beta'", "[[board.link]]\n[[board]]\nname = 'beta'"),

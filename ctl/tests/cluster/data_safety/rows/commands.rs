@@ -113,7 +113,8 @@ pub const ROWS: &[Row] = &[
         title: "a server is installed without encryption, and removed where there is none",
         covers: "server install, server remove",
         steps: &[
-            Refused("server install --address 10.7.0.30", 3, "encrypt = true"),
+            Edit("[cluster]", "[cluster]\nencrypt = false"),
+            Refused("server install --address 10.7.0.30", 3, "encrypt = false"),
             Run("server remove", "has no server guest"),
         ],
         changes: &[],
