@@ -33,29 +33,27 @@ fn json(output: &Output) -> Value {
 }
 
 #[test]
-fn a_second_key_for_the_same_lock_file_comes_with_a_warning() {
+fn a_packed_cluster_gets_a_second_key_only_on_request() {
     let folder = cluster();
     let run = |arguments: &[&str]| {
         let output = hearth(folder.path(), arguments);
         let text = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8(text).unwrap())
     };
-    let pack = |output| run(&["pack", "cluster.toml", "-o", output]);
-    assert!(!pack("boot.cpio").1.contains("accept"));
+    let pack = || run(&["pack", "cluster.toml", "-o", "boot.cpio"]);
+    assert!(pack().0);
 
-    // The key is made even if the package cannot be written, and the next command would say nothing.
-    for (output, succeeds) in [("boot.cpio", true), ("kernel/boot.cpio", false)] {
-        fs::remove_file(folder.path().join("cluster.key")).unwrap();
-        let packed = [run(&["status"]), pack(output)];
-        assert_eq!(packed[1].0, succeeds);
-        for (_, text) in packed {
-            for words in ["cluster.lock", "not accept", "Copy the key from"] {
-                assert!(text.contains(words), "{text}");
-            }
-            assert!(!text.contains("keep it, every board"), "{text}");
+    let key = folder.path().join("cluster.key");
+    fs::remove_file(&key).unwrap();
+    for (has_succeeded, text) in [run(&["status"]), pack()] {
+        assert!(!has_succeeded && !key.exists(), "{text}");
+        for words in ["not accept", "Copy the key from", "`hearth key renew`"] {
+            assert!(text.contains(words), "{text}");
         }
     }
-    assert!(!pack("boot.cpio").1.contains("accept"));
+    let (has_succeeded, text) = run(&["key", "renew"]);
+    assert!(has_succeeded && text.contains("was missing"), "{text}");
+    assert!(pack().0);
 }
 
 #[test]

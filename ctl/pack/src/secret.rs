@@ -65,7 +65,7 @@ pub fn read(path: &Path) -> Result<Option<Secret>, Failure> {
     };
     let key = parse(text.trim()).ok_or_else(|| {
         Failure::Trouble(format!(
-            "{} holds no key, which is {} hexadecimal digits: put the cluster's key back. Without the file, `hearth pack` makes a new key, and boards packed with another do not understand it",
+            "{} holds no key, which is {} hexadecimal digits: put the cluster's key back",
             path.display(),
             2 * KEY_BYTES
         ))
@@ -84,7 +84,8 @@ pub fn missing_key(configuration: &Path, path: &Path) -> String {
     match lock.exists() {
         true => format!(
             "the cluster's key {key} is missing. {} shows that this cluster has been packed before, and its boards \
-             will not accept a new key. {FIND_KEY}, or give its path with --key",
+             will not accept a new key. {FIND_KEY}, or give its path with --key. If no board has the key, or you pack \
+             every board again, `hearth key renew` makes a new one",
             lock.display()
         ),
         false => format!(
@@ -92,18 +93,6 @@ pub fn missing_key(configuration: &Path, path: &Path) -> String {
              `hearth up`, `flash` or `pack` creates it"
         ),
     }
-}
-
-/// The warning for a key that has been made at `path` though `configuration` had a lock file.
-pub(crate) fn second_key_warning(configuration: &Path, path: &Path) -> String {
-    format!(
-        "{lock} shows that this cluster has been packed before, but its key {key} was missing, so a new one has been \
-         made. The existing boards will not accept it, nor any package or card that is made with it. To use those \
-         boards, delete {key}. {FIND_KEY}, and repeat this command. Keep the new key only for a separate cluster, or \
-         if you pack every board again",
-        lock = lock::path_of(configuration).display(),
-        key = path.display()
-    )
 }
 
 /// Where the former key is while the cluster's is changed.

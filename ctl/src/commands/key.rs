@@ -65,6 +65,9 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
 
 /// This also works out of the boards' reach. `upgrade` and `key done` send a server guest the key again.
 fn renew(target: &Target) -> Result<Done> {
+    if let Some(done) = key::replace_missing(&target.source())? {
+        return Ok(done);
+    }
     let config = target.config()?;
     let may_have_server = config.outline.encrypt;
     let client = may_have_server.then(|| target.connect().ok()).flatten();

@@ -55,6 +55,11 @@ impl ConfigSource {
         )))
     }
 
+    /// Where the key is, or would be.
+    pub(crate) fn key_file(&self, outline: &Outline) -> PathBuf {
+        hearth_pack::key_path(&self.cluster, self.key.as_deref(), outline.key.as_deref())
+    }
+
     fn read_with(&self, read: fn(&Source) -> Result<Outline, Vec<Problem>>) -> Result<Outline> {
         let path = self.cluster.clone();
         let text = source::read(&path).map_err(|error| {
@@ -115,11 +120,7 @@ impl ClusterConfig {
     }
 
     fn with_outline(source: &ConfigSource, outline: Outline) -> Result<Self> {
-        let key_file = hearth_pack::key_path(
-            &source.cluster,
-            source.key.as_deref(),
-            outline.key.as_deref(),
-        );
+        let key_file = source.key_file(&outline);
         let secret = secret::read(&key_file)?
             .ok_or_else(|| Code::File.error(secret::missing_key(&source.cluster, &key_file)))?;
         Ok(Self {

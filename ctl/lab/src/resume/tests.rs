@@ -130,10 +130,10 @@ fn a_changed_file_resumes_from_new_packages() {
 }
 
 #[test]
-fn a_cluster_resumes_without_its_key_or_its_packages() {
+fn a_cluster_resumes_with_a_new_key_and_without_its_packages() {
     let lab = Lab::used(false);
     fs::remove_file(&lab.alpha[0].package).unwrap();
-    fs::remove_file(lab.folder.path().join("cluster.key")).unwrap();
+    fs::write(lab.folder.path().join("cluster.key"), "7".repeat(64)).unwrap();
     lab.pack("web", BOARDS);
     assert_eq!(lab.up(), Ok(Start::Current));
 }

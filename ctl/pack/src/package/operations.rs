@@ -54,7 +54,11 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
         .ok()
         .and_then(|outline| outline.key);
     let key = key_path(path, arguments.key.as_deref(), named.as_deref());
-    let is_new = kept.is_none() && !key.exists();
+    if kept.is_some() && !key.exists() {
+        // The existing boards would reject a package with a new key.
+        return Err(Failure::Trouble(secret::missing_key(path, &key)));
+    }
+    let is_new = !key.exists();
     let mut lock = match kept {
         None if is_new => Lock::new().map_err(Failure::Trouble)?,
         kept => kept.unwrap_or_default(),
@@ -65,9 +69,6 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
         plan.images.note(NO_LOCK);
     }
     let secret = secret::read_or_make(&key)?;
-    let key_warning = (secret.made && !is_new).then(|| secret::second_key_warning(path, &key));
-    // The next command finds a key and says nothing, so this must be seen even if the rest of this one fails.
-    key_warning.iter().for_each(|it| observer.note(it));
     if is_new {
         // Where it cannot be kept, or another was made meanwhile, the guests' addresses are others.
         let made = lock.clone().make(path).unwrap_or_default();
@@ -88,7 +89,7 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
         &secret.key,
         configuration.as_deref(),
     )?;
-    summary(&arguments.output, bytes, &plan, key, &secret, key_warning).map_err(Failure::Trouble)
+    summary(&arguments.output, bytes, &plan, key, &secret).map_err(Failure::Trouble)
 }
 
 /// The manifest of the package for `board` of the cluster that `configuration` describes.

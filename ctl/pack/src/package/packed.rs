@@ -31,9 +31,6 @@ pub struct Packed {
     pub key: PathBuf,
     /// Whether the key was made just now.
     pub key_made: bool,
-    /// Set if the cluster had another key before, so that its boards will not accept this one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    key_warning: Option<String>,
     /// Whether others than its owner can read the key's file.
     key_open: bool,
     /// Whether the loss of one of two boards stops both.
@@ -106,13 +103,10 @@ impl Packed {
     /// All that the operator should know, a line each.
     pub fn remarks(&self) -> Vec<String> {
         let key = self.key.display();
-        let made = self.key_made.then(|| match self.key_warning {
-            Some(_) => format!(
-                "warning: made a second key, {key}, which the cluster's existing boards will not accept"
-            ),
-            None => format!(
+        let made = self.key_made.then(|| {
+            format!(
                 "made the cluster's key, {key}: keep it, every board is packed with it, and who has it commands the cluster"
-            ),
+            )
         });
         let lone = self.lone_vote.then(|| format!("note: {LONE_VOTE}"));
         let open = self
@@ -192,7 +186,6 @@ pub fn summary(
     plan: &Plan,
     key: PathBuf,
     secret: &secret::Secret,
-    key_warning: Option<String>,
 ) -> Result<Packed, String> {
     let manifest = plan.manifest(None)?;
     let manifest = ManifestView::parse(&manifest).map_err(|error| error.to_string())?;
@@ -229,7 +222,6 @@ pub fn summary(
         witness: plan.is_for_witness(),
         key,
         key_made: secret.made,
-        key_warning,
         key_open: secret.open,
         lone_vote: {
             let used = || plan.boards.iter().filter(|board| !board.is_unused());

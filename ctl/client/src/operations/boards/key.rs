@@ -4,7 +4,22 @@ use hearth_pack::secret;
 use sha2::{Digest as _, Sha256};
 
 use crate::plan::executor::{Effects, Request, impl_plan, stale_plan};
-use crate::{Client, ClusterConfig, Code, Done, Loss, LossKind, Planned, Result};
+use crate::{Client, ClusterConfig, Code, ConfigSource, Done, Loss, LossKind, Planned, Result};
+
+/// Makes a key in place of a missing one. Returns `None` if the key is there.
+///
+/// # Errors
+/// The configuration has mistakes, or the file cannot be read or written.
+pub fn replace_missing(source: &ConfigSource) -> Result<Option<Done>> {
+    let file = source.key_file(&source.outline()?);
+    Ok(secret::read_or_make(&file)?.made.then(|| {
+        Done::new(format!(
+            "{} was missing, and is new. Existing boards do not accept it until you rewrite their SD cards with \
+             `hearth flash --update`, or restart their lab",
+            file.display()
+        ))
+    }))
+}
 
 /// Writes a new key file, and keeps the former key beside it.
 ///
