@@ -141,6 +141,7 @@ fn backup_restore(client: &mut Client) -> Result<backup::Restored> {
         name: Some(text()),
         addresses: vec![Ipv4Addr::UNSPECIFIED],
         stopped: false,
+        start: false,
     };
     let plan: Planned<backup::RestoreRequest> = backup::plan_restore(client, &request)?;
     show(plan.preview());
@@ -194,6 +195,7 @@ fn clone(client: &mut Client) -> Result<clone::Cloned> {
         stopped: false,
         wait: Some(Wait::Seconds(1)),
         no_freeze: false,
+        start: false,
     };
     let plan: Planned<clone::CloneRequest> = clone::plan_clone(client, &request)?;
     show(plan.preview());

@@ -33,6 +33,9 @@ pub struct Arguments {
     /// Do not start it yet.
     #[arg(long)]
     stopped: bool,
+    /// Start it even if it has the original's writable shares, secrets or Compose projects.
+    #[arg(long, conflicts_with = "stopped")]
+    start: bool,
     #[command(flatten)]
     wait: WaitOptions,
     #[command(flatten)]
@@ -46,6 +49,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
         snapshot: arguments.snapshot.clone(),
         addresses: arguments.addresses.clone(),
         stopped: arguments.stopped,
+        start: arguments.start,
         no_freeze: arguments.no_freeze,
         wait: arguments.wait.given(),
     };

@@ -155,7 +155,7 @@ impl Render for Restored {
             let state = match (it.running, it.pending) {
                 (true, _) => "runs".into(),
                 (_, true) => format!("does not run yet (see `hearth why {name}`)"),
-                _ => "is stopped".into(),
+                _ => format!("is stopped: `hearth guest start {name}` starts it"),
             };
             writeln!(
                 f,

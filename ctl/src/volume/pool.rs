@@ -1,7 +1,7 @@
 //! The offline commands on a disk with a pool.
 
 use cluster_proto::replication::ReplicaMetadata;
-use cluster_proto::replication::lineage::Lineage;
+use cluster_proto::replication::tombstones::Tombstones;
 use el2_hyp::volume::metadata::PAYLOAD_BYTES;
 use el2_hyp::volume::table::UNIT_SECTORS;
 use el2_hyp::volume::{Label, SECTOR_BYTES};
@@ -10,7 +10,7 @@ use hearth_pack::disk::Disk;
 use hearth_pack::{DiskFormat, DiskImage, Size, secret};
 use storage::dataset_info::{self, IMPORT_POSITION, Metadata, Role};
 use storage::label::PoolLabel;
-use storage::{BLOCK_BYTES, DatasetId, DatasetInfo, Kind, MAX_POOL_BYTES, OpenMode, Reclaimable};
+use storage::{BLOCK_BYTES, DatasetId, DatasetInfo, Kind, MAX_POOL_BYTES, OpenMode, Update};
 
 use super::answer::{
     CheckReport, Done, VolumeInfo, VolumeList, VolumeReport, bad_labels, free_bytes,
@@ -71,6 +71,20 @@ fn delete_incomplete(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
     open.settle()
 }
 
+/// Creates an empty volume under a name that no guest can use. Returns `None` if its reservation does not fit.
+fn create_incomplete(
+    open: &mut PoolDisk<'_>,
+    name: &Label,
+    kind: Kind,
+    blocks: u32,
+) -> Result<Option<DatasetId>> {
+    let incomplete = Role::IncompleteVolume(name.as_str()).properties(kind, blocks, &Metadata::NEW);
+    open.call(|pool, _| match pool.create(incomplete.clone(), None) {
+        Err(storage::Error::Full) => Ok(None),
+        created => created.map(Some),
+    })
+}
+
 /// The volume gets its name only when it is complete.
 pub fn create(disk: &Disk, label: &PoolLabel, new: &NewVolume<'_>) -> Result<Done> {
     let (mut image, size) = new.contents()?;
@@ -88,11 +102,7 @@ pub fn create(disk: &Disk, label: &PoolLabel, new: &NewVolume<'_>) -> Result<Don
     } else {
         Kind::Reserved
     };
-    let incomplete = Role::IncompleteVolume(name.as_str()).properties(kind, blocks, &Metadata::NEW);
-    let created = open.call(|pool, _| match pool.create(incomplete.clone(), None) {
-        Err(storage::Error::Full) => Ok(None),
-        created => created.map(Some),
-    })?;
+    let created = create_incomplete(open, name, kind, blocks)?;
     let id = created.ok_or_else(|| {
         let (disk, free) = (disk.path().display(), Size(free_bytes(open.pool())));
         Code::NoSpace.error(format!("{disk} has no space for it and its checksums; {free} are free, and --thin reserves none"))
@@ -140,7 +150,7 @@ pub fn remove(
     Ok(Some(Done::Removed(removed)))
 }
 
-/// The volume keeps its snapshots.
+/// Writes the image beside the volume, and then exchanges the two in one step. The volume keeps its snapshots.
 pub fn import(
     disk: &Disk,
     label: &PoolLabel,
@@ -149,48 +159,66 @@ pub fn import(
 ) -> Result<Done> {
     let open = &mut PoolDisk::open_to_write(disk, label)?;
     let volume = find(open, name)?;
-    let (id, bytes) = (volume.id, size_of_dataset(&volume));
-    let lineage = Lineage::read(&volume.metadata().replication[Lineage::OFFSET..]);
-    let position = lineage.outside_stamp(volume.position);
+    let (old, bytes, mut metadata) = (volume.id, size_of_dataset(&volume), volume.metadata());
+    let (kind, blocks) = (volume.properties.kind, volume.properties.blocks);
     let mut image = open_image_for(image, name, bytes)?;
-    check_import_fits(open, name, &mut image)?;
-    clear_replica_metadata(open, name)?;
-    open.clear(id, bytes, position)?;
-    open.fill(id, &mut image, position)?;
+    delete_incomplete(open, name)?;
+    let needed = match kind {
+        Kind::Thin => thin_bytes(&mut image)?,
+        _ => bytes,
+    };
+    let free = free_bytes(open.pool());
+    let created = match needed <= free {
+        true => create_incomplete(open, name, kind, blocks)?,
+        false => None,
+    };
+    let new = created.ok_or_else(|| {
+        let (disk, needed, free) = (disk.path().display(), Size(needed), Size(free));
+        Code::NoSpace.error(format!(
+            "the new contents need {needed} beside the old, and {disk} has {free} free. Nothing was changed. Free some \
+             space, or give up the old contents first with `hearth volume remove {disk} {name}`, and use `hearth \
+             volume create --from`"
+        ))
+    })?;
+    // If the deletion fails too, the first error says more.
+    open.fill(new, &mut image, IMPORT_POSITION)
+        .inspect_err(|_| _ = delete_incomplete(open, name))?;
     open.settle()?;
+    detach_siblings(open, name)?;
+    // The new contents are no replica and have no history. Tombstones belong to the name, as snapshots do.
+    metadata.id = new_contents_id()?;
+    metadata.replication[..Tombstones::OFFSET].fill(0);
+    let exchange = [
+        Update {
+            id: old,
+            properties: Role::IncompleteVolume(name.as_str()).properties(
+                kind,
+                blocks,
+                &Metadata::NEW,
+            ),
+        },
+        Update {
+            id: new,
+            properties: Role::Volume(name.as_str()).properties(kind, blocks, &metadata),
+        },
+    ];
+    open.call(|pool, _| pool.update_all(&exchange))?;
+    delete_incomplete(open, name)?;
     Ok(Done::Imported(report(open, name, &find(open, name)?)))
 }
 
-/// Refuses an import that would run out of space, or find its image unreadable, after the old contents are gone.
-fn check_import_fits(open: &mut PoolDisk<'_>, name: &Label, image: &mut DiskImage) -> Result<()> {
+/// The space that an image takes as a thin volume.
+fn thin_bytes(image: &mut DiskImage) -> Result<u64> {
     let mut data = 0;
     for_each_data_chunk(image, "measuring", |_, chunk| {
         data += chunk.len() as u64;
         Ok(())
     })?;
-    open.settle()?;
-    let (id, mut count) = (find(open, name)?.id, Reclaimable::default());
-    let own = open.call(|pool, io| {
-        pool.count_reclaimable(io, id, &mut count)?
-            .ok_or(storage::Error::Busy)
-    })?;
-    let (volume, free) = (find(open, name)?, free_bytes(open.pool()));
-    let needs = |data: u64| (data + data / DATA_PER_TREE + MIN_TREE_BYTES).saturating_sub(own);
-    let needed = match volume.properties.kind {
-        Kind::Reserved if own == volume.mapped_bytes => 0,
-        // What stays with a snapshot has to be reserved again.
-        Kind::Reserved => needs(volume.mapped_bytes),
-        _ => needs(data),
-    };
-    if needed > free {
-        let (disk, needed, free) = (open.disk.path().display(), Size(needed), Size(free));
-        return Err(Code::NoSpace.error(format!("the import needs {needed}, and {disk} has {free} free; remove a volume first. Nothing was changed")));
-    }
-    Ok(())
+    Ok(data + data / DATA_PER_TREE + MIN_TREE_BYTES)
 }
 
-/// Erases the replica metadata of a volume whose contents are replaced, and of the other volumes of its replica.
-fn clear_replica_metadata(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
+/// Erases the replica metadata of the other volumes of a volume's replica, which are useless without its old contents.
+fn detach_siblings(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
     let replica = |it: &DatasetInfo<'_>| {
         ReplicaMetadata::read(&it.metadata().replication)
             .map(|it| it.name)
@@ -204,10 +232,7 @@ fn clear_replica_metadata(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
             && replica(it) == replica(&volume)
     };
     let siblings = open.pool().datasets().filter(is_sibling);
-    let mut changed: Vec<_> = siblings.map(|it| (it.id, it.metadata())).collect();
-    let mut own = volume.metadata();
-    own.id = new_contents_id()?;
-    changed.push((volume.id, own));
+    let changed: Vec<_> = siblings.map(|it| (it.id, it.metadata())).collect();
     for (id, mut metadata) in changed {
         metadata.replication[..PAYLOAD_BYTES].fill(0);
         open.call(|pool, _| pool.set_metadata(id, &metadata.encode()))?;

@@ -15,8 +15,6 @@ use takeover::checksum;
 use super::bytes::{self, Contents, for_each_data_chunk, read_salvaging};
 
 const BLOCK: u64 = BLOCK_BYTES as u64;
-/// The size of each request with which a volume is cleared.
-const DISCARD_BYTES: u64 = 1 << 30;
 
 const DROPPED_SYNC: &str =
     "the pool's last flush is torn, as by a power cut, or damaged; its writes are left out";
@@ -123,24 +121,14 @@ impl<'a> PoolDisk<'a> {
             .map_or(Ok(()), |it| Err(self.explain(it)))
     }
 
-    /// Writes `data` at a byte offset, or with `None` discards so many `bytes` there.
-    fn update(
-        &mut self,
-        dataset: DatasetId,
-        offset: u64,
-        bytes: u64,
-        data: Option<&[u8]>,
-        position: u64,
-    ) -> Result<()> {
+    /// Writes `data` at a byte offset.
+    fn write(&mut self, dataset: DatasetId, offset: u64, data: &[u8], position: u64) -> Result<()> {
         let at = Sectors {
             dataset,
             first: offset / SECTOR_BYTES,
-            count: (bytes / SECTOR_BYTES) as u32,
+            count: (data.len() as u64 / SECTOR_BYTES) as u32,
         };
-        let submitted = match data {
-            Some(data) => self.requests.write(self.client, 0, at, position, data),
-            None => self.requests.discard(self.client, 0, at, position),
-        };
+        let submitted = self.requests.write(self.client, 0, at, position, data);
         submitted.expect("the queue is empty");
         self.requests.run(&mut self.device);
         let completion = self.requests.take_completion(self.client);
@@ -148,19 +136,10 @@ impl<'a> PoolDisk<'a> {
         result.map_err(|it| self.explain(it))
     }
 
-    /// Discards a volume's `bytes`, and frees their space.
-    pub fn clear(&mut self, volume: DatasetId, bytes: u64, position: u64) -> Result<()> {
-        for offset in (0..bytes).step_by(DISCARD_BYTES as usize) {
-            let length = DISCARD_BYTES.min(bytes - offset);
-            self.update(volume, offset, length, None, position)?;
-        }
-        self.settle()
-    }
-
     /// Copies an image to an empty volume. Its zeros take no space.
     pub fn fill(&mut self, volume: DatasetId, image: &mut DiskImage, position: u64) -> Result<()> {
         for_each_data_chunk(image, "writing", |offset, data| {
-            self.update(volume, offset, data.len() as u64, Some(data), position)
+            self.write(volume, offset, data, position)
         })
     }
 

@@ -282,3 +282,53 @@ fn an_unreadable_image_leaves_the_volume_as_it_was() {
         folder.assert_holds("data", "data.raw");
     }
 }
+
+#[test]
+fn an_import_needs_space_for_both_contents() {
+    let folder = Folder::new("pool");
+    let free = folder.done("list disk.img")["free_bytes"].as_u64().unwrap();
+    folder.done(&format!(
+        "create disk.img ballast --size {}M",
+        free / MIB - 2
+    ));
+    folder.put("new.raw", b"new");
+    assert_eq!(
+        folder.fails("import disk.img data new.raw", 3)["code"],
+        "no_space"
+    );
+    folder.assert_holds("data", "data.raw");
+}
+
+#[test]
+fn a_killed_import_leaves_the_old_contents_or_the_new() {
+    let folder = Folder::new("pool");
+    folder.put("new.raw", &vec![7; 4 * MIB as usize]);
+    let (original, disk) = (folder.get("disk.img"), folder.0.path().join("disk.img"));
+    let mut killed = 0;
+    // The system kills a process at its first write beyond this offset of a file, which `ulimit` counts in sectors.
+    for mib in (2..=64).step_by(2) {
+        fs::write(&disk, &original).unwrap();
+        let script = format!(
+            "ulimit -c 0; ulimit -f {}; exec \"$0\" volume import disk.img data new.raw",
+            mib * 2048
+        );
+        let mut import = std::process::Command::new("sh");
+        import.args(["-c", &script, env!("CARGO_BIN_EXE_hearth")]);
+        if import
+            .current_dir(folder.0.path())
+            .output()
+            .unwrap()
+            .status
+            .success()
+        {
+            break;
+        }
+        killed += 1;
+        folder.done("export disk.img data out.raw --force");
+        if folder.get("out.raw") != folder.get("new.raw") {
+            folder.assert_holds("data", "data.raw");
+        }
+    }
+    assert!(killed >= 2, "only {killed} imports were interrupted");
+    folder.assert_holds("data", "new.raw");
+}

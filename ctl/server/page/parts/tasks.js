@@ -65,6 +65,11 @@ function backupLines({ operation, result }) {
     const { removed, kept } = /** @type {Api<"Pruned">} */ (result);
     return [`Removed ${count(removed.length, "backup")}, and kept ${kept}.`];
   }
+  if (operation === "restore_backup_as") {
+    const { guests } = /** @type {{ guests: Api<"RestoredGuest">[] }} */ (result);
+    const stopped = guests.filter((it) => !it.running && !it.pending);
+    return stopped.map((it) => `${it.guest} is stopped. To start it, open it and press Start.`);
+  }
   if (operation === "restore_backup") {
     const { guests } = /** @type {{ guests: Api<"RestoredGuest">[] }} */ (result);
     return guests.flatMap((it) => it.kept).map((it) => `Its former state is kept as ${it}.`);

@@ -68,9 +68,12 @@ function Backups({ name, newest }) {
       <td>${isOperator() && html`<div class="buttons">
         ${isAdmin() && html`<${Prompt} kind="small" label="Restore beside" verb="Restore"
           title="Restore backup ${number} as a new guest"
-          onSubmit=${(/** @type {Fields} */ fields) => perform("POST", `${base}/restore-as`, { ...fields, number })}>
-          <p>The new guest gets addresses of its own, and ${name} keeps running.</p>
+          onSubmit=${(/** @type {Fields} */ fields) =>
+            perform("POST", `${base}/restore-as`, { name: fields.name, start: !!fields.start, number })}>
+          <p>The new guest gets addresses of its own, and ${name} keeps running. It has the same secrets and shares,
+            so it stays stopped unless you choose otherwise.</p>
           <${Input} label="Name of the new guest" name="name" ...${NAME_INPUT} />
+          <label class="check"><input type="checkbox" name="start" /><span>Start it</span></label>
         <//>`}
         <${Action} kind="small risky" label="Restore backup ${number}"
           onClick=${() => perform("POST", `${base}/restore`, { number })}>Restore<//>

@@ -93,9 +93,9 @@ function GuestActions({ guest, status }) {
     ["", "The board that suits it best"],
     ...others.map((it) => [it.name, `${it.name} (${size(it.memory_free_mib * MIB)} free)`]),
   ];
-  const clone = async (/** @type {Fields} */ { name = "" }) => {
+  const clone = async (/** @type {Fields} */ { name = "", start }) => {
     setCloning(false);
-    await perform("POST", `${base}/clone`, { name });
+    await perform("POST", `${base}/clone`, { name, start: !!start });
   };
   const remove = async (/** @type {Fields} */ { volumes }) => {
     setDeleting(false);
@@ -135,5 +135,7 @@ function GuestActions({ guest, status }) {
       onSubmit=${clone} onCancel=${() => setCloning(false)}>
       <p>The clone gets its own addresses, and starts from the present contents of the volumes. No data is copied.</p>
       <${Input} label="Name of the clone" name="name" ...${NAME_INPUT} />
+      ${guest.container && html`<label class="check"><input type="checkbox" name="start" />
+        <span>Start it even if it has the same writable shares, secrets or Compose projects</span></label>`}
     <//>`}`;
 }

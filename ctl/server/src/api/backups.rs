@@ -65,7 +65,10 @@ struct RestoreBeside {
     /// What replaces the original's IPv4 addresses; by default the next free ones.
     #[serde(default)]
     addresses: Vec<Ipv4Addr>,
-    /// Do not start it.
+    /// Start it, although it has the original's secrets and shares. By default it stays stopped.
+    #[serde(default)]
+    start: bool,
+    /// Do not start it, whatever `start` says.
     #[serde(default)]
     stopped: bool,
 }
@@ -208,6 +211,7 @@ fn restore_beside(job: &mut Job, request: RestoreBeside) -> ApiResult<Restored> 
         name: Some(request.name),
         addresses: request.addresses,
         stopped: request.stopped,
+        start: request.start,
         from_cluster: None,
     };
     restore(job, &request)

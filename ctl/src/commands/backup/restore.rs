@@ -34,9 +34,12 @@ pub struct Arguments {
     /// The newest backup from before this time.
     #[arg(long, value_name = "TIME", conflicts_with = "number")]
     before: Option<TimeSpec>,
-    /// Make it a new guest of this name, with addresses of its own.
+    /// Make it a new guest of this name, with addresses of its own. It stays stopped.
     #[arg(long = "as", value_name = "NAME", conflicts_with = "to")]
     name: Option<String>,
+    /// Start the new guest, although it has the original's secrets and shares.
+    #[arg(long, requires = "name", conflicts_with = "stopped")]
+    start: bool,
     /// The new guest's IPv4 address; by default the next free one.
     #[arg(long = "address", value_name = "ADDRESS", requires = "name")]
     addresses: Vec<Ipv4Addr>,
@@ -95,6 +98,7 @@ impl Arguments {
                 name,
                 addresses,
                 stopped,
+                start: self.start,
             };
             let plan = plan_restore(client, &request)?;
             self.carry_out(client, plan)

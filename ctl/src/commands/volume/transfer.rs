@@ -15,6 +15,8 @@ use crate::commands::output::Output;
 use crate::volume as offline;
 
 /// Replace a volume's contents with an image followed by zeros.
+///
+/// The old contents stay until the new ones are complete, so the pool needs space for both. Snapshots stay.
 #[derive(clap::Args)]
 pub struct Import {
     /// The disk, if its board is off; or else the volume, which no guest may have.

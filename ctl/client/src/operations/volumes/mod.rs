@@ -5,7 +5,7 @@
 //! contents; `fill` and `read` send them in fragments, for earlier releases. `cleanup` frees what is no longer needed.
 //! `template_copy` brings a template to the boards that need it. `figures` has boards count their used space.
 //!
-//! `create`, `remove` (with import), `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
+//! `create`, `remove`, `replace`, `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
 //! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub` and `block_repair`),
 //! `copies`, `relocate`, `drop_replica` and `force` work on all replicas of a guest. `provision` finds the volumes a
 //! configuration needs, `board_choice` the boards for new copies, and `reclaimable` what can go from a full pool.
@@ -37,6 +37,7 @@ pub(crate) mod reclaimable;
 pub(crate) mod relocate;
 mod remove;
 pub(crate) mod repair;
+mod replace;
 mod scrub;
 mod snapshot;
 pub(crate) mod source;
@@ -56,6 +57,7 @@ pub use grow::{GrowRequest, Grown, plan_grow};
 pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
 pub use list::{VolumeList, list, list_exact, list_of_guest};
 pub use relocate::{MoveRequest, plan_move};
-pub use remove::{ImportRequest, RemoveRequest, plan_import, plan_remove};
+pub use remove::{RemoveRequest, plan_remove};
+pub use replace::{ImportRequest, plan_import};
 pub use scrub::ScrubResult;
 pub use snapshot::{SnapshotRequest, plan_snapshot};

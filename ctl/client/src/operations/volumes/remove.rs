@@ -1,24 +1,18 @@
-//! Removes an unused volume, or replaces its contents with an image.
-
-use std::path::PathBuf;
+//! Removes an unused volume.
 
 use cluster_proto::ids::BoardId;
 use el2_hyp::volume::Label;
-use hearth_pack::{ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::create::{Contents, VolumeChanged, VolumeSpec, create_volume};
+use super::create::VolumeChanged;
 use super::disks::{
     VolumeInfo, attachments, board_ids, disk_of, expected_boards, hosts, marked_disks, name_list,
-    no_disk, no_volume, volume_name,
+    no_disk, volume_name,
 };
-use super::figures::count_snapshots;
-use super::import::{summarize, thin_bytes};
 use super::job::{Job, Task};
-use crate::cluster::key_guard::Use;
 use crate::cluster::words::listed;
-use crate::plan::executor::{self, Effects, Request, authorize, impl_plan, refuse_if_cancelled};
+use crate::plan::executor::{self, Effects, Request, impl_plan, refuse_if_cancelled};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result};
@@ -30,22 +24,6 @@ pub struct RemoveRequest {
     /// The volume's name.
     pub name: String,
     /// The boards to remove it from. The default is all that have it.
-    #[serde(default)]
-    pub boards: Vec<String>,
-}
-
-/// Asks to replace the contents of a volume that no guest has. It is removed and created again at the same size.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ImportRequest {
-    /// The volume's name.
-    pub name: String,
-    /// A disk image.
-    pub image: PathBuf,
-    /// Take the file byte for byte, whatever its format seems to be.
-    #[serde(default)]
-    pub raw: bool,
-    /// The boards whose copies are replaced. The default is all that have one.
     #[serde(default)]
     pub boards: Vec<String>,
 }
@@ -78,146 +56,13 @@ impl Request for RemoveRequest {
     }
 }
 
-/// Plans the import of an image.
-///
-/// # Errors
-/// The volume does not exist or belongs to a guest, or the image cannot be read or does not fit.
-pub fn plan_import(client: &mut Client, request: &ImportRequest) -> Result<Planned<ImportRequest>> {
-    let plan = executor::plan(client, request.clone())?;
-    // A wrong download should be noticed before the old contents are given up.
-    client.notes(client.open_image(&request.source(), None)?.note());
-    Ok(plan)
+pub(super) struct UnusedCopy {
+    pub board: BoardId,
+    pub volume: VolumeInfo,
 }
 
-impl_plan!(Planned<ImportRequest> => VolumeChanged);
-
-impl Request for ImportRequest {
-    type Found = Removal;
-    type Output = VolumeChanged;
-
-    fn check(&self, client: &mut Client) -> Result<(Effects, Removal)> {
-        client.permit_volume(&self.name, Use::Copy)?;
-        let removal = self.prepare(client)?;
-        let step = format!("fill volume {} from {}", self.name, self.image.display());
-        Ok((Effects::step(step).losing(removal.losses()), removal))
-    }
-
-    /// An image that cannot be read to its end must fail while the old contents still exist.
-    fn before_execution(&self, client: &mut Client) -> Result<impl Sized + use<>> {
-        summarize(client, &mut client.open_image(&self.source(), None)?).map(drop)
-    }
-
-    fn run(&self, client: &mut Client, all: Removal, approved: &Effects) -> Result<VolumeChanged> {
-        client.notes(all.absent_note(&self.boards));
-        let (name, image) = (&all.name, &self.image);
-        // All old copies go first, so that an interruption cannot leave old and new contents under one name. What an
-        // interrupted import has left stays, to be continued.
-        let old = Vec::from_iter(
-            all.copies
-                .iter()
-                .filter(|it| it.volume.ready)
-                .map(|it| it.board),
-        );
-        if !old.is_empty() {
-            let removal = Removal::check(client, name.clone(), &old)?;
-            client.uncancellable(|client| {
-                authorize(client, &approved.losses, &removal.losses())?;
-                removal.run(client)
-            })?;
-        }
-        let mut missing = &all.copies[..];
-        for copies in all.copies.chunk_by(UnusedCopy::can_share_import) {
-            let VolumeInfo { bytes, thin, .. } = copies[0].volume;
-            let spec = VolumeSpec {
-                name: name.clone(),
-                bytes,
-                is_thin: thin,
-                contents: Contents::Image(client.open_image(&self.source(), None)?),
-            };
-            let lacking = name_list(&all.view, &boards_of(missing));
-            let advice = format!(
-                "There is no volume {name} now on {}: `hearth volume create {name} --from {} --board {} --size \
-                 {}M{}{}` creates it",
-                listed(&lacking, "and"),
-                image.display(),
-                lacking.join(","),
-                bytes >> 20,
-                if thin { " --thin" } else { "" },
-                if self.raw { " --raw" } else { "" }
-            );
-            create_volume(client, spec, &boards_of(copies))
-                .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
-            missing = &missing[copies.len()..];
-        }
-        Ok(all.answer(all.copies.iter().map(|it| it.volume.bytes).min()))
-    }
-}
-
-impl ImportRequest {
-    fn source(&self) -> ImageSource {
-        ImageSource::file(&self.image, self.raw)
-    }
-
-    fn prepare(&self, client: &mut Client) -> Result<Removal> {
-        let (name, view) = (volume_name(&self.name)?, client.view()?);
-        let named = board_ids(client, &self.boards)?;
-        let mut copies = Vec::new();
-        let mut disks = marked_disks(client, &view, &named)?;
-        if count_snapshots(client, &view, &disks, std::slice::from_ref(&name))? {
-            disks = marked_disks(client, &view, &named)?;
-        }
-        if let Some(&silent) = named.iter().find(|it| disk_of(&disks, **it).is_none()) {
-            return Err(no_disk(&view, silent));
-        }
-        for &(board, ref disk) in &disks {
-            if disk.volume_or_remains(&name).is_some() {
-                copies.push(UnusedCopy {
-                    board,
-                    volume: disk.check_removable(&name)?.clone(),
-                });
-            }
-        }
-        let smallest = copies
-            .iter()
-            .map(|it| it.volume.bytes)
-            .min()
-            .ok_or_else(|| no_volume(&name))?;
-        let mut image = client.open_image(&self.source(), Some(smallest))?;
-        let length = image.length();
-        if length > smallest {
-            return Err(Code::NoSpace.error(format!(
-                "the image has {}, and the volume {}: create a larger one (`hearth volume \
-                 create NAME --from {}`)",
-                Size(length),
-                Size(smallest),
-                self.image.display()
-            )));
-        }
-        for (_, disk) in &disks {
-            if let Some(volume) = disk.volume(&name).filter(|it| it.thin) {
-                let freed = volume.total_bytes();
-                let bytes = thin_bytes(client, &mut image, disk.free_bytes + freed)?;
-                disk.check_space(bytes.saturating_sub(freed), "for that image")?;
-            }
-        }
-        Ok(Removal { view, name, copies })
-    }
-}
-
-struct UnusedCopy {
-    board: BoardId,
-    volume: VolumeInfo,
-}
-
-fn boards_of(copies: &[UnusedCopy]) -> Vec<BoardId> {
+pub(super) fn boards_of(copies: &[UnusedCopy]) -> Vec<BoardId> {
     copies.iter().map(|it| it.board).collect()
-}
-
-impl UnusedCopy {
-    /// True if both are of one size and kind, so that one transfer can fill them.
-    fn can_share_import(&self, other: &Self) -> bool {
-        (self.volume.bytes, self.volume.thin) == (other.volume.bytes, other.volume.thin)
-    }
 }
 
 /// Refuses a volume that its guest gives up only at its next start.
@@ -235,14 +80,14 @@ fn refuse_until_restart(view: &ClusterView, name: &Label, board: BoardId) -> Res
 
 /// Copies of a volume that no guest has according to `view`.
 pub(crate) struct Removal {
-    view: ClusterView,
-    name: Label,
-    copies: Vec<UnusedCopy>,
+    pub(super) view: ClusterView,
+    pub(super) name: Label,
+    pub(super) copies: Vec<UnusedCopy>,
 }
 
 impl Removal {
     /// Checks the copies on the `named` boards or, if there are none, on all that have one.
-    fn check(client: &mut Client, name: Label, named: &[BoardId]) -> Result<Self> {
+    pub(super) fn check(client: &mut Client, name: Label, named: &[BoardId]) -> Result<Self> {
         let view = client.view()?;
         let disks = marked_disks(client, &view, named)?;
         let holders = disks
@@ -275,7 +120,7 @@ impl Removal {
     }
 
     /// Warns that boards which are away keep their copies, unless the user has `named` the boards.
-    fn absent_note(&self, named: &[String]) -> Option<String> {
+    pub(super) fn absent_note(&self, named: &[String]) -> Option<String> {
         let mut absent = hosts(&self.view);
         absent.retain(|it| named.is_empty() && self.view.report(*it).is_none());
         (!absent.is_empty()).then(|| format!(
@@ -299,7 +144,7 @@ impl Removal {
         Job::new(&self.name, 0, Task::Remove).run(client, &self.view, &boards_of(&self.copies))
     }
 
-    fn answer(&self, bytes: Option<u64>) -> VolumeChanged {
+    pub(super) fn answer(&self, bytes: Option<u64>) -> VolumeChanged {
         VolumeChanged {
             volume: self.name.to_string(),
             bytes,

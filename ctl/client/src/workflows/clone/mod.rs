@@ -1,7 +1,8 @@
 //! Makes a second guest from an existing one, with thin volumes that share its blocks.
 //!
 //! `definition` derives the clone's configuration, `addresses` gives it its own place on the network, and `volumes`
-//! clones its data. A clone that fails or is cancelled leaves nothing behind.
+//! clones its data. A clone that fails or is cancelled leaves nothing behind. One that could act in the
+//! original's name on other machines is not started unasked.
 
 pub(crate) mod addresses;
 pub(crate) mod definition;
@@ -10,12 +11,15 @@ mod volumes;
 use std::net::Ipv4Addr;
 
 use cluster_proto::state::types::{Operation, Wanted};
+use hearth_init_protocol::extras::Extras;
+use hearth_init_protocol::share::Share;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::{rehearse, submit};
+use crate::operations::containers::definition::settings_of;
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::provision::ChosenBoards;
@@ -42,6 +46,9 @@ pub struct CloneRequest {
     /// Do not start the clone.
     #[serde(default)]
     pub stopped: bool,
+    /// Start it even if it has the original's writable shares, secrets or Compose projects.
+    #[serde(default)]
+    pub start: bool,
     /// How long to wait until it runs. The default waits only a moment, for the cluster to choose a board.
     pub wait: Option<Wait>,
     /// Do not have the guest's agent freeze its file systems.
@@ -86,6 +93,7 @@ impl Request for CloneRequest {
         let mut steps = vec![format!("guest {name} is a new clone of {guest}")];
         steps.extend(volumes.iter().map(|it| format!("volume {it} is new")));
         steps.extend(ips.iter().map(|it| format!("{name} gets the address {it}")));
+        steps.extend(prepared.why_stopped.clone());
         Ok((Effects::steps(steps), prepared))
     }
 
@@ -105,17 +113,21 @@ impl Request for CloneRequest {
         for ip in definition.ips.iter().skip(self.addresses.len()) {
             client.note(format!("nothing in the cluster has {ip}; if another machine does, choose one with --address"));
         }
-        if !self.stopped {
+        let starts = !self.stopped && found.why_stopped.is_none();
+        if starts {
             let wanted = Wanted::Running;
             submit(client, Operation::Want { guest, wanted })?;
         }
-        let done = format!(
+        let mut done = format!(
             "guest {} is a clone of {} (number {guest})",
             self.name, self.guest
         );
+        if let Some(why) = found.why_stopped {
+            done = format!("{done}. {why}");
+        }
         let nics = &definition.guest.nics;
         Ok(Cloned {
-            created: Created::after_waiting(client, done, guest, !self.stopped, self.wait)?,
+            created: Created::after_waiting(client, done, guest, starts, self.wait)?,
             volumes: definition.volumes.iter().map(ToString::to_string).collect(),
             macs: nics.iter().map(|it| it.mac.to_string()).collect(),
             ips: definition.ips,
@@ -129,6 +141,32 @@ pub(crate) struct Prepared {
     definition: CloneDefinition,
     /// `None` if the original writes to no volume.
     volumes: Option<VolumeClones>,
+    /// Set if the clone stays stopped although the request does not say so.
+    why_stopped: Option<String>,
+}
+
+/// Explains why a copy of `original` is not started, and how to start it.
+pub(crate) fn stays_stopped(copy: &str, inherited: &str, original: &str) -> String {
+    format!(
+        "{copy} stays stopped, since it has {inherited} of {original}: `hearth guest start {copy}` starts it"
+    )
+}
+
+/// Names what would let a clone of this guest change the original's data on other machines.
+fn inherited_access(client: &mut Client, original: &GuestVolumes) -> Result<Option<&'static str>> {
+    let Some(settings) = settings_of(client, &original.view, original.guest)? else {
+        return Ok(None);
+    };
+    let extras = Extras::of(&settings);
+    let is_read_only = |url: &String| url.parse::<Share>().is_ok_and(|it| it.is_read_only);
+    Ok(if !extras.shares.values().all(is_read_only) {
+        Some("the writable shares")
+    } else if extras.is_compose {
+        // A project's secrets and NAS mounts are in its own files, which the settings do not show.
+        Some("the Compose projects")
+    } else {
+        (!settings.secrets.0.is_empty()).then_some("the secrets")
+    })
 }
 
 fn prepare(client: &mut Client, request: &CloneRequest) -> Result<Prepared> {
@@ -154,7 +192,12 @@ fn prepare(client: &mut Client, request: &CloneRequest) -> Result<Prepared> {
     }
     let mut state = original.view.state.clone();
     definition.submit(&mut |it| rehearse(&mut state, it))?;
+    let inherited = match request.start || request.stopped {
+        true => None,
+        false => inherited_access(client, &original)?,
+    };
     Ok(Prepared {
+        why_stopped: inherited.map(|it| stays_stopped(&request.name, it, &request.guest)),
         original,
         definition,
         volumes,

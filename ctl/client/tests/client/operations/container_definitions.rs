@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{EventKind, Reason};
 use hearth_client::apply::plan_apply;
 use hearth_client::containers::ContainerSettings;
@@ -153,6 +154,51 @@ fn lost_files_and_a_moved_tag_change_nothing() {
     assert_applied(client);
     assert_eq!(password(rig, "app"), SECRET);
     pack_board(&rig.path("cluster.toml"), "alpha", &rig.path("boot.cpio")).unwrap();
+}
+
+#[test]
+fn a_clone_with_secrets_or_a_writable_share_starts_only_on_request() {
+    let rig = Rig::real("");
+    let (client, mut request) = (&mut rig.connect(), new_container(&rig, "app"));
+    for (name, share, has_secrets, inherited) in [
+        ("keys", "nfs://nas/films?ro", true, Some("the secrets")),
+        (
+            "writer",
+            "nfs://nas/films",
+            false,
+            Some("the writable shares"),
+        ),
+        ("reader", "nfs://nas/films?ro", false, None),
+    ] {
+        request.name = name.into();
+        request.stopped = true;
+        request.shares.insert("/films".into(), share.into());
+        request.env_file = has_secrets.then(|| rig.path("app.env"));
+        plan_from_container(client, &request)
+            .unwrap()
+            .execute(client)
+            .unwrap();
+        let copy = format!("{name}-copy");
+        let asked = clone::plan_clone(client, request!("guest": name, "name": copy, "start": true));
+        assert!(
+            !asked
+                .unwrap()
+                .preview()
+                .steps
+                .concat()
+                .contains("stays stopped")
+        );
+        let plan = clone::plan_clone(client, request!("guest": name, "name": copy)).unwrap();
+        let created = plan.execute(client).unwrap().created;
+        rig.settle();
+        if let Some(inherited) = inherited {
+            let advice = format!("{inherited} of {name}: `hearth guest start {copy}`");
+            assert!(created.done.contains(&advice), "{}", created.done);
+            assert_never_started(client, &copy);
+        } else {
+            assert!(client.view().unwrap().is_owned(GuestId(created.number)));
+        }
+    }
 }
 
 #[test]

@@ -71,20 +71,65 @@ fn a_size_alone_makes_an_empty_volume_but_never_replaces_a_lost_one() {
 }
 
 #[test]
-fn a_cancelled_import_leaves_no_copy_with_the_old_contents() {
+fn a_cancelled_import_keeps_the_old_contents_and_leaves_nothing_else() {
     let rig = Rig::with_pools();
     let client = &mut rig.connect();
     rig.put(ALPHA, "old", "mine", 1);
     rig.put(BETA, "old", "mine", 2);
+    let before = rig.volumes();
+    let request = request!("name": "old", "image": rig.path("seed.img"));
+    let plan = stored(volumes::plan_import(client, request));
+    // The upload is labelled with the image's bare path.
+    rig.cancel_at("label: \"/");
+    let error = plan.execute(client).unwrap_err();
+    assert!(error.message.contains("keeps its old contents"), "{error}");
+    assert_eq!(rig.volumes(), before);
+
+    client.cancel_token().reset();
+    volumes::plan_import(client, request)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    let replaced = before.iter().map(|it| it.replace("mine", "seed"));
+    assert_eq!(rig.volumes(), Vec::from_iter(replaced));
+}
+
+#[test]
+fn an_import_is_refused_unless_both_contents_fit() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.put(ALPHA, "old", "mine", 40);
+    let request = request!("name": "old", "image": rig.path("seed.img"));
+    let error = volumes::plan_import(client, request).unwrap_err();
+    assert_eq!(error.code, Code::NoSpace);
+    assert!(
+        error
+            .message
+            .contains("`hearth volume remove old --board alpha`"),
+        "{error}"
+    );
+}
+
+#[test]
+fn an_import_does_not_replace_what_has_changed_during_the_upload() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    rig.put(ALPHA, "old", "mine", 1);
     let plan = stored(volumes::plan_import(
         client,
         request!("name": "old", "image": rig.path("seed.img")),
     ));
-    // The upload is labelled with the bare path, unlike the reading before it.
-    rig.cancel_at("label: \"/");
-    let error = plan.execute(client).unwrap_err();
-    assert!(error.message.contains("beta --size"), "{error}");
-    assert!(rig.volumes().iter().all(|it| !it.ends_with("mine")));
+    let cluster = rig.fake.cluster.clone();
+    rig.at("label: \"/", move |_| {
+        let bytes = [b"new!".to_vec(), vec![0; 2 * MIB - 4]].concat();
+        cluster.lock().boards[ALPHA]
+            .disk
+            .as_mut()
+            .unwrap()
+            .put("old", bytes);
+    });
+    assert_fails(plan.execute(client), Code::StalePlan);
+    assert!(rig.has("alpha/old: new!") && !rig.volumes().concat().contains("importing"));
 }
 
 #[test]

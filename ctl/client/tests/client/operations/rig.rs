@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{Class, Operation, Phase, ReplicaObstacle, Wanted};
+use cluster_proto::state::types::{Class, EventKind, Operation, Phase, ReplicaObstacle, Wanted};
 use el2_hyp::record::header::{Header, VERSIONS};
 use el2_hyp::record::{Decoder, Section};
 use hearth_client::apply::{Applied, plan_apply};
@@ -70,6 +70,25 @@ pub fn stored<T: Serialize + DeserializeOwned + schemars::JsonSchema>(value: Res
 pub fn assert_fails(result: Result<impl Debug>, code: Code) {
     let error = result.unwrap_err();
     assert_eq!(error.code, code, "{error}");
+}
+
+/// Asserts that a guest is meant to be stopped, and that no board has ever owned it.
+#[track_caller]
+pub fn assert_never_started(client: &mut Client, name: &str) {
+    let view = client.view().unwrap();
+    let id = view.guest_named(name).unwrap();
+    assert_eq!(view.state.guest(id).unwrap().wanted, Wanted::Stopped);
+    let events = Vec::from_iter(
+        view.state
+            .events
+            .iter()
+            .filter(|it| it.guest == Some(id))
+            .map(|it| it.what),
+    );
+    assert!(
+        events.contains(&EventKind::Created) && !events.contains(&EventKind::Owned),
+        "{events:?}"
+    );
 }
 
 /// Applies the configuration, whatever that destroys.

@@ -40,6 +40,7 @@ use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopp
 use crate::operations::volumes::volume_name;
 use crate::plan::executor::{self, Effects, Request};
 use crate::plan::planned::Planned;
+use crate::workflows::clone::stays_stopped;
 use crate::{Client, Code, Loss, Plan, Preview, Result, Waited};
 use blueprint::Blueprint;
 use in_place::InPlace;
@@ -70,6 +71,16 @@ pub struct RestoreRequest {
     /// Do not start it.
     #[serde(default)]
     pub stopped: bool,
+    /// Start a guest that has another `name`. It stays stopped otherwise, since it has the original's secrets and
+    /// shares.
+    #[serde(default)]
+    pub start: bool,
+}
+
+impl RestoreRequest {
+    fn may_start(&self) -> bool {
+        !self.stopped && (self.start || self.name.is_none())
+    }
 }
 
 /// What was restored.
@@ -178,7 +189,20 @@ impl Request for OpenedBackup {
                 }
             }
         };
-        let effects = Effects::steps(restore.steps().into_iter().chain(self.warning.clone()));
+        let mut steps = restore.steps();
+        if let Some(name) = self
+            .request
+            .name
+            .as_ref()
+            .filter(|_| !self.request.may_start())
+        {
+            steps.push(stays_stopped(
+                name,
+                "the secrets and shares",
+                &self.request.guest,
+            ));
+        }
+        let effects = Effects::steps(steps.into_iter().chain(self.warning.clone()));
         Ok((effects.losing_in(&view, restore.losses()), restore))
     }
 
@@ -192,7 +216,7 @@ impl Request for OpenedBackup {
     }
 
     fn run(&self, client: &mut Client, restore: GuestRestore, _: &Effects) -> Result<Restored> {
-        let mut guest = restore.run(client, !self.request.stopped)?;
+        let mut guest = restore.run(client, self.request.may_start())?;
         guest.wait(client)?;
         Ok(Restored {
             guests: vec![guest],

@@ -104,7 +104,7 @@ fn a_restore_that_fails_or_is_cancelled_changes_nothing() {
 fn beside_the_original_it_has_its_own_volumes_and_addresses() {
     let (site, then) = &mut changed_since_backup();
     assert!(
-        site.restore(request!("guest": "db", "name": "old"))
+        site.restore(request!("guest": "db", "name": "old", "start": true))
             .unwrap()
             .guests[0]
             .running
@@ -113,6 +113,23 @@ fn beside_the_original_it_has_its_own_volumes_and_addresses() {
     assert!(site.bytes(owner, "old-data") == *then && site.rig.has("alpha/data: news"));
     assert_ne!(site.mac("old"), site.mac("db"));
     assert!(apply(&mut site.client, false).unwrap().changes.is_empty());
+}
+
+#[test]
+fn beside_the_original_it_never_runs_unasked() {
+    let (site, _) = &mut changed_since_backup();
+    let plan = plan_restore(&mut site.client, request!("guest": "db", "name": "old")).unwrap();
+    assert!(
+        plan.preview()
+            .steps
+            .concat()
+            .contains("`hearth guest start old`")
+    );
+    let copy = &plan.execute(&mut site.client).unwrap().guests[0];
+    assert!(!copy.running && !copy.pending);
+    apply(&mut site.client, true).unwrap();
+    site.rig.settle();
+    assert_never_started(&mut site.client, "old");
 }
 
 #[test]
