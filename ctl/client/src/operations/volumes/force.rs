@@ -1,6 +1,7 @@
 //! Lets a guest continue from an older replica, because those that have all its data are gone for good.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
+use cluster_proto::replication::pool::DIVERGED_PREFIX;
 use cluster_proto::state::types::{EventKind, Operation, Phase, Reason, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -203,7 +204,8 @@ fn losses(
     for (other, _) in copies.iter().filter(|it| it.0 != board) {
         let (other, sizes) = (view.board_name(*other), VolumeSize::list(volumes));
         let text = format!(
-            "the copy on {other} is overwritten with that on {on} when both boards are in: {sizes}"
+            "the copy on {other} is overwritten with that on {on} when both boards are in: {sizes}. If it has \
+             newer writes, its pool first keeps it as a snapshot `{DIVERGED_PREFIX}…`"
         );
         losses.push(
             Loss::new(LossKind::Replica, &name, text)
@@ -274,7 +276,7 @@ mod tests {
             [
                 "whatever web wrote since beta was last in sync is lost",
                 "the copy on alpha is overwritten with that on beta when both boards are in: \
-                 data (16 MiB)"
+                 data (16 MiB). If it has newer writes, its pool first keeps it as a snapshot `diverged-…`"
             ]
         );
         let copies = |there| vec![(ALPHA, CopyState::Replica(7)), (BETA, there)];
