@@ -243,6 +243,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         let mut sent = compared.blocks & blocks & !own.lost;
         if let (Progress::InSync, Some(comparing)) = (stream.progress, &mut self.comparing) {
+            // A pool names all blocks if it cannot read one. Otherwise both versions pass their checksums, so one of the
+            // disks has lost a write, and nothing says which.
+            if stream.has_pool() && compared.blocks & blocks != blocks {
+                own.right = 0;
+            }
             comparing.count(stream.board, sent, self.setup.board, *own);
             sent &= match (self.membership.error, comparing.request.repairs) {
                 (Some(_), _) => 0,

@@ -6,6 +6,7 @@
 use core::task::Poll;
 
 use super::Tag;
+use super::block_version::BlockVersion;
 use super::lineage::Lineage;
 use super::queue::SectorRange;
 use super::tombstones::Tombstones;
@@ -168,7 +169,8 @@ pub trait PoolVolumes {
     /// Starts reading from a snapshot to offset `at` of the ring buffer. Sectors beyond its end read as zeros.
     fn read_snapshot(&mut self, tag: Tag, snapshot: u64, run: SectorRange, at: usize) -> bool;
 
-    /// Starts rewriting a snapshot's damaged block from offset `at`. It fails unless the data matches the checksum.
+    /// Starts rewriting a snapshot's damaged block from offset `at`, with data that is known to have its version. It
+    /// fails unless the data also matches the checksum.
     fn heal_snapshot(&mut self, tag: Tag, snapshot: u64, block: SectorRange, at: usize) -> bool;
 
     /// Deletes the volume's snapshots that `deleted` contains, and [merges](Tombstones::merge) it into the volume's
@@ -177,6 +179,9 @@ pub trait PoolVolumes {
 
     /// The state of a dataset, if it exists.
     fn state(&mut self, dataset: Dataset) -> Option<DatasetState>;
+
+    /// The version of the block that starts at `sector`. It matches nothing if it cannot be determined.
+    fn block_version(&mut self, dataset: Dataset, sector: u64) -> Poll<BlockVersion>;
 
     /// The volume's snapshot with this index, oldest first.
     fn snapshot(&mut self, volume: u8, index: usize) -> Option<SnapshotInfo>;

@@ -2,10 +2,11 @@
 //! elsewhere when it is written.
 //!
 //! Here the caller names the sectors and judges what comes. A board uses [`repair`](super::repair), which shares the
-//! fetch and judges by the disk's checksums.
+//! fetch and judges by the block's version and checksum.
 
 use core::task::Poll;
 
+use super::block_version::BlockVersion;
 use super::owner::{Owner, OwnerError};
 use super::peer::Progress;
 use super::queue::{Action, ENTRIES, SectorRange};
@@ -60,6 +61,8 @@ pub(super) struct Fetch {
     run: SectorRange,
     /// The snapshot that they belong to, if not to the volume.
     pub snapshot: Option<u64>,
+    /// If set, the replica sends them only if it has this version.
+    pub version: Option<BlockVersion>,
     /// None: a [repair](super::repair) fetches them, and decides what becomes of them.
     token: Option<u32>,
     /// Whether they are written unseen.
@@ -88,6 +91,7 @@ impl Fetch {
         let mut fetch = Self {
             run,
             snapshot: None,
+            version: None,
             token,
             is_trusted,
             from,
@@ -142,17 +146,17 @@ impl Fetch {
     }
 
     /// The record that asks a board for them, if that is due.
-    pub fn next_request(&mut self, to: BoardId, has_pool: bool, now: Micros) -> Option<Record> {
+    pub fn next_request(&mut self, to: BoardId, now: Micros) -> Option<Record> {
         if !self.awaits(to) || now < self.ask_at {
             return None;
         }
         self.ask_at = now.after(ASK_AGAIN);
         let (number, run) = (self.number, self.run);
-        Some(match self.snapshot.filter(|_| has_pool) {
-            Some(snapshot) => Record::FetchSnapshot {
+        Some(match self.version {
+            Some(_) => Record::FetchVersion {
                 number,
                 run,
-                snapshot,
+                snapshot: self.snapshot,
             },
             None => Record::Fetch { number, run },
         })

@@ -15,6 +15,7 @@
 
 use unaligned::{PAIR_BYTES, load};
 
+use super::block_version::BlockVersion;
 use super::pool_messages::POOL_RECORD_BYTES;
 use super::queue::SectorRange;
 use super::tombstones::Tombstones;
@@ -103,14 +104,14 @@ pub enum Record {
         /// The number of volumes.
         volumes: u8,
     },
-    /// Like `Fetch`, for a snapshot. A follower that lacks it reads its volume, which may still have the block.
-    FetchSnapshot {
+    /// Like `Fetch`, but the follower refuses unless its block matches the payload, a [`BlockVersion`].
+    FetchVersion {
         /// A number that grows with each fetch.
         number: u64,
         /// The sectors to read.
         run: SectorRange,
-        /// The snapshot's identity.
-        snapshot: u64,
+        /// The snapshot to read. A follower that lacks it reads its volume, which may still have the block.
+        snapshot: Option<u64>,
     },
     /// Repairs a snapshot's damaged block. The payload is its data.
     Heal {
@@ -136,8 +137,8 @@ impl Record {
             | Self::Fetch { .. }
             | Self::Lost { .. }
             | Self::Settle { .. }
-            | Self::Discard { .. }
-            | Self::FetchSnapshot { .. } => 0,
+            | Self::Discard { .. } => 0,
+            Self::FetchVersion { .. } => BlockVersion::BYTES,
             Self::Mark => ReplicaMetadata::BYTES,
         }
     }
@@ -192,13 +193,13 @@ impl Record {
                 },
                 none,
             ),
-            Self::FetchSnapshot {
+            Self::FetchVersion {
                 number,
                 run,
                 snapshot,
             } => {
-                let epoch = Epoch(snapshot);
-                (19, run, Position { epoch, number })
+                let epoch = Epoch(snapshot.unwrap_or(0));
+                (21, run, Position { epoch, number })
             }
             Self::Heal {
                 run,
@@ -284,14 +285,14 @@ impl Record {
             18 if (1..=MAX_GUEST_VOLUMES).contains(&volume.into()) => {
                 Self::Prune { volumes: volume }
             }
-            19 if is_block => Self::FetchSnapshot {
-                number,
-                run,
-                snapshot: position.epoch.0,
-            },
             20 if is_block => Self::Heal {
                 run,
                 snapshot: number,
+            },
+            21 if is_block => Self::FetchVersion {
+                number,
+                run,
+                snapshot: Some(epoch).filter(|id| *id != 0),
             },
             _ => return Err(Malformed::Range),
         })

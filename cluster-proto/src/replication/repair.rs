@@ -1,9 +1,10 @@
 //! The owner verifies what it reads before anybody gets it, and repairs what fails from another replica.
 //!
 //! Comparisons and [verified reads](Owner::read_verified) are entries of the order that keep later writes away from
-//! their sectors. A block of such an entry that cannot be read, or fails its checksum, is fetched from one replica
-//! after another. The owner's checksum decides which bytes are right ([`intents`](super::intents) says when it can).
-//! A block for which no replica has them is *lost*: its reader gets an error, and it is never sent to a replica.
+//! their sectors, on all replicas. A block of such an entry that cannot be read, or fails its checksum, is fetched from
+//! one replica after another. The right bytes are those of the same [version](super::block_version) that pass the
+//! owner's checksum. A block for which no replica has them is *lost*: its reader gets an error, and it is never sent to
+//! a replica.
 //!
 //! This module takes each block through those steps. `reads` queues the verified reads, and `sources` judges what the
 //! replicas have.
@@ -24,6 +25,7 @@ use crate::ids::BoardSet;
 
 pub use super::verification::VOID_CHECKSUM;
 pub use reads::ReadOutcome;
+use sources::Proof;
 
 /// What happens next to the block that is being repaired.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -62,6 +64,8 @@ struct BlockRepair {
     is_submitted: bool,
     is_readable: bool,
     asked: BoardSet,
+    /// Why the replica that is being asked has the block's version.
+    proof: Proof,
     /// Replicas in sync that have the same bytes as this board, and those that have others.
     agreeing: BoardSet,
     dissenting: BoardSet,
@@ -74,6 +78,7 @@ impl BlockRepair {
             is_submitted: false,
             is_readable: true,
             asked: BoardSet(0),
+            proof: Proof::Version,
             agreeing: BoardSet(0),
             dissenting: BoardSet(0),
         }
@@ -116,7 +121,7 @@ impl Request {
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Whether a write to `run` follows the entry of that number. Other replicas may have it already.
+    /// Whether a write to `run` follows the entry of that number.
     fn is_written_after(&self, number: u64, run: &SectorRange) -> bool {
         let is_later = |it: &Entry<Request>| {
             it.number > number && matches!(it.part.kind, RequestKind::Write { .. })

@@ -114,12 +114,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             } else if let Some(is_whole) = stream.settle_due.take() {
                 // Tells the follower that a comparison has ended, of the whole volumes or only of their changes.
                 (stream.link).begin(&Record::Settle { is_whole }, &[], 0, RecordOrigin::Other);
-            } else if let Some(record) = self
-                .fetch
-                .as_mut()
-                .and_then(|it| it.next_request(to, has_pool, now))
+            } else if let Some(fetch) = &mut self.fetch
+                && let Some(record) = fetch.next_request(to, now)
             {
-                stream.link.begin(&record, &[], 0, RecordOrigin::Other);
+                let version = fetch.version.unwrap_or_default().to_bytes();
+                let payload = &version[..record.payload()];
+                stream.link.begin(&record, payload, 0, RecordOrigin::Other);
             } else if self.queue.has_reads()
                 && let Some((record, at, origin)) =
                     next_repair(&mut self.queue, to, has_pool, board)
@@ -235,14 +235,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     }
 
     /// Starts a record that reports an unrecoverable block. Returns false if its checksum is not in memory yet.
-    fn begin_lost(
-        &mut self,
-        run: SectorRange,
-        is_of_snapshot: bool,
-        board: &mut impl Board,
-    ) -> bool {
+    fn begin_lost(&mut self, run: SectorRange, fault: Fault, board: &mut impl Board) -> bool {
+        // A pool keeps a block that has the checksum which it is sent. Unless it is in sync, that may be another version.
+        let may_have_other_version = self.has_pool()
+            && self.progress != Progress::InSync
+            && !fault.is(Mutation::LostBlockKept);
         let checksum = match board.checksum(run) {
-            _ if is_of_snapshot => VOID_CHECKSUM,
+            _ if may_have_other_version => VOID_CHECKSUM,
             Poll::Pending => return false,
             Poll::Ready(NO_CHECKSUM) => VOID_CHECKSUM,
             Poll::Ready(checksum) => checksum,
@@ -273,7 +272,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             RequestKind::Pool => self.link.begin(&Record::Pool { position }, &[], at, origin),
             RequestKind::Write { .. } => {
                 // An earlier comparison may still send older data for these sectors, which would overwrite this write.
-                let holds = |it: &Entry<Request>| it.number < number && it.part.compares_with(to);
+                // An earlier comparison or read may also need a repair, for which the follower has to keep this version.
+                let holds = |it: &Entry<Request>| it.number < number && it.part.holds_sectors();
                 if queue.has_reads()
                     && !queue.fault.is(Mutation::ComparisonHoldsNothing)
                     && queue.overlaps(&run, holds)
@@ -326,7 +326,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 own, lost_reported, ..
             } if own.lost != lost_reported && self.supports_lost_records(queue) => {
                 let index = (own.lost & !lost_reported).trailing_zeros() as usize;
-                if !self.begin_lost(run.block(index), entry.snapshot.is_some(), board) {
+                if !self.begin_lost(run.block(index), queue.fault, board) {
                     return false;
                 }
                 let part = queue.get_mut(number).map(|it| &mut it.part.kind);

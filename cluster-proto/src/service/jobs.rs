@@ -8,6 +8,7 @@ use heapless::Vec;
 use super::volumes::VolumeError;
 use crate::ids::BoardId;
 use crate::manifest::MAX_GUEST_VOLUMES;
+use crate::replication::block_version::BlockVersion;
 use crate::state::records::Name;
 use crate::state::types::Digest;
 use crate::wire::codec::{choice, record, tagged};
@@ -179,12 +180,14 @@ tagged! {
             cluster: u32,
         },
         /// Repairs one chunk from a stream that has another board's bytes for it, as its chunk 0. Only damaged blocks
-        /// are written, and only with bytes that match their checksums.
+        /// are written, and only with bytes that match their versions and checksums.
         12 => Repair {
             /// What is damaged.
             origin: Origin,
             /// The [chunk](super::contents::CHUNK).
             chunk: u32,
+            /// The version of the bytes, from their [export](ExportMode::Versioned).
+            version: BlockVersion,
             /// As for an import.
             cluster: u32,
         },
@@ -249,6 +252,8 @@ choice! {
         Salvage = 1,
         /// Only where the data is.
         Ranges = 2,
+        /// As `Salvage`, but only the first chunk, and then its version.
+        Versioned = 3,
     }
 }
 

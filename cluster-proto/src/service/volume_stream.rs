@@ -11,6 +11,7 @@ use super::jobs::{JobError, ResumePoint};
 use crate::bulk::frame::StreamId;
 use crate::bulk::{MAX_RING, Sink, Source};
 use crate::ids::{Epoch, GuestId, MigrationId, Span};
+use crate::replication::block_version::BlockVersion;
 use crate::state::types::Digest;
 use crate::wire::codec::{Malformed, Reader, Wire as _, Writer, tagged};
 
@@ -21,8 +22,8 @@ pub const TIMEOUT: Span = Span::millis(30_000);
 
 /// The unit in which zeros are left out, in bytes.
 const BLOCK: usize = CHUNK / u16::BITS as usize;
-/// The longest header: a [`Record::Resume`] and the mask of blocks.
-const MAX_HEADER: usize = 1 + 8 + size_of::<Digest>() + 2;
+/// The longest header: a [`Record::Version`] and the mask of blocks.
+const MAX_HEADER: usize = 1 + BlockVersion::BYTES + 2;
 /// Takes the place of the guest in a stream's ID.
 const NO_GUEST: GuestId = GuestId(u16::MAX - 1);
 
@@ -96,6 +97,11 @@ tagged! {
         5 => Failed {
             /// Why.
             error: JobError,
+        },
+        /// Precedes the end of a [versioned](super::jobs::ExportMode::Versioned) export.
+        6 => Version {
+            /// A version that all blocks of the chunk had when they were read.
+            version: BlockVersion,
         },
     }
 }

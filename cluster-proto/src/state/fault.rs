@@ -53,7 +53,7 @@ pub enum Mutation {
     LoneCopyTrusted,
     /// A block that fails an unsettled checksum counts as lost.
     StaleChecksumFails,
-    /// An unsettled checksum lets a replica that is out of date repair a block.
+    /// A replica that is out of date may repair a block if the checksum does not object.
     RepairFromAnyCopy,
     /// Any disk in a member's board may repair a block whose checksum is unsettled.
     RepairFromSwappedDisk,
@@ -83,8 +83,8 @@ pub enum Mutation {
     OldStreamFollowed,
     /// A check leaves out a member whose admission the owner has not seen yet.
     CheckSkipsJoiningCopy,
-    /// A comparison gives up on a lost block because a write to it waits, although the follower has a good copy.
-    HeldWriteBlocksRepair,
+    /// A pool that is being resynced keeps its own version of a lost block if that has the same checksum.
+    LostBlockKept,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is

@@ -244,8 +244,8 @@ impl Render for CheckReport {
             ),
             _ => write!(
                 f,
-                "{} differ, and have no checksums: one of the disks has lost something. \
-                 {guest} sees what {board} has. --repair makes the other {copy} the same; if \
+                "{} differ, and no checksum shows which is right: one of the disks has lost \
+                 something. {guest} sees what {board} has. --repair makes the other {copy} the same; if \
                  another one is right, run `hearth migrate {guest} --wait` first",
                 amount(undecided)
             ),

@@ -44,7 +44,7 @@ pub use any_store::AnyStore;
 pub use group::ReplicaGroup;
 pub use host::{GroupEvent, GroupHost, RequestId};
 pub use parts::{MAX_GROUPS, ReplicaParts, ReplicationHooks};
-pub use pool_store::{PoolAccess, PoolStore, pool_metadata, pool_version};
+pub use pool_store::{PoolAccess, PoolStore, block_version, pool_metadata, pool_version};
 pub use replicator::{Mismatch, ReplicatedDevice, Replicator, VolumeChange};
 pub use requests::{GuestRequest, RequestKind};
 pub(crate) use store::MAX_STORE_REQUESTS;

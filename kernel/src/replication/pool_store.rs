@@ -35,7 +35,7 @@ use super::store::{
     ChangeError, DeliverRead, MAX_STORE_REQUESTS, Outcome, Store, StoreCompletion, StoreRequest,
     VolumeSizes, newest_metadata,
 };
-pub use catalog::{pool_metadata, pool_version};
+pub use catalog::{block_version, pool_metadata, pool_version};
 use durable::{DurableChange, Prune};
 use reads::{GuestReads, RingTransfer};
 

@@ -17,6 +17,9 @@ impl Pool {
     /// Starts to write `data` over a damaged block of a volume or snapshot. To learn the outcome, read the block once
     /// [`Self::is_repairing`] is false: the disk may not keep it, and a checkpoint may have copied the bad bytes.
     ///
+    /// The caller must know that `data` is the block's current version, for instance from [`Self::last_change`]. Other
+    /// versions may have the same checksum.
+    ///
     /// # Errors
     /// `Damaged` if `data` does not have the block's checksum, and `Invalid` if the block has none because it is a
     /// hole, lost or unverified. Otherwise `Busy`, `NotFound` or the pool's failure.

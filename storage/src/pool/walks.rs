@@ -10,7 +10,7 @@ use crate::io::Queue;
 use crate::layout::{CHUNK_BLOCKS, CHUNK_BYTES, PerBlock};
 use crate::log_map::{Since, layers};
 use crate::node::{self, Entry, LEVELS, Pointer, TREE_CHUNKS};
-use crate::record::Lsn;
+use crate::record::{Lsn, Operation, Record};
 
 /// A range of blocks, and whether it has changed. The log tracks changes by block; the trees do so by chunk, and more
 /// coarsely among holes.
@@ -88,6 +88,33 @@ impl Pool {
         let size = self.catalog.resolve(id)?.properties.blocks;
         ensure(block < size, Error::Invalid)?;
         self.classify(io, id, block..size, since).map(Changed::from)
+    }
+
+    /// The position of the last write or discard of `block`, or a higher one: the trees keep one for each chunk. It is
+    /// `u64::MAX` while a change of the block is not yet visible.
+    ///
+    /// # Errors
+    /// As [`Self::next_change`].
+    #[cold]
+    pub fn last_change(&mut self, io: &mut dyn Queue, id: DatasetId, block: u32) -> Result<u64> {
+        let root = self.root_of(id)?;
+        ensure(
+            block < self.catalog[id.slot].properties.blocks,
+            Error::Invalid,
+        )?;
+        let mut pending = (self.log.visible.lsn..self.log.end.lsn).map(|lsn| self.log.record(lsn));
+        let is_data = |it: &Record| it.is_write() || it.operation == Operation::Discard;
+        if pending.any(|it| it.slot == id.slot && is_data(it) && it.blocks().contains(&block)) {
+            return Ok(u64::MAX);
+        }
+        let mut newest = [None];
+        self.search_log(id.slot, block, &mut newest);
+        if let [Some(lsn)] = newest {
+            return Ok(self.log.record(lsn).position);
+        }
+        let index = block / CHUNK_BLOCKS;
+        let path = self.store.descend(io, root, index, &|_, _| true)?;
+        Ok(self.store.entry_at(&path, index).position)
     }
 
     /// Classifies the start of `blocks`, which may lie past the dataset's end.

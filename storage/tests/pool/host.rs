@@ -17,22 +17,34 @@ pub const SMALL: Geometry = Geometry {
     datasets: 36,
 };
 
+/// A block with this value or a higher one ends in its own checksum, as ext4's metadata does. All such blocks then have
+/// the same checksum.
+pub const SELF_CHECKSUMMED: u32 = 0x7000_0000;
+
+fn mix(sum: u64, word: u64) -> u64 {
+    (sum ^ word)
+        .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        .rotate_left(32)
+}
+
+fn sum_of(words: &[[u8; 8]]) -> u64 {
+    words.iter().map(|it| u64::from_le_bytes(*it)).fold(1, mix)
+}
+
 /// Much quicker than a CRC without its instructions.
 pub fn checksum(bytes: &[u8]) -> u32 {
     let (words, rest) = bytes.as_chunks();
-    let mut sum = 1u64;
-    let mut mix = |word: u64| {
-        sum = (sum ^ word)
-            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-            .rotate_left(32)
-    };
-    words.iter().for_each(|it| mix(u64::from_le_bytes(*it)));
-    rest.iter().chain(&[0]).for_each(|it| mix((*it).into()));
-    sum as u32
+    let rest = rest.iter().chain(&[0]).map(|it| u64::from(*it));
+    rest.fold(sum_of(words), mix) as u32
 }
 
 pub fn block_of(value: u32) -> Vec<u8> {
-    value.to_le_bytes().repeat(BLOCK_BYTES / 4)
+    let mut block = value.to_le_bytes().repeat(BLOCK_BYTES / 4);
+    if value >= SELF_CHECKSUMMED {
+        let (last, words) = block.as_chunks_mut().0.split_last_mut().unwrap();
+        *last = (!sum_of(words)).to_le_bytes();
+    }
+    block
 }
 
 pub fn properties(name: &str, kind: Kind, blocks: u32) -> Properties {

@@ -19,6 +19,7 @@ mod races;
 mod requests;
 mod salvage;
 mod scrub;
+mod self_checksummed;
 mod sharing;
 mod space;
 mod staged_cache;

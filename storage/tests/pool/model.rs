@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use storage::*;
 
-use crate::host::{Host, Value, properties};
+use crate::host::{Host, SELF_CHECKSUMMED, Value, properties};
 
 /// The blocks in use: a volume's first, and some around the ends of the first node of each level but the root's.
 const AREAS: [Range<u32>; 4] = [0..48, 720..752, 125_104..125_136, 21_270_384..21_270_416];
@@ -61,6 +61,30 @@ impl Model {
             counter: 0,
             scrub: Some(ScrubCursor::default()),
             tolerates_errors: false,
+        }
+    }
+
+    /// A model that writes only blocks with one and the same checksum.
+    pub fn self_checksummed(host: &Host) -> Self {
+        Self {
+            counter: SELF_CHECKSUMMED,
+            ..Self::new(host)
+        }
+    }
+
+    /// Checks that no block passes for older than it is. All operations must be visible.
+    pub fn verify_last_changes(&self, host: &mut Host) {
+        for (name, dataset) in &self.states[&host.pool.end()] {
+            let id = host.id(name);
+            for (&block, &(_, position)) in dataset.blocks.iter() {
+                let found = host
+                    .retry(|pool, io| pool.last_change(io, id, block))
+                    .unwrap();
+                assert!(
+                    (position..=dataset.position).contains(&found),
+                    "block {block} of {name}"
+                );
+            }
         }
     }
 

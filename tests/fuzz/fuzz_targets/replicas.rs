@@ -10,6 +10,7 @@ use cluster_proto::bulk::{Ack, ReceiverStatus};
 use cluster_proto::ids::{
     BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MigrationId,
 };
+use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::replication::changes::{Changes, Regions};
 use cluster_proto::replication::follower::Follower;
 use cluster_proto::replication::intents::WriteIntents;
@@ -174,6 +175,10 @@ impl PoolVolumes for Disk {
         dataset.snapshot.is_none_or(|id| id == 1).then_some(state)
     }
 
+    fn block_version(&mut self, _: Dataset, sector: u64) -> Poll<BlockVersion> {
+        Poll::Ready(BlockVersion::new(self.lineage, 0, sector, 0))
+    }
+
     fn snapshot(&mut self, _: u8, index: usize) -> Option<SnapshotInfo> {
         (index == 0).then(|| snapshot(1))
     }
@@ -275,7 +280,7 @@ fn follow(steps: &[Step], key: &StreamKey, has_pool: bool) {
                 payload,
             } => {
                 let mut chunk = vec![0; 32];
-                (chunk[0], chunk[1], chunk[4]) = (kind % 21, volume % 3, *sectors);
+                (chunk[0], chunk[1], chunk[4]) = (kind % 22, volume % 3, *sectors);
                 chunk[8..10].copy_from_slice(&first.to_le_bytes());
                 chunk.extend(payload.iter().take(1_300));
                 chunks.push(chunk);

@@ -1,11 +1,14 @@
 //! How a follower applies its queued requests to its disk.
 
+use core::task::Poll;
+
 use heapless::Vec;
 
 use super::pool_tasks::Pruned;
 use super::state::{ReplicaState, RequestKind};
 use crate::bulk::frame::StreamKey;
-use crate::replication::pool::set_background;
+use crate::replication::block_version::BlockVersion;
+use crate::replication::pool::{Dataset, set_background};
 use crate::replication::queue::{Action, DiskState, Entry, SectorRange};
 use crate::replication::record::DIGEST;
 use crate::replication::status::{Differing, FollowerHealth};
@@ -161,13 +164,22 @@ impl ReplicaState {
                 self.was_resynced |= self.metadata.name == 0 && metadata.name != 0;
                 self.metadata = metadata;
             }
-            RequestKind::Compare { number: 0 } | RequestKind::Fetch { number: 0 } => {}
-            RequestKind::Fetch { number } => {
-                let Some(damaged) = damaged_blocks(board, run, at, succeeded) else {
+            RequestKind::Compare { number: 0 } | RequestKind::Fetch { number: 0, .. } => {}
+            RequestKind::Fetch {
+                number,
+                has_version,
+            } => {
+                let is_wanted = match has_version {
+                    true => has_wanted_version(board, entry),
+                    false => Poll::Ready(true),
+                };
+                let damaged = damaged_blocks(board, run, at, succeeded);
+                let (Poll::Ready(is_wanted), Some(damaged)) = (is_wanted, damaged) else {
                     entry.disk = DiskState::Waits;
                     return;
                 };
-                let read = board.memory(at, if damaged == 0 { run.bytes() } else { 0 });
+                let is_sent = is_wanted && damaged == 0;
+                let read = board.memory(at, if is_sent { run.bytes() } else { 0 });
                 self.fetched = Vec::from_slice(read).ok().map(|bytes| (number, bytes));
             }
             RequestKind::Compare { number } => {
@@ -194,6 +206,23 @@ impl ReplicaState {
             }
         }
     }
+}
+
+/// Whether the block that a fetch has just read has the version that the owner has asked for. Later writes to it still
+/// wait for the fetch.
+#[cold]
+fn has_wanted_version(board: &mut impl Board, fetch: &Entry<RequestKind>) -> Poll<bool> {
+    let wanted = board.memory(fetch.at + fetch.run.bytes(), BlockVersion::BYTES);
+    let wanted = BlockVersion::read(wanted);
+    let dataset = Dataset {
+        volume: fetch.run.volume,
+        snapshot: fetch.snapshot,
+    };
+    let Some(pool) = board.pool() else {
+        return Poll::Ready(false);
+    };
+    let own = pool.block_version(dataset, fetch.run.first);
+    own.map(|own| own.matches(&wanted))
 }
 
 /// The blocks at offset `at` that do not match the owner's digests, which follow them in the ring buffer.

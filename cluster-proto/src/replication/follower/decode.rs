@@ -130,9 +130,11 @@ impl ReplicaState {
                 Ok(())
             }
             Record::Fetch { number, run } => {
-                self.last_urgent = self
-                    .push(run, run.bytes(), RequestKind::Fetch { number })?
-                    .number;
+                let request = RequestKind::Fetch {
+                    number,
+                    has_version: false,
+                };
+                self.last_urgent = self.push(run, run.bytes(), request)?.number;
                 Ok(())
             }
             Record::Lost { run, checksum } => {
@@ -187,17 +189,26 @@ impl ReplicaState {
                 self.tasks.prune(payload);
                 Ok(())
             }
-            Record::FetchSnapshot {
+            Record::FetchVersion {
                 number,
                 run,
                 snapshot,
             } => {
-                let (volume, snapshot) = (run.volume, Some(snapshot));
-                let entry = self.push(run, run.bytes(), RequestKind::Fetch { number })?;
+                let request = RequestKind::Fetch {
+                    number,
+                    has_version: true,
+                };
+                let entry = self.push(run, run.bytes() + payload.len(), request)?;
+                let version = board.memory(entry.at + run.bytes(), payload.len());
+                version.copy_from_slice(payload);
+                let volume = run.volume;
                 let state = board
                     .pool()
                     .and_then(|it| it.state(Dataset { volume, snapshot }));
                 entry.snapshot = state.and(snapshot);
+                if snapshot.is_none() {
+                    self.last_urgent = entry.number;
+                }
                 Ok(())
             }
             Record::Heal { run, snapshot } => {

@@ -27,8 +27,9 @@ pub(super) enum RequestKind {
         metadata: ReplicaMetadata,
         counts: bool,
     },
-    /// A read of sectors that the owner needs for a repair.
-    Fetch { number: u64 },
+    /// A read of sectors that the owner needs for a repair. If it `has_version`, that follows the space for the sectors
+    /// in the ring buffer.
+    Fetch { number: u64, has_version: bool },
     /// A block that is to get this checksum. It is read only to keep its place among the writes.
     Lost { checksum: u32 },
     /// A change to a pool other than a write.
@@ -105,7 +106,7 @@ impl ReplicaState {
                     number,
                     barrier_number,
                 } => (*number, *barrier_number) = (0, None),
-                RequestKind::Compare { number } | RequestKind::Fetch { number } => *number = 0,
+                RequestKind::Compare { number } | RequestKind::Fetch { number, .. } => *number = 0,
                 RequestKind::Mark { counts, .. } => *counts = false,
                 RequestKind::Write { .. } | RequestKind::Lost { .. } | RequestKind::Update => {}
             }

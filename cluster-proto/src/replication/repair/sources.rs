@@ -1,52 +1,53 @@
 //! Decides which replica's bytes may replace a damaged block, and what becomes of the block if none may.
 
-use core::task::Poll;
+use core::task::{Poll, ready};
 
 use super::{Repair, Step};
 use crate::bulk::Chunk;
 use crate::ids::BoardId;
 use crate::replication::fault::Mutation;
 use crate::replication::owner::Owner;
-use crate::replication::peer::Progress;
-use crate::replication::queue::SectorRange;
+use crate::replication::peer::{Progress, Stream};
+use crate::replication::pool::Dataset;
 use crate::replication::read_repair::Fetch;
 use crate::replication::status::FollowerHealth;
+use crate::replication::summary::ReplicaSummary;
 use crate::replication::verification::{is_settled, is_void, verify};
 use crate::replication::{Board, Damage, NO_CHECKSUM};
+
+/// How a replica is known to have the version of the block that the owner has lost.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Proof {
+    /// It is in sync and has been sent all earlier writes to the block, while the entry holds back all later ones.
+    InSync,
+    /// It is sent the owner's [version](crate::replication::block_version), and answers only if its own matches.
+    Version,
+    /// Extents record no versions, so the checksum and the [write intents](crate::replication::intents) decide.
+    Extents,
+}
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Asks one replica after another, and judges what each has.
     pub(super) fn poll_fetch(&mut self, repair: &mut Repair, board: &mut impl Board) -> Poll<()> {
         let Some(fetch) = &self.fetch else {
-            let unasked = self
-                .streams()
-                .filter(|it| !repair.block.asked.has(it.board));
-            let next = unasked.max_by_key(|it| it.progress == Progress::InSync);
-            let Some(from) = next.map(|it| it.board) else {
-                return self.give_up_block(repair, board);
-            };
-            repair.block.asked.set(from, true);
-            self.fetches += 1;
-            let fetch = Fetch::for_repair(repair.current().0, from, self.fetches);
-            self.fetch.insert(fetch).snapshot = repair.snapshot;
-            return Poll::Pending;
+            return self.ask_next_replica(repair, board);
         };
         if !fetch.is_for_repair() {
             return Poll::Pending;
         }
         let (from, has_come) = fetch.progress();
         let stream = self.streams().find(|it| it.board == from);
-        // Its first word tells whether the replica is recent enough.
-        let standing = stream.map(|it| it.status.as_ref().map(|status| status.standing));
-        let is_right = match (standing, has_come) {
-            (Some(None), _) | (Some(Some(FollowerHealth::Ready)), Poll::Pending) => {
-                return Poll::Pending;
-            }
-            (Some(Some(FollowerHealth::Ready)), Poll::Ready(true)) => {
-                core::task::ready!(self.judge(repair, from, board))
-            }
-            _ => false,
-        };
+        let standing = stream.and_then(|it| Some(it.status.as_ref()?.standing));
+        let has_left_sync = repair.block.proof == Proof::InSync && !self.in_sync().has(from);
+        if has_left_sync || standing.is_none() {
+            // The stream has ended. Another one to that board may need another proof.
+            repair.block.asked.set(from, false);
+            self.fetch = None;
+            return Poll::Ready(());
+        }
+        let is_right = standing == Some(FollowerHealth::Ready)
+            && ready!(has_come)
+            && ready!(self.judge(repair, from, board));
         match is_right {
             true => repair.block.advance(Step::Write),
             false => self.fetch = None,
@@ -54,10 +55,72 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         Poll::Ready(())
     }
 
+    /// Starts a fetch from a replica that has not been asked, or gives the block up if there is none.
+    fn ask_next_replica(&mut self, repair: &mut Repair, board: &mut impl Board) -> Poll<()> {
+        let unasked = self
+            .streams()
+            .filter(|it| !repair.block.asked.has(it.board));
+        let Some(stream) = unasked.max_by_key(|it| it.progress == Progress::InSync) else {
+            return self.give_up_block(repair, board);
+        };
+        // Its first status tells whether the replica is in a pool.
+        if stream.status.is_none() {
+            return Poll::Pending;
+        }
+        let (from, block) = (stream.board, repair.current().0);
+        let proof = self.proof_for(stream, repair, board.pool().is_some());
+        let mut fetch = Fetch::for_repair(block, from, self.fetches + 1);
+        let fault = self.queue.fault;
+        let trusts_any =
+            fault.is(Mutation::RepairFromAnyCopy) || fault.is(Mutation::RepairUnverified);
+        if let Some(pool) = board
+            .pool()
+            .filter(|_| proof == Proof::Version && !trusts_any)
+        {
+            let dataset = Dataset {
+                volume: block.volume,
+                snapshot: repair.snapshot,
+            };
+            fetch.snapshot = repair.snapshot;
+            fetch.version = Some(ready!(pool.block_version(dataset, block.first)));
+        }
+        repair.block.asked.set(from, true);
+        // Extents have no snapshots.
+        if proof == Proof::Extents && repair.snapshot.is_some() {
+            return Poll::Ready(());
+        }
+        repair.block.proof = proof;
+        self.fetches += 1;
+        self.fetch = Some(fetch);
+        Poll::Pending
+    }
+
+    /// The proof on which a repair from the replica at the end of `stream` has to rest.
+    fn proof_for(&self, stream: &Stream<R>, repair: &Repair, has_pool: bool) -> Proof {
+        // Members that have just been converted share no history yet, and still are as their extents were.
+        let is_as_converted = self.summary_at_start == ReplicaSummary::default()
+            && self.was_in_sync_at_start(stream.board)
+            && !self.membership.was_forced
+            && self.writes.queued == 0
+            && repair.snapshot.is_none();
+        // A fetch overtakes the writes that have yet to be sent.
+        let lacks_write = self.queue.overlaps(&repair.current().0, |it| {
+            it.number < repair.number && it.part.unsent_to.has(stream.board)
+        });
+        if !has_pool || !stream.has_pool() {
+            Proof::Extents
+        } else if stream.progress == Progress::InSync && !lacks_write && repair.snapshot.is_none() {
+            Proof::InSync
+        } else if is_as_converted {
+            Proof::Extents
+        } else {
+            Proof::Version
+        }
+    }
+
     /// Decides whether the bytes that came from a replica are the right ones. If so, the entry has them.
     fn judge(&mut self, repair: &mut Repair, from: BoardId, board: &mut impl Board) -> Poll<bool> {
         let (block, at) = repair.current();
-        let is_superseded = self.has_later_write(from, repair.number, &block);
         let is_in_sync = self.in_sync().has(from);
         // Such a replica has every write that was flushed before this board started.
         let is_recent = is_in_sync
@@ -82,7 +145,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(verified) = verified else {
             return Poll::Pending;
         };
-        let is_right = if verified.right != 0 || self.queue.fault.is(Mutation::RepairUnverified) {
+        let is_unverified = self.queue.fault.is(Mutation::RepairUnverified);
+        let is_right = if repair.block.proof != Proof::Extents {
+            verified.wrong == 0 || is_void || is_unverified
+        } else if verified.right != 0 || is_unverified {
             // A stale checksum is that of bytes which were overwritten since, and an old replica still has those.
             // Beside a forced copy any other may be old, since a standalone board's writes leave no trace.
             let may_be_newer =
@@ -91,7 +157,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         } else {
             let is_refuted = verified.wrong != 0 && is_settled && !is_void;
             let is_current = is_in_sync || is_recent && is_untouched;
-            (is_void || !repair.block.is_readable) && !is_refuted && is_current && !is_superseded
+            (is_void || !repair.block.is_readable) && !is_refuted && is_current
         };
         if is_right {
             own.copy_from_slice(theirs);
@@ -100,15 +166,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             repair.block.dissenting.set(from, own != theirs);
         }
         Poll::Ready(is_right)
-    }
-
-    /// Whether a replica may have been sent a write to `block` that follows the entry of that number. A comparison
-    /// holds such writes back, so its replica still has the bytes that the entry needs.
-    fn has_later_write(&self, board: BoardId, number: u64, block: &SectorRange) -> bool {
-        let entry = self.queue.get(number);
-        let is_held_back = entry.is_some_and(|it| it.part.compares_with(board))
-            && !self.queue.fault.is(Mutation::HeldWriteBlocksRepair);
-        !is_held_back && self.is_written_after(number, block)
     }
 
     /// No replica has bytes that pass the checksum: either that is stale, or the block is lost.

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::task::Poll;
 
 use super::*;
+use crate::replication::block_version::BlockVersion;
 use crate::replication::intents::WriteIntents;
 use crate::replication::pool::{
     Dataset, DatasetState, Filter, PoolVolumes, SnapshotInfo, Stretch, Update,
@@ -159,11 +160,11 @@ impl Board for ModelPool {
         self.end(tag, true)
     }
 
-    fn verify(&mut self, block: SectorRange, at: usize) -> Option<Verified> {
-        let right = u16::from(self.card.volume.blocks.get(&block.first) == Some(&self.memory[at]));
+    /// All versions of all blocks have the same checksum.
+    fn verify(&mut self, run: SectorRange, _: usize) -> Option<Verified> {
         Some(Verified {
-            right,
-            wrong: 1 - right,
+            right: run.all_blocks(),
+            wrong: 0,
         })
     }
 
@@ -225,8 +226,8 @@ impl PoolVolumes for ModelPool {
 
     fn heal_snapshot(&mut self, tag: Tag, snapshot: u64, block: SectorRange, at: usize) -> bool {
         let tree = self.card.tree(Some(snapshot)).expect("the snapshot exists");
-        let is_healed =
-            tree.blocks[&block.first] == self.memory[at] && tree.damaged.remove(&block.first);
+        tree.blocks.insert(block.first, self.memory[at]);
+        let is_healed = tree.damaged.remove(&block.first);
         self.end(tag, is_healed)
     }
 
@@ -239,6 +240,17 @@ impl PoolVolumes for ModelPool {
     fn state(&mut self, dataset: Dataset) -> Option<DatasetState> {
         let tree = self.card.tree(dataset.snapshot);
         tree.filter(|_| dataset.volume == 0).map(|it| it.state)
+    }
+
+    fn block_version(&mut self, dataset: Dataset, sector: u64) -> Poll<BlockVersion> {
+        let tree = self.card.tree(dataset.snapshot).expect("it exists");
+        let changed_at = tree.stamps.get(&sector).copied().unwrap_or(0);
+        let version = BlockVersion::new(tree.state.lineage, tree.state.stamp, sector, changed_at);
+        Poll::Ready(
+            dataset
+                .snapshot
+                .map_or(version, |id| version.in_snapshot(id)),
+        )
     }
 
     fn snapshot(&mut self, _: u8, index: usize) -> Option<SnapshotInfo> {

@@ -3,6 +3,7 @@
 use super::model_pool::{Card, Cluster, SECTORS};
 use super::{OTHER, run};
 use crate::ids::BoardSet;
+use crate::replication::comparison::Comparison;
 use crate::replication::full_pool::ReturnedWrite;
 use crate::replication::lineage::Lineage;
 use crate::replication::owner::OwnerError;
@@ -270,6 +271,68 @@ fn damaged_blocks_of_either_board_come_from_the_other() {
             assert!(board.card.tree(snapshot).unwrap().damaged.is_empty());
         }
         cluster.assert_equal();
+    }
+}
+
+#[test]
+fn a_returning_copy_repairs_only_the_blocks_whose_version_it_has() {
+    for snapshot in [None, Some(1)] {
+        let mut cluster = written();
+        cluster.is_follower_in = false;
+        cluster.write(0..1, 2);
+        // The resync compares the next segment too, in which only a neighbour has changed.
+        cluster.own.card.volume.set(128 + 8, Some(3), None);
+        if let Some(id) = snapshot {
+            assert_eq!(cluster.snapshot(id), Ok(()));
+        }
+        cluster
+            .own
+            .card
+            .tree(snapshot)
+            .unwrap()
+            .damaged
+            .extend([0, 128]);
+        cluster.is_follower_in = true;
+        cluster.until(|it| it.owner.take_resync_stats());
+        for board in [&mut cluster.own, &mut cluster.its] {
+            let tree = board.card.tree(snapshot).unwrap();
+            assert_eq!(
+                (Vec::from_iter(&tree.damaged), tree.blocks[&128]),
+                (vec![&0], 1)
+            );
+        }
+    }
+}
+
+#[test]
+fn a_follower_keeps_the_version_that_a_repair_needs() {
+    let mut cluster = written();
+    cluster.own.card.volume.damaged.insert(0);
+    cluster.own.is_stalled = true;
+    assert!(cluster.owner.repair_block(run(0, 8), None));
+    cluster.begin_write(0, 2);
+    cluster.run(20);
+    assert_eq!(cluster.its.card.volume.blocks[&0], 1);
+    cluster.own.is_stalled = false;
+    assert_eq!(cluster.until(|it| it.owner.next_done()), (0, true));
+    assert_eq!(cluster.own.card.volume.blocks[&0], 2);
+    cluster.assert_equal();
+}
+
+#[test]
+fn a_check_chooses_between_two_versions_that_pass_their_checksums_only_if_asked_to() {
+    let mut card = Card::new();
+    card.volume.state.sectors = 512;
+    let mut cluster = Cluster::boot(1, card.clone(), card);
+    cluster.resync();
+    cluster.write(0..1, 2);
+    // The owner's disk has lost that write.
+    cluster.own.card.volume.blocks.insert(0, 1);
+    for (id, repairs, kept) in [(1, false, 2), (2, true, 1)] {
+        let is_done = |it: &Comparison| it.done == Comparison::DONE;
+        let found = cluster.until(|it| it.owner.compare(id, repairs).filter(is_done));
+        assert_eq!((found.differing, found.right), (1, 0));
+        assert_eq!(cluster.its.card.volume.blocks[&0], kept);
     }
 }
 

@@ -11,6 +11,7 @@ mod reclaiming;
 mod recovery;
 mod slow_disks;
 mod stalls;
+mod versions;
 
 use std::cell::Cell;
 use std::task::Poll;

@@ -4,9 +4,11 @@
 //! then the [`Lineage`] and the [`Tombstones`].
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::ReplicaMetadata;
+use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::replication::intents::IntentRecord;
 use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::pool::{Dataset, DatasetState, SnapshotInfo};
@@ -15,7 +17,7 @@ use cluster_proto::replication::volume_change::VolumeChange;
 use storage::dataset_info::{self, LABEL_BYTES, MAX_SNAPSHOTS, Metadata, REPLICATION_BYTES, Role};
 use storage::requests::BLOCK_SECTORS;
 use storage::{
-    DatasetId, DatasetInfo, Error, Kind, MAX_VOLUME_BLOCKS, Name, Pool, Properties, Result,
+    DatasetId, DatasetInfo, Error, Kind, MAX_VOLUME_BLOCKS, Name, Pool, Properties, Queue, Result,
     Snapshot,
 };
 
@@ -32,6 +34,33 @@ pub fn pool_metadata(replication: &[u8]) -> Option<ReplicaMetadata> {
 /// A number that is equal and not zero on two boards only if their copies of a volume hold the same bytes.
 pub fn pool_version(dataset: &DatasetInfo<'_>) -> u64 {
     state_of(dataset).lineage.version(dataset.position)
+}
+
+/// A version that all of these `blocks` have. They lie in one chunk.
+///
+/// # Errors
+/// As [`Pool::last_change`].
+#[cold]
+pub fn block_version(
+    pool: &mut Pool,
+    io: &mut dyn Queue,
+    dataset: DatasetId,
+    blocks: Range<u32>,
+) -> Result<BlockVersion> {
+    let sector = u64::from(blocks.start) * BLOCK_SECTORS;
+    let mut changed_at = 0;
+    for block in blocks {
+        changed_at = changed_at.max(pool.last_change(io, dataset, block)?);
+    }
+    let dataset = pool.get(dataset)?;
+    let state = state_of(&dataset);
+    let version = BlockVersion::new(state.lineage, state.stamp, sector, changed_at);
+    Ok(match dataset.role() {
+        Some(Role::Snapshot { .. } | Role::Template(_)) => {
+            version.in_snapshot(dataset.metadata().id)
+        }
+        _ => version,
+    })
 }
 
 pub fn intent_record(dataset: &DatasetInfo<'_>) -> Option<IntentRecord> {

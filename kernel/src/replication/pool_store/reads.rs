@@ -14,9 +14,10 @@ use crate::replication::bits::each_bit;
 
 const PART_SECTORS: u32 = (MAX_TRANSFER_BYTES / SECTOR) as u32;
 
-/// A pool's checksum as the protocol and extents have it, for which zero means none.
+/// A pool's checksum as the protocol has it, which reserves the lowest and the highest value. A block that ends in its
+/// own CRC-32C can have the highest in all its versions.
 pub fn protocol_checksum(checksum: u32) -> u32 {
-    checksum.max(NO_CHECKSUM + 1)
+    checksum.clamp(NO_CHECKSUM + 1, VOID_CHECKSUM - 1)
 }
 
 /// A read into the ring, or the repair of a block from there.

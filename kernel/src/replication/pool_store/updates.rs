@@ -3,6 +3,7 @@
 use alloc::boxed::Box;
 use core::task::Poll;
 
+use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::replication::pool::{
     Dataset, DatasetState, Filter, PoolVolumes, SnapshotInfo, Stretch, Update, WHOLE_VOLUME,
 };
@@ -210,6 +211,20 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
     fn state(&mut self, dataset: Dataset) -> Option<DatasetState> {
         catalog::find(self.access.lock().0.pool(), &self.volumes, dataset)
             .map(|it| catalog::state_of(&it))
+    }
+
+    #[cold]
+    fn block_version(&mut self, dataset: Dataset, sector: u64) -> Poll<BlockVersion> {
+        let block = (sector / BLOCK_SECTORS) as u32;
+        let version = self.access.lock().0.with_pool(|pool, io| {
+            let found = catalog::find(pool, &self.volumes, dataset).ok_or(Error::NotFound)?;
+            catalog::block_version(pool, io, found.id, block..block.saturating_add(1))
+        });
+        if version == Err(Error::Busy) {
+            self.is_awaited = true;
+            return Poll::Pending;
+        }
+        Poll::Ready(version.unwrap_or_default())
     }
 
     #[cold]

@@ -1,6 +1,7 @@
 //! Walks a dataset, or its difference from a snapshot, and reads ahead what has to be sent.
 
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
+use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, Origin};
 use cluster_proto::service::volume_stream::Record;
 use storage::dataset_info::find_snapshot;
@@ -9,6 +10,7 @@ use storage::{CHUNK_BLOCKS, Changed, DatasetId, Error, Pool};
 
 use super::edits;
 use super::host::{JobHost, ensure, job_error};
+use crate::replication::block_version;
 
 /// The reads that a stream has in flight or waiting. Each holds one of the buffers that guests use too.
 pub const STREAM_DEPTH: usize = 4;
@@ -32,6 +34,8 @@ pub struct Export {
     end: u32,
     /// A [`Record::Changed`] that has not been sent, and may still grow.
     changed: Option<Record>,
+    /// The version that the chunk of a versioned export had before it was read, until that has been sent.
+    version: Option<BlockVersion>,
 }
 
 impl Export {
@@ -74,6 +78,7 @@ impl Export {
             cursor: 0,
             end: u32::MAX,
             changed: None,
+            version: None,
         })
     }
 
@@ -82,7 +87,17 @@ impl Export {
         if let Some(ChunkWindow { first, end }) = window {
             (self.cursor, self.end) = (first, end);
         }
+        if self.mode == ExportMode::Versioned {
+            self.end = self.end.min(self.cursor.saturating_add(1));
+        }
         self
+    }
+
+    /// The present version of a versioned export's only chunk.
+    fn chunk_version(&self, queue: &mut Requests) -> storage::Result<BlockVersion> {
+        let (source, first) = self.locate(self.end - 1).ok_or(Error::Invalid)?;
+        let blocks = first..source.blocks.min(first + CHUNK_BLOCKS);
+        queue.with_pool(|pool, io| block_version(pool, io, source.dataset, blocks))
     }
 
     /// The source of a chunk, and the chunk's first block there.
@@ -117,6 +132,9 @@ impl Export {
             .locate(self.cursor)
             .filter(|_| queue.outstanding(client) < self.depth);
         let (&Source { dataset, blocks }, first) = next.ok_or(Error::Busy)?;
+        if self.mode == ExportMode::Versioned {
+            self.version = Some(self.chunk_version(queue)?);
+        }
         let changed = queue.with_pool(|pool, io| match self.base {
             Some(base) => pool.next_difference(io, base, dataset, first),
             None => pool.next_data(io, dataset, first),
@@ -169,8 +187,9 @@ impl Export {
             emit(&record, &[]);
         } else if let Some(read) = host.queue().take_completion(client) {
             let (chunk, bad) = (read.id as u32, read.bad);
+            let salvages = matches!(self.mode, ExportMode::Salvage | ExportMode::Versioned);
             let result = match read.result {
-                Err(Error::Damaged) if self.mode == ExportMode::Salvage => Ok(()),
+                Err(Error::Damaged) if salvages => Ok(()),
                 result => result,
             };
             if result.is_ok() {
@@ -181,10 +200,25 @@ impl Export {
             }
             result.map_err(job_error)?;
         } else if is_walked && host.queue().outstanding(client) == 0 {
-            emit(&Record::End { digest: [0; _] }, &[]);
+            emit(&self.closing_record(host.queue())?, &[]);
         } else {
             emit(&Record::Position { chunk: self.cursor }, &[]);
         }
         self.poll(host.queue(), client)
+    }
+
+    /// The next record after all data.
+    fn closing_record(&mut self, queue: &mut Requests) -> Result<Record, JobError> {
+        let Some(before) = self.version else {
+            return Ok(Record::End { digest: [0; _] });
+        };
+        // A guest may have written the chunk during the read.
+        let version = match self.chunk_version(queue) {
+            Ok(after) => before.intersection(&after),
+            Err(Error::Busy) => return Ok(Record::Position { chunk: self.cursor }),
+            Err(error) => return Err(job_error(error)),
+        };
+        self.version = None;
+        Ok(Record::Version { version })
     }
 }

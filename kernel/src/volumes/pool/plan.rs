@@ -247,9 +247,12 @@ impl Planner<'_> {
                     patch: Some(patch),
                 })
             }
-            JobTask::Repair { origin, chunk, .. } => {
-                Repair::new(self.pool(), &origin, chunk).map(Work::Repair)
-            }
+            JobTask::Repair {
+                origin,
+                chunk,
+                version,
+                ..
+            } => Repair::new(self.pool(), &origin, chunk, version).map(Work::Repair),
             JobTask::Export {
                 origin,
                 base,

@@ -1,12 +1,13 @@
 //! Repairs the damaged blocks of one chunk with bytes that a tool has read from another board.
 //!
-//! This needs no running guest, and no agreement on which copy is newer: the pool takes only bytes that match the
-//! checksum which it has for the block.
+//! This needs no running guest, and no agreement on which copy is newer: a block takes the bytes only if they have
+//! its version and its checksum.
 
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::task::{Poll, ready};
 
+use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::service::jobs::{JobError, Origin};
 use cluster_proto::service::volume_stream::Record;
 use storage::requests::{Client, Requests, Sectors};
@@ -14,6 +15,7 @@ use storage::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, DatasetId, Error, Pool};
 
 use super::edits;
 use super::host::{JobHost, ensure, job_error};
+use crate::replication::block_version;
 use crate::volumes::jobs::allocate;
 
 /// Sets of blocks have a bit for each block of the chunk.
@@ -30,11 +32,17 @@ pub struct Repair {
     blocks: Range<u32>,
     /// The other board's bytes. A stream leaves out a chunk of zeros.
     candidate: Vec<u8>,
+    version: BlockVersion,
     step: Step,
 }
 
 impl Repair {
-    pub fn new(pool: &Pool, origin: &Origin, chunk: u32) -> Result<Self, JobError> {
+    pub fn new(
+        pool: &Pool,
+        origin: &Origin,
+        chunk: u32,
+        version: BlockVersion,
+    ) -> Result<Self, JobError> {
         let dataset = edits::resolve(pool, origin).map_err(job_error)?;
         let (first, end) = (
             chunk.saturating_mul(CHUNK_BLOCKS),
@@ -45,6 +53,7 @@ impl Repair {
             dataset: dataset.id,
             blocks: first..end.min(first + CHUNK_BLOCKS),
             candidate: allocate(0, CHUNK_BYTES)?,
+            version,
             step: Step::Receive,
         })
     }
@@ -84,10 +93,15 @@ impl Repair {
                 let index = left.trailing_zeros();
                 let data = &self.candidate[index as usize * BLOCK_BYTES..][..BLOCK_BYTES];
                 let block = self.blocks.start + index;
+                let started = queue.with_pool(|pool, io| {
+                    let own = block_version(pool, io, self.dataset, block..block + 1)?;
+                    match own.matches(&self.version) {
+                        true => pool.repair(io, self.dataset, block, data),
+                        false => Err(Error::Damaged),
+                    }
+                });
                 // Reading it back shows any other error.
-                if queue.with_pool(|pool, io| pool.repair(io, self.dataset, block, data))
-                    == Err(Error::Busy)
-                {
+                if started == Err(Error::Busy) {
                     return Poll::Pending;
                 }
                 let left = left & (left - 1);

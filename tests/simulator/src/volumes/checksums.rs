@@ -1,5 +1,7 @@
 //! The checksums of a simulated disk: current in memory, and late on the disk.
 
+use std::ops::RangeInclusive;
+
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::{BLOCK, NO_CHECKSUM, SECTOR};
 
@@ -28,11 +30,18 @@ pub fn checksum(sectors: impl IntoIterator<Item = u64>) -> u32 {
     (sectors.into_iter().fold(1, mix) >> 32) as u32 | 1
 }
 
-/// The same for any bytes. It stands in for CRC-32C, which would take most of a run's time.
+/// Sectors that are filled with any of these numbers add the same to a pool's checksum. So the versions of a block
+/// collide, as they do if it ends in its own CRC-32C.
+pub const COLLIDING: RangeInclusive<u64> = 1 << 31..=u32::MAX as u64;
+
+/// The checksum of any bytes. It stands in for CRC-32C, which would take most of a run's time.
 pub fn checksum_of_bytes(bytes: &[u8]) -> u32 {
     checksum(bytes.chunks(SECTOR).map(|sector| {
         if is_uniform(sector) {
-            return number(sector);
+            return match number(sector) {
+                number if COLLIDING.contains(&number) => *COLLIDING.start(),
+                number => number,
+            };
         }
         let (words, rest) = sector.as_chunks();
         checksum(

@@ -1,10 +1,11 @@
 //! Disks that rot, lose writes, go back in time or change boards, and what may and may not come of that.
 
 use cluster_proto::ids::Micros;
+use cluster_proto::replication::BLOCKS;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::queue::SectorRange;
 
-use super::checksums::BLOCK_SECTORS;
+use super::checksums::{BLOCK_SECTORS, BlockId, blocks_of};
 pub use super::disk::Decay;
 use super::node::Node;
 use super::world::{GUEST, World};
@@ -34,6 +35,7 @@ impl World {
             .flat_map(|it| it.recent_blocks())
             .collect();
         self.boards[at].disk().decay(how, of, &spared);
+        self.boards[at].disk().drive().has_decayed = true;
         // On extents, bytes on which all copies agree count as verified.
         for other in (0..self.boards.len()).filter(|other| *other != at) {
             if let Some((one, other)) = self.boards[at].extents().zip(self.boards[other].extents())
@@ -42,6 +44,15 @@ impl World {
             }
         }
         self.is_damaged = true;
+    }
+
+    /// Makes the versions of each block collide. A pool cannot notice that a write to such a block never reached the
+    /// disk, so the disks no longer tear.
+    pub(super) fn collide(&mut self) {
+        self.guest.collide();
+        for board in &mut self.boards {
+            board.disk().drive().tears = false;
+        }
     }
 
     /// The guest writes `range`. If that changes a part of a damaged block while the other copies are out of sync, no
@@ -53,6 +64,24 @@ impl World {
             let inner = edges.filter(|it| it % BLOCK_SECTORS != 0);
             self.beyond_repair
                 .extend(inner.map(|it| (usize::from(range.volume), it / BLOCK_SECTORS)));
+        }
+        let is_on_damaged_disk =
+            (self.owner()).is_some_and(|at| self.boards[at].disk().drive().has_decayed);
+        if is_on_damaged_disk && !self.are_in_sync() {
+            self.note_unshared_writes(blocks_of(&range));
+        }
+    }
+
+    /// Another copy may lack writes to these blocks. Pools record a write by chunk, so that copy cannot prove that it
+    /// has the version of any other block there.
+    pub(super) fn note_unshared_writes(&mut self, blocks: impl IntoIterator<Item = BlockId>) {
+        let pools = self.boards.iter_mut().filter_map(Node::pool).count();
+        if self.expects_repair && pools > 1 {
+            for (volume, block) in blocks {
+                let first = block - block % BLOCKS;
+                self.beyond_repair
+                    .extend((first..first + BLOCKS).map(|it| (volume, it)));
+            }
         }
     }
 

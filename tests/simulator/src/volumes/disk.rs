@@ -34,10 +34,14 @@ pub struct Drive {
     pub slowness: u64,
     /// The percentage of requests that fail.
     pub failures: u64,
-    /// One of those was a read or a write, so blocks may not match their checksums.
+    /// A power cut may keep a write to a pool and lose an earlier one.
+    pub tears: bool,
+    /// A failed request was a read or a write, so blocks may not match their checksums.
     pub has_failed_a_transfer: bool,
-    /// One of those since the board was switched on was a write or a flush.
+    /// A failed request since the board was switched on was a write or a flush.
     pub has_failed_to_store: bool,
+    /// Some of its blocks were damaged on purpose.
+    pub has_decayed: bool,
     /// Damaged blocks that have lost their checksums in one of the ways that the limits allow.
     pub unguarded: Vec<BlockId>,
     /// What the replication has done that no disk allows.
@@ -52,8 +56,10 @@ impl Drive {
             dice: Dice::new(seed),
             slowness: 500,
             failures: 0,
+            tears: true,
             has_failed_a_transfer: false,
             has_failed_to_store: false,
+            has_decayed: false,
             unguarded: Vec::new(),
             violation: None,
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::replication::queue::SectorRange;
 
-use super::checksums::{BLOCK_SECTORS, BlockId};
+use super::checksums::{BLOCK_SECTORS, BlockId, COLLIDING};
 use super::disk::Contents;
 use crate::violation::{Violation, violation};
 
@@ -284,6 +284,20 @@ impl Guest {
             self.rely_on(volume, sector, found);
         }
         Ok(())
+    }
+
+    /// Has it write only [colliding](COLLIDING) numbers from now on.
+    pub fn collide(&mut self) {
+        self.token = self.token.max(*COLLIDING.start() as u32);
+    }
+
+    /// The blocks with a write that a power cut could undo.
+    pub fn unflushed(&self) -> impl Iterator<Item = BlockId> {
+        self.sectors.iter().enumerate().flat_map(|(volume, all)| {
+            let is_flushed = |it: &History| it.iter().all(|it| it.promise == Promise::Durable);
+            let unflushed = all.iter().enumerate().filter(move |it| !is_flushed(it.1));
+            unflushed.map(move |(sector, _)| (volume, sector / BLOCK_SECTORS))
+        })
     }
 
     /// The token of the last request.

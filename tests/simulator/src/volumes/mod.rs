@@ -156,6 +156,8 @@ pub enum Strike {
     Idle(bool),
     /// One in so many blocks of a board's disk is damaged, of those whose checksums are durable.
     Damage(usize, Decay, u64),
+    /// From now on the versions of each block have the same checksum in a pool.
+    Collide,
     /// Every damaged block has a good copy that stays, so none may be left in the end.
     ExpectRepair,
     /// Somebody copies a board's disk.
@@ -364,6 +366,10 @@ impl World {
             Strike::Damage(at, how, of) => {
                 self.damage(at, how, of);
                 "damage"
+            }
+            Strike::Collide => {
+                self.collide();
+                "collide"
             }
             Strike::ExpectRepair => {
                 self.expects_repair = true;

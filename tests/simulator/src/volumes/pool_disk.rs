@@ -298,6 +298,9 @@ impl Disk for PoolDisk {
                     .expect("a medium takes any write");
             }
         }
+        if !self.drive.tears {
+            self.medium.flush_up_to(self.medium.writes());
+        }
         self.medium.lose_power(&mut self.drive.dice);
         if std::mem::take(&mut self.restores_image)
             && let Some(image) = self.image.take()

@@ -106,7 +106,8 @@ pub struct World {
     pub(super) is_damaged: bool,
     /// Every damaged block has a good copy, so all have to be repaired in the end.
     pub(super) expects_repair: bool,
-    /// The exceptions: blocks that the guest has changed in part while no other copy was in sync.
+    /// The exceptions: blocks that the guest has changed in part while no other copy was in sync, and between pools
+    /// those in a chunk with a write that another copy may lack.
     pub(super) beyond_repair: BTreeSet<BlockId>,
     /// A disk was made to fail requests.
     pub(super) has_disk_failed: bool,
@@ -324,6 +325,7 @@ impl World {
         }
         self.frames.retain(|it| it.from != at && it.to != at);
         self.shared = self.guest.newest();
+        self.note_unshared_writes(Vec::from_iter(self.guest.unflushed()));
     }
 
     /// A board is there again, if it was not.

@@ -84,6 +84,12 @@ fn boot_all(copies: usize) -> impl Iterator<Item = (u64, Strike)> {
     (0..copies).map(|at| (1, Strike::Boot(at)))
 }
 
+/// The strikes, after the guest has written blocks whose versions all have the same checksum.
+fn colliding(strikes: Strikes) -> Strikes {
+    let start = [(1, Strike::Collide), (BUSY / 4, Strike::Idle(false))];
+    start.into_iter().chain(strikes).collect()
+}
+
 /// One disk is damaged, and all boards lose their power, at rest or under load.
 fn damage_and_outage(dice: &mut Dice, copies: usize) -> Strikes {
     let mut strikes = work_and_rest();
@@ -96,6 +102,20 @@ fn damage_and_outage(dice: &mut Dice, copies: usize) -> Strikes {
     ]);
     strikes.extend(boot_all(copies));
     strikes.push((BUSY, Strike::Kill(dice.pick(copies))));
+    strikes
+}
+
+/// The same while the guest rests, so that each copy can prove the version of every block.
+fn damage_and_outage_at_rest(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut strikes = work_and_rest();
+    strikes.extend([
+        // This flushes all writes.
+        (BUSY, Strike::Snapshot),
+        (BUSY, Strike::Damage(dice.pick(copies), any_decay(dice), 3)),
+        (1, Strike::Outage),
+    ]);
+    strikes.extend(boot_all(copies));
+    strikes.push((QUIET, Strike::ExpectRepair));
     strikes
 }
 
@@ -261,9 +281,26 @@ fn damage_of_the_owner_under_load(dice: &mut Dice, _: usize) -> Strikes {
 
 #[test]
 fn a_check_under_load_keeps_the_good_copy_of_a_lost_block() {
-    let scene = damage_of_the_owner_under_load;
-    is_seen_on(Formats::Pools, Mutation::HeldWriteBlocksRepair, scene);
+    holds_on_pools(damage_of_the_owner_under_load);
+}
+
+#[test]
+fn an_old_version_with_the_same_checksum_repairs_nothing() {
+    let scene: Scene = |dice, copies| colliding(damage_beside_old_copies(dice, copies));
     holds_on_pools(scene);
+    is_seen_on(Formats::Pools, Mutation::RepairFromAnyCopy, scene);
+    is_seen_on(Formats::Pools, Mutation::LostBlockKept, scene);
+}
+
+#[test]
+fn colliding_versions_never_reach_the_guest_whatever_else_happens() {
+    holds_on_pools(|dice, copies| colliding(damage_among_anything(dice, copies)));
+}
+
+#[test]
+fn colliding_versions_are_repaired_from_a_copy_in_sync() {
+    holds_on_pools(|dice, copies| colliding(damage_and_outage_at_rest(dice, copies)));
+    holds_on_pools(|dice, copies| colliding(damage_of_the_owner_under_load(dice, copies)));
 }
 
 #[test]

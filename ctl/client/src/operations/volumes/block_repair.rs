@@ -1,7 +1,7 @@
 //! Repairs the damaged blocks that pools have reported, with the bytes that other boards have for them.
 //!
 //! Boards do that by themselves only while the guest runs. It is safe whichever copy is newer, since a pool takes only
-//! bytes that match its own checksum of the block.
+//! bytes that have the version and the checksum of its own block.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -141,18 +141,19 @@ fn copy_chunk(
         copy: source,
         dataset,
         base: None,
-        mode: ExportMode::Salvage,
+        mode: ExportMode::Versioned,
     };
     let mut bytes = vec![0; CHUNK];
     let offset = u64::from(chunk) * CHUNK as u64;
-    client.with_key_volume(|client| download.read_part(client, offset, &mut bytes))?;
+    let version =
+        client.with_key_volume(|client| download.read_versioned(client, offset, &mut bytes))?;
     let image = &mut DiskImage::from_reader(name.as_str(), CHUNK as u64, Box::new(InMemory(bytes)));
     let import = Import {
         name,
         mib: 0,
         target: Import::PLAIN,
         image,
-        mode: ImportMode::Repair(dataset.origin(name), chunk),
+        mode: ImportMode::Repair(dataset.origin(name), chunk, version),
     };
     let view = client.view()?;
     import.run(client, &view, &[board]).map(drop)

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use cluster_proto::bulk::MIN_WINDOW;
 use cluster_proto::ids::Span;
+use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, JobStatus, JobTask, Origin};
 use cluster_proto::service::volume_stream::{Decoder, Record, TIMEOUT, is_zero, stream_of};
@@ -88,6 +89,12 @@ impl Dataset {
 /// Takes each record's offset and length in bytes, and its data, which is a whole chunk or empty.
 type Sink<'a> = dyn FnMut(u64, u64, &[u8]) -> Result<()> + 'a;
 
+/// What a stream has carried besides data.
+struct Received {
+    ranges: Vec<ChangedRange>,
+    version: BlockVersion,
+}
+
 /// What to read.
 pub struct Download<'a> {
     pub name: &'a Label,
@@ -119,19 +126,29 @@ impl Download<'_> {
         let size = self.copy.bytes;
         to.map_or(Ok(()), |to| to.extend(size))?;
         let meter = client.meter(format!("reading {}", self.name));
-        let ranges = self.stream(client, None, &mut |offset, bytes, data| {
+        let received = self.stream(client, None, &mut |offset, bytes, data| {
             meter.show_part(offset + bytes, size);
             to.filter(|_| !is_zero(data))
                 .map_or(Ok(()), |to| to.write(offset, data, size))
         })?;
-        if ranges.is_ok() {
+        if received.is_ok() {
             to.map_or(Ok(()), Destination::sync)?;
         }
-        Ok(ranges)
+        Ok(received.map(|it| merged(it.ranges)))
     }
 
     /// Fills `buffer` with the bytes from `offset` on, which is a multiple of [`CHUNK`].
     pub fn read_part(&self, client: &mut Client, offset: u64, buffer: &mut [u8]) -> Result<()> {
+        self.read_versioned(client, offset, buffer).map(drop)
+    }
+
+    /// The same, and returns the version of the bytes. That matches nothing unless the mode is `Versioned`.
+    pub fn read_versioned(
+        &self,
+        client: &mut Client,
+        offset: u64,
+        buffer: &mut [u8],
+    ) -> Result<BlockVersion> {
         // A volume has fewer than 2^32 chunks.
         let window = ChunkWindow {
             first: (offset / CHUNK as u64) as u32,
@@ -150,7 +167,8 @@ impl Download<'_> {
             part.copy_from_slice(&data[..part.len()]);
             Ok(())
         };
-        self.stream(client, Some(window), &mut store)?.map(drop)
+        self.stream(client, Some(window), &mut store)?
+            .map(|it| it.version)
     }
 
     fn stream(
@@ -158,7 +176,7 @@ impl Download<'_> {
         client: &mut Client,
         window: Option<ChunkWindow>,
         sink: &mut Sink<'_>,
-    ) -> Result<Result<Vec<ChangedRange>>> {
+    ) -> Result<Result<Received>> {
         let (board, origin) = (self.copy.board, self.dataset.origin(self.name));
         let job = BoardJob::new(
             board,
@@ -179,9 +197,7 @@ impl Download<'_> {
             _ => self.receive(client, job.request.id, sink),
         };
         job.cancel(client);
-        Ok(received?
-            .map(merged)
-            .ok_or_else(|| stream_blocked(client, board)))
+        Ok(received?.ok_or_else(|| stream_blocked(client, board)))
     }
 
     /// Returns `None` if the stream does not arrive.
@@ -190,7 +206,7 @@ impl Download<'_> {
         client: &mut Client,
         job: u64,
         sink: &mut Sink<'_>,
-    ) -> Result<Option<Vec<ChangedRange>>> {
+    ) -> Result<Option<Received>> {
         let VolumeCopy { board, bytes: size } = self.copy;
         let mut stream = Incoming::new(client, board, stream_of(job));
         let mut decoder = Decoder::new(vec![0; CHUNK]);
@@ -198,6 +214,7 @@ impl Download<'_> {
             (client.deadline(CONNECT_TIMEOUT), client.board_name(board));
         let malformed = || malformed(&board_name);
         let (mut ranges, mut records, mut unacked) = (Vec::new(), 0u64, 0);
+        let mut version = BlockVersion::default();
         while !client.is_cancelled() {
             let wait = if unacked == 0 { MAX_WAIT } else { ACK_DELAY };
             let arrival = stream
@@ -214,7 +231,11 @@ impl Download<'_> {
                         is_zero,
                     } => (first, count, is_zero),
                     Record::Position { chunk } => (chunk, 0, false),
-                    Record::End { .. } => return Ok(Some(ranges)),
+                    Record::Version { version: sent } => {
+                        version = sent;
+                        (0, 0, false)
+                    }
+                    Record::End { .. } => return Ok(Some(Received { ranges, version })),
                     Record::Failed { error } => return Err(task_error(client, board, error)),
                     Record::Resume { .. } => return Err(malformed()),
                 };

@@ -272,29 +272,57 @@ fn a_patch_changes_only_what_its_stream_names_and_is_continued_only_by_itself() 
 }
 
 #[test]
-fn a_repair_takes_only_bytes_that_match_the_checksum() {
+fn a_repair_takes_only_bytes_that_match_the_version_and_the_checksum() {
     let mut tool = Tool::on_pool();
     tool.import("a", VOLUME, &[START, data(3), END], 90)
         .unwrap();
     let disk = tool.lab.boards[0].disk.clone().unwrap();
     disk.write(disk.find(&[90; 512])[8], &[1; 512]);
-    let repair = |tool: &mut Tool, chunk, byte| {
+    let other_end = Record::End { digest: [8; _] };
+    for (name, end) in [("copy", END), ("unrelated", other_end)] {
+        tool.import(name, VOLUME, &[START, data(3), end], 90)
+            .unwrap();
+    }
+    let [same, unproven] = ["copy", "unrelated"].map(|it| tool.version(volume(it), 3));
+    let repair = |tool: &mut Tool, chunk, version, byte| {
         let task = |cluster| JobTask::Repair {
             origin: volume("a"),
             chunk,
+            version,
             cluster,
         };
         tool.run_with_stream(task, &[START, data(0), END], byte)
     };
-    assert_eq!(repair(&mut tool, 32, 90), Err(JobError::Invalid));
+    assert_eq!(repair(&mut tool, 32, same, 90), Err(JobError::Invalid));
     // Chunk 2 is a hole.
     for chunk in [2, 3] {
-        repair(&mut tool, chunk, 77).unwrap();
+        repair(&mut tool, chunk, same, 77).unwrap();
     }
     assert!(disk.find(&[77; 512]).is_empty());
+    repair(&mut tool, 3, unproven, 90).unwrap();
     assert_eq!(unrepaired(&tool.lab), ["a 49..50"]);
-    repair(&mut tool, 3, 90).unwrap();
+    repair(&mut tool, 3, same, 90).unwrap();
     assert!(unrepaired(&tool.lab).is_empty());
     tool.cut_power();
     assert_eq!(tool.contents(volume("a")), "3=90");
+}
+
+#[test]
+fn templates_of_one_name_repair_each_other_only_if_they_have_the_same_contents() {
+    let (mut tool, template) = (Tool::on_pool(), ImportTarget::Template { time: 5 });
+    let versions = [7, 7, 8].map(|digest| {
+        let end = Record::End {
+            digest: [digest; _],
+        };
+        tool.import("os", template, &[START, data(3), end], 4)
+            .unwrap();
+        let version = tool.version(Origin::Template { name: name("os") }, 3);
+        tool.run(JobTask::DeleteTemplate { name: name("os") })
+            .unwrap();
+        version
+    });
+    assert_eq!(
+        versions.map(|it| it.matches(&versions[0])),
+        [true, true, false]
+    );
 }

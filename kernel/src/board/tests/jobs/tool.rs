@@ -7,12 +7,13 @@ use cluster_proto::client::Reply;
 use cluster_proto::ids::{BoardId, Era};
 use cluster_proto::manifest::Guest;
 use cluster_proto::node::FrameKey;
+use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::datasets::DatasetEntry;
 use cluster_proto::service::jobs::{
-    ExportMode, ImportTarget, JobError, JobRequest, JobStatus, JobTask, NewSnapshot, Origin,
-    ResumePoint, VolumeNames,
+    ChunkWindow, ExportMode, ImportTarget, JobError, JobRequest, JobStatus, JobTask, NewSnapshot,
+    Origin, ResumePoint, VolumeNames,
 };
 use cluster_proto::service::volume_stream::{Decoder, Encoder, Record, is_zero, stream_of};
 use cluster_proto::state::types::Name;
@@ -282,19 +283,39 @@ impl Tool {
         })
     }
 
+    /// The version that an export names for a chunk.
+    pub fn version(&mut self, origin: Origin, chunk: u32) -> BlockVersion {
+        let job = self.begin(JobTask::Export {
+            origin,
+            base: None,
+            mode: ExportMode::Versioned,
+            window: Some(ChunkWindow {
+                first: chunk,
+                end: chunk + 1,
+            }),
+            cluster: key().cluster,
+        });
+        self.receive(&job, false).1.expect("a version is sent")
+    }
+
     /// Describes an export's records, sorted as text. Data is shown as the chunk and its first byte.
     pub fn export(&mut self, origin: Origin, base: Option<u64>, mode: ExportMode) -> String {
         let job = self.open_export(origin, base, mode);
+        self.receive(&job, base.is_some()).0
+    }
+
+    fn receive(&mut self, job: &JobRequest, shows_zeros: bool) -> (String, Option<BlockVersion>) {
         let (key, mut decoder, mut seen) =
-            (stream_key(&job), Decoder::new(vec![0; CHUNK]), Vec::new());
+            (stream_key(job), Decoder::new(vec![0; CHUNK]), Vec::new());
         let mut receiver = Receiver::new(vec![Chunk::EMPTY; MAX_RING], now_micros());
+        let mut last_version = None;
         for _ in 0..TIMEOUT_MS {
             exchange(&mut self.lab, &key, |body| {
                 receiver.on_frame(now_micros(), body, &mut decoder).unwrap()
             });
             while let Some((record, data)) = decoder.record() {
                 match *record {
-                    Record::Data { .. } if base.is_none() && is_zero(data) => {}
+                    Record::Data { .. } if !shows_zeros && is_zero(data) => {}
                     Record::Data { chunk } => seen.push(format!("{chunk}={}", data[0])),
                     Record::Changed {
                         first,
@@ -304,11 +325,12 @@ impl Tool {
                         "{first}+{count}{}",
                         if is_zero { "=zeros" } else { "" }
                     )),
-                    Record::Failed { error } => return format!("{error:?}"),
+                    Record::Version { version } => last_version = Some(version),
+                    Record::Failed { error } => return (format!("{error:?}"), None),
                     Record::End { .. } => {
                         self.volumes().cancel_job(job.id);
                         seen.sort();
-                        return seen.join(" ");
+                        return (seen.join(" "), last_version);
                     }
                     _ => {}
                 }
@@ -320,7 +342,7 @@ impl Tool {
                 &mut transport(&mut self.lab, &key, BoardId(0)),
             );
         }
-        panic!("the export is stuck: {:?}", self.status(&job));
+        panic!("the export is stuck: {:?}", self.status(job));
     }
 
     pub fn contents(&mut self, origin: Origin) -> String {

@@ -42,7 +42,9 @@ impl<D: DiskDriver> Job<D> {
             }
             Record::End { .. } => self.receive_fragment(0, 0, &[]),
             Record::Position { .. } | Record::Resume { .. } => {}
-            Record::Changed { .. } | Record::Failed { .. } => self.is_cancelled = true,
+            Record::Changed { .. } | Record::Failed { .. } | Record::Version { .. } => {
+                self.is_cancelled = true
+            }
         }
         true
     }

@@ -10,6 +10,7 @@ mod streams;
 use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
+use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::jobs::{
     ImportTarget, JobError, JobStatus, JobTask, Origin, ResumePoint,
@@ -50,8 +51,8 @@ pub enum ImportMode {
     Whole,
     /// They store only what differs from this dataset, and share the rest.
     Over(Origin),
-    /// It is one chunk, with which they repair that chunk of this dataset.
-    Repair(Origin, u32),
+    /// It is one chunk of this version, with which they repair that chunk of this dataset.
+    Repair(Origin, u32, BlockVersion),
 }
 
 /// How one attempt has ended, short of an error.
@@ -137,9 +138,10 @@ impl Import<'_> {
                 base: base.clone(),
                 cluster,
             },
-            ImportMode::Repair(origin, chunk) => JobTask::Repair {
+            ImportMode::Repair(origin, chunk, version) => JobTask::Repair {
                 origin: origin.clone(),
                 chunk: *chunk,
+                version: *version,
                 cluster,
             },
         };
