@@ -5,12 +5,9 @@ use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
-use cluster_proto::client::Client;
-use cluster_proto::ids::BoardSet;
 use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
 use cluster_proto::state::types::Operation;
-use cluster_proto::wire::auth::ClusterKey;
 use kernel::board::rig::cluster::{Cluster, MAX_STEP_US, TOOL};
 use kernel::limits::BoardClusterState;
 use kernel::net::datagram::{self, BULK_PORT, FrameBuffer};
@@ -54,15 +51,8 @@ impl Boards {
         let disks = std::cell::RefCell::new(disks.into_iter());
         let package = Package::parse(&packages[0]).expect("a boot package");
         let key = FrameKey::new(package.key().expect("a key"), package.cluster().as_str());
-        let everyone = BoardSet((1 << packages.len()) - 1);
         let mut cluster = Cluster::boot(packages, || disks.borrow_mut().next());
-        cluster.tool = Client::new(
-            ClusterKey::new(&key.key),
-            &key.key,
-            key.cluster,
-            everyone,
-            1,
-        );
+        cluster.encrypt_commands(&key);
         Self {
             cluster,
             sockets: BTreeMap::new(),

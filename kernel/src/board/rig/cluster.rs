@@ -4,7 +4,9 @@ use std::collections::VecDeque;
 
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::client::{Client, Question, Reply};
+use cluster_proto::encryption::{Channel, SendToBoard};
 use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::limits::MAX_FRAME;
 use cluster_proto::manifest::Guest;
 use cluster_proto::node::FrameKey;
 use cluster_proto::state::types::{Operation, Outcome};
@@ -54,6 +56,8 @@ pub struct Cluster {
     /// The longest step of the clock. A waiting guest checks its clock and its requests once in each step.
     pub max_step_us: u64,
     pub tool: Client<ClusterKey>,
+    /// Without this, the tool sends in the clear, so that a test can build and read its frames.
+    channel: Option<Box<Channel>>,
     /// The frames that have reached the tool, and those that it sends in the next step.
     pub to_tool: VecDeque<Vec<u8>>,
     pub from_tool: Vec<Vec<u8>>,
@@ -86,7 +90,6 @@ impl Cluster {
         model::set_guest(program::run);
         let archives = Vec::from_iter(archives.into_iter().map(|archive| &*archive.leak()));
         let key = FrameKey::new(package::KEY, package::CLUSTER);
-        let everyone = BoardSet((1 << archives.len()) - 1);
         Self {
             boards: (0..)
                 .zip(&archives)
@@ -96,13 +99,8 @@ impl Cluster {
             drops: Box::new(|_| false),
             each_step: None,
             max_step_us: MAX_STEP_US,
-            tool: Client::new(
-                ClusterKey::new(&key.key),
-                &key.key,
-                key.cluster,
-                everyone,
-                1,
-            ),
+            tool: tool_for(&key, archives.len()),
+            channel: None,
             to_tool: VecDeque::new(),
             from_tool: Vec::new(),
             archives,
@@ -184,25 +182,48 @@ impl Cluster {
 
     /// Sends a command as the tool does, and waits for the cluster's answer.
     pub fn submit(&mut self, operation: Operation) -> Outcome {
-        self.tool.ask(
-            now_micros(),
-            Question::Order(operation),
-            &mut sender(&mut self.from_tool),
-        );
+        let question = Question::Order(operation);
+        self.drive_tool(|tool, send| tool.ask(now_micros(), question, send));
         loop {
             self.step();
-            let send = &mut sender(&mut self.from_tool);
             while let Some(frame) = self.to_tool.pop_front() {
                 if let Some((_, bytes)) = datagram::read(&frame, TOOL, PORT)
-                    && let Some(Reply::Outcome(_, outcome)) =
-                        self.tool.receive(now_micros(), bytes, send)
+                    && let Some(outcome) = self.outcome_in(bytes)
                 {
                     return outcome;
                 }
             }
-            self.tool
-                .tick(now_micros(), send)
+            self.drive_tool(|tool, send| tool.tick(now_micros(), send))
                 .expect("the cluster answers");
+        }
+    }
+
+    /// Makes [`Self::submit`] use another cluster's key, and encrypt, as boards with the default settings require.
+    pub fn encrypt_commands(&mut self, key: &FrameKey) {
+        self.tool = tool_for(key, self.boards.len());
+        self.channel = Some(Box::new(Channel::new(&self.tool, key, [1; _], false)));
+    }
+
+    fn drive_tool<T>(
+        &mut self,
+        act: impl FnOnce(&mut Client<ClusterKey>, &mut SendToBoard<'_>) -> T,
+    ) -> T {
+        let send = &mut sender(&mut self.from_tool);
+        match &mut self.channel {
+            Some(channel) => channel.drive(&mut self.tool, now_micros(), send, act),
+            None => act(&mut self.tool, send),
+        }
+    }
+
+    fn outcome_in(&mut self, datagram: &[u8]) -> Option<Outcome> {
+        let (send, buffer) = (&mut sender(&mut self.from_tool), &mut [0; MAX_FRAME]);
+        let reply = match &mut self.channel {
+            Some(channel) => channel.receive(&mut self.tool, now_micros(), datagram, buffer, send),
+            None => self.tool.receive(now_micros(), datagram, send),
+        };
+        match reply? {
+            Reply::Outcome(_, outcome) => Some(outcome),
+            _ => None,
         }
     }
 
@@ -303,6 +324,17 @@ impl Cluster {
             (None, None) => self.to_tool.push_back(hop.frame.to_vec()),
         }
     }
+}
+
+fn tool_for(key: &FrameKey, boards: usize) -> Client<ClusterKey> {
+    let everyone = BoardSet((1 << boards) - 1);
+    Client::new(
+        ClusterKey::new(&key.key),
+        &key.key,
+        key.cluster,
+        everyone,
+        1,
+    )
 }
 
 /// A datagram from the tool to a board, between the same port on both.
