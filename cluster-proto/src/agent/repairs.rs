@@ -11,7 +11,7 @@ use crate::ids::{BoardId, GuestId, Index, Micros, Span, Tenure};
 use crate::node::Footprints;
 use crate::service::datasets::DiskFormat;
 use crate::state::readiness::keeps_volumes;
-use crate::state::types::{DiskSummary, Operation, Phase, ReplicaObstacle};
+use crate::state::types::{DiskSummary, Operation, Phase, Replica, ReplicaObstacle};
 use crate::wire::auth::Authenticator;
 
 /// Between two looks. An order that is given at each one is answered, or given up, long before orders pile up.
@@ -240,7 +240,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         for (at, subset_in) in slots.take(self.node.copy_slots()) {
             let guest = GuestId(at as u16);
             let set = state.replicas(guest);
-            if set.is_none_or(|it| it.forced || it.in_sync.is_empty()) {
+            // A member that has restarted may have an old disk, so the guest may continue without this copy's writes.
+            let has_restarted = |it: &Replica| {
+                state
+                    .board(it.board)
+                    .is_none_or(|now| now.incarnation != it.incarnation)
+            };
+            if set.is_none_or(|it| it.forced || it.in_sync.iter().all(has_restarted)) {
                 *subset_in = None;
             } else if state.in_sync(guest).has(board) {
                 *subset_in = Some(state.tenure(board));
@@ -250,8 +256,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Removes the copy that this board has had to give up, once the guest has all its copies elsewhere.
     ///
-    /// That takes having watched it since it was in sync. A board that was away may have missed a forced copy or a
-    /// reform, and so have the only copy of some writes.
+    /// That takes having watched it since it was in sync. A board that was away may have missed a forced copy, a
+    /// reform or a start from an old disk, and so have the only copy of some writes.
     fn remove_former_copy<H: AgentHost<B, G, D>>(&mut self, guest: GuestId, host: &mut H) {
         let (state, board) = (self.node.cluster_state(), self.node.board());
         if self.repairs.subset_in[guest.at()] == Some(state.tenure(board))

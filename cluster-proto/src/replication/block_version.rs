@@ -164,7 +164,7 @@ mod tests {
     #[test]
     fn an_interrupted_resync_proves_only_what_it_has_passed() {
         let mut lineage = Lineage::default();
-        lineage.begin(7, 1, SEGMENT_SECTORS, true);
+        lineage.begin(History::new(7, SEGMENT_SECTORS), 1);
         let at = |sector| BlockVersion::new(lineage, 1, sector, 1);
         assert!(version(10, 0, 0).matches(&at(SEGMENT_SECTORS - 8)));
         assert!(!version(10, 0, 0).matches(&at(SEGMENT_SECTORS)));

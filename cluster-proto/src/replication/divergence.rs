@@ -1,66 +1,121 @@
-//! Keeps the flushed writes of a pool that is about to be resynced from an older copy.
+//! Keeps a follower's copy as a snapshot before its resync, unless it is provably an [ancestor](ancestry) of the
+//! owner's.
 //!
-//! A power cut can leave one member ahead of another, but never by a write that all members have flushed. The owner
-//! therefore has the pools record the last such write in their [lineages](super::lineage). If an owner lacks the one
-//! that a follower has recorded, the two have *diverged*, and the follower takes a snapshot before it is overwritten.
+//! The resync begins only when the follower has answered a question that was queued behind the snapshot. A follower
+//! without space for the snapshot therefore keeps its copy as it is.
+
+mod ancestry;
+mod flush_limit;
 
 use core::fmt::Write as _;
 
 use super::Board;
+use super::fault::Mutation;
+use super::lineage::volume_history_id;
 use super::owner::Owner;
-use super::pool::{DIVERGED_PREFIX, SnapshotInfo, WHOLE_VOLUME};
-use super::pool_messages::PoolRecord;
-use super::summary::ReplicaSummary;
+use super::pool::{DIVERGED_PREFIX, Dataset, SnapshotInfo, WHOLE_VOLUME};
+use super::pool_messages::{PoolRecord, Reply};
 use crate::bulk::Chunk;
-use crate::ids::{BoardId, Micros, Span};
+use crate::ids::{BoardId, BoardSet};
+use ancestry::{VolumeCopy, accounts_for};
+pub(super) use flush_limit::FlushedWrites;
 
-/// The least time between two records of the last flushed write.
-const RECORD_EVERY: Span = Span::millis(1_000);
-
-/// An owner's progress, as numbers of writes in its queue.
-#[derive(Default)]
-pub(super) struct FlushedWrites {
-    /// The last that was queued.
-    pub queued: u64,
-    /// The last that all members have flushed.
-    pub flushed: u64,
-    recorded: u64,
-    next_record_at: Micros,
+/// How far the check of a follower's copy has come.
+#[derive(Clone, Copy)]
+pub(super) enum DivergenceCheck {
+    /// The earlier volumes are ancestors. `flush_limit` is that of the first volume's newest history, with its identity.
+    Examining {
+        volume: u8,
+        flush_limit: Option<(u64, u32)>,
+    },
+    /// The follower has been told to take the snapshot.
+    Keeping,
+    Done,
 }
 
-impl FlushedWrites {
-    #[inline]
-    pub fn is_record_due(&self, now: Micros) -> bool {
-        now >= self.next_record_at && self.flushed > self.recorded
-    }
+impl DivergenceCheck {
+    pub const START: Self = Self::Examining {
+        volume: 0,
+        flush_limit: None,
+    };
+}
+
+/// An identity for the state of a copy. It is the same if the check starts over, so the snapshot is taken only once.
+fn snapshot_id(state: [u64; 4]) -> u64 {
+    /// Spreads a difference in the low bits over all higher ones.
+    const MIXER: u64 = 0x9e37_79b9_7f4a_7c15;
+    let mix = |id: u64, word: u64| (id.rotate_left(32) ^ word).wrapping_mul(MIXER);
+    state.into_iter().fold(0, mix) | 1
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// Has the pools of the current history record the last flushed write. Their next flush makes that durable.
-    #[cold]
-    pub(super) fn record_flushed_write(&mut self, now: Micros, board: &mut impl Board) {
-        if self.is_closed || self.membership.error.is_some() || !self.has_space_for_records() {
-            return;
-        }
-        let write = self.writes.flushed;
-        (self.writes.recorded, self.writes.next_record_at) = (write, now.after(RECORD_EVERY));
-        if self.queue.updates.stamps.is_some() {
-            let streams = self.streams().filter(|it| it.is_in_history);
-            let to = streams.map(|it| it.board).collect();
-            self.push_record(to, &PoolRecord::Flushed { write }, board);
-        }
-    }
-
-    /// Has peer `at` take a snapshot if it has diverged. Returns false if its resync has to wait for queue space.
+    /// Has peer `at` take a snapshot if it may have diverged. Returns true once its copy may be overwritten.
     #[cold]
     #[inline(never)]
     pub(super) fn keep_diverged_copy(&mut self, at: usize, board: &mut impl Board) -> bool {
-        let Some(id) = self.diverged_state(at, board) else {
-            return true;
+        self.step_divergence_check(at, board).is_some()
+    }
+
+    /// Returns `None` while the check has to wait.
+    fn step_divergence_check(&mut self, at: usize, board: &mut impl Board) -> Option<()> {
+        self.has_space_for_records().then_some(())?;
+        let stream = self.peers[at].stream.as_mut()?;
+        let metadata = stream.status.as_ref()?.mark;
+        // A copy without an identity has never been in sync, or has passed this check before its unfinished resync.
+        let Some(resync) = stream.pool_resync.as_mut().filter(|_| metadata.name != 0) else {
+            return Some(());
         };
-        if !self.has_space_for_records() {
-            return false;
+        (!resync.awaits_answer).then_some(())?;
+        let (mut volume, mut flush_limit) = match resync.check {
+            DivergenceCheck::Examining {
+                volume,
+                flush_limit,
+            } => (volume, flush_limit),
+            DivergenceCheck::Keeping => {
+                (resync.check, resync.reply) = (DivergenceCheck::Done, None);
+                self.diverged = Some(stream.board);
+                return Some(());
+            }
+            DivergenceCheck::Done => return Some(()),
+        };
+        if let Some(Reply::Description { stamp, lineage, .. }) = resync.reply.take() {
+            let newest = lineage.histories(stamp).next().unwrap_or_default();
+            let (id, limit) = *flush_limit.get_or_insert((newest.id, newest.flush_limit));
+            let copy = VolumeCopy {
+                lineage,
+                stamp,
+                was_alone: metadata.members == BoardSet::of(stream.board),
+                flush_limit: Some((volume_history_id(id, volume), limit)),
+            };
+            let pool = board.pool()?;
+            let is_ancestor = copy.is_ancestor(|id, write| accounts_for(pool, volume, id, write));
+            if !is_ancestor && !self.queue.fault.is(Mutation::DivergedCopyOverwritten) {
+                resync.check = DivergenceCheck::Keeping;
+                let state = [
+                    metadata.name.into(),
+                    metadata.generation.into(),
+                    newest.id,
+                    stamp,
+                ];
+                self.push_diverged_snapshot(at, snapshot_id(state), board);
+                self.describe(at, Dataset::live(0), board);
+                return None;
+            }
+            volume += 1;
         }
+        if usize::from(volume) >= self.sizes.len() {
+            resync.check = DivergenceCheck::Done;
+            return Some(());
+        }
+        resync.check = DivergenceCheck::Examining {
+            volume,
+            flush_limit,
+        };
+        self.describe(at, Dataset::live(volume), board);
+        None
+    }
+
+    fn push_diverged_snapshot(&mut self, at: usize, id: u64, board: &mut impl Board) {
         let mut name = heapless::String::new();
         let fits = write!(name, "{DIVERGED_PREFIX}{:x}", id >> 40);
         debug_assert!(fits.is_ok(), "the name is short");
@@ -69,22 +124,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             sizes: self.sizes.iter().map(|_| WHOLE_VOLUME).collect(),
         };
         self.push_record_for(at, &record, board);
-        self.diverged = self.peers[at].board;
-        true
     }
 
-    /// If peer `at` has diverged: an identity for its present state. It is the same if the resync starts over.
-    fn diverged_state(&self, at: usize, board: &mut impl Board) -> Option<u64> {
-        /// Spreads a difference in the low bits over all higher ones.
-        const MIXER: u64 = 0x9e37_79b9_7f4a_7c15;
-        let stream = self.peers[at].stream.as_ref()?;
-        let (theirs, metadata) = (stream.summary()?, stream.status.as_ref()?.mark);
-        let replica = u64::from(metadata.name) << 32 | u64::from(metadata.generation);
-        (metadata.name != 0 && theirs.has_diverged_from(&ReplicaSummary::of(board.pool()?)))
-            .then(|| (replica.wrapping_mul(MIXER) ^ theirs.version()).wrapping_mul(MIXER) | 1)
-    }
-
-    /// A board that has been told to keep its diverged copy as a snapshot. It is returned once.
+    /// A board that has kept its diverged copy as a snapshot. It is returned once.
     #[inline]
     pub fn take_diverged_copy(&mut self) -> Option<BoardId> {
         self.diverged.take()

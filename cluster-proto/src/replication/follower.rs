@@ -12,8 +12,8 @@ mod state;
 use heapless::Deque;
 
 use super::fault::Fault;
-use super::pool::Dataset;
-use super::pool_messages::DamagedBlock;
+use super::pool::{DIVERGED_PREFIX, Dataset};
+use super::pool_messages::{DamagedBlock, PoolRecord};
 use super::queue::{RequestQueue, SectorRange};
 use super::status::{DiskProgress, FollowerHealth, FollowerStatus, SLICE, Slice};
 use super::{Board, MAX_COMPARISONS, Position, ReplicaMetadata, SEGMENT, Tag};
@@ -311,6 +311,16 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.replica.queue.is_full()
+    }
+
+    /// Whether the resync waits because the pool has no space for the snapshot of this diverged copy.
+    #[must_use]
+    #[cold]
+    pub fn cannot_keep_diverged_copy(&self, board: &mut impl Board) -> bool {
+        matches!(
+            self.replica.queue.refused_record(board),
+            Some(PoolRecord::Snapshot { info, .. }) if info.name.starts_with(DIVERGED_PREFIX)
+        )
     }
 
     /// Drops the updates that wait for space, if any, so that the queue drains. The replica has failed then.

@@ -18,6 +18,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         (self.membership.is_wanted, self.has_guest_request) = (true, true);
         // During a comparison, part of the queue is reserved for it.
         let compares = self.streams().any(|it| self.compared_next(it).is_some());
+        if compares && self.is_ending_resync() {
+            return false;
+        }
         let (most, least) = match compares || self.needs_queue_space {
             true if self.queue.has_reads() && !self.pacer.is_stalled => {
                 (RING / 2, ENTRIES - ENTRIES_IN_TURN)
@@ -93,7 +96,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// # Panics
     /// If the queue is full; see [`can_accept`](Self::can_accept).
     pub fn flush(&mut self, token: u32) {
-        let pushed = self.push_flush(Some(token));
+        let pushed = self.push_binding_flush(Some(token));
         assert!(pushed.is_some(), "who flushes has asked for room");
     }
 
@@ -129,11 +132,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     pub(super) fn push_flush(&mut self, token: Option<u32>) -> Option<u64> {
         let position = self.position;
-        let item = self.new_request(RequestKind::Flush {
-            token,
-            position,
-            last_write: self.writes.queued,
-        });
+        let item = self.new_request(RequestKind::Flush { token, position });
         Some(self.queue.push(SectorRange::NONE, 0, item)?.number)
     }
 

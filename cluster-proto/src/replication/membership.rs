@@ -57,6 +57,8 @@ pub(super) struct SetMembership {
     pub was_forced: bool,
     /// The disk may have lost unflushed writes without a restart of the board, and no set has been committed since.
     pub assumes_restart: bool,
+    /// This replica has been seen as a member that has not restarted, so it has every acknowledged write.
+    pub is_intact: bool,
     /// The boards for which writes wait.
     pub required: BoardSet,
     /// The set has fewer members than the guest may go on with: it is answered nothing, and nothing more is taken.
@@ -92,6 +94,7 @@ impl SetMembership {
             is_open: false,
             was_forced: false,
             assumes_restart: false,
+            is_intact: false,
             // A former owner may have asked to go on without anybody.
             required: BoardSet::ALL,
             lacks_copies: false,
@@ -238,6 +241,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
         }
         let is_same_incarnation = self.is_same_incarnation(own);
+        self.membership.is_intact |= is_same_incarnation;
         let others = self.check_members(now, view, metadata, is_same_incarnation, board);
         if others.is_ahead && self.membership.proposed.is_none() {
             return self.defer(board);
@@ -439,8 +443,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     (true, true) if tail != Tail::Unknown => Scope::ChangesAndTail,
                     _ => Scope::All,
                 };
-                stream.pool_resync =
-                    (stream.has_pool() && board.pool().is_some()).then(PoolResync::new);
+                if stream.has_pool() && board.pool().is_some() {
+                    stream.pool_resync.get_or_insert_with(PoolResync::new);
+                }
                 if self.keep_diverged_copy(at, board) {
                     self.begin_resync(at, metadata.generation);
                 }

@@ -28,7 +28,7 @@
 //!
 //! - `updates` applies the stream in order, and [`lineage`] records durably how far each volume has come.
 //! - [`block_version`] proves that another replica has the version of a block that a repair needs.
-//! - [`summary`] tells which of two replicas has come further.
+//! - [`summary`] tells which of two replicas has come further. `divergence` keeps a copy that a resync would destroy.
 //! - `pool_resync` sends snapshots and volumes by their `difference`, and [`tombstones`] carry deletions.
 //! - [`full_pool`] keeps a write that waits for space from holding up the owner's queue.
 //! - [`volume_change`] takes snapshots and grows volumes under the running guest. `pool_upkeep` does the rest.

@@ -70,6 +70,8 @@ pub struct Owner<R> {
     /// The number of the newest flush that all required replicas have completed.
     pub(super) confirmed: u64,
     pub(super) writes: FlushedWrites,
+    /// The queue number of the record that has started this owner's newest [history](super::lineage).
+    pub(super) history_start: Option<u64>,
     /// A follower whose [divergence](super::divergence) has yet to be reported.
     pub(super) diverged: Option<BoardId>,
     /// The [barrier](super::changes) in flight.
@@ -134,6 +136,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             membership: SetMembership::new(now, setup.has_failed),
             confirmed: 0,
             writes: FlushedWrites::default(),
+            history_start: None,
             diverged: None,
             barrier: None,
             barrier_started_at: now,
@@ -347,7 +350,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         let has_pool = board.pool().is_some();
         if has_pool {
-            self.poll_pool(now, board);
+            self.poll_pool(board);
         }
         for at in 0..PEERS {
             let Some(stream) = &self.peers[at].stream else {
@@ -362,12 +365,17 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
         }
         self.poll_barrier(now, board);
+        if self.writes.is_record_due(now) {
+            self.record_flush_limit(now, board);
+        }
         self.submit_to_disk(has_pool, board);
         for at in 0..PEERS {
             self.send_to_peer(at, now, board, send);
         }
         if self.may_complete || self.is_closed {
+            let confirmed = self.confirmed;
             self.complete_requests();
+            self.poll_again |= self.confirmed != confirmed && self.is_ending_resync();
         }
         if self.change.is_some() {
             self.poll_change(board);

@@ -1,6 +1,7 @@
 //! What the owner knows about one follower: the stream to it, and how far its replica is in sync.
 
 use super::difference::Difference;
+use super::divergence::DivergenceCheck;
 use super::link::Link;
 use super::pool::{Dataset, Filter};
 use super::pool_messages::{DamagedBlock, Reply};
@@ -53,6 +54,10 @@ pub(super) enum PassStep {
 
 /// The state of a [resync between pools](super::pool_resync).
 pub(super) struct PoolResync {
+    /// It comes before the first pass.
+    pub check: DivergenceCheck,
+    /// After the last pass: the flush that makes the resync's end durable on the members.
+    pub last_flush: Option<u64>,
     pub step: PassStep,
     pub source: Dataset,
     /// The index of `source` among its volume's snapshots.
@@ -78,6 +83,8 @@ pub(super) struct PoolResync {
 impl PoolResync {
     pub fn new() -> Self {
         Self {
+            check: DivergenceCheck::START,
+            last_flush: None,
             step: PassStep::Select,
             source: Dataset::live(0),
             snapshot_index: 0,

@@ -125,8 +125,8 @@ pub enum Update<'a> {
     Lose(SectorRange),
     /// Replaces the lineages of the volumes, by index. It need not be atomic.
     Lineages(&'a [Option<Lineage>; MAX_GUEST_VOLUMES]),
-    /// Passes this number to [`Lineage::note_flushed`] of the first volume.
-    Flushed(u32),
+    /// Passes this number to [`Lineage::set_flush_limit`] of the first volume.
+    FlushLimit(u32),
     /// Takes a snapshot of several volumes at one instant. A volume that has it already is skipped.
     Snapshot {
         /// The snapshot.

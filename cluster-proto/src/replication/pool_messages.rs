@@ -31,6 +31,29 @@ record! {
     }
 }
 
+impl ResumePoint {
+    /// All volumes are done.
+    pub(super) const END: Self = Self {
+        volume: u8::MAX,
+        sector: 0,
+    };
+}
+
+record! {
+    /// Tells a follower at the end of its resync which writes of a third board's copy are accounted for.
+    #[derive(Copy)]
+    Receipt {
+        /// The last history in which that board has taken part.
+        id: u64,
+        /// The last write of it that the owner has had.
+        reach: u32,
+        /// Whether no later write of it was acknowledged.
+        is_final: bool,
+        /// Its participants, as a lineage stores them.
+        participants: u16,
+    }
+}
+
 tagged! {
     /// An order or a question for a follower's pool.
     PoolRecord {
@@ -42,6 +65,12 @@ tagged! {
             number: u64,
             /// Set if the history serves a follower that is being resynced, for which it holds only up to here.
             resume_point: Option<ResumePoint>,
+            /// The boards whose complete copies take part, as a lineage stores them.
+            participants: u16,
+            /// Whether the in-sync copies have every acknowledged write of their previous history.
+            finalizes_previous: bool,
+            /// For the follower that is being resynced.
+            receipt: Option<Receipt>,
         },
         /// A volume now equals one of the owner's snapshots, below a sector.
         1 => Reached {
@@ -87,9 +116,9 @@ tagged! {
             /// The report's number.
             number: u32,
         },
-        /// All members have flushed a write, and those before it.
+        /// Sets the history's flush limit.
         7 => Flushed {
-            /// Its number in the owner's queue.
+            /// The number in the owner's queue of the last write that a flush may have covered.
             write: u64,
         },
     }

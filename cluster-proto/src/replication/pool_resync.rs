@@ -122,15 +122,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let (next, fault) = (self.queue.next_number(), self.queue.fault);
         let resync = self.peers[at].stream.as_mut()?.pool_resync.as_mut()?;
         let volume = resync.source.volume;
-        let Some(&sectors) = self.sizes.get(usize::from(volume)) else {
+        if usize::from(volume) >= self.sizes.len() {
             if resync.live_from.is_some() {
-                self.settle(at, false, board);
-                self.end_resync(at);
-                return Some(Break(()));
+                return self.end_pool_resync(at, board).map(Break);
             }
             (resync.live_from, resync.source) = (Some(next), Dataset::live(0));
             return Some(Continue(()));
-        };
+        }
         if let Some(live_from) = resync.live_from {
             // The follower does not get earlier writes from the stream, so the walk has to see them.
             let mut earlier = self.queue.iter().take_while(|it| it.number < live_from);
@@ -147,18 +145,59 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             resync.source.snapshot = Some(snapshot.id);
         }
         resync.step = PassStep::Describe;
-        let (number, source) = (resync.next_question(), resync.source);
+        let source = resync.source;
         self.advance(at, Progress::Resyncing { volume, next: 0 });
-        self.push_record_for(
-            at,
-            &PoolRecord::Describe {
-                number,
-                source,
-                sectors,
-            },
-            board,
-        );
-        Some(Break(()))
+        self.describe(at, source, board).map(Break)
+    }
+
+    /// Asks peer `at` for the state of the volume that `source` belongs to.
+    pub(super) fn describe(
+        &mut self,
+        at: usize,
+        source: Dataset,
+        board: &mut impl Board,
+    ) -> Option<()> {
+        let record = PoolRecord::Describe {
+            number: self.pool_resync(at)?.next_question(),
+            source,
+            sectors: *self.sizes.get(usize::from(source.volume))?,
+        };
+        self.push_record_for(at, &record, board);
+        Some(())
+    }
+
+    /// The follower equals this board. It gets its identity only once that is durable on all members, with no write in
+    /// between, so that any of them can prove that it has not diverged after a power cut.
+    fn end_pool_resync(&mut self, at: usize, board: &mut impl Board) -> Option<()> {
+        let last_flush = self.pool_resync(at)?.last_flush;
+        match last_flush {
+            None => {
+                self.begin_history(
+                    BoardSet::of(self.peers[at].board?),
+                    Some(ResumePoint::END),
+                    board,
+                );
+                self.pool_resync(at)?.last_flush = Some(self.push_flush(None)?);
+            }
+            Some(flush) if self.confirmed >= flush => {
+                self.settle(at, false, board);
+                self.end_resync(at);
+                self.begin_history(BoardSet(0), None, board);
+            }
+            Some(_) => {}
+        }
+        Some(())
+    }
+
+    /// Whether the guest has to wait for the flush that [ends a resync](Self::end_pool_resync).
+    pub(super) fn is_ending_resync(&self) -> bool {
+        self.streams().any(|it| {
+            matches!(it.progress, Progress::Resyncing { .. })
+                && it
+                    .pool_resync
+                    .as_ref()
+                    .is_some_and(|it| it.last_flush.is_some())
+        })
     }
 
     /// Skips or compares the next stretch.

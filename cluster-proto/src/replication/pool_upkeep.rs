@@ -1,33 +1,44 @@
 //! What an owner does for pools beside writes and resyncs: it starts [histories](super::lineage), and sends a
 //! follower the blocks that its scrub has found damaged.
 
+use super::lineage::{participants, volume_history_id};
 use super::owner::Owner;
 use super::peer::{Progress, Stream};
-use super::pool_messages::{POOL_RECORD_BYTES, POOL_RECORD_SPACE, PoolRecord, ResumePoint};
+use super::pool::{Dataset, PoolVolumes};
+use super::pool_messages::{
+    POOL_RECORD_BYTES, POOL_RECORD_SPACE, PoolRecord, Receipt, ResumePoint,
+};
 use super::queue::{Action, DiskState, Entry, SectorRange};
 use super::record::HEAD;
 use super::request::{Request, RequestKind};
 use super::{BLOCK, Board, MAX_COMPARISONS, SEGMENT_SECTORS};
 use crate::bulk::Chunk;
-use crate::ids::{BoardSet, Micros};
+use crate::ids::BoardSet;
+
+/// A history ends after this many queue entries, long before its 32-bit numbers of writes run out.
+const MAX_HISTORY_ENTRIES: u64 = 1 << 31;
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// The part of a poll that only an owner with a pool needs.
-    pub(super) fn poll_pool(&mut self, now: Micros, board: &mut impl Board) {
+    pub(super) fn poll_pool(&mut self, board: &mut impl Board) {
         if self.is_closed && self.queue.is_full() {
             self.queue.drop_updates();
             self.position = super::Position::UNKNOWN;
         }
         let is_new =
             |it: &Stream<R>| !it.is_in_history && it.progress == Progress::InSync && it.has_pool();
-        if self.streams().any(is_new)
+        let is_due = match self.history_start {
+            // An owner that may lack acknowledged writes starts its own history before it becomes a member. Otherwise
+            // the next owner on this board would take the previous history for complete.
+            None if !self.membership.is_intact => self.membership.proposed.is_some(),
+            None => self.membership.is_open,
+            Some(start) => self.queue.next_number() - start > MAX_HISTORY_ENTRIES,
+        };
+        if (is_due && !self.is_closed || self.streams().any(is_new))
             && self.membership.error.is_none()
             && self.has_space_for_records()
         {
             self.begin_history(BoardSet(0), None, board);
-        }
-        if self.writes.is_record_due(now) {
-            self.record_flushed_write(now, board);
         }
     }
 
@@ -47,9 +58,25 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         resume_point: Option<ResumePoint>,
         board: &mut impl Board,
     ) {
-        let (number, mut to, mut id) = (self.queue.next_number(), resyncing, 0);
+        /// Spreads a difference in the low bits over all higher ones.
+        const MIXER: u64 = 0x9e37_79b9_7f4a_7c15;
+        let (number, mut to) = (self.queue.next_number(), resyncing);
+        // An owner without followers has no stream's key to draw from.
+        let own = [
+            self.setup.name.into(),
+            self.setup.incarnation.0,
+            self.setup.epoch.0,
+            number,
+        ];
+        let mut id = (own.into_iter()).fold(0, |id: u64, it| {
+            (id.rotate_left(32) ^ it).wrapping_mul(MIXER)
+        });
         for stream in self.peers.iter_mut().filter_map(|it| it.stream.as_mut()) {
-            stream.is_in_history = stream.progress == Progress::InSync && stream.has_pool();
+            let is_complete = matches!(
+                stream.progress,
+                Progress::InSync | Progress::Flushing { .. }
+            );
+            stream.is_in_history = is_complete && stream.has_pool();
             if stream.is_in_history {
                 to.set(stream.board, true);
             }
@@ -58,15 +85,46 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             id = stream.key.digest(seed.map(u64::to_le_bytes).as_flattened())
                 ^ random.wrapping_add(number);
         }
-        self.push_record(
-            to,
-            &PoolRecord::History {
-                id,
-                number,
-                resume_point,
-            },
-            board,
-        );
+        let is_end = resume_point == Some(ResumePoint::END);
+        let followers = if is_end { to } else { to - resyncing };
+        let participants = participants(followers | BoardSet::of(self.setup.board));
+        let receipt = board
+            .pool()
+            .filter(|_| is_end)
+            .and_then(|it| self.receipt_for(resyncing, it));
+        let record = PoolRecord::History {
+            id,
+            number,
+            resume_point,
+            participants,
+            finalizes_previous: self.membership.is_intact,
+            receipt,
+        };
+        self.history_start = Some(number);
+        self.writes
+            .begin_history(number, participants.count_ones() > 1);
+        self.push_record(to, &record, board);
+    }
+
+    /// What the `resynced` follower needs to recognise the third board's copy, should it become the owner.
+    fn receipt_for(&self, resynced: BoardSet, pool: &mut dyn PoolVolumes) -> Option<Receipt> {
+        let peers: BoardSet = self.peers.iter().filter_map(|it| it.board).collect();
+        let third = participants(peers - resynced);
+        let mut first = pool.state(Dataset::live(0))?;
+        first.lineage.finalize();
+        let last = (first.lineage.entries(first.stamp)).find(|it| it.participants & third != 0)?;
+        let reach_of = |volume| {
+            let state = pool.state(Dataset::live(volume))?;
+            let id = volume_history_id(last.id, volume);
+            let entries = state.lineage.entries(state.stamp).filter(|it| it.id == id);
+            entries.map(|it| it.reach).max()
+        };
+        Some(Receipt {
+            id: last.id,
+            reach: (0..self.sizes.len() as u8).filter_map(reach_of).max()?,
+            is_final: last.is_final,
+            participants: last.participants,
+        })
     }
 
     /// Queues a record for this board's pool and these followers.
@@ -80,6 +138,16 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         record: &PoolRecord,
         board: &mut impl Board,
     ) -> &mut Entry<Request> {
+        let entry = self.reserve_record(to);
+        board
+            .memory(entry.at, POOL_RECORD_BYTES)
+            .copy_from_slice(&record.to_bytes());
+        entry
+    }
+
+    /// Like [`push_record`](Self::push_record), for a caller that writes the record to the ring buffer later.
+    #[cold]
+    pub(super) fn reserve_record(&mut self, to: BoardSet) -> &mut Entry<Request> {
         let request = Request {
             kind: RequestKind::Pool,
             is_completed: false,
@@ -92,11 +160,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let entry = self
             .queue
             .push_action(SectorRange::NONE, POOL_RECORD_SPACE, action, request);
-        let entry = entry.expect("the caller has checked for space");
-        board
-            .memory(entry.at, POOL_RECORD_BYTES)
-            .copy_from_slice(&record.to_bytes());
-        entry
+        entry.expect("the caller has checked for space")
     }
 
     /// Like [`push_record`](Self::push_record), for peer `at` alone.

@@ -13,8 +13,6 @@ pub(super) enum RequestKind {
     Flush {
         token: Option<u32>,
         position: Position,
-        /// The number of the last write before it. The `position` may also be that of a snapshot.
-        last_write: u64,
     },
     /// A comparison of a segment `with` one follower. Once the follower has answered, `differing` has a bit for each
     /// block that still has to be sent. `own` is the result of verifying the owner's copy.

@@ -77,7 +77,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if !is_due || self.queue.free_entries() < ENTRIES / 4 {
             return;
         }
-        let Some(flush) = self.push_flush(None) else {
+        let Some(flush) = self.push_binding_flush(None) else {
             return;
         };
         let barrier_number = board.intents().map_or(0, |intents| {

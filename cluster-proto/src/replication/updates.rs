@@ -7,9 +7,9 @@
 use core::task::Poll;
 
 use super::fault::Mutation;
-use super::lineage::volume_history_id;
+use super::lineage::{History, NO_FLUSH_LIMIT, volume_history_id};
 use super::pool::{Dataset, PoolVolumes, Update};
-use super::pool_messages::{POOL_RECORD_BYTES, PoolRecord};
+use super::pool_messages::{POOL_RECORD_BYTES, PoolRecord, ResumePoint};
 use super::queue::{Action, DiskState, Entry, RequestQueue, Stamps};
 use super::{Board, Tag};
 use crate::manifest::MAX_GUEST_VOLUMES;
@@ -108,8 +108,8 @@ impl<T> RequestQueue<T> {
             }
             PoolRecord::Flushed { write } => {
                 let stamps = self.updates.stamps.as_ref();
-                let number = stamps.and_then(|it| write.checked_sub(it.start)?.try_into().ok());
-                pool.update(tag, Update::Flushed(number.unwrap_or(0)))
+                let number = stamps.and_then(|it| write.saturating_sub(it.start).try_into().ok());
+                pool.update(tag, Update::FlushLimit(number.unwrap_or(NO_FLUSH_LIMIT)))
             }
             // A new base has to exceed the stamps of all earlier updates.
             _ if self.updates.in_flight > 0 => false,
@@ -143,6 +143,13 @@ impl<T> RequestQueue<T> {
         self.updates.is_full
     }
 
+    /// The record that waits for space, if that update is one.
+    pub(super) fn refused_record(&self, board: &mut impl Board) -> Option<PoolRecord> {
+        let entry = self.get(self.updates.next).filter(|_| self.is_full())?;
+        matches!(entry.action, Action::Record { .. }).then_some(())?;
+        PoolRecord::read(board.memory(entry.at, POOL_RECORD_BYTES))
+    }
+
     /// Fails the updates that have not been submitted.
     pub(super) fn drop_updates(&mut self) {
         self.leave_history();
@@ -171,28 +178,49 @@ fn begin_history(
         let Some(state) = pool.state(Dataset::live(volume)) else {
             break;
         };
-        let (id, limit, is_resume_point) = match *record {
+        let mut new = state.lineage;
+        match *record {
             PoolRecord::History {
                 id,
                 number,
                 resume_point,
+                participants,
+                finalizes_previous,
+                receipt,
             } => {
                 stamps.start = number;
-                let limit = match resume_point.filter(|_| is_resyncing) {
+                let unfinished = resume_point.filter(|it| is_resyncing && *it != ResumePoint::END);
+                let limit = match unfinished {
                     Some(point) if volume > point.volume => break,
                     Some(point) if volume == point.volume => point.sector,
                     _ => u64::MAX,
                 };
-                (volume_history_id(id, volume), limit, resume_point.is_some())
+                if finalizes_previous && !is_resyncing {
+                    new.finalize();
+                }
+                let mut history = History::new(volume_history_id(id, volume), limit);
+                history.is_resume_point = resume_point.is_some();
+                history.participants = unfinished.map_or(participants, |_| 0);
+                history.continues = !is_resyncing;
+                if volume == 0 && !is_resyncing && participants.count_ones() > 1 {
+                    history.flush_limit = 0;
+                }
+                *base = new.begin(history, state.stamp);
+                if let Some(receipt) = receipt.filter(|_| is_resyncing) {
+                    let mut history = History::new(volume_history_id(receipt.id, volume), u64::MAX);
+                    (history.reach, history.is_final) = (receipt.reach, receipt.is_final);
+                    history.participants = receipt.participants;
+                    new.add_receipt(history.to_receipt());
+                }
             }
             PoolRecord::Reached { snapshot, point } if volume == point.volume => {
-                (snapshot, point.sector, true)
+                let mut history = History::new(snapshot, point.sector);
+                history.is_resume_point = true;
+                *base = new.begin(history, state.stamp);
             }
             _ => continue,
-        };
-        *base = lineage
-            .insert(state.lineage)
-            .begin(id, state.stamp, limit, is_resume_point);
+        }
+        *lineage = Some(new);
     }
     pool.update(tag, Update::Lineages(&lineages))
         .then_some(stamps)

@@ -160,12 +160,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 }
                 RequestKind::Pool => None,
                 RequestKind::Write { token, .. } => Some(token),
-                RequestKind::Flush {
-                    token, last_write, ..
-                } => {
-                    if entry.disk == DiskState::Done {
-                        self.writes.flushed = self.writes.flushed.max(last_write);
-                    }
+                RequestKind::Flush { token, .. } => {
                     self.confirmed = self.confirmed.max(entry.number);
                     let barrier = self.barrier.as_mut().filter(|it| it.flush == entry.number);
                     match barrier {

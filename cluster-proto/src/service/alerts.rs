@@ -54,8 +54,10 @@ pub enum Kind {
     EarlierDamage,
     /// A guest has started on this board's copy, although another had later writes.
     OlderCopy,
-    /// Another copy had flushed writes that this board's lacks, and keeps them as a snapshot.
+    /// Another copy may have had writes that this board's lacks, and is kept as a snapshot.
     DivergedCopy,
+    /// This board's pool has no space for such a snapshot, so the copy's resync waits.
+    ResyncWaits,
     /// The board has no memory for the connection tables of services.
     Services,
 }
@@ -80,6 +82,7 @@ impl Kind {
             Self::EarlierDamage => ("earlier_damage", false),
             Self::OlderCopy => ("older_copy", false),
             Self::DivergedCopy => ("diverged_copy", false),
+            Self::ResyncWaits => ("resync_waits", true),
             Self::Services => ("services", true),
         }
     }

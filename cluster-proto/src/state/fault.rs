@@ -85,6 +85,8 @@ pub enum Mutation {
     CheckSkipsJoiningCopy,
     /// A pool that is being resynced keeps its own version of a lost block if that has the same checksum.
     LostBlockKept,
+    /// A resync overwrites a diverged copy without a snapshot.
+    DivergedCopyOverwritten,
 }
 
 /// The fault that is made, if any. Without the feature `mutations` there is none, and whatever depends on one is

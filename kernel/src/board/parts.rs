@@ -117,6 +117,7 @@ impl<P: Platform> Board<P> {
             pool: self.pool,
             guests: self.guests,
             wall_clock: self.wall_clock,
+            log: self.log,
             hooks,
         });
         self.volumes.connect(disk, self.pool, self.replication);

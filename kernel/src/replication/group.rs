@@ -93,6 +93,7 @@ pub struct ReplicaGroup<S> {
     last_change: Option<LastChange>,
     /// What was last reported about the pool.
     was_full: bool,
+    was_resync_waiting: bool,
     fault: Fault,
 }
 
@@ -131,6 +132,7 @@ impl<S: Store> ReplicaGroup<S> {
             has_disk_recovered: false,
             last_change: None,
             was_full: false,
+            was_resync_waiting: false,
             fault,
         }
     }
@@ -345,8 +347,22 @@ impl<S: Store> ReplicaGroup<S> {
             self.was_full = !self.was_full;
             host.report(GroupEvent::PoolFull(self.was_full));
         }
+        if self.was_full || self.was_resync_waiting {
+            self.report_waiting_resync(host);
+        }
         // The role may have asked for checksums or metadata to be written.
         if self.store.poll() { now } else { due }
+    }
+
+    #[cold]
+    fn report_waiting_resync(&mut self, host: &mut impl GroupHost) {
+        let waits = match &self.role {
+            Role::Follower(follower) => follower.cannot_keep_diverged_copy(&mut self.store),
+            _ => false,
+        };
+        if core::mem::replace(&mut self.was_resync_waiting, waits) || waits {
+            host.report(GroupEvent::ResyncWaits(waits));
+        }
     }
 
     fn complete(

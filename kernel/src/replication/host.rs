@@ -30,8 +30,10 @@ pub enum GroupEvent {
     OwnerFailed(OwnerError),
     /// The guest starts here, although that board has later writes. It is reported once for each epoch.
     CopyOverruled(BoardId),
-    /// That board has flushed writes that this one lacks, and keeps them as a snapshot before it is resynced.
+    /// That board may have writes that this one lacks, and has kept its copy as a snapshot before its resync.
     CopyDiverged(BoardId),
+    /// This board has no space for such a snapshot, which each poll reports, or no longer waits for that.
+    ResyncWaits(bool),
     /// A write has found the pool full, or has got its space.
     PoolFull(bool),
     /// The guest has to be stopped because the pool is full, and another replica is in sync.

@@ -2,6 +2,7 @@
 
 use el2_hyp::volume::Sector;
 
+use crate::console::RemoteLog;
 use crate::disk::BoardDisk;
 use crate::guests::Guests;
 use crate::pool::BoardPool;
@@ -21,6 +22,8 @@ pub struct ReplicaParts<D: 'static> {
     pub guests: &'static Guests,
     /// Dates the snapshots that replicas take by themselves.
     pub wall_clock: &'static WallClock,
+    /// Keeps the alerts that replicas raise and end.
+    pub log: &'static RemoteLog,
     /// The parts in higher layers.
     pub hooks: &'static dyn ReplicationHooks,
 }

@@ -136,7 +136,7 @@ impl PoolVolumes for Disk {
                 assert!(run.sectors > 0 && run.is_within(&self.sizes));
             }
             Update::Lineages(all) => self.lineage = all[0].unwrap_or(self.lineage),
-            Update::Flushed(number) => self.lineage.note_flushed(number),
+            Update::FlushLimit(number) => self.lineage.set_flush_limit(number),
             Update::Snapshot { sizes, .. } => assert!(sizes.len() <= SIZES.len()),
             Update::Grow { volume, sectors } => {
                 let size = &mut self.sizes[usize::from(volume)];

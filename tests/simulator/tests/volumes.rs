@@ -1,6 +1,7 @@
 //! Replicated volumes through everything that may happen to them, and that each deliberate fault of theirs is seen.
 
 mod damage;
+mod divergence;
 
 use std::num::NonZero;
 use std::thread;

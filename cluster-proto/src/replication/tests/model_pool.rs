@@ -181,7 +181,7 @@ impl PoolVolumes for ModelPool {
     fn update(&mut self, tag: Tag, update: Update<'_>) -> bool {
         // A record of a flush needs no space, and fails only behind an update that does.
         let is_stopped = self.ended.iter().any(|it| it.1.is_none());
-        if self.is_full && (is_stopped || !matches!(update, Update::Flushed(_))) {
+        if self.is_full && (is_stopped || !matches!(update, Update::FlushLimit(_))) {
             self.ended.push((tag, None));
             return true;
         }
@@ -202,8 +202,7 @@ impl PoolVolumes for ModelPool {
                 volume.damaged.insert(block.first);
             }
             Update::Lineages(all) => volume.state.lineage = all[0].expect("there is one volume"),
-            // This pool supersedes no histories, so it must not claim flushed writes either.
-            Update::Flushed(_) => {}
+            Update::FlushLimit(number) => volume.state.lineage.set_flush_limit(number),
             Update::Snapshot { info, sizes } => {
                 let mut tree = volume.clone();
                 tree.state.sectors = sizes[0];

@@ -212,11 +212,6 @@ pub fn set_metadata(
 ) -> Result<()> {
     let bytes = [metadata.to_bytes(), record.to_bytes()];
     for &volume in volumes {
-        // A replica loses its identity when a resync begins, and gets one when that ends.
-        let before = pool_metadata(&pool.get(volume)?.metadata().replication);
-        if metadata.name == 0 || before.is_none_or(|it| it.name == 0) {
-            edit_lineage(pool, volume, &Lineage::supersede)?;
-        }
         patch(pool, volume, 0, bytes.as_flattened())?;
     }
     Ok(())

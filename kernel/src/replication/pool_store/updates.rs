@@ -91,10 +91,10 @@ impl<A: PoolAccess> PoolVolumes for PoolStore<A> {
                     Box::new(move |pool| catalog::set_lineages(pool, &volumes, &lineages)),
                 )
             }
-            Update::Flushed(number) => {
+            Update::FlushLimit(number) => {
                 let first = self.volumes[0].dataset;
                 let note = move |pool: &mut Pool| {
-                    catalog::edit_lineage(pool, first, &|it| it.note_flushed(number))
+                    catalog::edit_lineage(pool, first, &|it| it.set_flush_limit(number))
                 };
                 self.update_catalog(id, Box::new(note))
             }

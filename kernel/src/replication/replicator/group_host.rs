@@ -21,6 +21,7 @@ use crate::random;
 use crate::replication::host::{GroupEvent, GroupHost, RequestId};
 use crate::replication::parts::ReplicaParts;
 use crate::replication::store::MAX_GUEST_REQUESTS;
+use crate::replication::volumes::Volume;
 
 /// The network addresses of the other replicas' boards, where they are known.
 pub type Endpoints = heapless::LinearMap<BoardId, Endpoint, PEERS>;
@@ -36,6 +37,7 @@ pub struct GuestCompletion {
 pub struct BoardHost<'a, D: 'static, B> {
     pub id: GuestId,
     pub guest: Option<&'a Guest>,
+    pub volumes: &'a [Volume],
     pub parts: &'a ReplicaParts<D>,
     pub endpoints: &'a Endpoints,
     pub batch: &'a B,
@@ -86,6 +88,9 @@ impl<D: DiskDriver, B: FrameBatch> GroupHost for BoardHost<'_, D, B> {
             GroupEvent::Compared(comparison) => report::comparison(self.id, &comparison),
             GroupEvent::CopyOverruled(board) => report::overruled_copy(self.id, board),
             GroupEvent::CopyDiverged(board) => report::diverged_copy(self.id, board),
+            GroupEvent::ResyncWaits(waits) => {
+                report::waiting_resync(self.parts.log, self.volumes, waits)
+            }
             GroupEvent::OwnerFailed(error) => {
                 report::failure(self.id, error);
                 *self.stop_reason = self.guest.map(|_| match error {

@@ -118,6 +118,7 @@ impl<D: DiskDriver> Replicator<D> {
             let mut group_host = BoardHost {
                 id: replica.group.guest(),
                 guest,
+                volumes: &replica.volumes,
                 parts,
                 endpoints: &replica.endpoints,
                 batch: &batch,

@@ -7,7 +7,10 @@ use cluster_proto::replication::owner::OwnerError;
 use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
 
 use super::{Replica, Replicator};
+use crate::console::RemoteLog;
 use crate::disk::DiskDriver;
+use crate::replication::volumes::Volume;
+use crate::system::AlertKind;
 use crate::time::now_micros;
 use crate::{alert, info, warn};
 
@@ -106,13 +109,28 @@ pub fn overruled_copy(guest: GuestId, board: BoardId) {
     );
 }
 
-/// Tells the operator that `board` keeps flushed writes which the guest no longer has.
+/// Tells the operator that `board` keeps writes which the guest may lack.
 pub fn diverged_copy(guest: GuestId, board: BoardId) {
     alert!(
         DivergedCopy,
-        "guest {guest} started from an old or forced copy, without writes that it had flushed. `hearth status` names \
-         their snapshot on board {board} until it is deleted"
+        "guest {guest} may lack writes that its copy on board {board} had, after a power cut, an old disk or a forced \
+         copy. `hearth status` names their snapshot until it is deleted"
     );
+}
+
+/// Tells the operator whether the resync of these `volumes` `waits` for space to keep them as a snapshot.
+pub fn waiting_resync(log: &RemoteLog, volumes: &[Volume], waits: bool) {
+    match volumes.first().filter(|_| waits) {
+        Some(Volume { name, .. }) => log.raise(
+            AlertKind::ResyncWaits,
+            format_args!(
+                "volume {} may have writes that its guest lacks, so its resync waits for space to keep it as a \
+                 snapshot. Delete other snapshots or volumes on BOARD (`hearth volume list`)",
+                name.as_str()
+            ),
+        ),
+        None => log.clear(AlertKind::ResyncWaits),
+    }
 }
 
 /// Logs why the guest cannot continue on this replica.

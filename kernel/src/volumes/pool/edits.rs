@@ -176,13 +176,10 @@ pub fn exchange(pool: &mut Pool, name: &str, other: &str, kept: &str) -> Result<
         properties: Role::Volume(to).properties(
             it.properties.kind,
             it.properties.blocks,
-            &replica_state::replaced(&predecessor, &it.metadata()),
+            &replica_state::replaced(predecessor, &it.metadata()),
         ),
     };
-    pool.update_all(&[
-        rename(old, kept, Metadata::NEW),
-        rename(new, name, old.metadata()),
-    ])
+    pool.update_all(&[rename(old, kept, None), rename(new, name, Some(&old))])
 }
 
 /// The snapshot to take of a volume, or `None` if it has it already.
@@ -251,8 +248,7 @@ pub fn take_snapshot(
                 keep,
                 target: target.id,
                 blocks: present.properties.blocks,
-                metadata: replica_state::rolled_back(&present.metadata(), &target.metadata(), rank)
-                    .encode(),
+                metadata: replica_state::rolled_back(&present, &target.metadata(), rank).encode(),
             }),
         }
     }

@@ -9,6 +9,7 @@ use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::tombstones::Tombstones;
 use cluster_proto::service::jobs::ReplicaRank;
+use storage::DatasetInfo;
 use storage::dataset_info::Metadata;
 
 const LINEAGE: Range<usize> = Lineage::OFFSET..Lineage::OFFSET + Lineage::BYTES;
@@ -29,31 +30,42 @@ pub fn outside_stamp(snapshot: &Metadata, position: u64) -> u64 {
     Lineage::read(&snapshot.replication[LINEAGE]).outside_stamp(position)
 }
 
-/// For a volume that gets another volume's `contents`. It is no longer a replica.
-pub fn replaced(volume: &Metadata, contents: &Metadata) -> Metadata {
+/// The lineage of `volume` once it has these `contents`.
+fn lineage_with(volume: &DatasetInfo<'_>, contents: &Metadata) -> [u8; Lineage::BYTES] {
+    let before = Lineage::read(&volume.metadata().replication[LINEAGE]);
+    Lineage::read(&contents.replication[LINEAGE])
+        .replacing(before, volume.position)
+        .to_bytes()
+}
+
+/// For `contents` that move to another name, and replace the `volume` there, if any. It is no longer a replica.
+pub fn replaced(volume: Option<&DatasetInfo<'_>>, contents: &Metadata) -> Metadata {
     let mut metadata = Metadata {
         is_read_only: contents.is_read_only,
         id: contents.id,
         ..Metadata::NEW
     };
     metadata.replication[LINEAGE].copy_from_slice(&contents.replication[LINEAGE]);
-    metadata.replication[TOMBSTONES].copy_from_slice(&volume.replication[TOMBSTONES]);
+    if let Some(volume) = volume {
+        metadata.replication[LINEAGE].copy_from_slice(&lineage_with(volume, contents));
+        metadata.replication[TOMBSTONES]
+            .copy_from_slice(&volume.metadata().replication[TOMBSTONES]);
+    }
     metadata
 }
 
 /// For a rollback. The volume stays the replica that it was, and its lineage shows a resync what differs.
 ///
 /// Its generation grows, so that it outranks the copies that are not rolled back even if the cluster state is lost.
-pub fn rolled_back(volume: &Metadata, snapshot: &Metadata, rank: ReplicaRank) -> Metadata {
-    let mut metadata = *volume;
-    if let Some(mut replica) = ReplicaMetadata::read(&volume.replication).filter(|it| it.name != 0)
+pub fn rolled_back(volume: &DatasetInfo<'_>, snapshot: &Metadata, rank: ReplicaRank) -> Metadata {
+    let mut metadata = volume.metadata();
+    if let Some(mut replica) =
+        ReplicaMetadata::read(&metadata.replication).filter(|it| it.name != 0)
     {
         replica.generation = replica.generation.max(rank.generation).saturating_add(1);
         replica.members.set(rank.board, true);
         metadata.replication[..ReplicaMetadata::BYTES].copy_from_slice(&replica.to_bytes());
     }
-    let mut lineage = Lineage::read(&snapshot.replication[LINEAGE]);
-    lineage.supersede();
-    metadata.replication[LINEAGE].copy_from_slice(&lineage.to_bytes());
+    metadata.replication[LINEAGE].copy_from_slice(&lineage_with(volume, snapshot));
     metadata
 }

@@ -31,6 +31,7 @@ struct Version {
 /// The versions of a sector that may be on a disk, oldest first.
 type History = Vec<Version>;
 
+#[derive(Clone)]
 enum Pending {
     Write(SectorRange),
     /// It covers the writes before this token.
@@ -40,6 +41,7 @@ enum Pending {
 }
 
 /// The guest, and whoever relies on what it was told.
+#[derive(Clone)]
 pub struct Guest {
     sectors: Vec<Vec<History>>,
     pending: BTreeMap<u32, Pending>,

@@ -98,6 +98,7 @@ impl World {
         if is_time
             && !self.conditions.is_stalled
             && self.operator.rollback.is_none()
+            && self.operator.force.is_none()
             && !self.is_stopped()
             && self.newest().guest(GUEST).expect("known").phase == Phase::Unowned
         {

@@ -8,12 +8,14 @@
 //!   [`medium`]), or extents ([`extent_disk`], with its [`checksums`]).
 //! - `workload` makes the guest's requests, and [`guest`] remembers what it was told.
 //! - [`operator`] moves copies, `snapshots` changes volumes, and [`damage`] rots disks. [`scenes`] combines those.
+//! - `divergence` forces an older copy, and checks that the newer data outlives its resync.
 //!
 //! A run has [strikes](Strike) first, and then a healed world, in which all replicas have to become the same.
 
 pub mod checksums;
 pub mod damage;
 pub mod disk;
+mod divergence;
 pub mod extent_disk;
 mod fixture;
 pub mod guest;
@@ -178,6 +180,8 @@ pub enum Strike {
     Grow(u8, u64),
     /// An operator stops the guest, and rolls it back to a snapshot.
     Rollback,
+    /// An operator stops the guest, and has it continue from the copy on this board.
+    Force(usize),
 }
 
 /// What a long campaign must have met.
@@ -401,7 +405,9 @@ impl World {
             Strike::DeleteSnapshot if self.request_deletion() => "change",
             Strike::Grow(volume, by) if self.request_growth(volume, by) => "change",
             Strike::Rollback if self.request_rollback() => "change",
+            Strike::Force(at) if self.request_force(at) => "force",
             Strike::Snapshot
+            | Strike::Force(_)
             | Strike::DeleteSnapshot
             | Strike::Grow(..)
             | Strike::Rollback
@@ -477,6 +483,7 @@ fn settle(world: &mut World) -> Result<(), Violation> {
         world.repair_late_failures();
         if world.are_in_sync() && world.is_quiet() {
             world.check_all_snapshots()?;
+            world.check_abandoned_writes()?;
             let all = world.contents();
             let is_guarded = |id| !world.guest.unguarded.contains(&id);
             let difference = all.iter().find_map(|it| all[0].difference(it, is_guarded));

@@ -13,6 +13,7 @@ use kernel::volumes::{RollbackTarget, take_snapshot};
 
 use super::disk::Contents;
 use super::fixture::NAMES;
+use super::guest::Guest;
 use super::world::{GUEST, World};
 use crate::violation::{Violation, violation};
 
@@ -41,12 +42,24 @@ pub struct Operator {
     pub rollback: Option<u64>,
     /// A copy has been rolled back, and so outranks the others without the cluster state.
     pub has_rolled_back: bool,
+    /// The board whose copy is to be forced. The guest is not started meanwhile.
+    pub force: Option<usize>,
+    /// The guest as it was before each force that has cost it flushed writes.
+    pub abandoned: Vec<Guest>,
+    /// The guest has started on a copy that may lack writes which a flush had reached on another.
+    pub may_have_diverged: bool,
 }
 
 impl Operator {
     /// Whether the operator waits for nothing.
     pub fn is_idle(&self) -> bool {
-        self.request.is_none() && self.rollback.is_none()
+        self.request.is_none() && self.rollback.is_none() && self.force.is_none()
+    }
+
+    /// The guest continues from a copy that has these snapshots. Only those are passed on.
+    pub fn continue_with(&mut self, snapshots: &BTreeMap<u64, Contents>) {
+        self.taken.retain(|it| snapshots.contains_key(it));
+        self.deleted.clear();
     }
 
     fn new_snapshot(&mut self) -> SnapshotInfo {
@@ -135,7 +148,7 @@ impl World {
         true
     }
 
-    fn has_only_pools(&self) -> bool {
+    pub(super) fn has_only_pools(&self) -> bool {
         self.boards.iter().all(|it| it.extents().is_none())
     }
 
@@ -146,6 +159,9 @@ impl World {
         }
         if let Some(id) = self.operator.rollback {
             self.poll_rollback(id)?;
+        }
+        if let Some(at) = self.operator.force {
+            self.poll_force(at)?;
         }
         let Some(request) = self.operator.request.take() else {
             return Ok(());

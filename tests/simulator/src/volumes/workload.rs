@@ -91,9 +91,10 @@ impl World {
                 self.boards[at].stop_guest(Reason::StartFailed);
             }
             GroupEvent::OwnerFull => self.boards[at].stop_guest(Reason::PoolFull),
-            GroupEvent::CopyDiverged(board) if !self.has_seen_damage() => {
+            GroupEvent::CopyDiverged(_) if self.may_have_diverged() => self.stats.see("diverged"),
+            GroupEvent::CopyDiverged(board) => {
                 return violation(
-                    "only an old disk diverges",
+                    "an ancestor is not kept",
                     format!("board {at} from board {board}"),
                 );
             }
@@ -101,6 +102,12 @@ impl World {
             _ => {}
         }
         Ok(())
+    }
+
+    /// Whether a copy can have flushed writes that the guest lacks. A flush that a power cut has interrupted cannot be
+    /// told from one that a disk has not kept.
+    fn may_have_diverged(&self) -> bool {
+        self.has_seen_damage() || self.is_weak || self.operator.may_have_diverged
     }
 
     /// Has the guest migrate away from this board's failed disk. Returns false if it has to be stopped instead.
@@ -175,6 +182,7 @@ impl World {
         } else {
             self.stats
                 .see(["started", "started_after_outage"][usize::from(self.is_weak)]);
+            self.operator.may_have_diverged |= self.is_weak;
             self.guest
                 .start(&contents, std::mem::take(&mut self.is_weak))?;
         }

@@ -95,6 +95,19 @@ pub(crate) fn lost_disks(
     Ok(lost.map(Alert::to_string).collect())
 }
 
+/// A sentence for each of these boards on which a resync waits for space to keep a diverged copy.
+pub(crate) fn waiting_resyncs(
+    client: &mut Client,
+    view: &ClusterView,
+    boards: BoardSet,
+) -> Result<Vec<String>> {
+    let alerts = ask_each(client, view, boards)?;
+    let waiting = alerts
+        .iter()
+        .filter(|it| it.kind == "resync_waits" && it.cleared.is_none());
+    Ok(waiting.map(Alert::to_string).collect())
+}
+
 fn ask_each(client: &mut Client, view: &ClusterView, boards: BoardSet) -> Result<Vec<Alert>> {
     let mut all = Vec::new();
     for board in boards.iter().filter(|it| view.supports(*it, REPORTS_SINCE)) {

@@ -97,7 +97,7 @@ fn of_guest(
     };
     let diverged = diverged.iter().map(|(name, board)| {
         format!(
-            "{guest} continued from an older copy, and snapshot {name} on {board} has the flushed writes that it \
+            "{guest} continued from another copy, and snapshot {name} on {board} may have writes that it \
              lacks: read it (`hearth volume export {volume} FILE --snapshot {name} --board {board}`) or return to it \
              (`hearth guest rollback {guest} {name}`), and then delete it (`hearth guest snapshot {guest} {name} \
              --delete`)"

@@ -214,6 +214,11 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
         lost.iter()
             .map(|it| format!("its volumes are affected on {it}")),
     );
+    notes.extend(alerts::waiting_resyncs(
+        client,
+        &view,
+        holders - view.state.in_sync(id),
+    )?);
     let mut pools = BoardSet(0);
     for board in holders.iter() {
         if let Some(storage) = storage::ask(client, &view, board)? {

@@ -31,6 +31,68 @@ impl Lab {
         all.filter(|it| it.0.contains("@diverged-")).collect()
     }
 
+    /// The first byte of the only snapshot that a board has taken by itself.
+    #[track_caller]
+    fn kept_byte(&mut self, board: usize) -> Option<u8> {
+        let [(name, _)] = self.diverged(board).try_into().unwrap();
+        self.first_byte(board, &name)
+    }
+
+    #[track_caller]
+    fn assert_nothing_diverged(&self) {
+        for (at, board) in self.cluster.boards.iter().enumerate() {
+            assert_eq!(
+                (self.diverged(at), board.logged("alert DivergedCopy")),
+                (vec![], 0),
+                "board {at}"
+            );
+        }
+    }
+
+    fn waiting_alert(&self, board: usize) -> Option<String> {
+        let mut alerts = (0..).map_while(|index| self.cluster.boards[board].parts.log.alert(index));
+        let alert = alerts.find(|it| it.kind == "resync_waits" && it.cleared_at.is_none());
+        alert.map(|it| it.text.to_string())
+    }
+
+    fn write_flushed(&mut self, byte: u8) {
+        self.write(0, byte);
+        self.cluster.io(self.drive, Io::Flush).unwrap();
+    }
+
+    /// Restarts a board, and waits until these are in sync with their present incarnations.
+    #[track_caller]
+    fn rejoin(&mut self, board: usize, members: &[u8]) {
+        let replica = |cluster: &super::Cluster| {
+            cluster.state(4, |it| {
+                it.replicas(DB).unwrap().on(BoardId(board as u8)).copied()
+            })
+        };
+        let (before, wanted) = (
+            replica(&self.cluster),
+            members.iter().copied().map(BoardId).collect(),
+        );
+        self.cluster.reboot(board);
+        self.cluster.run_until("it is in sync again", |it| {
+            replica(it) != before && it.state(4, |state| state.in_sync(DB) == wanted)
+        });
+        self.cluster.run_ms(100);
+    }
+
+    /// Board 1 has a 1 and snapshot 1. Board 0 has flushed a 2 alone and is off, and the guest is forced to board 1.
+    fn forced_to_the_older_copy() -> Self {
+        let mut lab = Self::of_five();
+        lab.snapshot(1, "one").unwrap();
+        lab.cluster.boards[1].kill();
+        lab.write_flushed(2);
+        lab.cluster.boards[0].kill();
+        lab.cluster.reboot(1);
+        lab.cluster.run_ms(1_500);
+        lab.force(1);
+        lab.expect(0, 1);
+        lab
+    }
+
     /// Cuts both copies' power. Board `loser` returns without the last write, a 2.
     fn lose_last_write(&mut self, loser: usize, is_flushed: bool) {
         self.cluster.io(self.drive, Io::Flush).unwrap();
@@ -143,15 +205,24 @@ fn a_copy_is_not_overwritten_while_it_has_no_slot_for_its_snapshot() {
     lab.write(0, 3);
     for _ in 0..2 {
         lab.cluster.reboot(1);
-        lab.cluster.run_ms(3_000);
+        // The owner tries a full follower every 10 s.
+        lab.cluster.run_ms(11_000);
         assert_eq!(
             (lab.first_byte(1, "data"), lab.diverged(1)),
             (Some(2), vec![])
         );
+        let alert = lab.waiting_alert(1).unwrap();
+        assert!(
+            alert.starts_with("volume data may have writes")
+                && alert.ends_with("(`hearth volume list`)")
+        );
+        assert_eq!(lab.cluster.boards[0].logged("alert DivergedCopy"), 0);
     }
     lab.edit(1, |pool| pool.delete(pool.find("empty0").unwrap().id))
         .unwrap();
     lab.wait_for_members(&[0, 1]);
+    assert_eq!(lab.waiting_alert(1), None);
+    assert_eq!(lab.cluster.boards[0].logged("alert DivergedCopy"), 1);
     let [(name, _)] = lab.diverged(1).try_into().unwrap();
     assert_eq!(
         [&name, "data"].map(|it| lab.first_byte(1, it)),
@@ -260,4 +331,98 @@ fn the_unflushed_writes_of_a_stopped_guest_outlive_a_power_cut() {
         lab.cluster.reboot(board);
         assert_eq!(lab.first_byte(board, "data"), Some(2));
     }
+}
+
+#[test]
+fn a_forced_copy_that_is_restored_does_not_overwrite_the_newer_one() {
+    let mut lab = Lab::forced_to_the_older_copy();
+    lab.write_flushed(3);
+    lab.snapshot(2, "two").unwrap();
+    lab.want(Wanted::Stopped, Phase::Unowned);
+    // A restore is a rollback to a snapshot that has the backup's data.
+    lab.roll_back(1);
+    lab.want(Wanted::Running, Phase::Running);
+    lab.expect(0, 1);
+    lab.rejoin(0, &[0, 1]);
+    assert_eq!(
+        (lab.kept_byte(0), lab.first_byte(0, "data")),
+        (Some(2), Some(1))
+    );
+}
+
+#[test]
+fn writes_of_the_only_copy_are_kept_however_much_has_happened_since() {
+    let mut lab = Lab::forced_to_the_older_copy();
+    for byte in 3..10 {
+        lab.cluster.reboot(1);
+        lab.write_flushed(byte);
+    }
+    lab.rejoin(0, &[0, 1]);
+    assert_eq!(
+        (lab.kept_byte(0), lab.first_byte(0, "data")),
+        (Some(2), Some(9))
+    );
+}
+
+#[test]
+fn a_write_that_was_flushed_just_before_the_power_cut_is_kept() {
+    let mut lab = Lab::of_five();
+    lab.write_flushed(1);
+    let old = lab.disk(0).image();
+    lab.write_flushed(2);
+    lab.cluster.boards[1].kill();
+    lab.cluster.boards[0].disk = Some(old);
+    lab.cluster.reboot(0);
+    lab.expect(0, 1);
+    lab.rejoin(1, &[0, 1]);
+    assert_eq!(lab.kept_byte(1), Some(2));
+}
+
+#[test]
+fn a_board_that_was_off_through_many_restarts_and_a_rollback_keeps_nothing() {
+    let mut lab = Lab::of_five();
+    lab.snapshot(1, "one").unwrap();
+    lab.write_flushed(2);
+    lab.cluster.boards[1].kill();
+    for byte in 3..10 {
+        lab.write_flushed(byte);
+        lab.cluster.reboot(0);
+    }
+    lab.expect(0, 9);
+    lab.want(Wanted::Stopped, Phase::Unowned);
+    lab.roll_back(0);
+    lab.want(Wanted::Running, Phase::Running);
+    lab.expect(0, 1);
+    lab.change(&VolumeChange::DeleteSnapshot { id: 10 })
+        .unwrap();
+    lab.rejoin(1, &[0, 1]);
+    assert_eq!(lab.first_byte(1, "data"), Some(1));
+    lab.assert_nothing_diverged();
+}
+
+#[test]
+fn a_third_board_that_was_off_through_many_failovers_keeps_nothing() {
+    let mut lab = Lab::of_five();
+    let boards = BoardSet(0b111);
+    lab.cluster
+        .execute(Operation::Relocate { guest: DB, boards });
+    lab.cluster.run_until("all are in sync", |it| {
+        it.state(4, |state| state.in_sync(DB) == boards)
+    });
+    // Board 1 leaves first, so it knows the last writes of board 2 only from its resync.
+    lab.cluster.boards[1].kill();
+    lab.write_flushed(2);
+    lab.cluster.boards[2].kill();
+    lab.write_flushed(3);
+    lab.rejoin(1, &[0, 1]);
+    for byte in 4..11 {
+        let owner = lab.cluster.owner("db").unwrap();
+        lab.cluster.boards[owner].kill();
+        lab.write_flushed(byte);
+        lab.rejoin(owner, &[0, 1]);
+    }
+    assert_eq!(lab.cluster.owner("db"), Some(1));
+    lab.rejoin(2, &[0, 1, 2]);
+    assert_eq!(lab.first_byte(2, "data"), Some(10));
+    lab.assert_nothing_diverged();
 }

@@ -115,18 +115,21 @@ fn a_refused_snapshot_leaves_its_name_free_on_the_follower() {
 }
 
 #[test]
-fn returned_writes_are_no_divergence_whenever_the_power_fails() {
-    // Before the follower leaves the set, and after it has joined again.
-    for ms in [1_500, 4_000] {
+fn returned_writes_are_kept_only_if_a_power_cut_has_interrupted_their_flush() {
+    // Before the follower leaves the set, and after it has joined again. A flush that only the follower has completed
+    // looks the same as one that the owner's disk has not kept.
+    for (ms, flushes, kept) in [(1_500, false, 0), (1_500, true, 1), (4_000, true, 0)] {
         let mut lab = Lab::with_ballast(&[replicated("data"), local("log")]);
         let _ = lab.overfill(&[0]);
-        lab.drive.start(Io::Flush);
+        if flushes {
+            lab.drive.start(Io::Flush);
+        }
         lab.cluster.run_ms(ms);
         (0..3).for_each(|board| lab.cluster.reboot(board));
         lab.cluster.run_until("it is resynced", |it| {
             it.boards[0].logged("is in sync again") == 1
         });
-        assert_eq!(lab.cluster.boards[0].logged("alert DivergedCopy"), 0);
+        assert_eq!(lab.cluster.boards[0].logged("alert DivergedCopy"), kept);
         for block in [0, 9, 40] {
             assert_eq!(lab.byte_of(0, "data", block), lab.byte_of(1, "data", block));
         }
