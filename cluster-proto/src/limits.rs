@@ -74,7 +74,7 @@ pub const CHECK_FAILURES_MAX: u8 = 100;
 pub const CHECK_BACKOFF_MIN: Span = Span::millis(30_000);
 /// The longest back-off between two restarts by a check.
 pub const CHECK_BACKOFF_MAX: Span = Span::millis(600_000);
-/// How long a guest with firmware may take to shut down when its check has had no answer at all, in seconds.
+/// How long a guest may take to shut down when its check has had no answer at all, in seconds.
 pub const CHECK_SHUTDOWN_S: u16 = 30;
 /// The longest failover delay of a guest, in milliseconds.
 pub const FAILOVER_DELAY_MAX_MS: u32 = 10 * 60 * 1_000;
@@ -212,8 +212,10 @@ pub const STEADY: Span = Span::millis(300_000);
 pub const QUICK_REBOOTS: u8 = 5;
 /// Between two presses of a guest's power button. A guest that is still booting misses a press.
 pub const BUTTON_REPEAT: Span = Span::millis(5_000);
-/// How long a guest with firmware may take to shut down for a drain or a new configuration, in seconds.
+/// How long a guest may take to shut down before its plug is pulled, in seconds.
 pub const SHUTDOWN_GRACE_S: u16 = 120;
+/// The same while a guest of higher priority waits for its capacity.
+pub const DISPLACEMENT_GRACE_S: u16 = 10;
 /// The longest timeout of a shutdown, in seconds.
 pub const SHUTDOWN_TIMEOUT_MAX_S: u16 = 6 * 60 * 60;
 /// The longest that boards idle after a shutdown of the cluster before they reboot, in seconds.

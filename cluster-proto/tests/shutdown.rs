@@ -233,3 +233,112 @@ fn a_container_gets_its_power_button_once_boards_of_version_7_are_shut_out() {
         assert_eq!(scene.0.forced_shutdown(GUEST).is_some(), version == 8);
     }
 }
+
+impl Scene {
+    fn stop(&mut self, then: PowerOffAction, timeout_s: u16) -> Index {
+        self.order(Operation::Stop {
+            guest: GUEST,
+            then,
+            timeout_s,
+        });
+        self.0.index
+    }
+
+    fn evict(&mut self, reason: Reason) {
+        let epoch = self.epoch();
+        self.apply(Command::Stop {
+            guest: GUEST,
+            epoch,
+            reason,
+        });
+    }
+}
+
+#[test]
+fn repeating_a_stop_does_not_prolong_it() {
+    let mut scene = Scene::new();
+    let first = scene.stop(PowerOffAction::Restart, 60);
+    scene.stop(PowerOffAction::Stop, 60);
+    scene.evict(Reason::Drained);
+    assert_eq!(scene.lifecycle(), RUNNING);
+    scene.time_out(first);
+    assert_eq!(scene.lifecycle(), (Phase::Leaving, Wanted::Stopped, 0));
+}
+
+#[test]
+fn a_displacement_shortens_a_stop_and_keeps_its_purpose() {
+    let mut scene = Scene::new();
+    scene.stop(PowerOffAction::Stop, 600);
+    scene.evict(Reason::Displaced);
+    assert_eq!(scene.0.shutdown(GUEST).unwrap().timeout_s, 10);
+    scene.power_off();
+    assert_eq!(scene.lifecycle(), STOPPED);
+
+    let mut scene = Scene::new();
+    scene.evict(Reason::Displaced);
+    scene.power_off();
+    assert_eq!(
+        (scene.lifecycle(), scene.guest().reason),
+        (RESTARTING, Reason::Displaced)
+    );
+}
+
+#[test]
+fn a_guest_that_has_not_booted_stops_at_once_and_a_restart_starts_it() {
+    let mut scene = Scene::new();
+    scene.stop(PowerOffAction::Restart, 60);
+    scene.power_off();
+    scene.apply(Command::Place {
+        guest: GUEST,
+        epoch: scene.epoch(),
+        board: SOURCE,
+        tenure: scene.0.tenure(SOURCE),
+        reason: Reason::Placed,
+    });
+    scene.stop(PowerOffAction::Stop, 60);
+    assert_eq!(scene.lifecycle(), (Phase::Leaving, Wanted::Stopped, 0));
+    scene.power_off();
+    scene.stop(PowerOffAction::Restart, 60);
+    assert_eq!(scene.lifecycle(), RESTARTING);
+}
+
+#[test]
+fn a_stored_drain_of_a_kernel_guest_replays_as_a_pulled_plug() {
+    let mut scene = Scene::new();
+    scene.retire_for_drain();
+    assert_eq!(scene.guest().phase, Phase::Leaving);
+
+    let mut scene = Scene::new();
+    scene.evict(Reason::Drained);
+    assert_eq!(scene.lifecycle(), RUNNING);
+    scene.power_off();
+    assert_eq!(scene.lifecycle(), RESTARTING);
+}
+
+#[test]
+fn a_drain_allows_the_recorded_timeout_which_a_successor_replaces() {
+    let mut scene = Scene::new();
+    scene.order(Operation::SetStopTimeout {
+        guest: GUEST,
+        timeout_s: 660,
+    });
+    scene.evict(Reason::Drained);
+    assert_eq!(scene.0.shutdown(GUEST).unwrap().timeout_s, 660);
+
+    let by = scene.add("next");
+    scene.order(Operation::Want {
+        guest: by,
+        wanted: Wanted::Stopped,
+    });
+    scene.order(Operation::SetStopTimeout {
+        guest: by,
+        timeout_s: 360,
+    });
+    scene.order(Operation::Replace {
+        guest: GUEST,
+        by,
+        now: false,
+    });
+    scene.power_off();
+    assert_eq!([GUEST, by].map(|it| scene.0.stop_timeout_s(it)), [360, 120]);
+}

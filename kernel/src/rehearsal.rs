@@ -89,7 +89,8 @@ pub fn poll(host: &impl RehearsalHost, authority: &Authority) {
             Local::Started { .. }
             | Local::Gone { .. }
             | Local::Backed { .. }
-            | Local::NoButton { .. } => {}
+            | Local::NoButton { .. }
+            | Local::PressUnheard { .. } => {}
         }
     }
 }

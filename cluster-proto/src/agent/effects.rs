@@ -1,5 +1,6 @@
 //! Turns each of the node's effects into a call on the host. Starts are only queued, since they may need images.
 
+use super::Attention;
 use super::peers::Destination;
 use super::{AgentHost, EffectSink, PendingStart};
 use crate::ids::{Epoch, GuestId};
@@ -65,10 +66,21 @@ impl<H: AgentHost<B, G, D>, const B: usize, const G: usize, const D: usize> Sink
             },
             Effect::Unprotect { guest, epoch, id } => self.host.unprotect(guest, epoch, id),
             Effect::PressButton { guest, epoch } => {
-                if !self.host.press_power_button(guest, epoch) {
-                    // If the queue is full, the next press reports it.
-                    let _ = self.deferred.push_back(Local::NoButton { guest, epoch });
-                }
+                // The press wakes a guest, so this comes first.
+                let attention = self.host.attention(guest, epoch);
+                let failure = match (self.host.press_power_button(guest, epoch), attention) {
+                    (false, _) => Some(Local::NoButton { guest, epoch }),
+                    (true, Attention::Listening) => None,
+                    (true, Attention::NotListening | Attention::Dead) => {
+                        Some(Local::PressUnheard {
+                            guest,
+                            epoch,
+                            is_dead: attention == Attention::Dead,
+                        })
+                    }
+                };
+                // If the queue is full, a later press reports it, or the guest gets its whole time.
+                let _ = failure.map(|it| self.deferred.push_back(it));
             }
             Effect::Withdraw { address, vlan } => self.host.withdraw_address(address, vlan),
             Effect::Renew { guest, from, to } => self.host.renew(guest, from, to),

@@ -216,6 +216,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         false
     }
 
+    /// Whether a guest would notice its power button now.
+    fn attention(&self, _: GuestId, _: Epoch) -> Attention {
+        Attention::Listening
+    }
+
     /// Presses a guest's power button. Returns false if its machine has none.
     fn press_power_button(&mut self, _: GuestId, _: Epoch) -> bool {
         false
@@ -575,4 +580,15 @@ impl<T: NoGuests, const B: usize, const G: usize, const D: usize> GuestHost<B, G
     fn type_in(&mut self, _: GuestId, _: &[u8]) -> bool {
         false
     }
+}
+
+/// Whether a guest can be asked to shut down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attention {
+    /// It has enabled its power button or its agent, or it is suspended and a press wakes it.
+    Listening,
+    /// It has enabled neither.
+    NotListening,
+    /// Its kernel or firmware has crashed.
+    Dead,
 }

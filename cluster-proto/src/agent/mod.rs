@@ -50,7 +50,8 @@ use balancing::BalancerState;
 use clock::Clock;
 use encryption::Sessions;
 pub use host::{
-    AgentHost, ArrivalStatus, GuestHost, JournalLost, NoGuests, RestoreProgress, StreamPeer,
+    AgentHost, ArrivalStatus, Attention, GuestHost, JournalLost, NoGuests, RestoreProgress,
+    StreamPeer,
 };
 use images::Images;
 pub use keeping::KeeperStatus;

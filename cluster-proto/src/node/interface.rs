@@ -257,7 +257,7 @@ pub enum Effect<'a> {
         /// The guest's ownership epoch.
         epoch: Epoch,
     },
-    /// Press a copy's power button. If it has none, report [`Local::NoButton`].
+    /// Press a copy's power button. If that is in vain, report [`Local::NoButton`] or [`Local::PressUnheard`].
     PressButton {
         /// The guest.
         guest: GuestId,
@@ -357,6 +357,15 @@ pub enum Local {
         guest: GuestId,
         /// The guest's ownership epoch.
         epoch: Epoch,
+    },
+    /// The copy could not notice a press of its power button.
+    PressUnheard {
+        /// The guest.
+        guest: GuestId,
+        /// The guest's ownership epoch.
+        epoch: Epoch,
+        /// True if it has crashed. Otherwise neither its button nor its agent is enabled.
+        is_dead: bool,
     },
     /// The standby is ready. Until [`Effect::Unprotect`] it can take over, whatever output this copy has released.
     Backed {

@@ -22,6 +22,7 @@ use crate::placement::{
 };
 use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
+use crate::wire::frame::{SERVICES_SINCE, VERSION_10};
 use crate::wire::message::{HandOver, JoinRequest, Report, Role};
 
 /// How soon a paused pass over the waiting guests continues.
@@ -54,6 +55,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.propose_timing(out);
             self.propose_disks(None, out);
             self.propose_version_9(None, out);
+            self.propose_version_10(out);
             self.watch_reachability(away, out);
             // Decide one thing at a time, on a cluster state that includes all earlier decisions.
             if self.cluster_state.index == self.log.last() && !self.log.is_full() {
@@ -248,8 +250,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 guest,
                 reason: Reason::Displaced,
                 ..
+            }
+            | Command::Stop {
+                guest,
+                reason: Reason::Displaced,
+                ..
             } => state.guest(guest).iter().map(|it| it.owner).collect(),
-            Command::Retire { guest, .. } => {
+            Command::Retire { guest, .. } | Command::Stop { guest, .. } => {
                 let fits =
                     |it: &BoardId| matches!(verdict(state, guest, *it), Verdict::Fits { .. });
                 state.board_set().iter().filter(fits).collect()
@@ -325,20 +332,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     });
                 }
                 Choice::Displace(board, victim) if !cleared.has(board) => {
-                    let epoch = self.cluster_state.epoch(victim);
                     let is_leaving =
                         |guest: &Guest| guest.phase == Phase::Leaving || guest.moving.is_some();
-                    if !self
-                        .cluster_state
-                        .owned_by(board)
-                        .any(|it| is_leaving(it.2))
+                    let state = &self.cluster_state;
+                    if !state.is_about_to_stop(victim)
+                        && !state.owned_by(board).any(|it| is_leaving(it.2))
                     {
-                        // `Retire` stops the guest, which then waits to be placed again.
-                        return Some(Command::Retire {
-                            guest: victim,
-                            epoch,
-                            reason: Reason::Displaced,
-                        });
+                        return Some(self.stop_command(victim, Reason::Displaced));
                     }
                     cleared.set(board, true);
                 }
@@ -347,6 +347,23 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
         }
         None
+    }
+
+    /// The command that stops a guest, which then waits to be placed again.
+    fn stop_command(&self, guest: GuestId, reason: Reason) -> Command {
+        let epoch = self.cluster_state.epoch(guest);
+        match self.common_version() >= VERSION_10 && self.all_understand(SERVICES_SINCE) {
+            true => Command::Stop {
+                guest,
+                epoch,
+                reason,
+            },
+            false => Command::Retire {
+                guest,
+                epoch,
+                reason,
+            },
+        }
     }
 
     /// The next guest after `last` that should run but has no owner.
@@ -449,11 +466,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             None if self.is_in_outage() || self.cluster_state.forced_shutdown(id).is_some() => None,
             None => {
                 hints.away.set(owner, true);
-                fits_except(&self.cluster_state, id, hints.away).then_some(Command::Retire {
-                    guest: id,
-                    epoch,
-                    reason,
-                })
+                fits_except(&self.cluster_state, id, hints.away)
+                    .then(|| self.stop_command(id, reason))
             }
         }
     }

@@ -381,6 +381,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 reason,
             } => self.on_copy_gone(guest, epoch, reason),
             Local::NoButton { guest, epoch } => self.on_button_missing(guest, epoch),
+            Local::PressUnheard {
+                guest,
+                epoch,
+                is_dead,
+            } => self.on_press_unheard(guest, epoch, is_dead),
             Local::Ready { guest, epoch, id } => self.on_migration_ready(guest, epoch, id),
             Local::Stays {
                 guest,

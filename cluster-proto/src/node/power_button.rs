@@ -15,6 +15,8 @@ pub(super) struct ShutdownTimer {
     /// When the next press is due, or after the deadline the next report.
     due: Micros,
     has_button: bool,
+    /// How often the button has been pressed.
+    presses: u8,
     /// The node's outage time that `deadline` already allows for.
     outage_time: Span,
 }
@@ -49,6 +51,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 deadline: now.after(Span::millis(u64::from(shutdown.timeout_s) * 1_000)),
                 due: now,
                 has_button: true,
+                presses: 0,
                 outage_time,
             });
         }
@@ -63,6 +66,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if now < timer.deadline {
             timer.due = now.after(BUTTON_REPEAT).min(timer.deadline);
             if shutdown.mode != ShutdownMode::Withdrawn {
+                timer.presses = timer.presses.saturating_add(1);
                 out.emit(Effect::PressButton { guest, epoch });
             }
         } else {
@@ -84,6 +88,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && let Some(timer) = self.shutdown_timer(guest)
         {
             (timer.has_button, timer.deadline, timer.due) = (false, now, now);
+        }
+    }
+
+    /// Ends the wait of a stop for a guest that will not react. One that has heard the first press keeps its time,
+    /// since a guest may disable its button while it shuts down.
+    pub(super) fn on_press_unheard(&mut self, guest: GuestId, epoch: Epoch, is_dead: bool) {
+        let mode = self.cluster_state.shutdown(guest).map(|it| it.mode);
+        let is_first = self.shutdown_timer(guest).is_some_and(|it| it.presses == 1);
+        if mode == Some(ShutdownMode::Stop) && (is_dead || is_first) {
+            self.on_button_missing(guest, epoch);
         }
     }
 

@@ -1,4 +1,4 @@
-//! The leader begins to use version 9 when the cluster first has a use for it.
+//! The leader begins to use version 9 or 10 when the cluster first has a use for it.
 //!
 //! That shuts earlier releases out, so it waits until every board knows the version, and none could fall back.
 
@@ -6,7 +6,7 @@ use super::{Node, Sink};
 use crate::ids::GuestId;
 use crate::state::types::{Command, EventKind, Guest, Operation, Wanted};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::VERSION_9;
+use crate::wire::frame::{VERSION_9, VERSION_10};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
@@ -46,6 +46,22 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && !self.is_pending(&Command::UseVersion9 {})
         {
             self.propose(Command::UseVersion9 {}, out);
+        }
+    }
+
+    /// Proposes version 10 if there is a group or a check, since the cluster state stops their guests by itself.
+    pub(super) fn propose_version_10(&mut self, out: &mut dyn Sink) {
+        let state = &self.cluster_state;
+        if state.is_version_10() || !state.is_version_7() || self.disk.is_none() {
+            return;
+        }
+        let has_check = || state.guests().any(|it| state.guest_check(it.0).is_some());
+        if (state.groups().next().is_some() || state.is_version_8() && has_check())
+            && self.all_understand(VERSION_10)
+            && !self.is_log_crowded()
+            && !self.is_pending(&Command::UseVersion10 {})
+        {
+            self.propose(Command::UseVersion10 {}, out);
         }
     }
 }

@@ -57,11 +57,16 @@ fn victims<const B: usize, const G: usize, const D: usize>(
         used_mib(state, board, guests, Accounting::All) <= entry.capacity.memory_mib
             && places.saturating_sub(gone) < BOARD_GUESTS
     };
+    // All victims shut down at the same time, so one that has not been asked yet goes first.
+    let next = |first: Option<GuestId>, victim| match first {
+        Some(first) if !state.is_about_to_stop(first) => Some(first),
+        _ => Some(victim),
+    };
     let (mut count, mut first) = (0, None);
     for (other_id, _, _) in forced {
         guests[other_id.at()] = false;
         count += 1;
-        first = first.or(Some(other_id));
+        first = next(first, other_id);
     }
     while !is_enough(&guests, count) {
         let (victim, ..) = others()
@@ -69,7 +74,7 @@ fn victims<const B: usize, const G: usize, const D: usize>(
             .min_by_key(|(_, _, other)| other.spec.priority)?;
         guests[victim.at()] = false;
         count += 1;
-        first = first.or(Some(victim));
+        first = next(first, victim);
     }
     Some((count, first?))
 }

@@ -25,6 +25,14 @@ choice! {
     }
 }
 
+impl Symptom {
+    /// Whether the guest is dead for sure. The other symptoms can be those of a healthy guest.
+    #[must_use]
+    pub fn is_certain(self) -> bool {
+        matches!(self, Self::KernelPanic | Self::FirmwareCrash)
+    }
+}
+
 record! {
     /// A guest with a symptom.
     #[derive(Copy)]

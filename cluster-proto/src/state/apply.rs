@@ -13,7 +13,7 @@ use super::events::EventKind;
 use super::operation::Operation;
 use super::records::{CompletedRequest, Origin, Outcome, Phase, Reason, RequestId, Target, Wanted};
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, Tenure};
-use crate::wire::frame::VERSION_9;
+use crate::wire::frame::{VERSION_9, VERSION_10};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies the entry at `index`, which must be the next one. Returns the outcome if it is an operator's command.
@@ -69,6 +69,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Command::Service { change } => self.apply_service_change(*change),
             Command::Disks { disks } => self.record_disks(*disks),
             Command::UseVersion9 {} => self.require_version(VERSION_9),
+            Command::UseVersion10 {} => self.require_version(VERSION_10),
+            Command::Stop {
+                guest,
+                epoch,
+                reason,
+            } => self.evict(*guest, *epoch, *reason),
             Command::Configure {
                 seats: membership,
                 board,

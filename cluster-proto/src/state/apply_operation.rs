@@ -31,6 +31,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 timeout_s,
                 force,
             } => self.request_shutdown(*guest, *then, *timeout_s, *force),
+            Operation::Stop {
+                guest,
+                then,
+                timeout_s,
+            } => self.request_stop(*guest, *then, *timeout_s),
+            Operation::SetStopTimeout { guest, timeout_s } => {
+                self.set_stop_timeout(*guest, *timeout_s)
+            }
             Operation::RecordBackup { guest, record } => self.record_backup(*guest, record),
             Operation::KeepConfiguration { digest } => self.keep_configuration(digest),
             Operation::ReplaceConfiguration { digest, expected } => {
@@ -313,7 +321,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    fn restart(&mut self, id: GuestId) -> Result<u16, Denied> {
+    pub(super) fn restart(&mut self, id: GuestId) -> Result<u16, Denied> {
         self.guest(id).ok_or(Denied::Unknown)?;
         self.set_wanted(id, Wanted::Running, EventKind::Restarted)?;
         let epoch = self.epoch(id);

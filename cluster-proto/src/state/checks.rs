@@ -7,7 +7,7 @@ use super::ClusterState;
 use super::events::EventKind;
 use super::records::{Phase, Reason, Wanted};
 use crate::ids::{GuestId, GuestSet, Span};
-use crate::limits::{CHECK_BACKOFF_MAX, CHECK_BACKOFF_MIN, CHECK_SHUTDOWN_S, SHUTDOWN_GRACE_S};
+use crate::limits::{CHECK_BACKOFF_MAX, CHECK_BACKOFF_MIN, CHECK_SHUTDOWN_S};
 use crate::placement::fits_somewhere;
 use crate::service::balancing::CheckFailure;
 use crate::wire::codec::{record, tagged};
@@ -216,7 +216,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     CheckVerdict::Failing {
                         failure: CheckFailure::Timeout {} | CheckFailure::NoAddress {},
                     } => CHECK_SHUTDOWN_S,
-                    _ => SHUTDOWN_GRACE_S,
+                    _ => self.stop_timeout_s(id),
                 };
                 self.retire_within(id, self.epoch(id), Reason::CheckFailed, timeout_s);
             }

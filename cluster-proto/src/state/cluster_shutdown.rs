@@ -112,7 +112,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn amend_cluster_shutdown(&mut self, id: GuestId, then: PowerOffAction) -> bool {
         let is_shutting_down = self.is_shutting_down();
         let shutdown = self.options[id.at()].shutdown.as_mut();
-        let forced = shutdown.filter(|it| is_shutting_down && it.mode == ShutdownMode::Force);
+        let forced = shutdown.filter(|it| is_shutting_down && it.is_forced());
         forced.map(|it| it.then = then).is_some()
     }
 

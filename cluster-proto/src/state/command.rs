@@ -103,8 +103,8 @@ tagged! {
             /// The reason.
             reason: Reason,
         },
-        /// Has the owner destroy its copy, so that the guest can be placed elsewhere. For a drain, a guest with
-        /// firmware first gets time to shut down.
+        /// Has the owner destroy its copy, so that the guest can be placed elsewhere. [`Command::Stop`] asks the guest
+        /// first.
         5 => Retire {
             /// The guest.
             guest: GuestId,
@@ -225,6 +225,18 @@ tagged! {
         },
         /// Begins to use version 9, which shuts earlier releases out.
         19 => UseVersion9 {},
+        /// Stops a guest for a drain or for a guest of higher priority, so that it is placed again. It is asked to shut
+        /// down before its plug is pulled. This and what follows is known since version 10.
+        20 => Stop {
+            /// The guest.
+            guest: GuestId,
+            /// The guest's ownership epoch.
+            epoch: Epoch,
+            /// The reason.
+            reason: Reason,
+        },
+        /// Begins to use version 10, which shuts earlier releases out.
+        21 => UseVersion10 {},
     }
 }
 

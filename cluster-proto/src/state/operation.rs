@@ -19,7 +19,7 @@ use crate::ids::{
 };
 use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::tagged;
-use crate::wire::frame::{SERVICES_SINCE, VERSION, VERSION_8, VERSION_9};
+use crate::wire::frame::{SERVICES_SINCE, VERSION, VERSION_8, VERSION_9, VERSION_10};
 
 tagged! {
     /// An operator's command.
@@ -34,7 +34,7 @@ tagged! {
             /// The guest.
             guest: GuestId,
         },
-        /// Sets a guest's desired state.
+        /// Sets a guest's desired state. A guest that is no longer wanted has its plug pulled.
         2 => Want {
             /// The guest.
             guest: GuestId,
@@ -488,6 +488,25 @@ tagged! {
             /// The new record.
             record: Verification,
         },
+        /// Asks a guest to shut down, and pulls its plug when the time has run out, or at once if it cannot react.
+        /// Boards know it since version 10. It needs no more of the cluster state than `Shutdown` does, so its first
+        /// use does not have to wait for a board that is off.
+        65 => Stop {
+            /// The guest.
+            guest: GuestId,
+            /// What happens when it is off. `Restart` also starts a guest that does not run.
+            then: PowerOffAction,
+            /// In seconds, up to [`SHUTDOWN_TIMEOUT_MAX_S`](crate::limits::SHUTDOWN_TIMEOUT_MAX_S).
+            timeout_s: u16,
+        },
+        /// Gives a guest more than the default time to shut down for a drain, its group or its check. A successor
+        /// brings its own, and a member has that of its template.
+        66 => SetStopTimeout {
+            /// The guest.
+            guest: GuestId,
+            /// In seconds, up to [`SHUTDOWN_TIMEOUT_MAX_S`](crate::limits::SHUTDOWN_TIMEOUT_MAX_S).
+            timeout_s: u16,
+        },
     }
 }
 
@@ -553,6 +572,7 @@ impl Operation {
             | Self::PlaceReplicas { .. }
             | Self::SetPowerOffAction { .. }
             | Self::Shutdown { .. }
+            | Self::Stop { .. }
             | Self::RecordBackup { .. }
             | Self::KeepConfiguration { .. }
             | Self::StartAfter { .. }
@@ -573,6 +593,7 @@ impl Operation {
             | Self::LocalizeStopped { .. }
             | Self::ProvideVolumes { .. }
             | Self::RecordVerification { .. } => VERSION_9,
+            Self::SetStopTimeout { .. } => VERSION_10,
             _ => VERSION,
         }
     }

@@ -7,10 +7,12 @@ use super::disks::BoardDisks;
 use super::groups::Group;
 use super::options::GuestOptions;
 use super::services::{Backends, Service};
+use super::shutdown::ShutdownMode;
 use super::volume_options::VolumeOptions;
 use crate::ids::BoardSet;
 use crate::limits::{DISCARDED_VOLUMES, GROUPS, SERVICES, SITE_PLACEMENTS};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
+use crate::wire::frame::VERSION_10;
 
 /// Beyond all items of version 6, so that the numbers do not depend on the capacity for guests.
 pub(super) const FIRST_ITEM: u16 = 0x8000;
@@ -80,6 +82,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 let mut options = self.options.get(item - FIRST_OPTIONS).cloned();
                 if let Some(shutdown) = options.as_mut().and_then(|it| it.shutdown.as_mut()) {
                     shutdown.reason = shutdown.reason.for_version(version);
+                    if shutdown.is_forced() && version < VERSION_10 {
+                        shutdown.mode = ShutdownMode::Force;
+                    }
                 }
                 if let Some(options) = &mut options {
                     options.machine.bus = options.machine.bus.for_version(version);

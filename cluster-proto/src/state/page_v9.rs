@@ -7,6 +7,7 @@ use super::backups::Verification;
 use super::keeping::Keeping;
 use super::lives::GuestLife;
 use super::page_v7::{get_valid, put_unless};
+use super::shutdown::stop::StopTimeout;
 use crate::ids::{BoardSet, GuestSet};
 use crate::wire::codec::{Full, Malformed, Reader, Writer, record};
 
@@ -30,6 +31,8 @@ record! {
         provided_on: BoardSet,
         /// The boards from which an operator has moved a copy away. What is left there may become a copy again.
         vacated: BoardSet,
+        /// Since version 10. It has to stay the last field.
+        stop_timeout: StopTimeout,
     }
 }
 
@@ -39,9 +42,10 @@ impl GuestAdditions {
         keeping: Keeping::NONE,
         provided_on: BoardSet(0),
         vacated: BoardSet(0),
+        stop_timeout: StopTimeout::NONE,
     };
     /// The length of the longest encoding.
-    pub(super) const MAX_BYTES: usize = (8 + 8 + 1) + (2 + 4 + 2 + 8) + 8 + 8;
+    pub(super) const MAX_BYTES: usize = (8 + 8 + 1) + (2 + 4 + 2 + 8) + 8 + 8 + 2;
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {

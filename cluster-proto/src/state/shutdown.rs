@@ -4,12 +4,14 @@
 //! owns it presses its power button, and reports if the time runs out. However its copy ends, the shutdown ends with
 //! it, and decides whether the guest stays off.
 
+pub(super) mod stop;
+
 use super::ClusterState;
 use super::events::EventKind;
 use super::machine_options::PowerOffAction;
 use super::records::{Denied, Phase, Reason, Wanted};
 use crate::ids::{Epoch, GuestId, Index};
-use crate::limits::{SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
+use crate::limits::SHUTDOWN_TIMEOUT_MAX_S;
 use crate::wire::codec::{choice, record};
 
 choice! {
@@ -21,6 +23,9 @@ choice! {
         Force = 1,
         /// The button is no longer pressed. The guest may have taken an earlier press, so the shutdown is remembered.
         Withdrawn = 2,
+        /// Like `Force`, but a guest that is dead or has not enabled its button has its plug pulled at once. Known
+        /// since version 10.
+        Stop = 3,
     }
 }
 
@@ -36,12 +41,18 @@ record! {
         mode: ShutdownMode,
         /// How long the guest may take, in seconds.
         timeout_s: u16,
-        /// [`Reason::Operator`], [`Reason::Drained`] or [`Reason::CheckFailed`].
+        /// Why it began.
         reason: Reason,
     }
 }
 
 impl Shutdown {
+    /// True if it is certain to end the guest's copy.
+    #[must_use]
+    pub fn is_forced(&self) -> bool {
+        matches!(self.mode, ShutdownMode::Force | ShutdownMode::Stop)
+    }
+
     /// Takes back all but an operator's request to stop.
     pub(super) fn relent(&mut self) {
         self.mode = match self.then {
@@ -61,11 +72,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A shutdown that is certain to end the guest's copy.
     #[must_use]
     pub fn forced_shutdown(&self, id: GuestId) -> Option<Shutdown> {
-        self.shutdown(id)
-            .filter(|it| it.mode == ShutdownMode::Force)
+        self.shutdown(id).filter(Shutdown::is_forced)
     }
 
-    /// True if a guest can be expected to obey its power button, and so gets it before its plug is pulled.
+    /// True if log entries from before version 10 press a guest's button before they pull its plug.
     #[must_use]
     pub fn shuts_down_cleanly(&self, id: GuestId) -> bool {
         // Boards of version 7 know no containers, and have to reach the same state while they may apply the log.
@@ -115,10 +125,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Like [`retire`](Self::retire), but a guest that can shut down first gets [`SHUTDOWN_GRACE_S`] for that.
+    /// Like [`retire`](Self::retire), but a guest that can shut down first gets its time for that.
     #[inline(never)]
     pub(super) fn retire_cleanly(&mut self, id: GuestId, epoch: Epoch, reason: Reason) {
-        self.retire_within(id, epoch, reason, SHUTDOWN_GRACE_S);
+        self.retire_within(id, epoch, reason, self.stop_timeout_s(id));
     }
 
     /// The same with another timeout.
@@ -129,7 +139,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         reason: Reason,
         timeout_s: u16,
     ) {
-        if !self.shuts_down_cleanly(id) {
+        if self.is_version_10() {
+            if self.epoch(id) == epoch {
+                self.stop_to_restart(id, reason, timeout_s);
+            }
+        } else if !self.shuts_down_cleanly(id) {
             self.retire(id, epoch, reason);
         } else if self.epoch(id) == epoch
             && self.has_live_copy(id)
@@ -193,10 +207,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } else {
                 EventKind::ButtonMissing
             };
-            self.record_on_owner(what, Reason::None, id);
+            // Stored logs have to replay without a reason.
+            let reason = match shutdown.mode {
+                ShutdownMode::Stop => shutdown.reason,
+                _ => Reason::None,
+            };
+            self.record_on_owner(what, reason, id);
         }
         match shutdown.mode {
-            ShutdownMode::Force => self.retire(id, self.epoch(id), shutdown.reason),
+            ShutdownMode::Force | ShutdownMode::Stop => {
+                self.retire(id, self.epoch(id), shutdown.reason)
+            }
             ShutdownMode::Request | ShutdownMode::Withdrawn => {
                 self.options[id.at()].shutdown = None
             }
@@ -213,9 +234,18 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             (None, PowerOffAction::Stop) => Reason::PoweredOff,
             (None, PowerOffAction::Restart) => return false,
         };
+        let is_displaced = self
+            .forced_shutdown(id)
+            .is_some_and(|it| it.reason == Reason::Displaced);
         if let Some(guest) = self.guest_mut(id) {
             (guest.phase, guest.moving) = (Phase::Unowned, None);
-            (guest.reason, guest.failures) = (reason, 0);
+            // A displaced guest may wait for long, and its reason explains that.
+            guest.reason = if is_displaced {
+                Reason::Displaced
+            } else {
+                reason
+            };
+            guest.failures = 0;
             if reason == Reason::PoweredOff {
                 guest.wanted = Wanted::Stopped;
             }

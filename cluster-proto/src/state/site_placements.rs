@@ -6,6 +6,7 @@
 use heapless::Vec;
 
 use super::ClusterState;
+use super::machine_options::PowerOffAction;
 use super::operation::Operation;
 use super::options::Manager;
 use super::records::{Denied, NO_NUMBER, Wanted};
@@ -173,6 +174,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn would_start_held_guest(&self, operation: &Operation) -> bool {
         match *operation {
             Operation::Restart { guest } | Operation::Restore { guest, .. } => self.is_held(guest),
+            Operation::Stop { guest, then, .. } => {
+                then == PowerOffAction::Restart && self.is_held(guest)
+            }
             Operation::Want { guest, wanted } => wanted == Wanted::Running && self.is_held(guest),
             Operation::Revise { guest, wanted, .. } => {
                 let is_new = self.guest(guest).is_some_and(|it| it.spec.wanted != wanted);

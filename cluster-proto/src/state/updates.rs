@@ -160,6 +160,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.options[id.at()].machine = options.machine;
         self.policies[by.at()] = GuestPolicy::NONE;
         self.checks[by.at()] = CheckStatus::NONE;
+        self.additions[id.at()].stop_timeout = self.additions[by.at()].stop_timeout;
         self.additions[by.at()] = GuestAdditions::NONE;
         self.interrupt_keeping(id);
         if self.guest_check(id).is_some() {

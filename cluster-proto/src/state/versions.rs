@@ -4,7 +4,7 @@
 use super::ClusterState;
 use super::events::EventKind;
 use super::records::{Denied, Reason};
-use crate::wire::frame::{SERVICES_SINCE, VERSION_6, VERSION_8, VERSION_9};
+use crate::wire::frame::{SERVICES_SINCE, VERSION_6, VERSION_8, VERSION_9, VERSION_10};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// True once something of version 8 has been used. From then on every board that applies the log knows it.
@@ -22,6 +22,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn is_version_9(&self) -> bool {
         self.terms.version >= VERSION_9
+    }
+
+    /// True once groups and checks ask every guest to shut down. Log entries before that keep their meaning.
+    #[must_use]
+    pub fn is_version_10(&self) -> bool {
+        self.terms.version >= VERSION_10
     }
 
     /// Keeps boards of an earlier version than this one out from here on.

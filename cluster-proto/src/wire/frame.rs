@@ -14,7 +14,7 @@ pub(crate) const SEALED_MAGIC: [u8; 2] = *b"Hx";
 pub const VERSION: u8 = 5;
 /// The newest version whose messages and log entries this code knows. Those that are new since [`VERSION`] are sent
 /// while everybody says that they know them.
-pub const NEWEST: u8 = VERSION_9;
+pub const NEWEST: u8 = VERSION_10;
 /// The version that added changes to a running cluster, balancing, replicated volumes and protection.
 pub const VERSION_6: u8 = 6;
 /// The version that added services, groups, NIC addresses, managers and soft anti-affinity.
@@ -23,6 +23,8 @@ pub const SERVICES_SINCE: u8 = 7;
 pub const VERSION_8: u8 = 8;
 /// The version that added keepers for the replicas of stopped guests, and guests' creation IDs.
 pub const VERSION_9: u8 = 9;
+/// The version from which every guest is asked to shut down before its plug is pulled.
+pub const VERSION_10: u8 = 10;
 /// Bytes before the body.
 pub const HEADER: usize = 28;
 /// The kind of a service message.

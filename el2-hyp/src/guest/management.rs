@@ -34,6 +34,11 @@ impl Guest {
         true
     }
 
+    /// Whether the guest has a power key, and a driver for it.
+    pub(super) fn has_power_key_driver(&self) -> bool {
+        matches!(self.devices_of(self.machine()), [.., Device::PowerKey(_, key)] if key.lock().has_driver())
+    }
+
     /// Calls `action` with the agent's session and the time in milliseconds, if the guest has the port. A vCPU sends
     /// the resulting output, so the guest may be paused.
     pub fn with_agent<H: Host>(&self, host: &H, action: &mut dyn FnMut(&mut Session, u64)) {

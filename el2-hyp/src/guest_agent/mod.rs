@@ -120,6 +120,7 @@ enum Command {
     TellTime(u64),
     Health,
     Stream,
+    ShutDown,
 }
 
 /// What the session waits for.
@@ -232,6 +233,14 @@ impl Session {
         self.thaw_if_due();
         self.query_health_if_wanted();
         self.phase != Phase::Idle || self.owes_thaw() || self.relay.is_in_use()
+    }
+
+    /// Asks the agent to power its guest off, unless it is absent or busy. Nothing answers that, so callers repeat it.
+    pub fn shut_down(&mut self, now_ms: u64) {
+        self.poll(now_ms);
+        if self.phase == Phase::Idle && self.obstacle().is_none() {
+            self.begin(Command::ShutDown);
+        }
     }
 
     /// Pings the agent if that is due, and returns its [`liveness`](Self::liveness).
@@ -425,6 +434,9 @@ impl Session {
             Command::SetClock => "guest-set-time",
             Command::TellTime(_) => "hearth-time",
             Command::Health => "hearth-health",
+            Command::ShutDown => {
+                return self.enter(Phase::Idle, &[b"{\"execute\":\"guest-shutdown\"}\n"]);
+            }
             // The relay has the whole line.
             Command::Stream => return self.enter(Phase::Executing(command), &[]),
         };

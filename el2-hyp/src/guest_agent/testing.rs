@@ -79,6 +79,7 @@ impl FakeAgent {
             r#"{"execute":"guest-fsfreeze-freeze"}"# => true,
             r#"{"execute":"guest-fsfreeze-thaw"}"# => false,
             r#"{"execute":"guest-get-time"}"# => return Some(ERROR.into()),
+            r#"{"execute":"guest-shutdown"}"# => return None,
             line if line.starts_with(r#"{"execute":"hearth-time","#) => return Some(ERROR.into()),
             _ => panic!("unknown command {line:?}"),
         };

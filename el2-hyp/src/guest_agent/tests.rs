@@ -230,3 +230,23 @@ proptest! {
         assert!(!scene.serve() && !scene.wait(0));
     }
 }
+
+#[test]
+fn a_shutdown_is_sent_after_a_synchronisation_and_never_interrupts_a_freeze() {
+    let mut frozen = Scene::frozen();
+    frozen.session.shut_down(frozen.now_ms);
+    assert_eq!(frozen.session.output(), b"");
+
+    let Scene {
+        mut session,
+        mut agent,
+        now_ms,
+    } = Scene::connected();
+    session.shut_down(now_ms);
+    agent.accept(&mut session, usize::MAX);
+    while let Some(answer) = agent.execute() {
+        session.receive(&answer);
+    }
+    assert_eq!(session.output(), b"{\"execute\":\"guest-shutdown\"}\n");
+    assert!(!session.poll(now_ms), "no answer is awaited");
+}

@@ -454,6 +454,11 @@ impl Vgic {
         best
     }
 
+    /// Whether the guest has enabled a shared interrupt.
+    pub fn is_enabled(&self, intid: Intid) -> bool {
+        self.banks[bank(VcpuId::ANY, intid.word())].enabled & intid.bit() != 0
+    }
+
     /// Whether an interrupt in `vcpu`'s view would be signalled if it were pending.
     pub fn forwards(&self, intid: Intid, vcpu: VcpuId) -> bool {
         let pending = Bank {

@@ -4,7 +4,9 @@
 //! its outcome reaches the agent as an event in a later turn.
 
 use cluster_proto::agent::peers::Destination;
-use cluster_proto::agent::{self, JournalLost, KeeperStatus, Provision, RestoreProgress};
+use cluster_proto::agent::{
+    self, Attention, JournalLost, KeeperStatus, Provision, RestoreProgress,
+};
 use cluster_proto::bulk::frame::{Body, StreamId, StreamKey};
 use cluster_proto::encryption::Keyring;
 use cluster_proto::guest_from_manifest::device_spec_of;
@@ -21,7 +23,7 @@ use cluster_proto::service::datasets::{DatasetPage, DiskReport, PoolReport};
 use cluster_proto::service::diagnostics;
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest, MessagePart};
-use cluster_proto::service::guest_health::GuestHealthList;
+use cluster_proto::service::guest_health::{GuestHealthList, Symptom};
 use cluster_proto::service::health::BoardHealth;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::load::{Counts, Totals};
@@ -98,6 +100,16 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
 
     fn destroy(&mut self, guest: GuestId, epoch: Epoch) {
         self.destroy_guest(guest, epoch);
+    }
+
+    fn attention(&self, guest: GuestId, epoch: Epoch) -> Attention {
+        let guests = self.host.guests();
+        let slot = self.state.slot_of(guest, epoch);
+        match slot.and_then(|slot| guests.find(slot)).map(|it| &it.guest) {
+            Some(it) if guests.symptom(it.id).is_some_and(Symptom::is_certain) => Attention::Dead,
+            Some(it) if !it.can_be_asked_to_shut_down(self.host) => Attention::NotListening,
+            _ => Attention::Listening,
+        }
     }
 
     fn press_power_button(&mut self, guest: GuestId, epoch: Epoch) -> bool {

@@ -1,7 +1,9 @@
 //! The agent's host traits for a fake board. They assert that the agent keeps its side of the contract.
 
 use cluster_proto::agent::peers::Destination;
-use cluster_proto::agent::{AgentHost, GuestHost, Provision, RestoreProgress, StreamPeer};
+use cluster_proto::agent::{
+    AgentHost, Attention, GuestHost, Provision, RestoreProgress, StreamPeer,
+};
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey};
 use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Micros, MigrationId, ServiceId};
@@ -204,6 +206,14 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
     fn destroy(&mut self, guest: GuestId, epoch: Epoch) {
         self.copy(guest, epoch);
         self.board.end_guest(guest, Reason::Operator);
+    }
+
+    fn attention(&self, _: GuestId, _: Epoch) -> Attention {
+        match self.script.power_button {
+            PowerButton::Disabled => Attention::NotListening,
+            PowerButton::Dead => Attention::Dead,
+            _ => Attention::Listening,
+        }
     }
 
     fn press_power_button(&mut self, guest: GuestId, epoch: Epoch) -> bool {

@@ -78,6 +78,10 @@ pub enum PowerButton {
     Ignored,
     /// Its machine has none.
     Missing,
+    /// It has not enabled it.
+    Disabled,
+    /// It has crashed.
+    Dead,
 }
 
 /// How a live migration ends.

@@ -495,8 +495,16 @@ fn note(command: &Command, stats: &mut Stats) {
         Command::Retire {
             reason: Reason::Displaced,
             ..
+        }
+        | Command::Stop {
+            reason: Reason::Displaced,
+            ..
         } => stats.see("guest_displaced"),
         Command::Retire {
+            reason: Reason::Drained,
+            ..
+        }
+        | Command::Stop {
             reason: Reason::Drained,
             ..
         } => stats.see("guest_drained"),

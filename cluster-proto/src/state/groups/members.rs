@@ -75,6 +75,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.record_member_event(EventKind::MemberRetiring, member);
                 self.reconcile_backends();
             }
+            Step::ShutDown(member) if self.is_version_10() => {
+                self.stop(
+                    member,
+                    PowerOffAction::Stop,
+                    Reason::None,
+                    self.stop_timeout_s(member),
+                );
+            }
             Step::ShutDown(member) => {
                 self.request_shutdown(member, PowerOffAction::Stop, SHUTDOWN_GRACE_S, true)
                     .ok()?;
@@ -194,6 +202,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         guest.spec.name = name;
         self.use_guest_slot(id);
         self.record_creation(id);
+        self.additions[id.at()].stop_timeout = self.additions[original.at()].stop_timeout;
         self.options[id.at()] = GuestOptions {
             prefer_apart: self.prefer_apart(original),
             machine,

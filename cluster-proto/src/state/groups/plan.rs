@@ -194,12 +194,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// A container gets its stop signal. Boards of version 7 pull the plug of any other member, so all have to.
+    /// Log entries from before version 10 pull the plug of any member but a container.
     fn retires_by_button(&self, member: GuestId) -> bool {
-        self.is_version_8()
-            && self.is_container(member)
-            && !self.awaits_board(member)
-            && !self.is_shutting_down()
+        self.is_version_10()
+            || self.is_version_8()
+                && self.is_container(member)
+                && !self.awaits_board(member)
+                && !self.is_shutting_down()
     }
 
     fn growth_step(&self, group: &Group) -> Step {

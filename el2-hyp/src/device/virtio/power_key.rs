@@ -86,9 +86,14 @@ impl PowerKey {
         false
     }
 
+    /// Whether a driver is up.
+    pub fn has_driver(&self) -> bool {
+        self.queues.is_running(EVENTS)
+    }
+
     /// Queues a keystroke for [`serve`](Self::serve), unless one is waiting. Returns false if no driver is up.
     pub fn press(&mut self) -> bool {
-        let has_driver = self.queues.is_running(EVENTS);
+        let has_driver = self.has_driver();
         if has_driver && self.events_left == 0 {
             self.events_left = KEYSTROKE.len() as u8;
         }

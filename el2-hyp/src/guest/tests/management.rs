@@ -190,7 +190,9 @@ fn the_keyboard_has_only_the_power_key() {
 fn a_keystroke_needs_a_driver_and_survives_a_pause_and_a_migration() {
     let mut rig = Rig::new(KEY_SLOT);
     assert!(rig.press());
+    assert!(!rig.scene.guest.can_be_asked_to_shut_down(&*rig.scene.board));
     rig.bring_up(2);
+    assert!(rig.scene.guest.can_be_asked_to_shut_down(&*rig.scene.board));
     assert_eq!(rig.transfer(EVENTS, &[]), None);
     rig.scene.guest.set_frozen(true);
     rig.press();

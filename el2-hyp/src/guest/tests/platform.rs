@@ -122,10 +122,14 @@ fn the_button_wakes_and_only_a_listening_guest_gets_the_press() {
         Width::Word,
         2 << (2 * POWER_BUTTON_SPI),
     );
+    let can_be_asked = || scene.guest.can_be_asked_to_shut_down(&*scene.board);
+    assert!(!can_be_asked());
     suspend(&scene);
+    assert!(can_be_asked());
     assert!(scene.guest.press_power_button(&*scene.board));
     assert!(!scene.guest.is_asleep());
     write(&scene, GICD_ISENABLER1, Width::Word, 1 << POWER_BUTTON_SPI);
+    assert!(can_be_asked());
     assert_eq!(read(&scene, GICD_ISPENDR1), Some(0));
 
     scene.guest.set_frozen(true);

@@ -130,6 +130,7 @@ fn can_surge(state: &SimState, group: &Group) -> bool {
 fn taken_down(state: &SimState, command: &Command) -> GuestSet {
     match *command {
         Command::Retire { guest, .. }
+        | Command::Stop { guest, .. }
         | Command::Operate {
             operation: Operation::Restart { guest } | Operation::Want { guest, .. },
             ..
