@@ -279,6 +279,7 @@ fn lifecycle_power(client: &mut Client) -> Result<Done> {
     let request = guests::lifecycle::PowerRequest {
         guest: text(),
         action: guests::lifecycle::PowerAction::Start,
+        force: false,
         wait: Wait::Seconds(1),
     };
     let plan: guests::lifecycle::PowerPlan = guests::lifecycle::plan_power(client, &request)?;

@@ -68,7 +68,7 @@ await withPage(loginLink, async (page) => {
   await link("hub").click();
   await sees("server", page.locator(".subtitle"));
   assert.deepEqual(await tabs(), ["Summary", "Console", "Storage", "Settings"]);
-  assert.deepEqual(await actions(), ["Migrate", "Reboot", "Force restart"]);
+  assert.deepEqual(await actions(), ["Migrate", "Reboot", "Restart", "Force restart"]);
   const token = await order("operator");
   const adminSession = await page.evaluate(() => localStorage.getItem("hearth.session"));
   await page.evaluate((secret) => localStorage.setItem("hearth.session", secret), token);

@@ -22,6 +22,11 @@ The guest needs a program that handles the button, such as systemd-logind or acp
 
 A container gets its STOPSIGNAL.";
 
+const STOPPING: &str = "\
+The guest is asked to shut down by its power button. Its plug is pulled after 2 minutes, or a minute after a \
+container's stop_timeout if that is later, even if this command has ended. A guest that is dead, or has enabled \
+neither its button nor its agent, stops at once.";
+
 /// Create, change, start, stop, snapshot and log in to guests.
 #[derive(Args)]
 pub struct Arguments {
@@ -47,12 +52,12 @@ enum Command {
     /// Press a guest's power button, and start it again when it has shut down.
     #[command(after_long_help = format!("{POWER_BUTTON}\n\n{EXIT_CODES}"))]
     Reboot(PowerButton),
-    /// Stop a guest at once, as if its plug were pulled.
-    #[command(after_long_help = EXIT_CODES)]
-    Stop(Power),
-    /// Stop a guest at once, and boot it again.
-    #[command(after_long_help = EXIT_CODES)]
-    Restart(Power),
+    /// Shut a guest down, and pull its plug if it does not react.
+    #[command(after_long_help = format!("{STOPPING}\n\n{EXIT_CODES}"))]
+    Stop(Stop),
+    /// Stop a guest in the same way, and boot it again.
+    #[command(after_long_help = format!("{STOPPING}\n\n{EXIT_CODES}"))]
+    Restart(Stop),
     /// Wake a guest that has suspended itself (`systemctl suspend`).
     #[command(after_long_help = EXIT_CODES)]
     Wake(OneGuest),
@@ -93,10 +98,24 @@ struct List {
 }
 
 #[derive(Args)]
-#[command(mut_arg("wait", |it| it.help("Wait until the guest runs or has stopped, by default for at most 60 seconds")))]
+#[command(mut_arg("wait", |it| it.help("Wait until the guest runs, by default for at most 60 seconds")))]
 struct Power {
     /// The guest.
     guest: String,
+    #[command(flatten)]
+    wait: WaitOptions,
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Args)]
+#[command(mut_arg("wait", |it| it.help("Wait for the result (the default), for at most the guest's time plus a minute")))]
+struct Stop {
+    /// The guest.
+    guest: String,
+    /// Pull its plug at once, even during a stop. It loses what it has not written to its disks.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     wait: WaitOptions,
     #[command(flatten)]
@@ -144,11 +163,11 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
     match &arguments.command {
         Command::List(list) => list.target.query(status::guests),
         Command::Show(OneGuest { guest, target }) => target.query(|client| show(client, guest)),
-        Command::Start(options) => power(options, PowerAction::Start),
+        Command::Start(options) => start(options),
         Command::Shutdown(options) => press_button(options, false),
         Command::Reboot(options) => press_button(options, true),
-        Command::Stop(options) => power(options, PowerAction::Stop),
-        Command::Restart(options) => power(options, PowerAction::Restart),
+        Command::Stop(options) => stop(options, PowerAction::Stop),
+        Command::Restart(options) => stop(options, PowerAction::Restart),
         Command::Wake(OneGuest { guest, target }) => {
             target.change(|client| Ok(Output::done(&lifecycle::wake(client, guest)?)))
         }
@@ -209,17 +228,36 @@ fn press_button(options: &PowerButton, reboot: bool) -> Result<Output> {
     })
 }
 
-fn power(options: &Power, action: PowerAction) -> Result<Output> {
+fn start(options: &Power) -> Result<Output> {
     let wait = match options.wait.resolve(Wait::No) {
         Wait::Unlimited => DEFAULT_TIMEOUT,
         other => other,
     };
     let request = PowerRequest {
         guest: options.guest.clone(),
-        action,
+        action: PowerAction::Start,
+        force: false,
         wait,
     };
     options.target.change(|client| {
+        let plan = lifecycle::plan_power(client, &request)?;
+        Ok(Output::done(&execute(client, plan, wait)?))
+    })
+}
+
+fn stop(options: &Stop, action: PowerAction) -> Result<Output> {
+    options.target.change(|client| {
+        let wait = match options.wait.resolve(Wait::Unlimited) {
+            Wait::Unlimited if options.force => DEFAULT_TIMEOUT,
+            Wait::Unlimited => lifecycle::wait_for_stop(client, &options.guest)?,
+            other => other,
+        };
+        let request = PowerRequest {
+            guest: options.guest.clone(),
+            action,
+            force: options.force,
+            wait,
+        };
         let plan = lifecycle::plan_power(client, &request)?;
         Ok(Output::done(&execute(client, plan, wait)?))
     })

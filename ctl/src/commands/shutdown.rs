@@ -34,7 +34,8 @@ pub struct Arguments {
     /// Let the boards idle with their disks closed, and restart after this long (600, or 10m).
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     wake_after: Option<u64>,
-    /// Pull a guest's plug if it still runs this long after its button was pressed (default: 2m).
+    /// Pull a guest's plug if it still runs this long after its button was pressed (default: 2m, or more for a
+    /// container's stop_timeout).
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     force_after: Option<u64>,
     /// Cancel a shutdown, and start the guests that have shut down.

@@ -64,7 +64,7 @@ impl Snapshot {
 
 /// Return a guest's volumes to a snapshot, and keep their present state as another.
 ///
-/// A running guest is stopped as if its plug were pulled, and booted again, also after a failure or Ctrl-C. Later
+/// A running guest is shut down as by `guest stop`, and booted again, also after a failure or Ctrl-C. Later
 /// snapshots stay. Volumes that were added since stay as they are, and those that have grown keep their size.
 #[derive(clap::Args)]
 #[command(after_long_help = EXIT_CODES)]

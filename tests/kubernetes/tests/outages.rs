@@ -107,6 +107,7 @@ fn an_older_or_empty_store_undoes_nothing() {
     let start = PowerRequest {
         guest: "db".into(),
         action: PowerAction::Start,
+        force: false,
         wait: Wait::No,
     };
     let mut client = oslo.client();

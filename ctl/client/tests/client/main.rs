@@ -6,4 +6,5 @@ mod layers;
 mod operations;
 mod plans;
 mod shutdown;
+mod stop;
 mod transfers;

@@ -24,6 +24,7 @@ fn power(guest: &str, action: PowerAction) -> PowerRequest {
     PowerRequest {
         guest: guest.into(),
         action,
+        force: false,
         wait: Wait::Seconds(60),
     }
 }

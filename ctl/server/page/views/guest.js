@@ -86,6 +86,7 @@ function GuestActions({ guest, status }) {
   const [isDeleting, setDeleting] = useState(false);
   const base = path`/guests/${guest.name}`;
   const act = (/** @type {string} */ verb) => () => perform("POST", `${base}/${verb}`);
+  const force = (/** @type {string} */ verb) => () => perform("POST", `${base}/${verb}`, { force: true });
   const isRunning = guest.phase_id === "running";
   const isStopped = guest.wanted === "stopped" && !guest.board;
   const others = status.boards.filter((it) => it.state === "in" && !it.drained && it.name !== guest.board);
@@ -118,9 +119,11 @@ function GuestActions({ guest, status }) {
       <//>`}
     <${Menu}>
       <${Action} disabled=${!isRunning} onClick=${act("reboot")}>Reboot<//>
+      <${Action} disabled=${isStopped} onClick=${act("restart")}>Restart<//>
+      ${mayStop(guest) && html`<${Action} disabled=${isStopped} onClick=${act("stop")}>Stop<//>`}
       ${operatesCluster() && !guest.holds_key && html`<${Action} onClick=${() => setCloning(true)}>Clone<//>`}
-      <${Action} kind="risky" disabled=${isStopped} onClick=${act("restart")}>Force restart<//>
-      ${mayStop(guest) && html`<${Action} kind="risky" disabled=${isStopped} onClick=${act("stop")}>Force stop<//>`}
+      <${Action} kind="risky" disabled=${isStopped} onClick=${force("restart")}>Force restart<//>
+      ${mayStop(guest) && html`<${Action} kind="risky" disabled=${isStopped} onClick=${force("stop")}>Force stop<//>`}
       ${operatesCluster() && mayStop(guest) && html`<${Action} kind="risky" disabled=${!isStopped}
         onClick=${() => (isAdmin() ? setDeleting(true) : remove({}))}>
         ${isStopped ? "Delete" : "Delete (stop it first)"}

@@ -19,6 +19,9 @@ use crate::http::{Route, route};
 use crate::images::ImageDigest;
 use crate::tasks::Job;
 
+const STOPPING: &str =
+    "It is asked to shut down before its plug is pulled, unless the request says `force`.";
+
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct OneGuest {
@@ -60,7 +63,6 @@ fn power_routes() -> Vec<Route> {
         route(id, address)
             .task(Guest(Operator), power)
             .fixing("action", action)
-            .waiting(SHORT_WAIT)
     };
     let button = |id, address, reboot: bool| {
         route(id, address)
@@ -69,10 +71,18 @@ fn power_routes() -> Vec<Route> {
             .waiting(SHORT_WAIT)
     };
     vec![
-        switch("start_guest", "POST /guests/{guest}/start", "start").summary("Start {guest}"),
-        switch("stop_guest", "POST /guests/{guest}/stop", "stop").summary("Stop {guest} at once"),
+        switch("start_guest", "POST /guests/{guest}/start", "start")
+            .fixing("force", false)
+            .waiting(SHORT_WAIT)
+            .summary("Start {guest}"),
+        switch("stop_guest", "POST /guests/{guest}/stop", "stop")
+            .waiting(LONG_WAIT)
+            .summary("Stop {guest}")
+            .description(STOPPING),
         switch("restart_guest", "POST /guests/{guest}/restart", "restart")
-            .summary("Restart {guest} at once"),
+            .waiting(LONG_WAIT)
+            .summary("Restart {guest}")
+            .description(STOPPING),
         button("shut_down_guest", "POST /guests/{guest}/shutdown", false)
             .summary("Shut {guest} down"),
         button("reboot_guest", "POST /guests/{guest}/reboot", true).summary("Reboot {guest}"),

@@ -17,7 +17,7 @@ use crate::render::time::{FORMATS, LocalTime, TimeSpec};
 
 /// Bring a guest back in its place, beside it, or as disk images; or a whole site.
 ///
-/// In its place, the guest runs until its volumes have arrived. It is then stopped as if its plug were pulled, and its
+/// In its place, the guest runs until its volumes have arrived. It is then shut down as by `guest stop`, and its
 /// present state stays as a snapshot. A guest that was deleted, or whose volumes are lost, is created again.
 #[derive(clap::Args)]
 #[command(after_long_help = FORMATS)]

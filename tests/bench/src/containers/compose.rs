@@ -68,14 +68,14 @@ fn measure() -> Measured {
     create_plain_guest(&cluster);
     cluster.sleep(IDLE);
     let plain_kib = numbers("plain", AVAILABLE_KIB)[0];
-    cluster.good(&["guest", "stop", "plain"]);
+    cluster.good(&["guest", "stop", "plain", "--force"]);
 
     cluster.write_projects(&registry);
     cluster.create_compose_guest("idle", &[]);
     drop(registry);
     numbers("apps", "rm /projects/idle/times/answered; sync");
     // A guest that fails over has not shut down either.
-    cluster.good(&["guest", "stop", "apps"]);
+    cluster.good(&["guest", "stop", "apps", "--force"]);
     counter.make_disk_instant();
     cluster.good(&["guest", "start", "apps"]);
     // A question costs the guest instructions, so the first comes after the answer.

@@ -86,9 +86,16 @@ impl Policy<'_> {
                 guest,
                 then: PowerOffAction::Stop,
                 ..
+            }
+            | Stop {
+                guest,
+                then: PowerOffAction::Stop,
+                ..
             } => self.guest(guest, Use::Stop),
             Want { guest, .. }
             | Shutdown { guest, .. }
+            | Stop { guest, .. }
+            | SetStopTimeout { guest, .. }
             | Restart { guest }
             | Scale { guest, .. }
             | Equip { guest, .. }

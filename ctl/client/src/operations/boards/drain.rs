@@ -180,6 +180,7 @@ pub(crate) fn start_drain(
     downtime: Option<u16>,
 ) -> Result<()> {
     let_share_cores(client, board)?;
+    stopping::record_timeouts_on(client, board)?;
     let drain = Operation::Drain {
         board,
         on: true,

@@ -78,6 +78,7 @@ impl EventRecord {
             (None, None) if let Some(text) = super::resyncs::text_at_start(view, event) => text,
             (None, None) if let Some(text) = ended_delay_text(view, event) => text,
             (None, None) if let Some(text) = migrated_text(view, event) => text,
+            (None, None) if let Some(text) = pulled_plug_text(view, event) => text,
             (None, None) => text(event, board.as_deref(), guest.as_deref()),
         };
         Self {
@@ -120,6 +121,22 @@ fn ended_delay_text(view: &ClusterView, event: &Event) -> Option<String> {
             event.name
         )
     })
+}
+
+/// The sentence for a shutdown that has failed, if the same log entry has pulled the guest's plug.
+fn pulled_plug_text(view: &ClusterView, event: &Event) -> Option<String> {
+    let failure = match event.what {
+        EventKind::ButtonIgnored => "did not power off in time",
+        EventKind::ButtonMissing => "cannot react to its power button",
+        _ => return None,
+    };
+    let is_end = |it: &Event| {
+        matches!(it.what, EventKind::Leaving | EventKind::Left)
+            && (it.guest, it.index) == (event.guest, event.index)
+    };
+    let board = view.board_name(event.board?);
+    let is_pulled = view.state.events.iter().any(is_end);
+    is_pulled.then(|| format!("{} {failure} on {board}, so its plug is pulled", event.name))
 }
 
 /// The sentence for a completed migration, if an earlier event still tells where the guest was.

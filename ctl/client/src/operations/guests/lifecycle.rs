@@ -5,12 +5,13 @@ use std::time::Duration;
 use cluster_proto::ids::GuestId;
 use cluster_proto::placement::fits_elsewhere;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::state::types::{Manager, Operation, Phase, Wanted};
+use cluster_proto::state::types::{Manager, Operation, Phase, PowerOffAction, Wanted};
 use hearth_pack::container::is_image_volume;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::own_volumes::OwnVolumes;
+use super::stopping::{self, Ending, Stop};
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
@@ -32,9 +33,9 @@ const START_ALLOWANCE_MS: u64 = 5_000;
 pub enum PowerAction {
     /// Have the guest run.
     Start,
-    /// Stop it at once, as if its plug were pulled.
+    /// Ask it to shut down, and pull its plug if it does not.
     Stop,
-    /// Stop it at once, and boot it again.
+    /// Stop it in the same way, and boot it again.
     Restart,
 }
 
@@ -46,6 +47,9 @@ pub struct PowerRequest {
     pub guest: String,
     /// What to do.
     pub action: PowerAction,
+    /// Pull its plug at once, without asking it to shut down. It loses what it has not written to its disks.
+    #[serde(default)]
+    pub force: bool,
     /// Whether to wait until the guest runs or has stopped.
     #[serde(default)]
     pub wait: Wait,
@@ -74,6 +78,16 @@ pub fn plan_power(client: &mut Client, request: &PowerRequest) -> Result<PowerPl
     executor::plan(client, power).map(PowerPlan)
 }
 
+/// A wait that is long enough for a guest to stop in its own time, and to start again.
+///
+/// # Errors
+/// There is no such guest, or no board answers.
+pub fn wait_for_stop(client: &mut Client, name: &str) -> Result<Wait> {
+    let view = client.view()?;
+    let timeout_s = stopping::timeout_s(client, &view, view.guest_named(name)?);
+    Ok(Wait::Seconds(RUN_TIMEOUT.as_secs() + u64::from(timeout_s)))
+}
+
 impl_plan!(PowerPlan => Done);
 
 impl Request for Power {
@@ -96,10 +110,13 @@ impl Request for Power {
         let loses_memory = view.is_owned(guest) && !has_just_started;
         let loss = loses_memory
             .then(|| Loss::new(LossKind::Memory, name, format!("{name} loses its memory")));
-        Ok((
-            Effects::step(format!("{verb} {name}")).losing_in(&view, loss),
-            (view, guest),
-        ))
+        let step = match self.request.force {
+            true => format!(
+                "{verb} {name} by pulling its plug: it loses what it has not written to its disks"
+            ),
+            false => format!("{verb} {name}"),
+        };
+        Ok((Effects::step(step).losing_in(&view, loss), (view, guest)))
     }
 
     fn pin(&mut self, client: &Client, (view, guest): &Self::Found) {
@@ -110,23 +127,36 @@ impl Request for Power {
     fn run(&self, client: &mut Client, (view, guest): Self::Found, _: &Effects) -> Result<Done> {
         let (name, action, wait) = (&self.request.guest, self.request.action, self.request.wait);
         let epoch = view.state.epoch(guest);
-        let want = |wanted| Operation::Want { guest, wanted };
-        let (operation, intent, goal, result) = match action {
-            PowerAction::Start => (want(Wanted::Running), "will start", Phase::Running, "runs"),
+        let (then, intent, goal, result) = match action {
+            PowerAction::Start => (None, "will start", Phase::Running, "runs"),
             PowerAction::Stop => (
-                want(Wanted::Stopped),
+                Some(PowerOffAction::Stop),
                 "will stop",
                 Phase::Unowned,
                 "is stopped",
             ),
             PowerAction::Restart => (
-                Operation::Restart { guest },
+                Some(PowerOffAction::Restart),
                 "will restart",
                 Phase::Running,
                 "runs",
             ),
         };
-        submit(client, operation)?;
+        let stop = match then {
+            None => {
+                let wanted = Wanted::Running;
+                submit(client, Operation::Want { guest, wanted })?;
+                None
+            }
+            Some(then) if self.request.force => {
+                submit(client, stopping::plug_operation(guest, then))?;
+                None
+            }
+            Some(then) => {
+                let timeout_s = stopping::timeout_s(client, &view, guest);
+                Some(Stop::within(client, &view, guest, then, timeout_s)?)
+            }
+        };
         client.notes(warnings_for(&view, guest, action));
         client.notes(absent_board_warning(&view, guest, action));
         if !wait.waits() {
@@ -143,7 +173,9 @@ impl Request for Power {
                 false => format!("{name} {intent}"),
             }));
         }
+        let mut ending = None;
         let waited = wait_until(client, wait.timeout(), &mut |view| {
+            ending = stop.as_ref().and_then(|it| it.ending(view)).or(ending);
             let Some(now) = view.state.guest(guest) else {
                 // A group deletes a retiring member as soon as it has stopped.
                 return Vec::from_iter(
@@ -155,11 +187,12 @@ impl Request for Power {
             if now.phase == goal && !is_old_instance {
                 return Vec::new();
             }
-            Vec::from_iter(why::explain(view, guest).map(|it| it.in_short()))
+            let explanation = || why::explain(view, guest).map(|it| it.in_short());
+            Vec::from_iter(stopping::progress(view, guest).or_else(explanation))
         })?;
         Ok(Done::after(
             waited,
-            format!("{name} {result}"),
+            Ending::answer(ending, name, result),
             format!("{name} {intent} as soon as it can; the cluster keeps trying:"),
         ))
     }

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use cluster_proto::ids::{Epoch, GuestId, Index};
 use cluster_proto::limits::SHUTDOWN_TIMEOUT_MAX_S;
-use cluster_proto::state::types::{EventKind, Operation, Phase, PowerOffAction, Reason, Wanted};
+use cluster_proto::state::types::{EventKind, Operation, Phase, PowerOffAction, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::lifecycle::{PowerAction, find_for, is_stopped, warnings_for};
-use super::stopping::progress;
+use super::stopping::{Ending, progress};
 use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_asking;
-use crate::cluster::words::{self, duration_text};
+use crate::cluster::words::duration_text;
 use crate::operations::why;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Wait};
@@ -91,7 +91,7 @@ impl ShutdownRequest {
         };
         let command = if self.reboot { "restart" } else { "stop" };
         format!(
-            "`hearth guest {command} {}` pulls its plug{caution}",
+            "`hearth guest {command} {} --force` pulls its plug{caution}",
             self.guest
         )
     }
@@ -208,16 +208,6 @@ impl Request for ShutdownRequest {
     }
 }
 
-/// How a shutdown has ended, by the cluster's events.
-#[derive(Clone, Copy)]
-enum Ending {
-    Clean,
-    Ignored,
-    NoButton,
-    /// The copy ended for another reason, such as the loss of its board.
-    Interrupted(Reason),
-}
-
 /// Follows one shutdown through the cluster's state.
 struct Watch<'a> {
     plan: &'a Shutdown,
@@ -264,7 +254,7 @@ impl Watch<'_> {
         match self.ending {
             _ if !request.reboot && is_stopped(view, *id) => Ok(Vec::new()),
             _ if !self.has_begun => Ok(explanation()),
-            Some(Ending::NoButton) if !is_forced => Err(Code::Unsupported.error(format!(
+            Some(Ending::NoButton { .. }) if !is_forced => Err(Code::Unsupported.error(format!(
                 "{name} has no power button, because it was started by or beside an earlier release; it gets one when \
                  it next starts. {}",
                 request.plug_advice(self.plan.can_react)
@@ -282,48 +272,23 @@ impl Watch<'_> {
     }
 
     fn read_events(&mut self, view: &ClusterView) {
-        let events = view.state.events.iter();
-        for event in events.filter(|it| it.index > self.since && it.guest == Some(self.plan.guest))
-        {
-            let ending = match (event.what, event.cause()) {
-                (EventKind::ShuttingDown | EventKind::Rebooting, _) => {
-                    (self.has_begun, self.ending) = (true, None);
-                    continue;
-                }
-                (EventKind::ButtonIgnored, _) => Ending::Ignored,
-                (EventKind::ButtonMissing, _) => Ending::NoButton,
-                (EventKind::Left, Reason::ShutDown) => Ending::Clean,
-                (EventKind::Left, reason) => Ending::Interrupted(reason),
-                _ => continue,
-            };
-            self.ending.get_or_insert(ending);
-        }
+        let (guest, since) = (self.plan.guest, self.since);
+        self.has_begun |= view.state.events.iter().any(|it| {
+            matches!(it.what, EventKind::ShuttingDown | EventKind::Rebooting)
+                && it.index > since
+                && it.guest == Some(guest)
+        });
+        self.ending = Ending::since(view, guest, since).or(self.ending);
     }
 
     fn success_text(&self) -> String {
         let request = &self.plan.request;
-        let (name, state) = (
-            &request.guest,
-            if request.reboot {
-                "runs again"
-            } else {
-                "is stopped"
-            },
-        );
-        match self.ending {
-            None => format!("{name} {state}"),
-            Some(Ending::Clean) => format!("{name} has shut down, and {state}"),
-            Some(Ending::Ignored) => {
-                format!("{name} did not shut down in time, so its plug was pulled; it {state}")
-            }
-            Some(Ending::NoButton) => {
-                format!("{name} has no power button, so its plug was pulled; it {state}")
-            }
-            Some(Ending::Interrupted(why)) => format!(
-                "{name} {state}, but did not finish its shutdown: {}",
-                words::reason(why)
-            ),
-        }
+        let state = if request.reboot {
+            "runs again"
+        } else {
+            "is stopped"
+        };
+        Ending::answer(self.ending, &request.guest, state)
     }
 
     fn unfinished_text(&self) -> String {

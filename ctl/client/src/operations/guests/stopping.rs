@@ -1,21 +1,258 @@
-//! How other operations stop a guest, and what they say while it shuts down.
+//! The one way in which every operation stops a guest, and what it says meanwhile and afterwards.
+//!
+//! The boards ask the guest to shut down, and pull its plug when its time has run out. A client only begins that and
+//! watches, so a stop finishes without it.
 
 use std::time::Duration;
 
-use cluster_proto::ids::GuestId;
-use cluster_proto::limits::SHUTDOWN_GRACE_S;
-use cluster_proto::state::types::{Operation, PowerOffAction, ShutdownMode, Wanted};
-use hearth_pack::FullClusterState;
+use cluster_proto::ids::{BoardId, GuestId, Index};
+use cluster_proto::limits::{SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
+use cluster_proto::state::types::{
+    Denied, EventKind, Operation, Outcome, PowerOffAction, Reason, ShutdownMode, Wanted,
+};
+use cluster_proto::wire::frame::{SERVICES_SINCE, VERSION_10};
+use hearth_pack::{FullClusterState, GuestFiles};
 
-use crate::ClusterView;
-use crate::cluster::words::duration_text;
+use super::lifecycle::{RUN_TIMEOUT, is_stopped};
+use crate::cluster::submit::{accepted, submit};
+use crate::cluster::wait::wait_until;
+use crate::cluster::words::{self, duration_text};
+use crate::operations::containers::definition::settings_of;
+use crate::operations::why;
+use crate::{Client, ClusterView, Result, Waited};
+
+/// How long a container's init may take to save its data after the container's own `stop_timeout`, in seconds.
+const UNMOUNT_ALLOWANCE_S: u64 = 60;
+
+/// Stops a guest and waits until it is off. A note says so if its plug had to be pulled.
+pub(crate) fn stop(client: &mut Client, guest: GuestId) -> Result<Waited> {
+    let stop = Stop::begin(client, guest, PowerOffAction::Stop)?;
+    let waited = wait_until(client, Some(stop.longest_wait()), &mut |view| {
+        let explanation = || why::explain(view, guest).map(|it| it.in_short());
+        let is_pending = !is_stopped(view, guest);
+        Vec::from_iter(
+            is_pending
+                .then(|| progress(view, guest).or_else(explanation))
+                .flatten(),
+        )
+    })?;
+    stop.note_ending(client);
+    Ok(waited)
+}
+
+/// A stop that the cluster has accepted.
+pub(crate) struct Stop {
+    guest: GuestId,
+    /// The log index before the stop.
+    since: Index,
+    timeout_s: u16,
+}
+
+impl Stop {
+    /// Begins to stop a guest, which gets its own timeout.
+    pub fn begin(client: &mut Client, guest: GuestId, then: PowerOffAction) -> Result<Self> {
+        let view = client.view()?;
+        let timeout_s = timeout_s(client, &view, guest);
+        Self::within(client, &view, guest, then, timeout_s)
+    }
+
+    /// The same with another timeout.
+    pub fn within(
+        client: &mut Client,
+        view: &ClusterView,
+        guest: GuestId,
+        then: PowerOffAction,
+        timeout_s: u16,
+    ) -> Result<Self> {
+        let mut boards = view.state.boards().filter_map(|it| view.report(it.0));
+        let request = if boards.all(|it| it.status.speaks >= VERSION_10) {
+            Operation::Stop {
+                guest,
+                then,
+                timeout_s,
+            }
+        } else if view.state.terms.version >= SERVICES_SINCE && view.is_owned(guest) {
+            Operation::Shutdown {
+                guest,
+                then,
+                timeout_s,
+                force: true,
+            }
+        } else {
+            plug_operation(guest, then)
+        };
+        let mut was_asked = !matches!(request, Operation::Want { .. } | Operation::Restart { .. });
+        let mut outcome = client.propose(request)?;
+        if outcome
+            == (Outcome::Refused {
+                why: Denied::OldRelease,
+            })
+        {
+            was_asked = false;
+            outcome = client.propose(plug_operation(guest, then))?;
+        }
+        accepted(outcome)?;
+        if !was_asked && view.is_owned(guest) {
+            client.note(format!(
+                "the plug of {} is pulled, because a board may run a release that cannot ask it to shut down",
+                view.guest_name(guest)
+            ));
+        }
+        Ok(Self {
+            guest,
+            since: view.state.index,
+            timeout_s,
+        })
+    }
+
+    /// How long it makes sense to wait for its end.
+    pub fn longest_wait(&self) -> Duration {
+        RUN_TIMEOUT + Duration::from_secs(self.timeout_s.into())
+    }
+
+    /// How it has ended, if it has.
+    pub fn ending(&self, view: &ClusterView) -> Option<Ending> {
+        Ending::since(view, self.guest, self.since)
+    }
+
+    /// Tells the user if the guest has not shut down cleanly.
+    pub fn note_ending(&self, client: &mut Client) {
+        if let Ok(view) = client.view() {
+            let problem = self.ending(&view).and_then(Ending::problem);
+            client.notes(problem.map(|it| format!("{} {it}", view.guest_name(self.guest))));
+        }
+    }
+}
+
+/// The operation that pulls a guest's plug at once, even during a stop.
+pub(crate) fn plug_operation(guest: GuestId, then: PowerOffAction) -> Operation {
+    match then {
+        PowerOffAction::Stop => Operation::Want {
+            guest,
+            wanted: Wanted::Stopped,
+        },
+        PowerOffAction::Restart => Operation::Restart { guest },
+    }
+}
+
+/// How long a guest may take to shut down, in seconds.
+pub(crate) fn timeout_s(client: &mut Client, view: &ClusterView, guest: GuestId) -> u16 {
+    let recorded = view.state.stop_timeout_s(guest);
+    if !view.owner(guest).is_some_and(|it| view.is_heard(it)) {
+        return recorded;
+    }
+    // A container from a boot package or an earlier release has nothing recorded. One whose settings cannot be read
+    // must still be stoppable.
+    let settings = settings_of(client, view, guest).ok().flatten();
+    recorded.max(allowance_s(settings.and_then(|it| it.stop_timeout_ms)))
+}
+
+/// A container's init keeps its `stop_timeout` itself, so the cluster only has to allow enough time for that.
+fn allowance_s(stop_timeout_ms: Option<u64>) -> u16 {
+    u16::try_from(stop_timeout_ms.unwrap_or(0).div_ceil(1000) + UNMOUNT_ALLOWANCE_S)
+        .unwrap_or(u16::MAX)
+        .clamp(SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S)
+}
+
+/// Tells the cluster the timeout of a guest that was just created from `files`, for the stops that it begins by itself.
+pub(crate) fn record_timeout(client: &mut Client, guest: GuestId, files: &GuestFiles) {
+    let timeout_s = allowance_s(files.container().and_then(|it| it.stop_timeout_ms));
+    if timeout_s > SHUTDOWN_GRACE_S {
+        set_timeout(client, guest, timeout_s);
+    }
+}
+
+/// The same for the guests of a board that is about to be drained.
+pub(crate) fn record_timeouts_on(client: &mut Client, board: BoardId) -> Result<()> {
+    let view = client.view()?;
+    for (guest, ..) in view.state.owned_by(board) {
+        let timeout_s = timeout_s(client, &view, guest);
+        if timeout_s > view.state.stop_timeout_s(guest) {
+            set_timeout(client, guest, timeout_s);
+        }
+    }
+    Ok(())
+}
+
+fn set_timeout(client: &mut Client, guest: GuestId, timeout_s: u16) {
+    if let Err(why) = submit(client, Operation::SetStopTimeout { guest, timeout_s }) {
+        client.note(format!(
+            "a drain, group or check gives the container only {} to shut down: {why}",
+            duration_text(SHUTDOWN_GRACE_S)
+        ));
+    }
+}
+
+/// How a shutdown has ended, by the cluster's events.
+#[derive(Clone, Copy)]
+pub(crate) enum Ending {
+    Clean,
+    Ignored,
+    /// The guest has no button, or is known not to react to it.
+    NoButton {
+        is_missing: bool,
+    },
+    /// The copy ended for another reason, such as the loss of its board.
+    Interrupted(Reason),
+}
+
+impl Ending {
+    /// The end of the guest's newest shutdown that began after the log index `since`.
+    pub fn since(view: &ClusterView, guest: GuestId, since: Index) -> Option<Self> {
+        let (mut has_begun, mut ending) = (false, None);
+        let events = view.state.events.iter();
+        for event in events.filter(|it| it.index > since && it.guest == Some(guest)) {
+            let seen = match (event.what, event.cause()) {
+                (EventKind::ShuttingDown | EventKind::Rebooting, _) => {
+                    (has_begun, ending) = (true, None);
+                    continue;
+                }
+                (EventKind::ButtonIgnored, _) => Self::Ignored,
+                (EventKind::ButtonMissing, reason) => Self::NoButton {
+                    is_missing: reason == Reason::None,
+                },
+                (EventKind::Left, Reason::ShutDown) => Self::Clean,
+                (EventKind::Left, reason) => Self::Interrupted(reason),
+                _ => continue,
+            };
+            ending.get_or_insert(seen);
+        }
+        ending.filter(|_| has_begun)
+    }
+
+    /// What went wrong in a shutdown that had to end the guest, as the rest of a sentence about the guest.
+    fn problem(self) -> Option<String> {
+        Some(match self {
+            Self::Clean => return None,
+            Self::Ignored => "did not shut down in time, so its plug was pulled".into(),
+            Self::NoButton { is_missing: true } => {
+                "has no power button, so its plug was pulled".into()
+            }
+            Self::NoButton { is_missing: false } => {
+                "could not react to its power button, so its plug was pulled".into()
+            }
+            Self::Interrupted(why) => {
+                format!("did not finish its shutdown ({})", words::reason(why))
+            }
+        })
+    }
+
+    /// The answer for a guest that now is in that `state`, such as "is stopped".
+    pub fn answer(ending: Option<Self>, name: &str, state: &str) -> String {
+        match ending.map(Self::problem) {
+            None => format!("{name} {state}"),
+            Some(None) => format!("{name} has shut down, and {state}"),
+            Some(Some(problem)) => format!("{name} {problem}; it {state}"),
+        }
+    }
+}
 
 /// Describes a guest's shutdown, if its button is being pressed.
 pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<String> {
     let shutdown = view.state.shutdown(guest)?;
     let otherwise = match shutdown.mode {
         ShutdownMode::Request => "it is left running",
-        ShutdownMode::Force => "its plug is pulled",
+        ShutdownMode::Force | ShutdownMode::Stop => "its plug is pulled",
         ShutdownMode::Withdrawn => return None,
     };
     Some(format!(
@@ -25,31 +262,10 @@ pub(crate) fn progress(view: &ClusterView, guest: GuestId) -> Option<String> {
     ))
 }
 
-/// The operation that stops a guest for a change. One with firmware or a container first gets time to shut down.
-pub(crate) fn stop_operation(view: &ClusterView, guest: GuestId) -> Operation {
-    if view.state.shuts_down_cleanly(guest) {
-        Operation::Shutdown {
-            guest,
-            then: PowerOffAction::Stop,
-            timeout_s: SHUTDOWN_GRACE_S,
-            force: true,
-        }
-    } else {
-        Operation::Want {
-            guest,
-            wanted: Wanted::Stopped,
-        }
-    }
-}
-
-/// The command to advise for stopping a guest. Not every kernel can be expected to handle its button.
+/// The command to advise for stopping a guest.
 pub(crate) fn stop_command(state: &FullClusterState, guest: GuestId) -> String {
     let name = state.guest(guest).map_or("", |it| &it.spec.name);
-    if state.shuts_down_cleanly(guest) && !state.awaits_board(guest) {
-        format!("hearth guest shutdown {name}")
-    } else {
-        format!("hearth guest stop {name} --wait")
-    }
+    format!("hearth guest stop {name} --wait")
 }
 
 /// The longest that a guest may now take before its plug is pulled. Waits must not give up earlier.

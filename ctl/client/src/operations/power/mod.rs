@@ -106,7 +106,11 @@ impl Request for ClusterShutdownRequest {
     type Output = ClusterShutdownReport;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
-        let force_after_s = u16::try_from(self.force_after_s.unwrap_or(SHUTDOWN_GRACE_S.into()))
+        let view = client.view()?;
+        let running = view.state.guests().filter(|it| view.is_owned(it.0));
+        let longest_s = running.map(|it| view.state.stop_timeout_s(it.0)).max();
+        let default_s = longest_s.unwrap_or(SHUTDOWN_GRACE_S);
+        let force_after_s = u16::try_from(self.force_after_s.unwrap_or(default_s.into()))
             .ok()
             .filter(|it| *it <= SHUTDOWN_TIMEOUT_MAX_S)
             .ok_or_else(|| {
@@ -119,7 +123,6 @@ impl Request for ClusterShutdownRequest {
                 .ok_or_else(|| out_of_range("the time until boards wake", 1, WAKE_AFTER_MAX_S))
         });
         let wake_after_s = wake_after_s.transpose()?;
-        let view = client.view()?;
         match require_services(&view, "shutdowns of the whole cluster") {
             // A battery does not wait for a board that is down. The others may have heard its release, and refuse
             // if not.

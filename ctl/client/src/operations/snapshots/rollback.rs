@@ -6,7 +6,7 @@
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::service::jobs::{JobTask, ReplicaRank};
-use cluster_proto::state::types::{Operation, Wanted};
+use cluster_proto::state::types::{Operation, PowerOffAction, Wanted};
 use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use hearth_pack::container::is_image_volume;
@@ -19,14 +19,15 @@ use super::take::{change_catalogs, check_not_started, new_snapshot};
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::operations::containers::UPDATE_SNAPSHOT_PREFIX;
-use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
+use crate::operations::guests::lifecycle::{RUN_TIMEOUT, is_stopped, wait_running};
+use crate::operations::guests::stopping;
 use crate::operations::replicas::only_copy_note;
 use crate::operations::volumes::{SnapshotInfo, VolumeInfo, volume_name};
 use crate::plan::executor::{self, Effects, Request, impl_plan, recheck, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, Code, Loss, LossKind, Result, VolumeSize, Waited};
 
-/// Asks to roll a guest back. One that runs is stopped as if its plug were pulled, and booted again.
+/// Asks to roll a guest back. One that runs is shut down first, and booted again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RollbackRequest {
@@ -245,11 +246,14 @@ impl Rollback {
     }
 
     fn is_wanted_running(&self) -> bool {
-        self.guest
-            .view
-            .state
-            .guest(self.guest.guest)
-            .is_some_and(|it| it.wanted == Wanted::Running)
+        let (state, guest) = (&self.guest.view.state, self.guest.guest);
+        let is_stopping = state
+            .forced_shutdown(guest)
+            .is_some_and(|it| it.then == PowerOffAction::Stop);
+        !is_stopping
+            && state
+                .guest(guest)
+                .is_some_and(|it| it.wanted == Wanted::Running)
     }
 
     fn losses(&self, client: &Client) -> Vec<Loss> {
@@ -273,17 +277,11 @@ impl Rollback {
 
     fn stop(&self, client: &mut Client) -> Result<()> {
         let (guest, name) = (self.guest.guest, &self.guest.name);
-        if self.is_wanted_running() {
+        let mut waited = Waited::Complete;
+        if !is_stopped(&self.guest.view, guest) {
             client.step(format!("stopping {name}"));
-            submit(
-                client,
-                Operation::Want {
-                    guest,
-                    wanted: Wanted::Stopped,
-                },
-            )?;
+            waited = stopping::stop(client, guest)?;
         }
-        let waited = wait_stopped(client, guest)?;
         if client.is_cancelled() {
             return Err(Code::Cancelled.error(format!("cancelled: {name} is not rolled back")));
         }

@@ -116,8 +116,7 @@ pub fn manual_steps(found: &[Change], configuration: &Path, restart: bool) -> Ve
             )),
             Step::Dismiss { .. } => next.push(format!("{name}: switch it off")),
             Step::Replace { .. } if !restart => next.push(format!(
-                "{name} changes when it starts next: `hearth guest reboot {name}`, or `hearth guest restart {name}` \
-                 to pull its plug"
+                "{name} changes when it starts next: `hearth guest restart {name}`"
             )),
             _ => {}
         }

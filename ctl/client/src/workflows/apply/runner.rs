@@ -4,7 +4,9 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::state::types::{GuestSpec, Manager, Operation, ReplicaRules, Wanted};
+use cluster_proto::state::types::{
+    GuestSpec, Manager, Operation, Phase, PowerOffAction, ReplicaRules, Wanted,
+};
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
 
@@ -16,7 +18,7 @@ use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
 use crate::operations::boards::drain::shutdown_blockers;
-use crate::operations::guests::stopping;
+use crate::operations::guests::stopping::{self, Stop};
 use crate::operations::replicas::view_when_verified;
 use crate::operations::volumes::drop_replica::DroppedReplica;
 use crate::operations::volumes::provision::{
@@ -179,7 +181,9 @@ impl Executor<'_> {
             ..GuestEntry::of(&files)
         };
         upload_images(self.client, &view, &entry.spec()?, &files.all())?;
-        entry.submit(&mut |it| submit(self.client, it), purpose)
+        let guest = entry.submit(&mut |it| submit(self.client, it), purpose)?;
+        stopping::record_timeout(self.client, guest, &files);
+        Ok(guest)
     }
 
     /// Changes the replication rules. Volumes that are in use gain or lose a third copy as with `hearth volume copies`.
@@ -235,7 +239,7 @@ impl Executor<'_> {
         let wants = |state: &FullClusterState, id| state.guest(id).map(|it| it.spec.wanted);
         let stops = (wants(&now, guest), wants(self.wanted, slot))
             == (Some(Wanted::Running), Some(Wanted::Stopped));
-        if stops && now.shuts_down_cleanly(guest) {
+        if stops {
             self.stop(guest, name)?;
         }
         self.revise_spec(guest, name)
@@ -265,24 +269,47 @@ impl Executor<'_> {
     }
 
     fn replace(&mut self, guest: GuestId, by: Option<GuestId>, name: &str) -> Result<()> {
-        let now = self.restart;
         if let Some(by) = by {
             // This run may have created its volumes again, because the boards that had them are gone.
             record_provided(self.client, (guest, by), &self.volumes.created_on)?;
         }
         let by = match by {
-            Some(_) if !now => return Ok(()),
+            Some(_) if !self.restart => return Ok(()),
             Some(by) => by,
             None => self.successor(guest, name)?,
         };
         let served = self.served_by(guest)?;
         self.check_cancelled()?;
-        submit(self.client, Operation::Replace { guest, by, now })?;
-        if !now {
+        // The successor takes the guest's place whenever that has stopped.
+        submit(
+            self.client,
+            Operation::Replace {
+                guest,
+                by,
+                now: false,
+            },
+        )?;
+        if !self.restart {
             return Ok(());
         }
+        let view = self.client.view()?;
+        // A guest that an operator is shutting down must not come back.
+        let then = view
+            .state
+            .shutdown(guest)
+            .map_or(PowerOffAction::Restart, |it| it.then);
+        let phase = view.state.guest(guest).map(|it| it.phase);
+        let stop = matches!(phase, Some(Phase::Starting | Phase::Running))
+            && view.state.successor(guest).is_some();
+        let stop = stop
+            .then(|| Stop::begin(self.client, guest, then))
+            .transpose()?;
         // Restarts are sequential, so that guests that serve the same clients are not all down at once.
-        self.wait(starting::watch(guest, name))?;
+        let started = self.wait(starting::watch(guest, name));
+        if let Some(stop) = stop {
+            stop.note_ending(self.client);
+        }
+        started?;
         self.wait_healthy(guest, &served)
     }
 
@@ -328,12 +355,13 @@ impl Executor<'_> {
     }
 
     fn stop(&mut self, guest: GuestId, name: &str) -> Result<()> {
-        let stop = stopping::stop_operation(&self.client.view()?, guest);
-        submit(self.client, stop)?;
+        let stop = Stop::begin(self.client, guest, PowerOffAction::Stop)?;
         self.wait(|_, view| {
             let wait = view.is_owned(guest).then(|| format!("{name} is stopping"));
             Ok(Vec::from_iter(stopping::progress(view, guest).or(wait)))
-        })
+        })?;
+        stop.note_ending(self.client);
+        Ok(())
     }
 
     fn delete(&mut self, guest: GuestId, name: &str) -> Result<()> {

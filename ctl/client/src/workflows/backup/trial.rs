@@ -455,6 +455,8 @@ pub fn remove_trials(client: &mut Client) {
 }
 
 fn remove_trial(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<()> {
+    // Its volumes are about to be deleted, so it has no need to shut down.
+    want(client, &view.guest_name(guest), Wanted::Stopped)?;
     stop(client, &view.guest_name(guest))?;
     // If its board is away it has to stay, and the next trial of the same guest needs its addresses.
     let operation = Operation::SetAddresses {

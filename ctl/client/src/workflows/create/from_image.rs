@@ -26,6 +26,7 @@ use crate::cluster::words::listed;
 use crate::operations::containers;
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_durable;
+use crate::operations::guests::stopping::record_timeout;
 use crate::operations::load::{check_known, load_guest};
 use crate::operations::policy::{DefaultDelay, Policy};
 use crate::operations::replicas::board_names;
@@ -322,7 +323,11 @@ impl Prepared {
             policy: self.policy.clone(),
             ..GuestEntry::of(files)
         };
-        client.uncancellable(|client| entry.submit(&mut |it| submit(client, it), Purpose::Stopped))
+        client.uncancellable(|client| {
+            let guest = entry.submit(&mut |it| submit(client, it), Purpose::Stopped)?;
+            record_timeout(client, guest, files);
+            Ok(guest)
+        })
     }
 
     /// Starts the guest as `apply` would, and records it beside or in the configuration.

@@ -30,6 +30,7 @@ use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::containers;
 use crate::operations::guests::lifecycle::wait_running;
+use crate::operations::guests::stopping::record_timeout;
 use crate::operations::load::load_guest;
 use crate::operations::policy::{self, DefaultDelay};
 use crate::operations::volumes::provision::{
@@ -151,6 +152,7 @@ impl Request for CreateGuestRequest {
         };
         upload_images(client, &view, &entry.spec()?, &files.all())?;
         let guest = entry.submit(&mut |it| submit(client, it), purpose)?;
+        record_timeout(client, guest, &files);
         let done = format!("guest {name} is created (number {guest})");
         Created::after_waiting(client, done, guest, starts, self.wait)
     }

@@ -79,8 +79,8 @@ pub struct GuestTemplate {
     /// What happens when it powers itself off. The default is Stop with firmware, and Restart with a kernel.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_poweroff: Option<PowerOffPolicy>,
-    /// How long it may take to shut down before its plug is pulled. The default is 120 with firmware or volumes, and
-    /// otherwise 0.
+    /// How long it may take to shut down before its plug is pulled. The default is 120, or longer for a container's
+    /// stop timeout. Zero pulls it at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(max = SHUTDOWN_TIMEOUT_MAX_S))]
     pub shutdown_seconds: Option<u16>,

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{Operation, Wanted};
 
 use crate::cluster::key_guard::{Use, is_key_volume, key_volume, server_guest};
-use crate::cluster::submit::submit;
-use crate::operations::guests::lifecycle::{plan_delete_with_volumes, wait_stopped};
+use crate::operations::guests::lifecycle::plan_delete_with_volumes;
+use crate::operations::guests::stopping;
 use crate::operations::volumes::disks::{disks, expected_boards};
 use crate::operations::volumes::{self, RemoveRequest};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
@@ -82,9 +81,7 @@ impl Request for RemoveServer {
 }
 
 fn delete(client: &mut Client, guest: GuestId, name: &str) -> Result<Done> {
-    let wanted = Wanted::Stopped;
-    submit(client, Operation::Want { guest, wanted })?;
-    if let Some(code) = wait_stopped(client, guest)?.code() {
+    if let Some(code) = stopping::stop(client, guest)?.code() {
         return Err(code.error(format!(
             "{name} is stopping, and nothing is deleted yet. `hearth server remove` continues from here, and \
              `hearth server install` starts it again"

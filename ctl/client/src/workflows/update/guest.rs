@@ -12,12 +12,11 @@ use super::snapshots::{self, EarlierSnapshots, FAILED};
 use super::{ImageChange, Prepared, UpdateRequest, Updated, describe, losses, projects};
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
-use crate::cluster::wait::wait_until;
 use crate::operations::containers::definition::settings_of;
 use crate::operations::containers::{cleanup, wait_for_healthcheck, wait_healthy};
 use crate::operations::guests::checks;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, is_stopped, wait_running};
-use crate::operations::guests::stopping::{longest_grace, stop_operation};
+use crate::operations::guests::stopping;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::snapshots::{RollbackRequest, TakeSnapshotRequest, plan_rollback};
 use crate::plan::executor::{Effects, refusal, refuse_if_cancelled};
@@ -395,7 +394,7 @@ impl GuestUpdate {
         let restored = client.uncancellable(|client| {
             let failed = client.view()?;
             if has_run {
-                self.stop(client, self.want(Wanted::Stopped))?;
+                self.stop(client)?;
                 self.free_name(client, FAILED)?;
                 plan_rollback(client, &self.rollback(Some(FAILED)))?.execute(client)?;
             }
@@ -436,22 +435,18 @@ impl GuestUpdate {
     fn shut_down(&self, client: &mut Client) -> Result<()> {
         let view = client.view()?;
         if !is_stopped(&view, self.guest) {
-            client.uncancellable(|client| self.stop(client, stop_operation(&view, self.guest)))?;
+            client.uncancellable(|client| self.stop(client))?;
         }
         refuse_if_cancelled(client)
     }
 
-    fn stop(&self, client: &mut Client, operation: Operation) -> Result<()> {
+    fn stop(&self, client: &mut Client) -> Result<()> {
         let name = &self.request.guest;
         // The guest's number may have passed to another one.
         if client.view()?.guest_named(name)? != self.guest {
             return Err(Code::StalePlan.error(format!("{name} was replaced meanwhile")));
         }
-        submit(client, operation)?;
-        let timeout = RUN_TIMEOUT + longest_grace(&client.view()?);
-        let waited = wait_until(client, Some(timeout), &mut |view| {
-            Vec::from_iter((!is_stopped(view, self.guest)).then(|| format!("{name} is stopping")))
-        })?;
+        let waited = stopping::stop(client, self.guest)?;
         waited.code().map_or(Ok(()), |code| {
             Err(code.error(format!("{name} does not stop: see `hearth why {name}`")))
         })

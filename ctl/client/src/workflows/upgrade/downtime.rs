@@ -1,11 +1,10 @@
 //! What restarting a board costs its cluster. A plan lists this, and its execution causes nothing that is not listed.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::limits::SHUTDOWN_GRACE_S;
 use cluster_proto::placement::{
     Verdict, failover_targets, fits_elsewhere, pinned_by_volume, verdict_live,
 };
-use cluster_proto::state::types::{Operation, PowerOffAction, Reason, Wanted};
+use cluster_proto::state::types::{Reason, Wanted};
 use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
@@ -109,7 +108,7 @@ pub(super) fn predict(
                 view.ram_mib(id),
                 why_stuck(view, state, id, board)
             );
-            if matches!(eviction(state, id), Operation::Restart { .. }) {
+            if state.terms.version < SERVICES_SINCE {
                 text += ". Its plug is pulled, so run `sync` in it or shut it down first";
             }
             add(DowntimeKind::GuestRestart, Some(id), text);
@@ -200,21 +199,6 @@ fn has_image_only_on(view: &ClusterView, guest: GuestId, board: BoardId) -> bool
         let image = state.images.iter().find(|it| it.digest == *digest);
         image.is_some_and(|it| it.holders().iter().eq([board])) && !is_durable(view, digest)
     })
-}
-
-/// Takes a guest off its drained board. It is still wanted, so the cluster starts it when the drain ends, even if this
-/// client is gone by then.
-pub(super) fn eviction(state: &FullClusterState, guest: GuestId) -> Operation {
-    // A first use of power buttons would lock out boards that go back to an earlier release.
-    match state.terms.version >= SERVICES_SINCE {
-        true => Operation::Shutdown {
-            guest,
-            then: PowerOffAction::Restart,
-            timeout_s: SHUTDOWN_GRACE_S,
-            force: true,
-        },
-        false => Operation::Restart { guest },
-    }
 }
 
 #[cfg(test)]

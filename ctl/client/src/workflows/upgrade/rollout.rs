@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId, Incarnation};
-use cluster_proto::state::types::{Guest, Operation, Phase, Wanted};
+use cluster_proto::state::types::{Guest, Operation, Phase, PowerOffAction, Wanted};
 use tempfile::TempDir;
 
 use super::claim::{UpgradeClaim, running_image};
-use super::downtime::{self, Downtime, DowntimeKind, eviction, is_stuck};
+use super::downtime::{self, Downtime, DowntimeKind, is_stuck};
 use super::loader::{Loader, UpgradeHost};
 use super::outdated::OutdatedBoard;
 use super::readiness::{
@@ -19,7 +19,7 @@ use crate::cluster::submit::submit;
 use crate::cluster::wait::{POLL_INTERVAL, wait_for};
 use crate::operations::boards::drain::{end_drain, shutdown_blockers, start_drain};
 use crate::operations::boards::failover::{ArmRequest, set_armed};
-use crate::operations::guests::{health, stopping};
+use crate::operations::guests::stopping::{self, Stop};
 use crate::operations::protection::obstacles;
 use crate::plan::executor::{Effects, Request};
 use crate::{Client, ClusterView, Code, Error, Result, Waited};
@@ -384,14 +384,9 @@ impl Rollout<'_> {
             if shutdown_blockers(&view, id).is_empty() {
                 return Ok(End::Done);
             }
-            let symptoms = health::ask(self.client, &view)?;
+            // They are still wanted, so the cluster starts them when the drain ends, even without this client.
             for guest in stranded(&view, id) {
-                // A dead guest would only let its power button's time run out.
-                let operation = match symptoms.iter().any(|it| it.0 == guest && it.1.is_certain()) {
-                    true => Operation::Restart { guest },
-                    false => eviction(&view.state, guest),
-                };
-                submit(self.client, operation)?;
+                Stop::begin(self.client, guest, PowerOffAction::Restart)?;
                 evicted.push(guest);
             }
             // The board that answers may be behind.

@@ -36,7 +36,8 @@ use super::turns::{Contender, exclude_others_as};
 use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
-use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running, wait_stopped};
+use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running};
+use crate::operations::guests::stopping;
 use crate::operations::volumes::volume_name;
 use crate::plan::executor::{self, Effects, Request};
 use crate::plan::planned::Planned;
@@ -338,11 +339,10 @@ pub(super) fn want(client: &mut Client, name: &str, wanted: Wanted) -> Result<()
     })
 }
 
-/// Stops a guest as if its plug were pulled, and waits for that.
+/// Stops a guest, and waits for that.
 pub(super) fn stop(client: &mut Client, name: &str) -> Result<()> {
-    want(client, name, Wanted::Stopped)?;
     let guest = client.view()?.guest_named(name)?;
-    match wait_stopped(client, guest)? {
+    match stopping::stop(client, guest)? {
         _ if client.is_cancelled() => {
             Err(Code::Cancelled.error(format!("cancelled: {name} is not restored")))
         }

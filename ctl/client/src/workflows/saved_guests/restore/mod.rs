@@ -16,15 +16,15 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::state::types::{EventKind, Operation, Phase, Wanted};
+use cluster_proto::state::types::{EventKind, Phase};
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::key_guard::Use;
-use crate::cluster::submit::submit;
 use crate::cluster::words::{self, listed};
 use crate::operations::guests::lifecycle::{is_stopped, wait_stopped};
+use crate::operations::guests::stopping;
 use crate::operations::volumes::disks::optional_board;
 use crate::plan::executor::{self, Effects, Request, authorize};
 use crate::plan::loss::{Loss, LossKind};
@@ -246,9 +246,7 @@ fn stop(client: &mut Client, guest: GuestId, force: bool, planned: &[Loss]) -> R
         return Ok(Waited::Complete);
     };
     authorize(client, planned, &[loss])?;
-    let wanted = Wanted::Stopped;
-    submit(client, Operation::Want { guest, wanted })?;
-    wait_stopped(client, guest)
+    stopping::stop(client, guest)
 }
 
 /// Restores a stopped guest at the cost of `losses`. Returns `None` if that was cancelled, and the guest is stopped.
