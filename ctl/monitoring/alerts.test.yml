@@ -205,6 +205,14 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'hearth_cluster_troubles{kind="single_copy"}', values: 0+0x9 1+0x80 }
+    promql_expr_test:
+      - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthSingleCopy"})'
+        eval_time: 69m
+      - { expr: *firing, eval_time: 70m, exp_samples: [{ value: 1 }] }
+
+  - interval: 1m
+    input_series:
       - { series: 'hearth_guest_trouble{guest="web",kind="unprotected"}', values: _x10 1+0x80 }
     promql_expr_test:
       - expr: &firing 'count(ALERTS{alertstate="firing", alertname="HearthGuestUnprotected"})'

@@ -256,6 +256,15 @@ groups:
             `hearth why {{ $labels.guest }}` says which. Bring its board back, or wait for the resync. Keep the boards
             with the in-sync replicas running until then.
 
+      - alert: HearthSingleCopy
+        expr: hearth_cluster_troubles{kind="single_copy"} > 0
+        for: 1h
+        labels: { severity: warning, trouble: single_copy }
+        annotations:
+          summary: A guest's volumes have one copy, although a second is possible
+          description: >-
+            `hearth status` names the guest, with the commands that add a second copy or accept a single one.
+
       - alert: HearthGuestUnprotected
         expr: hearth_guest_trouble{kind="unprotected"} == 1
         for: 10m

@@ -93,7 +93,7 @@ name = 'web'
 memory = '64M'
 kernel = '~/Image'
 initrd = '~/initrd'
-disk = [{ image = '~/root.img' }, { image = '~/data.img', volume = 'data' }]
+disk = [{ image = '~/root.img', ephemeral = true }, { image = '~/data.img', volume = 'data' }]
 ";
     fs::write(folder.path().join("cluster.toml"), text).unwrap();
     let packed = Command::new(env!("CARGO_BIN_EXE_hearth"))

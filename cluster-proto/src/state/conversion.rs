@@ -76,7 +76,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Whether a read-only volume may move with its guest: it is an ISO or a container's image, and no other guest
     /// reads it.
-    fn is_own_image(&self, volume: &Volume) -> bool {
+    #[must_use]
+    pub fn is_own_image(&self, volume: &Volume) -> bool {
         let is_shared = |it: &Volume| {
             it.guest != volume.guest
                 && it.name == volume.name

@@ -7,18 +7,45 @@ use super::records::{Denied, Name, Volume};
 use super::volumes::VOLUME_MIB_MAX;
 use crate::ids::{GuestId, GuestSet};
 use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS};
-use crate::wire::codec::record;
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
 
-record! {
-    /// How a volume is created on a pool. It has no effect on a volume that exists.
-    #[derive(Default)]
-    VolumeOptions {
-        /// No space is reserved for it.
-        is_thin: bool,
-        /// The template of which it starts as a clone.
-        template: Option<Name>,
-        /// The size of that clone in MiB; zero for the template's own.
-        size_mib: u32,
+/// The bits of the first byte of encoded [`VolumeOptions`].
+const THIN: u8 = 1 << 0;
+const SINGLE_COPY_CHOSEN: u8 = 1 << 1;
+
+/// How a volume is created on a pool. It has no effect on a volume that exists.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct VolumeOptions {
+    /// No space is reserved for it.
+    pub is_thin: bool,
+    /// An operator has chosen to keep a single copy. This counts for all volumes of its guest, and only tools read it.
+    pub is_single_copy_chosen: bool,
+    /// The template of which it starts as a clone.
+    pub template: Option<Name>,
+    /// The size of that clone in MiB; zero for the template's own.
+    pub size_mib: u32,
+}
+
+impl Wire for VolumeOptions {
+    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
+        let flags = flag(self.is_thin, THIN) | flag(self.is_single_copy_chosen, SINGLE_COPY_CHOSEN);
+        flags.put(to)?;
+        self.template.put(to)?;
+        self.size_mib.put(to)
+    }
+
+    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let flags = u8::get(from)?;
+        if flags & !(THIN | SINGLE_COPY_CHOSEN) != 0 {
+            return Err(Malformed::Range);
+        }
+        Ok(Self {
+            is_thin: flags & THIN != 0,
+            is_single_copy_chosen: flags & SINGLE_COPY_CHOSEN != 0,
+            template: Wire::get(from)?,
+            size_mib: Wire::get(from)?,
+        })
     }
 }
 
@@ -59,6 +86,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn is_thin(&self, volume: &Volume) -> bool {
         self.volume_options(volume).is_some_and(|it| it.is_thin)
+    }
+
+    /// True if an operator has chosen to keep a single copy of a guest's volumes.
+    #[must_use]
+    pub fn is_single_copy_chosen(&self, id: GuestId) -> bool {
+        let options = self.options.get(id.at());
+        options.is_some_and(|it| it.volumes.iter().any(|it| it.is_single_copy_chosen))
     }
 
     /// The template of which a volume starts as a clone.

@@ -311,6 +311,7 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
         state.checks[at].verdict = CheckVerdict::Failing { failure };
         state.options[at].addresses = filled(Some(address.clone()));
         state.options[at].volumes = filled(VolumeOptions {
+            is_single_copy_chosen: false,
             template: Some(name("template", 0)),
             ..Default::default()
         });

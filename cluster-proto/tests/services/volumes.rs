@@ -20,6 +20,7 @@ impl Cluster {
         };
         self.done(Operation::CreateVolume { volume });
         let options = [VolumeOptions {
+            is_single_copy_chosen: false,
             is_thin: true,
             template: template.try_into().ok(),
             size_mib: 0,

@@ -85,14 +85,15 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   pci = 2                    # its PCI device number, 1 to 7; default the next
 
   [[guest.disk]]             # up to 4
-  image = "root.ext4"        # a disk image, fresh at every start of the guest, or:
+  image = "root.ext4"        # a disk image; a writable disk also needs `volume` or `ephemeral`
   volume = "web-data"        # a volume on the board's disk; if it is missing, it is created from `image`
+  ephemeral = true           # instead of a volume: the disk returns to its image at every start
   iso = "installer.iso"      # instead of an image: a read-only volume, which boots while no other disk does
   checksum = "9f86d0..."     # for an http(s) URL: its SHA-256 or SHA-512, or a checksum list's URL; also sha256, sha512
   raw = true                 # the image is taken byte for byte, even if it looks compressed or like qcow2
   template = "debian"        # or it is a clone of what `hearth image add` has stored; needs a pool
   thin = true                # no space is reserved for the volume; default only with a template; needs a pool
-  copies = 2                 # on how many boards the volume is kept: 1 to 3; default 1
+  copies = 2                 # on how many boards the volume is kept: 1 to 3; default 2 where possible
   replica_timeout = "10s"    # how long a copy may hold up a write before it leaves the in-sync set
   size = 1024                # MiB; default that of the image or template; a volume with neither starts empty
   overlay = 256              # MiB that can be written over an image; default all of it

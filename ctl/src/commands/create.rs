@@ -14,7 +14,7 @@ use hearth_client::create::{
     ImageGuestWithPolicy, plan_from_container, plan_from_image_with_policy,
 };
 use hearth_client::why::{self, Explanation};
-use hearth_client::{Client, Plan, Planned, Result, Wait};
+use hearth_client::{Client, Code, Plan, Planned, Result, Wait};
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
 use hearth_common::units::Unit;
@@ -89,9 +89,12 @@ pub struct Arguments {
     /// When not every guest fits, those with a higher priority run first.
     #[arg(long, value_name = "0..255", default_value_t = 100)]
     priority: u8,
-    /// A disk over an image, fresh at every start; may be given several times.
+    /// A disk over an image, fresh at every start; may be given several times. It needs --ephemeral.
     #[arg(long = "disk", value_name = "FILE")]
     disks: Vec<String>,
+    /// Accept that each --disk loses its writes at every start.
+    #[arg(long, requires = "disks")]
+    ephemeral: bool,
     /// A NIC, with a MAC address derived from the cluster's and the guest's name.
     #[arg(long)]
     nic: bool,
@@ -255,6 +258,12 @@ impl Arguments {
         }
         // A JSON string is also a valid TOML string.
         let quoted = |text: &str| serde_json::Value::from(text).to_string();
+        if !self.disks.is_empty() && !self.ephemeral {
+            return Err(Code::InvalidRequest.error(
+                "a --disk would lose its writes at every start. Add --ephemeral to accept that. To keep them, leave \
+                 it out, and run `hearth guest disk add GUEST --image FILE` afterwards",
+            ));
+        }
         let mut text = format!("[[guest]]\n{}", self.policy.given().to_toml());
         let mut line = |key: &str, value: String| {
             let _ = writeln!(text, "{key} = {value}"); // Writing to a string cannot fail.
@@ -279,7 +288,7 @@ impl Arguments {
         } else if self.nic {
             line("nic", "[{}]".into());
         }
-        let table = |disk: &String| format!("{{ image = {} }}", quoted(disk));
+        let table = |disk: &String| format!("{{ image = {}, ephemeral = true }}", quoted(disk));
         let disks: Vec<_> = self.disks.iter().map(table).collect();
         line("disk", format!("[{}]", disks.join(", ")));
         let path = PathBuf::from("the command line");

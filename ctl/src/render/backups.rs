@@ -58,6 +58,12 @@ fn write_backups(f: &mut fmt::Formatter<'_>, backups: &[GuestBackup]) -> fmt::Re
             "backup {} of {} holds {data}: read {read} from the boards, stored {added}{freeze}",
             it.number, it.guest
         )?;
+        for disk in &it.ephemeral_disks {
+            writeln!(
+                f,
+                "  it leaves out what was written to the ephemeral disk {disk}"
+            )?;
+        }
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ memory = 8
 kernel = 'disks'
 board = 'gamma'
 nic = [{}]
-disk = [{ image = 'mail.img', volume = 'store', size = 12 }]
+disk = [{ image = 'mail.img', volume = 'store', size = 12, copies = 1 }]
 [backup]
 repository = 'repository'
 schedule = 'manual'

@@ -14,7 +14,7 @@ fn a_guest_is_made_while_the_cluster_runs() {
     let kernel: Vec<u8> = (0..200_000u32).map(|n| (n * 7 % 251) as u8).collect();
     fs::write(boards.path("new-kernel"), kernel).unwrap();
     fs::write(boards.path("disk"), vec![5; 70_000]).unwrap();
-    let table = "[[guest]]\nname = 'late'\nmemory = 16\nkernel = 'new-kernel'\nallowed = ['beta']\n[[guest.disk]]\nimage = 'disk'\noverlay = 2\n";
+    let table = "[[guest]]\nname = 'late'\nmemory = 16\nkernel = 'new-kernel'\nallowed = ['beta']\n[[guest.disk]]\nimage = 'disk'\nephemeral = true\noverlay = 2\n";
     fs::write(boards.path("late.toml"), table).unwrap();
     let made = boards.hearth(&["guest", "create", "late.toml", "--json"]);
     let made: Value = serde_json::from_slice(&made.stdout).unwrap();
@@ -44,6 +44,7 @@ fn a_guest_is_made_while_the_cluster_runs() {
         "new-kernel",
         "--memory",
         "16",
+        "--ephemeral",
         "--disk",
         "disk",
         "--stopped",

@@ -145,9 +145,9 @@ impl Guest {
         self
     }
 
-    /// With a disk on this volume of the board's disk.
+    /// With a disk on this local volume of the board's disk.
     pub fn volume(self, name: &str) -> Self {
-        self.device("disk", &format!("volume = {name:?}"))
+        self.device("disk", &format!("volume = {name:?}\ncopies = 1"))
     }
 
     /// With a volume of that name on the disks of two boards.
@@ -164,8 +164,18 @@ impl Guest {
     pub fn image(self, image: &Path) -> Self {
         self.device(
             "disk",
-            &format!("image = {:?}", image.display().to_string()),
+            &format!(
+                "image = {:?}\nephemeral = true",
+                image.display().to_string()
+            ),
         )
+    }
+
+    /// Makes the disk that it got last from an [image](Self::image) a volume with so many copies.
+    pub fn kept_in(mut self, volume: &str, copies: u8) -> Self {
+        let kept = self.devices.strip_suffix("ephemeral = true\n");
+        self.devices = kept.expect("its last device is an ephemeral disk").into();
+        self.key_of_device(&format!("volume = {volume:?}\ncopies = {copies}"))
     }
 
     /// With a virtio console, besides its PL011.

@@ -34,6 +34,10 @@ identifiers! {
         AddBoard = "add_board",
         /// Repairs the repositories of backups.
         RepairBackups = "repair_backups",
+        /// Gives a volume, and the others of its guest, a second copy.
+        AddCopy = "add_copy",
+        /// Accepts that a volume, and the others of its guest, have a single copy.
+        KeepOneCopy = "keep_one_copy",
         /// Explains the state of a guest, service or group, with what to do about it.
         Explain = "explain",
     }
@@ -45,14 +49,14 @@ identifiers! {
 pub struct Advice {
     /// What to do.
     pub action: ActionId,
-    /// The name of the guest or board; `null` for the whole cluster.
+    /// The name of the guest, board or volume; `null` for the whole cluster.
     pub subject: Option<String>,
     /// The command that does it. The sentence has this in backquotes.
     pub command: String,
 }
 
 impl Advice {
-    /// The advice to do `action` to the guest or board with that name.
+    /// The advice to do `action` to the guest, board or volume with that name.
     pub fn new(action: ActionId, subject: Option<&str>) -> Self {
         let words = match action {
             ActionId::Start => "guest start",
@@ -67,12 +71,19 @@ impl Advice {
             ActionId::Upgrade => "upgrade",
             ActionId::AddBoard => "board add",
             ActionId::RepairBackups => "backup repair",
+            ActionId::AddCopy | ActionId::KeepOneCopy => "volume copies",
             ActionId::Explain | ActionId::Unknown => "why",
+        };
+        let number = match action {
+            ActionId::AddCopy => Some("2"),
+            ActionId::KeepOneCopy => Some("1"),
+            _ => None,
         };
         Self {
             action,
             subject: subject.map(String::from),
-            command: Vec::from_iter(["hearth", words].into_iter().chain(subject)).join(" "),
+            command: Vec::from_iter(["hearth", words].into_iter().chain(subject).chain(number))
+                .join(" "),
         }
     }
 

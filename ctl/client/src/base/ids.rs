@@ -221,6 +221,8 @@ identifiers! {
         BackupDamaged = "backup_damaged",
         /// A guest's backup has failed its trial restore, and none has passed since.
         TrialFailed = "trial_failed",
+        /// A guest's volumes have one copy, nobody has chosen that, and a second is possible.
+        SingleCopy = "single_copy",
     }
 }
 

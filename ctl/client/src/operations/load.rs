@@ -12,9 +12,10 @@ use hearth_pack::container::KnownContainer;
 use hearth_pack::{FullClusterState, GuestFiles, Lock};
 use toml_edit::{ArrayOfTables, DocumentMut, Table};
 
+use crate::operations::disk_pins;
 use crate::operations::firmware::pins;
 use crate::plan::executor::refusal;
-use crate::{CancelToken, Client, Code, Error, Meter, Result};
+use crate::{CancelToken, Client, ClusterView, Code, Error, Meter, Result};
 
 /// The tables of `cluster.toml` that a guest's own depends on.
 const CLUSTER_TABLES: [&str; 3] = ["cluster", "board", "witness"];
@@ -22,11 +23,12 @@ const CLUSTER_TABLES: [&str; 3] = ["cluster", "board", "witness"];
 /// Reads the client's configuration file. Remarks on its images are left in the result, because an operation reads it
 /// for the plan and again for the execution, and should report them once.
 ///
-/// Guests keep the firmware and UUID that they have in the cluster, unless the file names others.
+/// Guests keep the firmware, UUID and disks that they have in the cluster, unless the file names others.
 pub fn load_configuration(client: &mut Client) -> Result<(pack::Plan, Lock)> {
     let source = Source::read(&client.config().path)?;
     let pinned = client.view().and_then(|view| {
         pins::record(client, &view)?;
+        disk_pins::record(client, &view, &source.text)?;
         pins::fetch_named(client, &view, &source.text)
     });
     // The file's mistakes are reported even if no board answers.
@@ -40,7 +42,19 @@ pub fn check_configuration(client: &Client, source: &Source) -> Result<(pack::Pl
     Ok(pack::load_source(source, &observer)?)
 }
 
-/// The same with this lock. A file that is named after the digest of an image in `state` stands for that image.
+/// Reads a configuration that is not the client's file, with pins that are taken from the cluster and not stored.
+pub fn check_unstored(
+    client: &mut Client,
+    view: &ClusterView,
+    source: &Source,
+) -> Result<pack::Plan> {
+    let mut lock = Lock::read(&source.path)?.unwrap_or_default();
+    disk_pins::update(client, view, &source.text, &mut lock)?;
+    let observer: Arc<dyn pack::Observer> = Collector::new(client);
+    Ok(pack::load_held(source, &lock, &[], &observer)?)
+}
+
+/// Reads a text for the client's configuration file with this lock. A file that is named after the digest of an image in `state` stands for that image.
 /// What is `known` of a container guest counts instead of its pins.
 pub fn check_known(
     client: &Client,
@@ -90,16 +104,22 @@ pub fn without_lines(error: Error) -> Error {
 
 /// Reads a single `[[guest]]` table. Also returns the remarks on its images.
 pub fn load_guest(
-    client: &Client,
+    client: &mut Client,
     source: Source,
     known: Option<&KnownContainer>,
 ) -> Result<(GuestFiles, GuestPolicy, Vec<String>)> {
+    let mut outline = client.outline.clone();
+    // The guest is new, whatever had its name before.
+    outline.lock.set_disk_pins(&pack::DiskPins::new());
+    let asked = (client.view())
+        .and_then(|view| disk_pins::update(client, &view, &source.text, &mut outline.lock));
     let collector = Collector::new(client);
     let observer: Arc<dyn pack::Observer> = collector.clone();
     let folder = source.path.parent().unwrap_or(Path::new(""));
-    let (files, policy) =
-        pack::load_known_guest(&source, folder, &client.outline, known, &observer)
-            .map_err(|problems| Error::configuration(source, problems))?;
+    let (files, policy) = pack::load_known_guest(&source, folder, &outline, known, &observer)
+        .map_err(|problems| Error::configuration(source, problems))?;
+    // The table's mistakes are reported even if no board answers.
+    asked?;
     Ok((
         files,
         policy,

@@ -68,7 +68,8 @@ impl PackageInfo {
                 ..package.settings()
             },
         };
-        let has_pool_volumes = package.manifest().volume_options().any(|it| !it.is_empty());
+        let has_pool_volumes = (package.manifest().volume_options().flatten())
+            .any(|it| it.is_thin || it.template.is_some());
         let (digest, mac) = (
             state.package_digest(),
             package.board().mac.map_or(nic, Mac::octets),

@@ -16,6 +16,7 @@ use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use serde::Deserialize;
 
+use crate::config::disk_pins::{DiskPin, DiskPins, PinnedDisks};
 use crate::config::guest::container::ContainerPin;
 use crate::config::pins::{Pin, PinnedSeeds};
 use crate::secret;
@@ -31,6 +32,11 @@ const SEEDS: &str = "seeds";
 const CONTAINERS: &str = "containers";
 /// The table with the names that renamed guests have left, and what stands for each in the addresses of its next guest.
 const VACATED: &str = "vacated";
+
+/// The table with the pins of guests' disks.
+const DISKS: &str = "disks";
+/// The list of the boards that could take no copy when the cluster was last asked about a new guest.
+const UNUSABLE_BOARDS: &str = "unusable_boards";
 
 /// What is kept.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -76,10 +82,12 @@ impl Lock {
     /// # Errors
     /// The system has no random numbers.
     pub fn new() -> Result<Self, String> {
-        Ok(Self {
+        let mut lock = Self {
             id: Some(format!("{:016x}", secret::random_number()?)),
             ..Self::default()
-        })
+        };
+        lock.set_disk_pins(&DiskPins::new());
+        Ok(lock)
     }
 
     /// Reads the lock of `configuration`, if there is one.
@@ -108,6 +116,8 @@ impl Lock {
             return Err(format!("it names more than {MAX_BOARDS} boards"));
         }
         self.try_containers()
+            .map_err(|error| error.message().to_string())?;
+        self.try_disk_pins()
             .map_err(|error| error.message().to_string())?;
         let mut addresses = self.addresses.values().flatten();
         match addresses.find(|it| it.parse::<Mac>().is_err()) {
@@ -183,7 +193,7 @@ impl Lock {
         for (key, value) in self
             .later
             .iter()
-            .filter(|it| it.0 != SEEDS && it.0 != CONTAINERS)
+            .filter(|it| ![SEEDS, CONTAINERS, DISKS].contains(&it.0.as_str()))
         {
             let _ = writeln!(text, "{key} = {value}");
         }
@@ -203,6 +213,12 @@ impl Lock {
             let _ = writeln!(text, "\n[{SEEDS}]");
             for (guest, digests) in seeds {
                 let _ = writeln!(text, "{guest:?} = {digests:?}");
+            }
+        }
+        if let Some(pins) = self.later.get(DISKS).and_then(toml::Value::as_table) {
+            let _ = writeln!(text, "\n[{DISKS}]");
+            for (guest, pin) in pins {
+                let _ = writeln!(text, "{guest:?} = {pin}");
             }
         }
         for (guest, pins) in self.containers() {
@@ -261,6 +277,49 @@ impl Lock {
                 toml::Value::try_from(pins).expect("pins have only texts and numbers"),
             );
         }
+    }
+
+    /// The pins of the guests' disks; `None` if none were ever recorded, so that any guest may be an existing one.
+    pub fn disk_pins(&self) -> Option<DiskPins> {
+        self.try_disk_pins().ok()?
+    }
+
+    fn try_disk_pins(&self) -> Result<Option<DiskPins>, toml::de::Error> {
+        let table = self.later.get(DISKS);
+        table.map(|it| it.clone().try_into()).transpose()
+    }
+
+    /// Replaces the pins of all guests' disks. From then on, a guest without one is new.
+    pub fn set_disk_pins(&mut self, pins: &DiskPins) {
+        let table = toml::Value::try_from(pins).expect("pins have only texts and numbers");
+        self.later.insert(DISKS.into(), table);
+    }
+
+    /// What is known of the disks of a guest, which may have had a `former` name.
+    pub(crate) fn pinned_disks(&self, name: Option<&Name>, former: Option<&Name>) -> PinnedDisks {
+        let Some(pins) = self.later.get(DISKS) else {
+            return PinnedDisks::Unrecorded;
+        };
+        let mut names = self.pin_names(name, former);
+        let pin: Option<DiskPin> =
+            names.find_map(|it| pins.get(it.as_str())?.clone().try_into().ok());
+        PinnedDisks::Recorded(pin.unwrap_or_default())
+    }
+
+    /// Records the boards that do not count for the default number of copies.
+    pub fn set_unusable_boards(&mut self, names: Vec<String>) {
+        self.later.remove(UNUSABLE_BOARDS);
+        if !names.is_empty() {
+            self.later.insert(UNUSABLE_BOARDS.into(), names.into());
+        }
+    }
+
+    pub(crate) fn is_unusable_board(&self, name: &Name) -> bool {
+        let names = self
+            .later
+            .get(UNUSABLE_BOARDS)
+            .and_then(toml::Value::as_array);
+        names.is_some_and(|all| all.iter().any(|it| it.as_str() == Some(name.as_str())))
     }
 
     fn cloud_seeds(&self) -> Option<BTreeMap<String, Vec<String>>> {
@@ -361,6 +420,13 @@ impl Lock {
             containers.insert(new.into(), pins);
         }
         self.set_containers(&containers);
+        if let Some(mut pins) = self.disk_pins() {
+            pins.remove(new);
+            if let Some(pin) = pins.remove(old) {
+                pins.insert(new.into(), pin);
+            }
+            self.set_disk_pins(&pins);
+        }
         self.machines.remove(new);
         if let Some(pin) = self.machines.remove(old) {
             self.machines.insert(new.into(), pin);

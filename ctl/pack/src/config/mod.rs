@@ -9,6 +9,7 @@ pub mod backup;
 pub(crate) mod boards;
 pub(crate) mod capacity;
 pub(crate) mod cluster_table;
+pub(crate) mod disk_pins;
 pub(crate) mod full_state;
 pub(crate) mod group;
 pub(crate) mod guest;

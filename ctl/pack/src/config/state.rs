@@ -17,6 +17,7 @@ use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::Problem;
 
+use crate::config::disk_pins::DiskPin;
 use crate::config::full_state::FullClusterState;
 use crate::config::guest::container::ContainerPin;
 use crate::config::guest::disks::new_volume::volume_options;
@@ -159,6 +160,7 @@ impl Plan {
         let package = self.first_cluster_state().map_err(Failure::Trouble)?;
         lock.package = Some(format!("{:016x}", package.package_digest()));
         self.pin_containers(lock, &package);
+        self.pin_disks(lock, &package);
         self.settings.edition = lock.edition;
         self.settings.former_pace = lock.pace();
         Ok(())
@@ -174,6 +176,19 @@ impl Plan {
                 Some((planned.guest.name.to_string(), vec![pin]))
             });
         lock.set_containers(&pins.collect());
+    }
+
+    /// Records what the guests keep of their disks. `state` is the one with which the cluster begins.
+    fn pin_disks(&self, lock: &mut Lock, state: &FullClusterState) {
+        // Only the cluster can say which guests of an earlier release's configuration exist.
+        if lock.disk_pins().is_none() && !self.is_standalone() {
+            return;
+        }
+        let guests = (0..).map(GuestId).zip(self.machines());
+        let pins = guests
+            .filter_map(|(id, it)| Some((it.guest.name.to_string(), DiskPin::of(state, id)?)));
+        lock.set_disk_pins(&pins.collect());
+        lock.set_unusable_boards(Vec::new());
     }
 
     /// Records what the guests with firmware keep.

@@ -257,7 +257,7 @@ fn mistakes_of_copies_have_their_line() {
             "a volume with several `copies` cannot be `read_only`",
         ),
         (
-            format!("{two}[[guest.disk]]\nvolume = 'b'"),
+            format!("{two}[[guest.disk]]\nvolume = 'b'\ncopies = 1"),
             17,
             "this volume is on one board, and others of the guest are on two",
         ),

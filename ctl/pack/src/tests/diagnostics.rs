@@ -15,13 +15,13 @@ board = 'alpha'; allowed = ['alpha', 'beta']; priority = 1; wanted = 'running'; 
 failover_delay = '1s'; check = 'tcp:22'; check_startup = '1m'; check_interval = '1s'; check_failures = 2
 [[guest.nic]]; mac = '02:00:00:00:00:02'; macs = 'any'; xdp = true; vlan = 2; trunk = false; address = '10.7.0.9/24'
 [[guest.disk]]; image = 'initrd'; volume = 'data'; copies = 2; size = 2; read_only = false; raw = true
-[[guest.disk]]; name = 'root'; image = 'initrd'; size = 2; overlay = 2
+[[guest.disk]]; name = 'root'; image = 'initrd'; size = 2; overlay = 2; ephemeral = true
 [[guest]]; name = 'nas'; memory = 128; firmware = 'initrd'
 [[guest.disk]]; volume = 'nas'; template = 'base'; thin = true
 [[guest.disk]]; iso = 'initrd'; volume = 'installer'; name = 'iso'; raw = true
 [[group]]; name = 'app'; size = 2; memory = 16; kernel = 'flat.bin'; addresses = '10.7.0.21-10.7.0.29/24'
 [[group.nic]]
-[[group.disk]]; image = 'initrd'
+[[group.disk]]; image = 'initrd'; ephemeral = true
 [[group.disk]]; volume = 'root'; template = 'base'
 [[service]]; name = 'www'; address = '10.7.0.50:80'; to = 'group:app'; http = '/'";
 

@@ -3,6 +3,7 @@
 mod cluster;
 mod devices;
 mod diagnostics;
+mod disk_defaults;
 mod files;
 mod firmware;
 mod policy;

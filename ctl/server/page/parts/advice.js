@@ -12,6 +12,7 @@ import { Action, Sentence } from "./basics.js";
  */
 function remedy({ action, subject }) {
   const [guest, board] = [path`/guests/${subject ?? ""}`, path`/boards/${subject ?? ""}`];
+  const copies = path`/volumes/${subject ?? ""}/copies`;
   const mayAct = () => !!state.overview?.status?.guests.some((it) => it.name === subject && mayOperate(it));
   /** @type {Partial<Record<Api<"ActionId">, ReturnType<typeof remedy>>>} */
   const remedies = {
@@ -21,6 +22,8 @@ function remedy({ action, subject }) {
     cancel_migration: [`Keep ${subject} here`, mayAct, ["DELETE", `${guest}/migration`]],
     back_up: [`Back up ${subject}`, mayAct, ["POST", `${guest}/backups`]],
     try_restore: [`Try a restore of ${subject}`, mayAct, ["POST", `${guest}/backups/trial`]],
+    add_copy: ["Add a second copy", operatesCluster, ["POST", copies, { copies: 2 }]],
+    keep_one_copy: ["Keep one copy", operatesCluster, ["POST", copies, { copies: 1 }]],
     drain: [`Drain ${subject}`, operatesCluster, ["POST", `${board}/drain`]],
     undrain: [`Undrain ${subject}`, operatesCluster, ["POST", `${board}/undrain`]],
     arm: [`Turn failover on for ${subject ?? "all"}`, operatesCluster, ["POST", "/cluster/arm", { board: subject }]],

@@ -132,7 +132,7 @@ struct Nic {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Disk {
-    /// Its contents. Without `volume`, the disk returns to them at every start.
+    /// Its first contents. A writable disk also needs `volume` or `ephemeral`.
     image: Option<ImageDigest>,
     /// The volume that keeps it. One that exists already needs an admin.
     volume: Option<String>,
@@ -140,6 +140,8 @@ struct Disk {
     template: Option<String>,
     size_mib: Option<u32>,
     copies: Option<u8>,
+    /// Instead of `volume`: the disk returns to its image at every start.
+    ephemeral: Option<bool>,
     thin: Option<bool>,
     read_only: Option<bool>,
 }
@@ -289,6 +291,7 @@ fn guest_table(job: &Job, new: &NewKernelGuest) -> ApiResult<String> {
             "template": disk.template,
             "size": disk.size_mib,
             "copies": disk.copies,
+            "ephemeral": disk.ephemeral,
             "thin": disk.thin,
             "read_only": disk.read_only,
         })));

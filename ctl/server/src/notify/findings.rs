@@ -193,7 +193,7 @@ fn of_trouble(status: &ClusterStatus, trouble: &Trouble) -> Option<Finding> {
             | TroubleId::AwaitingVolumes
             | TroubleId::ImageLost
             | TroubleId::WaitsForSpace => (Kind::GuestDown, "cannot run"),
-            TroubleId::ReplicasDegraded | TroubleId::Unprotected => {
+            TroubleId::ReplicasDegraded | TroubleId::Unprotected | TroubleId::SingleCopy => {
                 (Kind::Degraded, "lacks a copy")
             }
             TroubleId::GuestDead => (Kind::GuestDead, "is dead"),

@@ -31,8 +31,8 @@ const ABOUT: &str = "\
 A guest of cluster.toml gets a volume as a disk by
   [[guest.disk]]
   volume = \"web-data\"
-With copies = 2 or 3 below that, it is replicated on that many boards, each of which needs a volume of that name and \
-size.
+It is kept on two boards where the cluster has as many, or on as many as `copies` says. Each of them needs a volume of \
+that name and size.
 
 Without a DISK the commands work on the boards of a running cluster. With one they work on that disk alone, while \
 its board is off, and always wait.

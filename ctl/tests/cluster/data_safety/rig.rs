@@ -52,6 +52,7 @@ board = 'gamma'
 [[guest.disk]]
 image = 'seed.img'
 volume = 'store'
+copies = 1
 # end
 ";
 

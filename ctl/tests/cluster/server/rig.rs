@@ -36,7 +36,7 @@ name = 'files'
 memory = 32
 kernel = 'kernel'
 board = 'gamma'
-disk = [{ volume = 'store', size = 1 }]
+disk = [{ volume = 'store', size = 1, copies = 1 }]
 [[guest]]
 name = 'web'
 memory = 64

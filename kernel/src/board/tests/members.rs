@@ -85,6 +85,7 @@ fn start(backing: Backing) -> Cluster {
     });
     let guest = GuestId(0);
     let options = [VolumeOptions {
+        is_single_copy_chosen: false,
         is_thin: true,
         template: "debian".try_into().ok(),
         size_mib: 0,

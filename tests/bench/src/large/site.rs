@@ -26,7 +26,7 @@ memory = 16
 kernel = 'disks'
 wanted = 'stopped'
 nic = [{}]
-disk = [{ volume = 'data' }]
+disk = [{ volume = 'data', copies = 1 }]
 ";
 /// As a container's init formats its volume. What is free keeps its random bytes, so every segment is full.
 const FORMAT: &str = "mke2fs -q -F -t ext4 -b 4096 -I 256 -i 16384 -O meta_bg,^resize_inode \

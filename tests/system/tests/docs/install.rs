@@ -35,7 +35,10 @@ const RUN_GUESTS: &str = r#"
         grep 'Welcome to nginx'"#;
 /// The keys of a guest of each kind that needs Debian's files, and what the tool calls those files.
 const GUESTS: [(&str, &str); 3] = [
-    ("disk = [{ image = '$DISK_IMAGE' }]", "the UEFI firmware"),
+    (
+        "disk = [{ image = '$DISK_IMAGE', ephemeral = true }]",
+        "the UEFI firmware",
+    ),
     (
         "container = '$CONTAINER_IMAGE'",
         "the kernel for containers",

@@ -393,7 +393,7 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     let (image, configuration) = (folder.join("seed.img"), folder.join("cluster.toml"));
     let guest = Guest::bare_metal("count", 1).named("former").memory(192);
     let guest = guest.with("mib=8 kib=32").nic().image(&image).image(&image);
-    let guest = guest.key_of_device("name = \"data\"\nvolume = \"data\"");
+    let guest = guest.kept_in("data", 1).key_of_device("name = \"data\"");
     let cluster = Cluster::new(test, &Package::of([guest]).on(&BOARDS));
     fs::write(&image, vec![7; 70_000]).expect("an image");
     let board = system::paths::image().display().to_string();

@@ -29,7 +29,7 @@ const UNUSED_FILE: &str = "127.0.0.1 localhost";
 
 /// The guest whose root and data are volumes of two boards, made of images.
 fn database(volume: &str) -> Guest {
-    let root = Writer::guest().key_of_device("volume = \"root\"\ncopies = 2");
+    let root = Writer::guest().kept_in("root", 2);
     let data = root.volume_on_two(volume);
     data.key_of_device("image = \"data.img\"")
 }
@@ -71,7 +71,7 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     let judge = Guest::debian_on("root.ext4", "judge", "check")
         .quick()
         .with_volumes_on(owner);
-    let judge = judge.key_of_device("volume = \"judge\"").volume("then");
+    let judge = judge.kept_in("judge", 1).volume("then");
     let describe = |guests: Vec<Guest>| {
         let text = Package::of(guests).on(&BOARDS).configuration();
         fs::write(file("cluster.toml"), text).expect("the description");

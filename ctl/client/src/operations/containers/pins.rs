@@ -42,7 +42,7 @@ pub(crate) fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
 }
 
 /// The present and former names of a configuration's guests, and those of its groups' templates.
-fn configured_names(text: &str) -> Vec<String> {
+pub(crate) fn configured_names(text: &str) -> Vec<String> {
     let document: DocumentMut = text.parse().unwrap_or_default();
     let texts = |list: &str, key: &str| {
         let tables = (0_usize..).map_while(|at| document.get(list)?.get(at));

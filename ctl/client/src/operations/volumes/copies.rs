@@ -23,6 +23,7 @@ use super::relocate::NewReplica;
 use crate::cluster::submit::{accepted, submit, would_accept};
 use crate::cluster::wait::wait_asking;
 use crate::operations::replicas::{self, board_names, boards_of, names_of};
+use crate::operations::single_copy;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
@@ -99,9 +100,10 @@ impl Request for CopiesRequest {
             Transition::DropThird(third) => third.remove(client).map(|()| None)?,
             Transition::KeepOne(_) => localize(client, &view, guest).map(|()| None)?,
         };
+        single_copy::record_choice(client, guest, copies == 1)?;
         let after = client.view()?;
         let mut done = format!(
-            "the volumes of {} are kept on {}; set copies = {copies} for each in its configuration",
+            "the volumes of {} are kept on {}; if its configuration has `copies`, set copies = {copies} there",
             view.guest_name(guest),
             board_names(&after, boards_of(&after.state, guest))
         );

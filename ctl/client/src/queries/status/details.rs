@@ -27,6 +27,7 @@ use crate::operations::guests::silent;
 use crate::operations::protection::{CheckpointStats, checkpoints};
 use crate::operations::replicas::{self, ResyncStatus};
 use crate::operations::services::ServiceReports;
+use crate::operations::single_copy;
 use crate::operations::snapshots::gaps;
 use crate::operations::templates;
 use crate::operations::volumes::disks::hosts;
@@ -53,6 +54,8 @@ pub struct StatusDetails {
     health: Vec<(BoardId, BoardHealth)>,
     damage: Vec<(BoardId, BoardDamage)>,
     storage: Vec<(BoardId, BoardStorage)>,
+    /// The guests with a single copy that nobody has chosen, and that could have a second.
+    single_copies: Vec<GuestId>,
     silent: Vec<(GuestId, u32)>,
     symptoms: Vec<(GuestId, SymptomId)>,
     overlays: Vec<(GuestId, OverlayUsage)>,
@@ -83,6 +86,7 @@ impl StatusDetails {
             health: ask_health(client, view)?,
             damage: damage::ask_all(client, view)?,
             storage: ask_storage(client, view)?,
+            single_copies: single_copy::ask_unchosen(client, view)?,
             silent: silent::ask(client, view, None)?,
             symptoms: health::ask(client, view)?,
             overlays: overlays::ask(client, view, None)?,
@@ -210,6 +214,11 @@ impl StatusDetails {
         }
         status.add_damage(view, &self.damage);
         status.add_storage(view, &self.storage);
+        for &guest in &self.single_copies {
+            if let Some(trouble) = single_copy::trouble(view, guest) {
+                status.add_guest_trouble(&view.guest_name(guest), trouble);
+            }
+        }
         status.add_slow_disks();
         status.add_backups(view, &self.backup, self.unix_ms / 1_000);
         status.add_encryption(self.wants_encryption);

@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId, GuestSet};
 use cluster_proto::manifest::MAX_NICS;
+use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{
     DeviceSpec, GuestSpec, NO_IMAGE, ReplicaRules, SEED_SERIAL, VARIABLES_SERIAL, Volume,
     VolumeKind, VolumeOptionList, VolumeOptions,
@@ -101,6 +102,11 @@ impl<'a> Machine<'a> {
             for difference in differences.into_iter().flatten() {
                 all.push(format!("for new copies of {}, {difference}", volume.name));
             }
+        }
+        let has_local_volumes = pinned_by_volume(self.state, self.id).is_some();
+        let is_chosen = |it: &Self| it.state.is_single_copy_chosen(it.id);
+        if has_local_volumes && is_chosen(wanted) && !is_chosen(self) {
+            all.push("one copy of its volumes is accepted".into());
         }
         all
     }

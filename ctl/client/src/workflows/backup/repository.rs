@@ -33,6 +33,9 @@ pub struct GuestBackup {
     /// Whether file systems were frozen; only for a running guest that has an agent port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub freeze: Option<FreezeOutcome>,
+    /// The serials of its writable ephemeral disks. The backup leaves out what was written to them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ephemeral_disks: Vec<String>,
 }
 
 /// A repository, and this cluster's backups in it when the run began.
@@ -155,6 +158,7 @@ impl Repository {
             read_bytes: attempts.read_bytes,
             added_bytes: attempts.added_bytes,
             freeze: taken.freeze,
+            ephemeral_disks: hearth_pack::ephemeral_disks(&before.view.state, before.guest),
         }))
     }
 

@@ -29,6 +29,7 @@ pub struct CloneDefinition {
     /// `None` unless its volumes are replicated.
     replica_boards: Option<ChosenBoards>,
     policy: GuestPolicy,
+    is_single_copy_chosen: bool,
 }
 
 impl CloneDefinition {
@@ -71,6 +72,7 @@ impl CloneDefinition {
             volumes,
             images,
             replica_boards: None,
+            is_single_copy_chosen: view.state.is_single_copy_chosen(original.guest),
             policy: view.state.guest_policy(original.guest).clone(),
         })
     }
@@ -85,6 +87,8 @@ impl CloneDefinition {
     pub fn submit(&self, submit: &mut dyn FnMut(Operation) -> Result<u16>) -> Result<GuestId> {
         let options = |disk: &Disk| VolumeOptions {
             is_thin: !matches!(disk.backing, Backing::Ephemeral { .. }),
+            is_single_copy_chosen: self.is_single_copy_chosen
+                && matches!(disk.backing, Backing::Local { .. }),
             ..VolumeOptions::default()
         };
         let entry = GuestEntry {

@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::placement::free_mib;
 use cluster_proto::state::types::Board;
 
-use super::image_table::DEFAULT_COPIES;
+use crate::operations::disk_pins::unusable_boards;
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{
     Disk, expected_boards, hosts, optional_board, unused_name,
@@ -27,13 +27,11 @@ impl Defaults<'_> {
         all.filter(move |it| self.view.state.board(it.0).is_some_and(is_usable))
     }
 
-    /// A board that is away counts, so that its absence leads to a refusal and not to a single copy.
-    pub fn default_copies(&self) -> usize {
-        let is_away = |board: &BoardId| {
-            self.view.report(*board).is_none() || self.view.state.tenure(*board).0 == 0
-        };
-        (self.usable().count() + hosts(self.view).into_iter().filter(is_away).count())
-            .min(DEFAULT_COPIES)
+    /// The `copies` for a new guest's table. A single one is stated only if it is `requested`, since that chooses it.
+    pub fn copies(&self, requested: Option<u8>) -> Option<i64> {
+        let usable = hosts(self.view).len() - unusable_boards(self.view, self.disks).len();
+        let default = Some(hearth_pack::default_copies(usable)).filter(|it| *it > 1);
+        requested.or(default).map(i64::from)
     }
 
     /// The board for a guest whose volumes have `volume_mib`. It takes `needed` MiB of memory with its images, which

@@ -325,10 +325,7 @@ impl ContainerGuestRequest {
                 .unwrap_or_else(|| defaults.volume(&format!("{}-data", self.name))),
         );
         container["size"] = value(size_text(volume_mib));
-        container["copies"] = value(
-            self.copies
-                .map_or(defaults.default_copies() as i64, i64::from),
-        );
+        set(&mut container, "copies", defaults.copies(self.copies));
         guest["container"] = container.into();
 
         let mut nic = Table::new();

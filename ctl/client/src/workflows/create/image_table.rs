@@ -15,8 +15,6 @@ use crate::operations::policy::Policy;
 use crate::operations::policy::set;
 use crate::{Code, Result, Wait, WithCode as _};
 
-/// The copies of the volumes, where the cluster has as many disks.
-pub(crate) const DEFAULT_COPIES: usize = 2;
 /// The size of an empty disk for an installer, in MiB.
 const DEFAULT_EMPTY_MIB: u32 = 16 << 10;
 /// What a board needs for its copies of firmware and seed, in MiB.
@@ -167,8 +165,7 @@ impl TableBuilder<'_> {
         set(&mut root, "size", size_mib.map(size_text));
         let has_pools = self.defaults.usable().all(|it| it.1.has_pool());
         set(&mut root, "thin", has_pools.then_some(true));
-        let default_copies = self.defaults.default_copies() as i64;
-        root["copies"] = value(request.copies.map_or(default_copies, i64::from));
+        set(&mut root, "copies", self.defaults.copies(request.copies));
         let mut tables = ArrayOfTables::from_iter([root]);
         if let Some(location) = iso {
             let mut table = Table::from_iter([("name", "iso")]);

@@ -23,7 +23,7 @@ use crate::operations::volumes::disks::{Disk, disks, expected_boards, unused_nam
 use crate::plan::executor::refusal;
 use crate::workflows::clone::addresses::random_mac;
 use crate::workflows::create::entry::check_name;
-use crate::workflows::create::image_table::{DEFAULT_COPIES, size_text};
+use crate::workflows::create::image_table::size_text;
 use crate::workflows::managed::refuse_departed;
 use crate::{Client, ClusterView, Code, Error, Result};
 
@@ -216,11 +216,9 @@ impl Editor<'_> {
             keys["thin"] = value(true);
         }
         let copies = self.place_volume(disk, &disks)?;
-        set(
-            &mut keys,
-            "copies",
-            (copies != 1).then_some(i64::from(copies)),
-        );
+        // Stating a single copy chooses it.
+        let is_stated = copies > 1 || disk.copies.is_some() || self.table.is_single_copy_chosen;
+        set(&mut keys, "copies", is_stated.then_some(i64::from(copies)));
         insert(&mut self.table.disks, DISK_NUMBERS, serial.as_str(), keys);
         Ok(())
     }
@@ -289,7 +287,7 @@ impl Editor<'_> {
             return Err(refusal(Code::NoSpace, why));
         };
         self.table.keys["board"] = value(self.view.board_name(home));
-        Ok(wanted.unwrap_or(usable.len().min(DEFAULT_COPIES) as u8))
+        Ok(wanted.unwrap_or(hearth_pack::default_copies(usable.len())))
     }
 
     fn disk_names(&self, is_listed: impl Fn(&Device) -> bool) -> Vec<String> {

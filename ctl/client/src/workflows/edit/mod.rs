@@ -13,9 +13,10 @@ mod request;
 mod show;
 mod table;
 
+use crate::operations::disk_pins;
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{BackupRecord, Manager};
-use hearth_pack::Lock;
+use hearth_pack::{DiskPins, Lock};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -281,7 +282,7 @@ fn obstacle(view: &ClusterView, guest: GuestId) -> Option<String> {
 
 /// Checks the edited table as the only guest of the cluster's configuration.
 fn plan_of(
-    client: &Client,
+    client: &mut Client,
     view: &ClusterView,
     before: &GuestTable,
     after: &GuestTable,
@@ -292,10 +293,12 @@ fn plan_of(
     if before.name != after.name {
         table["was"] = toml_edit::value(&before.name);
     }
-    // The table spells out all that the lock could supply for a guest.
+    // The table and the cluster supply all that the lock could for a guest.
     let mut lock = Lock::read(&client.config().path)?.unwrap_or_default();
     lock.machines.clear();
     let source = with_only_guest(client, table)?;
+    lock.set_disk_pins(&DiskPins::new());
+    disk_pins::update(client, view, &source.text, &mut lock)?;
     let mut plan =
         check_known(client, &source, &lock, &view.state, after.known()).map_err(without_lines)?;
     // No key says this of an ISO or of UEFI variables.

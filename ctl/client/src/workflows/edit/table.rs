@@ -67,6 +67,8 @@ pub struct GuestTable {
     pub seed: Option<String>,
     /// The rules of its replicated volumes, if it has any.
     pub rules: Option<ReplicaRules>,
+    /// True if an operator has chosen to keep a single copy of its volumes.
+    pub is_single_copy_chosen: bool,
     pub thin_volumes: Vec<String>,
     /// The volume with its UEFI variables.
     variables: Option<String>,
@@ -139,6 +141,7 @@ impl GuestTable {
             rules: state
                 .replicas(version)
                 .map(|its| state.replicas(guest).unwrap_or(its).rules),
+            is_single_copy_chosen: state.is_single_copy_chosen(version),
             thin_volumes: Vec::new(),
             variables: None,
         };
@@ -181,6 +184,7 @@ impl GuestTable {
             Backing::Ephemeral { size, overlay, .. } => {
                 set(&mut keys, "image", image);
                 keys["raw"] = value(true);
+                set(&mut keys, "ephemeral", (!disk.read_only).then_some(true));
                 keys["size"] = value(size_text((size.bytes() >> 20) as u32));
                 set(&mut keys, "overlay", overlay.map(|it| size_text(it.get())));
                 set(&mut keys, "read_only", disk.read_only.then_some(true));
@@ -205,9 +209,19 @@ impl GuestTable {
                 set(&mut keys, "read_only", disk.read_only.then_some(true));
             }
         }
-        let copies = self.rules.filter(|_| is_replicated).map(|it| it.copies);
-        set(&mut keys, "copies", copies.map(i64::from));
+        let has_copies = is_replicated || self.rules.is_none() && keys.contains_key("volume");
+        set(
+            &mut keys,
+            "copies",
+            self.stated_copies().filter(|_| has_copies),
+        );
         keys
+    }
+
+    /// The `copies` of its volumes. A single one is stated only if it was chosen, since stating it is that choice.
+    pub fn stated_copies(&self) -> Option<i64> {
+        let replicated = self.rules.map(|it| it.copies.into());
+        replicated.or(self.is_single_copy_chosen.then_some(1))
     }
 
     /// The cluster state has only a disk's serial, which was made from its name and from a name that the guest had.
@@ -348,7 +362,7 @@ impl GuestTable {
         }
         if let Some(container) = &self.container {
             let mut keys = container.keys();
-            keys["copies"] = value(self.rules.map_or(1, |it| i64::from(it.copies)));
+            set(&mut keys, "copies", self.stated_copies());
             keys.extend(self.rules.into_iter().flat_map(rule_keys));
             set(&mut table, "nic", self.nics.is_empty().then(Array::new));
             table["container"] = keys.into();

@@ -11,7 +11,7 @@ use super::template::GuestTemplate;
 use crate::cluster::standalone::is_standalone;
 use crate::cluster::submit::submit;
 use crate::operations::firmware::pins;
-use crate::operations::load::{check_configuration, without_lines};
+use crate::operations::load::{check_unstored, without_lines};
 use crate::operations::replicas::names_of;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::operations::volumes::cleanup::remove_when_released;
@@ -123,8 +123,8 @@ fn with_plan(
     action: impl FnOnce(&mut Client, hearth_pack::Plan) -> Result<()>,
 ) -> Result<()> {
     let configuration = configuration(client, view, guest, template)?;
-    let checked = check_configuration(client, &configuration.source).map_err(without_lines);
-    let result = checked.and_then(|(plan, _)| action(client, plan));
+    let checked = check_unstored(client, view, &configuration.source).map_err(without_lines);
+    let result = checked.and_then(|plan| action(client, plan));
     // A controller's client lives for months, and must not keep every image that it has unpacked.
     client.images = Default::default();
     result

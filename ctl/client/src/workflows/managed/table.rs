@@ -168,6 +168,7 @@ fn disk_table(client: &Client, guest: &str, disk: &DiskTemplate) -> Result<Table
     }
     let volume = (!disk.ephemeral).then(|| disk.volume_name(guest));
     set(&mut table, "volume", volume);
+    set(&mut table, "ephemeral", disk.ephemeral.then_some(true));
     set(&mut table, "size", disk.size.map(String::from));
     set(&mut table, "overlay", disk.overlay.map(String::from));
     set(&mut table, "copies", disk.copies.map(i64::from));

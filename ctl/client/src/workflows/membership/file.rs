@@ -132,9 +132,11 @@ impl ConfigurationFile {
                     disk.remove(key);
                 }
             }
-            // A container's default is not one copy, but what the lock has.
-            if copies == 1 && !is_container {
-                disk.remove("copies");
+            if copies == 1 {
+                // Stating a single copy would choose it, which only the operator does.
+                if disk.get("copies").and_then(Item::as_integer) != Some(1) {
+                    disk.remove("copies");
+                }
             } else if is_container || disk.contains_key("volume") || disk.contains_key("copies") {
                 let copies = i64::from(copies);
                 put(disk, "copies", &value(copies));
@@ -221,7 +223,10 @@ image = \"tools.img\"
             });
             assert!(two.contains("copies = 2 } # mine"), "{two}");
             let again = edited(&two, |file| file.place_volumes("app", 1, "alpha"));
-            assert_eq!(again, two.replace("copies = 2", "copies = 1"));
+            assert!(
+                !again.contains("copies") && again.contains("} # mine"),
+                "{again}"
+            );
         }
     }
 

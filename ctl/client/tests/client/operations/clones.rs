@@ -210,7 +210,7 @@ fn a_group_needs_its_template() {
     let rig = Rig::with_pools();
     let client = &mut rig.connect();
     rig.append("[[group]]\nname = 'app'\nsize = 1\nmemory = 16\nkernel = 'count.elf'\n");
-    rig.append("disk = [{ volume = 'root', template = 'base' }]\n");
+    rig.append("disk = [{ volume = 'root', template = 'base', copies = 1 }]\n");
     assert_fails(apply(client, false), Code::NotFound);
     add_template(&rig, client, "root").unwrap();
     stored(plan_apply(client, request!("wait": false)))
@@ -227,7 +227,7 @@ fn a_group_needs_its_template() {
     );
     add_template(&rig, client, "root").unwrap();
     rig.edit(
-        "template = 'base'",
+        "template = 'base', copies = 1",
         "template = 'base', size = 2, copies = 2",
     );
     let steps = stored(plan_apply(client, request!())).preview().steps;

@@ -92,7 +92,7 @@ fn a_stopped_guest_gets_a_disk_and_starts_while_one_of_its_boards_is_off() {
 fn a_second_copy_in_the_file_has_the_writes_that_came_before_the_next_start() {
     let rig = Rig::real(GUESTS);
     let client = &mut rig.connect();
-    rig.edit("volume = 'store'", "volume = 'store', copies = 2");
+    rig.edit("'store', copies = 1", "'store', copies = 2");
     apply(client, false).unwrap();
     let pending = apply(client, false).unwrap().changes;
     assert!(
@@ -115,7 +115,7 @@ fn a_second_copy_in_the_file_has_the_writes_that_came_before_the_next_start() {
 fn a_pending_second_copy_never_stands_in_for_the_lost_first_one() {
     let rig = Rig::real(GUESTS);
     let client = &mut rig.connect();
-    rig.edit("volume = 'store'", "volume = 'store', copies = 2");
+    rig.edit("'store', copies = 1", "'store', copies = 2");
     apply(client, false).unwrap();
     replace_card(&rig, GAMMA);
     assert_eq!(apply(client, false).unwrap().lost_volumes, ["store"]);
@@ -126,7 +126,7 @@ fn a_pending_second_copy_never_stands_in_for_the_lost_first_one() {
 fn a_pending_number_of_copies_can_be_changed_again() {
     let rig = Rig::real(GUESTS);
     let client = &mut rig.connect();
-    rig.edit("volume = 'store'", "volume = 'store', copies = 2");
+    rig.edit("'store', copies = 1", "'store', copies = 2");
     apply(client, false).unwrap();
     rig.edit("'store', copies = 2", "'store', copies = 3");
     apply(client, true).unwrap();
@@ -143,7 +143,7 @@ fn more_copies_than_boards_answer_are_refused_before_the_guest_depends_on_them()
     let rig = Rig::real(GUESTS);
     let client = &mut rig.connect();
     rig.power(BETA, false);
-    rig.edit("volume = 'store'", "volume = 'store', copies = 3");
+    rig.edit("'store', copies = 1", "'store', copies = 3");
     assert_fails(apply(client, true), Code::Unreachable);
     assert!(rig.runs(FILES));
 }
@@ -185,7 +185,10 @@ fn new_guests_avoid_a_full_pool_unless_they_name_its_board() {
         "db",
         "image = 'seed.img', volume = 'data', size = 4, copies = 2",
     );
-    rig.add_guest("files", "image = 'seed.img', volume = 'store', size = 4");
+    rig.add_guest(
+        "files",
+        "image = 'seed.img', volume = 'store', size = 4, copies = 1",
+    );
     apply(client, false).unwrap();
     assert_eq!(
         copies(&rig, "data"),

@@ -285,7 +285,10 @@ fn the_table_of_a_guest_with_a_kernel_needs_none_of_its_files() {
     let rig = &Rig::with_pools();
     let client = &mut rig.connect();
     let original = text(rig);
-    let late = guest_table("late", "image = 'seed.img', size = 4, overlay = 2");
+    let late = guest_table(
+        "late",
+        "image = 'seed.img', size = 4, ephemeral = true, overlay = 2",
+    );
     rig.append(&format!(
         "{late}initrd = 'seed.img'\nnic = [{{ vlan = 7, macs = 'any' }}]\ncheck = 'tcp:22'\n"
     ));

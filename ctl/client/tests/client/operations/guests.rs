@@ -116,7 +116,7 @@ fn an_image_is_uploaded_over_a_lossy_path_as_a_stream_or_by_pieces() {
         let client = &mut rig.connect();
         let image: Vec<u8> = (0..MIB).map(|at| (at % 251) as u8).collect();
         fs::write(rig.path("web.img"), &image).unwrap();
-        let table = format!("{WEB}\ndisk = [{{ image = 'web.img' }}]");
+        let table = format!("{WEB}\ndisk = [{{ image = 'web.img', ephemeral = true }}]");
         let (origin, wait) = (rig.path("web.toml"), Wait::Seconds(30));
         let plan = plan_create(
             client,

@@ -27,7 +27,10 @@ fn with_the_key_alone_apply_finds_nothing_to_change() {
     fs::write(rig.path("tools.img"), "tools").unwrap();
     rig.add_guest(
         "kiosk",
-        &format!("image = '{}'", rig.path("tools.img").display()),
+        &format!(
+            "image = '{}', ephemeral = true",
+            rig.path("tools.img").display()
+        ),
     );
     rig.append(
         "# The NAS.\n[[guest]]\nname = 'nas'\nmemory = 128\nfirmware = 'efi.fd'\n\

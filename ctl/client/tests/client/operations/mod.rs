@@ -10,6 +10,7 @@ mod container_streams;
 mod container_updates;
 mod copies;
 mod diagnostics;
+mod disk_defaults;
 mod edits;
 mod encryption;
 mod firmware;

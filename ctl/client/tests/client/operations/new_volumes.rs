@@ -47,7 +47,7 @@ fn a_size_alone_makes_an_empty_volume_but_never_replaces_a_lost_one() {
     let rig = Rig::with_pools();
     let client = &mut rig.connect();
     let size = |name| rig.disk(ALPHA, |it| Some(it.volumes.get(name)?.bytes.len()));
-    rig.add_guest("nas", "volume = 'blank', size = 2, thin = true");
+    rig.add_guest("nas", "volume = 'blank', size = 2, thin = true, copies = 1");
     apply(client, false).unwrap();
     assert!(rig.has("alpha/blank: \0\0\0\0"));
     rig.edit("size = 2", "size = 3");

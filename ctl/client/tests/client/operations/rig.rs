@@ -51,7 +51,7 @@ name = 'files'
 memory = 32
 kernel = 'count.elf'
 board = 'gamma'
-disk = [{ image = 'seed.img', volume = 'store' }]
+disk = [{ image = 'seed.img', volume = 'store', copies = 1 }]
 ";
 
 /// Builds a request from its JSON, as a server would.

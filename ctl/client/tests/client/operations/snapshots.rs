@@ -167,8 +167,8 @@ fn the_plan_says_what_becomes_of_grown_and_added_volumes() {
     let client = &mut rig.connect();
     take(client, "files", "old").unwrap();
     rig.edit(
-        "volume = 'store' }",
-        "volume = 'store', size = 2 }, { name = 'logs', image = 'seed.img', volume = 'logs' }",
+        "volume = 'store', copies = 1 }",
+        "volume = 'store', copies = 1, size = 2 }, { name = 'logs', image = 'seed.img', volume = 'logs' }",
     );
     apply(client, false).unwrap();
     assert_fails(roll_back(client, "files", "old"), Code::Conflict);

@@ -102,7 +102,7 @@ fn a_table_without_a_board_never_gives_its_guest_another_boards_volume() {
 fn a_new_guest_with_one_copy_passes_over_a_first_board_that_is_off() {
     let (rig, mut client) = start();
     rig.power(ALPHA, false);
-    rig.add_guest("mail", "image = 'seed.img', volume = 'store'");
+    rig.add_guest("mail", "image = 'seed.img', volume = 'store', copies = 1");
     apply(&mut client, false).unwrap();
     rig.settle();
     assert!(rig.boards(|it| it.owner("mail")).is_some());
@@ -116,7 +116,7 @@ fn a_new_guest_with_one_copy_passes_over_a_first_board_that_is_off() {
 fn a_new_guest_on_extents_passes_over_a_board_that_is_off() {
     let rig = Rig::start();
     let client = &mut rig.connect();
-    rig.add_guest("logs", "volume = 'lines', size = 1");
+    rig.add_guest("logs", "volume = 'lines', size = 1, copies = 1");
     apply(client, false).unwrap();
     // This makes the cluster use protocol version 8, without which the absent board might be of an earlier release.
     let guest = client.view().unwrap().guest_named("logs").unwrap();

@@ -4,6 +4,7 @@ use cluster_proto::limits::{BOARDS, REPLICAS};
 use cluster_proto::manifest::BoardNumber;
 
 use crate::config::boards::{ReadBoard, find_board, names};
+use crate::config::lock::Lock;
 use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 
@@ -41,6 +42,18 @@ pub fn replica_boards(boards: &[ReadBoard], first: BoardNumber, allowed: u16) ->
     boards.sort_by_key(behind);
     boards.truncate(REPLICAS);
     boards
+}
+
+/// How many of the `allowed` boards can take a copy of a new volume, as far as the lock knows.
+pub fn usable_boards(boards: &[ReadBoard], allowed: u16, lock: &Lock) -> usize {
+    let is_usable = |it: &&ReadBoard| {
+        (allowed == 0 || allowed & bit(BoardNumber(it.number)) != 0)
+            && !it
+                .board
+                .as_ref()
+                .is_ok_and(|it| lock.is_unusable_board(&it.name))
+    };
+    boards.iter().filter(is_usable).count()
 }
 
 /// What stands for a board in a set of them.

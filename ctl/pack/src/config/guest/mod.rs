@@ -29,9 +29,11 @@ use toml::de::DeTable;
 
 use crate::config::address_map::AddressMap;
 use crate::config::boards::ReadBoard;
-use crate::config::guest::boards::{read_allowed, read_board, replica_boards};
+use crate::config::disk_pins::{DiskPin, PinnedDisks};
+use crate::config::guest::boards::{read_allowed, read_board, replica_boards, usable_boards};
 use crate::config::guest::cloud::read_seed;
 use crate::config::guest::container::Container;
+use crate::config::guest::disks::copies::{Copies, default_copies};
 use crate::config::guest::disks::firmware::{self, Extras};
 use crate::config::guest::disks::list::{disk_tables, read_disks};
 use crate::config::guest::disks::new_volume::NewVolume;
@@ -182,6 +184,14 @@ impl<'s> Shared<'s> {
             .find_map(|it| self.lock.machines.get(it.as_str()))
     }
 
+    /// What a guest has of its disks already.
+    fn pinned_disks(&self, name: Option<&Name>, former: Option<&Name>) -> PinnedDisks {
+        match self.firmware {
+            Some(_) => self.lock.pinned_disks(name, former),
+            None => PinnedDisks::Recorded(DiskPin::default()),
+        }
+    }
+
     /// The file of a pin's firmware. Notes it if that is lost.
     fn pinned_firmware(&mut self, pin: &Pin) -> Option<PathBuf> {
         let store = self.firmware.as_ref()?;
@@ -324,9 +334,15 @@ pub fn read_machine(
     let shown = name.as_ref().map_or("", Name::as_str);
     let nics = read_nics(&nic_tables, shown, role, &seed, shared, problems);
     let nobody = Name::new("guest").expect("it is a valid name");
-    // A group has no `board`, so its volumes are checked as if they began on the first one that it may use.
+    let pinned = shared.pinned_disks(own_name.as_ref().ok(), former.as_ref());
+    let usable = usable_boards(shared.boards, allowed.unwrap_or(0), shared.lock);
+    let copies = match container {
+        Some(_) => Copies::pinned_or(&pinned, default_copies(usable)),
+        None => Copies::of_disks(&disk_tables, &pinned, usable),
+    };
+    // Without a `board`, a group's volumes and replicated disks begin on the first board that may run their guest.
     let may_be_first = |number: &u8| {
-        role == Role::Guest
+        role == Role::Guest && (container.is_some() || copies.count == 1)
             || allowed
                 .ok()
                 .is_none_or(|it| it == 0 || it >> number & 1 != 0)
@@ -342,6 +358,9 @@ pub fn read_machine(
         let board = board.ok().flatten().unwrap_or(first);
         let owner = Owner {
             guest: name.as_ref().unwrap_or(&nobody),
+            former: former.as_ref(),
+            pinned: &pinned,
+            copies,
             role,
             has_firmware,
             board,

@@ -8,16 +8,18 @@ pub const ROWS: &[Row] = &[
         title: "a disk is removed",
         covers: "guest.disk",
         steps: &[
-            Edit("[[guest.disk]]\nimage = 'seed.img'\nvolume = 'store'\n", ""),
+            Edit("[[guest.disk]]\nimage = 'seed.img'\nvolume = 'store'\ncopies = 1\n", ""),
             Asks("apply --restart", 0, "it is kept (4 MiB on gamma)"),
         ],
         changes: &["files: runs, address 2"],
     },
     Row {
         title: "a volume becomes a disk over its image",
-        covers: "guest.disk.overlay",
+        covers: "guest.disk.overlay, guest.disk.ephemeral",
         steps: &[
-            Edit("volume = 'store'", "overlay = 2"),
+            Edit("volume = 'store'\ncopies = 1", "overlay = 2"),
+            Refused("apply --yes --restart", 1, "would lose its writes at every start"),
+            Edit("overlay = 2", "overlay = 2\nephemeral = true"),
             Asks("apply --restart", 0, "it is kept (4 MiB on gamma)"),
         ],
         changes: &["files: runs, address 2"],
@@ -146,7 +148,7 @@ pub const ROWS: &[Row] = &[
         covers: "guest.disk.copies",
         steps: &[
             Put("alpha", "store", "old"),
-            Edit("# end", "copies = 2"),
+            Edit("copies = 1", "copies = 2"),
             Asks("apply --restart", 0, "what alpha has under that name is overwritten (4 MiB)"),
         ],
         changes: &["alpha/store: 'letters', 4 MiB"],

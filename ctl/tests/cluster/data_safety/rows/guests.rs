@@ -259,7 +259,7 @@ pub const ROWS: &[Row] = &[
                  group.entropy, group.priority, group.apart, group.prefer_apart, group.allowed, group.stay, \
                  group.protect, group.nic, group.nic.macs, group.nic.multicast, group.nic.xdp, group.nic.vlan, \
                  group.nic.trunk, group.nic.gateway, group.nic.dns, group.disk, group.disk.name, group.disk.image, \
-                 group.disk.read_only, group.disk.size, group.disk.overlay",
+                 group.disk.read_only, group.disk.size, group.disk.overlay, group.disk.ephemeral",
         steps: &[
             Scripted,
             GROUP,
@@ -271,7 +271,7 @@ pub const ROWS: &[Row] = &[
                                  allowed = ['alpha', 'beta', 'gamma']\nstay = true\nprotect = 'snapshot'"),
             Edit("[[group.nic]]", "[[group.nic]]\ngateway = '10.7.0.254'\ndns = '10.7.0.254'\ntrunk = true\n\
                                    [[group.nic]]\nmacs = 'any'\nmulticast = 900\nxdp = true\nvlan = 20\n\
-                                   [[group.disk]]\nimage = 'kernel'\nname = 'root'\nsize = 4\noverlay = 2\n\
+                                   [[group.disk]]\nimage = 'kernel'\nname = 'root'\nsize = 4\noverlay = 2\nephemeral = true\n\
                                    [[group.disk]]\nimage = 'kernel'\nread_only = true"),
             Asks("apply --restart", 0, "its outdated members are replaced, one at a time"),
             Lose("cluster.lock"),

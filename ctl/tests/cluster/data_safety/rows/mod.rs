@@ -39,7 +39,7 @@ pub const NO_ROW: [&str; 6] = [
 const SAME: Step = Run("apply --restart", "the cluster matches its configuration");
 
 const FILES: &str = "[[guest]]\nname = 'files'\nmemory = 32\nkernel = 'kernel'\nboard = 'gamma'\n[[guest.nic]]\n\
-                     [[guest.disk]]\nimage = 'seed.img'\nvolume = 'store'\n";
+                     [[guest.disk]]\nimage = 'seed.img'\nvolume = 'store'\ncopies = 1\n";
 
 /// Adds a group.
 const GROUP: Step = Edit(

@@ -243,7 +243,7 @@ fn a_backup_that_a_failover_broke_off_is_repeated_at_once() {
     let repository = folder.path().join("repository");
     let outside = OutsideServer::start_at(&repository, "127.0.0.1");
     let tables = format!(
-        "board = 'alpha'\ndisk = [{{ volume = 'data', size = 1 }}]\n\
+        "board = 'alpha'\ndisk = [{{ volume = 'data', size = 1, copies = 1 }}]\n\
          [backup]\nrepository = '{}'\nschedule = 'every 24h'\ntrial = 'never'\n",
         outside.repository()
     );

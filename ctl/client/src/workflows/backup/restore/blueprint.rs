@@ -250,11 +250,14 @@ impl Blueprint {
         submit: &mut dyn FnMut(Operation) -> Result<u16>,
         purpose: Purpose,
     ) -> Result<GuestId> {
+        let is_single_copy_chosen = self.options.iter().any(|it| it.is_single_copy_chosen);
         let options = |disk: &cluster_proto::manifest::Disk| {
             let mut volumes = self.volumes.iter();
             let volume = volumes.find(|it| volume_of(&disk.backing) == Some(it.name.as_str()));
             VolumeOptions {
                 is_thin: volume.is_some_and(|it| it.is_thin),
+                is_single_copy_chosen: is_single_copy_chosen
+                    && matches!(disk.backing, Backing::Local { .. }),
                 template: volume.and_then(|it| it.template.as_deref()?.try_into().ok()),
                 ..VolumeOptions::default()
             }
@@ -262,7 +265,7 @@ impl Blueprint {
         let has_options = |it: &PlannedVolume| it.is_thin || it.template.is_some();
         let volume_options = match purpose {
             Purpose::Template => self.options.clone(),
-            _ if self.volumes.iter().any(has_options) => {
+            _ if is_single_copy_chosen || self.volumes.iter().any(has_options) => {
                 self.guest.disks.iter().map(options).collect()
             }
             _ => VolumeOptionList::new(),

@@ -39,7 +39,7 @@ memory = 32
 kernel = 'disks'
 board = 'gamma'
 nic = [{}]
-disk = [{ image = 'seed.img', volume = 'store' }]
+disk = [{ image = 'seed.img', volume = 'store', copies = 1 }]
 ";
 
 pub struct RealBoards {

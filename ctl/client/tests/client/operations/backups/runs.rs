@@ -57,7 +57,7 @@ fn a_backup_follows_a_discard_a_rollback_and_growth() {
 
 #[test]
 fn a_guest_has_its_own_settings_or_none() {
-    let other = guest_table("logs", "image = 'seed.img'") + "backup = false\n";
+    let other = guest_table("logs", "image = 'seed.img', ephemeral = true") + "backup = false\n";
     let site = &mut Site::with("schedule = 'every 6h'", &other);
     let due = |site: &mut Site| {
         let (state, now) = (
@@ -121,13 +121,17 @@ fn pruning_keeps_the_newest_and_what_an_earlier_guest_has_left() {
 #[test]
 fn a_guests_own_retention_outlives_its_table() {
     let none = "keep_last = 1\nkeep_daily = 0\nkeep_weekly = 0\nkeep_monthly = 0";
-    let site = &mut Site::with(none, &guest_table("logs", "image = 'seed.img'"));
+    let site = &mut Site::with(
+        none,
+        &guest_table("logs", "image = 'seed.img', ephemeral = true"),
+    );
     site.rig
         .edit("name = 'logs'", "name = 'logs'\nbackup.keep_last = 2");
     site.client.reconnect().unwrap();
     for _ in 0..3 {
-        site.back_up("logs");
+        assert_eq!(site.back_up("logs").ephemeral_disks, ["logs-seed"]);
     }
+    assert_eq!(site.back_up("db").ephemeral_disks, [""; 0]);
     site.rig.edit("backup.keep_last = 2", "");
     site.client.reconnect().unwrap();
     assert_eq!(

@@ -21,8 +21,6 @@ use crate::config::syntax::reported::Checked;
 pub const DEFAULT_DATA_MIB: u32 = 4 << 10;
 /// The smallest data volume that the init can format, in MiB.
 const MIN_DATA_MIB: u32 = 32;
-/// The copies of the volumes, where there are as many boards.
-const DEFAULT_COPIES: u8 = 2;
 /// A template of zeros for the data of a group's members. Boards create their volumes only as clones.
 pub const EMPTY_TEMPLATE: &str = "container-data";
 
@@ -115,12 +113,12 @@ pub(super) fn read_data(
         "size = \"8G\"",
     );
     let bytes = u64::from(size.as_ref().map_or(default_mib, |it| it.value)) << 20;
-    let copies = keys
-        .number("copies", 1..=REPLICAS as u8, EXAMPLE_COPIES)
-        .unwrap_or_else(|| {
-            let usual = pin.and_then(|it| it.copies).unwrap_or(DEFAULT_COPIES);
-            Located::new(usual.min(owner.replicas.len() as u8).max(1), span.clone())
-        });
+    let stated = keys.number("copies", 1..=REPLICAS as u8, EXAMPLE_COPIES);
+    let is_single_copy_chosen = owner.has_chosen_single_copy(stated.as_ref().map(|it| it.value));
+    let copies = stated.unwrap_or_else(|| {
+        let usual = pin.and_then(|it| it.copies).unwrap_or(owner.copies.count);
+        Located::new(usual.min(owner.replicas.len() as u8).max(1), span.clone())
+    });
     let mut declared = DeclaredRules::default();
     declared.read(keys, copies.value);
     let (derived, origin, size) = match owner.role {
@@ -166,6 +164,7 @@ pub(super) fn read_data(
         new_volume: Some(NewVolume {
             size,
             thin: true,
+            is_single_copy_chosen,
             ..NewVolume::new(name.value, origin, bytes)
         }),
     })

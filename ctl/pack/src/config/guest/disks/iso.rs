@@ -17,7 +17,7 @@ use crate::formats::image_store::ImageSource;
 
 pub const EXAMPLE_ISO: &str = "iso = \"installer.iso\"";
 
-/// Reads such a disk. `model` is the guest's first writable volume, which gives it its name and its copies.
+/// Reads such a disk. `model` is the guest's first writable volume, which gives it its name.
 pub fn read_iso(
     keys: &mut Keys<'_, '_, '_>,
     owner: &Owner<'_>,
@@ -26,7 +26,15 @@ pub fn read_iso(
     volumes: &mut Volumes,
     names: &mut HashSet<String>,
 ) -> Checked<PlannedDisk> {
-    for key in ["image", "template", "size", "overlay", "thin", "read_only"] {
+    for key in [
+        "image",
+        "template",
+        "size",
+        "overlay",
+        "thin",
+        "read_only",
+        "ephemeral",
+    ] {
         keys.refuse(
             key,
             "an `iso` is a read-only disk of its own; to install on, add another [[guest.disk]]",
@@ -52,10 +60,8 @@ pub fn read_iso(
     let derived = derived.as_ref().map_or(path.value, Name::as_str);
     let volume = volume.unwrap_or(Located::new(derived, path.span.clone()));
     let name = volume_name(keys, &volume)?;
-    let inherited = model
-        .and_then(PlannedDisk::copies)
-        .map(|it| Located::new(it.into(), path.span));
-    let copies = copies.or(inherited).filter(|it| it.value > 1);
+    let inherited = Located::new(owner.copies_of(None).into(), path.span);
+    let copies = Some(copies.unwrap_or(inherited)).filter(|it| it.value > 1);
     // A board lets one guest at a time use a volume, so it is claimed as if the guest wrote to it.
     let backing = read_volume(keys, owner, volumes, name.clone(), (false, copies))?;
     let new_volume = NewVolume::new(name.value, VolumeOrigin::Image, image.length.unwrap_or(0));

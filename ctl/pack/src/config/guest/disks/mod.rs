@@ -1,5 +1,7 @@
 //! A guest's disks: over an image of the package, or a volume of the board.
 
+pub(crate) mod copies;
+mod ephemeral;
 pub(crate) mod firmware;
 pub(crate) mod iso;
 pub(crate) mod list;
@@ -18,7 +20,10 @@ use cluster_proto::manifest::{
 use hearth_common::source::resolve;
 use hearth_common::units::Unit;
 
-use crate::config::guest::disks::names::disk_serial;
+use crate::config::disk_pins::PinnedDisks;
+use crate::config::guest::disks::copies::Copies;
+use crate::config::guest::disks::ephemeral::{check_is_meant, read_ephemeral};
+use crate::config::guest::disks::names::{disk_serial, label};
 use crate::config::guest::disks::new_volume::{NewVolume, VolumeOrigin};
 use crate::config::guest::disks::volume_options::{PoolKeys, read_pool_keys};
 use crate::config::guest::role::Role;
@@ -71,6 +76,12 @@ pub type Volumes = HashMap<(BoardNumber, Name), bool>;
 pub struct Owner<'o> {
     /// Whose they are.
     pub guest: &'o Name,
+    /// What it was called before.
+    pub former: Option<&'o Name>,
+    /// What it has already.
+    pub pinned: &'o PinnedDisks,
+    /// The copies of a volume whose table does not state them.
+    pub copies: Copies,
     /// Whether that is a group's template.
     pub role: Role,
     /// Whether it boots from a disk.
@@ -85,6 +96,19 @@ pub struct Owner<'o> {
 }
 
 impl Owner<'_> {
+    /// The copies of a volume whose table has `stated` them or not. A guest that has lost boards keeps fewer.
+    pub fn copies_of(&self, stated: Option<u8>) -> u8 {
+        let possible = self.replicas.len().clamp(1, REPLICAS) as u8;
+        stated.unwrap_or(self.copies.count.min(possible))
+    }
+
+    /// Whether an operator has chosen a single copy for such a volume. Nothing is recorded for a group, whose members
+    /// would be outdated by that.
+    pub fn has_chosen_single_copy(&self, stated: Option<u8>) -> bool {
+        let is_inherited = self.copies.is_chosen && self.copies.count == 1;
+        self.role == Role::Guest && stated.map_or(is_inherited, |it| it == 1)
+    }
+
     /// Records a volume on its boards. Returns false if another disk has it there, unless both only read it.
     pub fn claim(
         &self,
@@ -121,11 +145,16 @@ pub fn read_disk(
     let read_only = keys.is_true("read_only", false);
     let size = keys.amount("size", Unit::MIB, 1..=MAX_SIZE_MIB, EXAMPLE_SIZE);
     let overlay = read_memory(keys, "overlay", EXAMPLE_OVERLAY);
-    let copies = keys.number("copies", 1..=REPLICAS as u32, EXAMPLE_COPIES);
+    let copies = keys.number("copies", 1..=REPLICAS as u8, EXAMPLE_COPIES);
+    let ephemeral = read_ephemeral(keys);
     let PoolKeys { thin, template } = read_pool_keys(keys);
     let (image, volume) = (image?, volume?);
     let Some(source) = image.as_ref().or(volume.as_ref()) else {
         return Err(no_source(keys, owner.role));
+    };
+    let disk_name = match &given {
+        Ok(Some(given)) => given.value.to_string(),
+        _ => label(source.value),
     };
     let serial = given.and_then(|given| disk_serial(keys, owner, given, source.value, names));
     let (backing, new_volume) = match &volume {
@@ -140,10 +169,11 @@ pub fn read_disk(
                 true => images.add_boot_disk(keys, owner.folder, source)?,
                 false => images.add(keys, owner.folder, (source, Use::Disk))?,
             };
-            (
-                read_image(keys, images, (source, image), (size, overlay, read_only))?,
-                None,
-            )
+            let backing = read_image(keys, images, (source, image), (size, overlay, read_only))?;
+            if !read_only && let Ok(serial) = &serial {
+                check_is_meant(keys, owner, images, ephemeral, (&disk_name, serial));
+            }
+            (backing, None)
         }
         Some(volume) => {
             if keys.has("overlay") {
@@ -171,7 +201,12 @@ pub fn read_disk(
                 new_volume = new_volume.with_source(image.source);
                 new_volume.bytes = holding(keys, image.length.unwrap_or(0), size)?;
             }
-            let copies = keys.optional("copies", copies)?.filter(|it| it.value > 1);
+            let copies = keys.optional("copies", copies)?;
+            let stated = copies.as_ref().map(|it| it.value);
+            new_volume.is_single_copy_chosen = !read_only && owner.has_chosen_single_copy(stated);
+            let span = copies.map_or(keys.span.clone(), |it| it.span);
+            let copies = Some(Located::new(owner.copies_of(stated).into(), span));
+            let copies = copies.filter(|it| it.value > 1);
             (
                 read_volume(keys, owner, volumes, name, (read_only, copies))?,
                 Some(new_volume),
@@ -197,7 +232,7 @@ fn no_source(keys: &mut Keys<'_, '_, '_>, role: Role) -> Reported {
         Role::Guest => {
             let message = "[[guest.disk]] has no `image` and no `volume`";
             let help = format!(
-                "add {EXAMPLE_IMAGE}, fresh at every start; or {EXAMPLE_VOLUME}, which keeps what is written; or both, for a volume that is made of the image"
+                "add {EXAMPLE_VOLUME}, which keeps what is written, and {EXAMPLE_IMAGE} or a `size` for its first contents"
             );
             keys.table_problem(message, help)
         }
@@ -309,7 +344,7 @@ fn not_replicated(
     if read_only {
         return Some((
             "a volume with several `copies` cannot be `read_only`",
-            "remove one of them: nothing is written that would have to be kept in sync",
+            "write `copies = 1` to keep the guest's volumes on one board, or remove `read_only`",
         ));
     }
     if !owner.replicas.is_empty() && !owner.replicas.contains(&owner.board) {

@@ -52,7 +52,7 @@ pub fn disk_serial(
 }
 
 /// A path's last part up to its first dot, in letters, digits and hyphens.
-fn label(path: &str) -> String {
+pub fn label(path: &str) -> String {
     let file = Path::new(path).file_name().unwrap_or_default();
     let file = file.to_string_lossy().to_lowercase();
     let stem = file.split('.').find(|part| !part.is_empty());

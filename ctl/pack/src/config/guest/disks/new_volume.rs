@@ -26,6 +26,8 @@ pub struct NewVolume {
     pub size: Option<u64>,
     /// No space is reserved for it.
     pub thin: bool,
+    /// An operator has chosen to keep a single copy of it.
+    pub is_single_copy_chosen: bool,
 }
 
 /// Where the first contents of a configured volume come from.
@@ -53,6 +55,7 @@ impl NewVolume {
             bytes,
             size: None,
             thin: false,
+            is_single_copy_chosen: false,
         }
     }
 
@@ -94,6 +97,7 @@ pub fn volume_options(guest: &Guest, volumes: &[NewVolume]) -> VolumeOptionList 
         let size = new.size.filter(|_| new.template().is_some()).unwrap_or(0);
         Some(VolumeOptions {
             is_thin: new.thin,
+            is_single_copy_chosen: new.is_single_copy_chosen,
             template: new.template().and_then(|it| it.as_str().try_into().ok()),
             size_mib: u32::try_from(size >> 20).ok()?,
         })
