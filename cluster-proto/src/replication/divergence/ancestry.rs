@@ -88,11 +88,8 @@ mod tests {
 
     impl Volume {
         fn write(mut self, id: u64, writes: u64) -> Self {
-            let history = History {
-                participants: 0b11,
-                continues: true,
-                ..History::new(id, u64::MAX)
-            };
+            let mut history = History::new(id, u64::MAX);
+            (history.participants, history.continues) = (0b11, true);
             let base = self.lineage.begin(history, self.stamp);
             if writes > 0 {
                 self.stamp = base + 2 * writes;
