@@ -83,7 +83,9 @@ fn every_board_gets_its_card_and_a_witness_none() {
     let remarks = answer["cards"][0]["remarks"].to_string();
     assert!(remarks.contains("cannot start the watchdog"), "{remarks}");
     let made = fs::read_dir(folder.path().join("cards")).unwrap();
-    assert_eq!(made.count(), 2, "something was left behind");
+    let mut made = Vec::from_iter(made.map(|it| it.unwrap().file_name()));
+    made.sort();
+    assert_eq!(made, [".gitignore", "alpha.img", "beta.img"]);
     let card = folder.path().join("cards/alpha.img").metadata().unwrap();
     assert_eq!(card.len(), 4 << 30);
     // The cluster's key is on it.

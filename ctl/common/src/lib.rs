@@ -4,7 +4,8 @@
 //! - [`report`]: a command's answer or failure, and its exit code.
 //! - [`source`]: the operator's text files, and mistakes in them.
 //! - [`units`] and [`size`]: parse and format sizes and durations. [`plural`]: formats counts.
-//! - [`whole`]: writes files atomically. [`state`]: the tool's own state directory.
+//! - [`private`]: creates files with secrets or guests' data. [`whole`]: guards existing files.
+//! - [`state`]: the tool's own state directory.
 //! - [`wire`]: datagram sockets.
 //!
 //! The default feature `cli` adds what only a command line needs: `interrupt` (Ctrl-C), `progress` (bars), `process`
@@ -14,6 +15,7 @@ mod deprecated;
 #[cfg(feature = "cli")]
 pub mod interrupt;
 pub mod plural;
+pub mod private;
 #[cfg(feature = "cli")]
 pub mod process;
 #[cfg(feature = "cli")]

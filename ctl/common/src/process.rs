@@ -2,7 +2,6 @@
 //!
 //! The child reads its request as one line of JSON, reports its start in one line, and logs its errors to a file.
 
-use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -21,7 +20,7 @@ pub fn spawn(command: &[&str], request: &impl Serialize, log: &Path) -> io::Resu
         .args(command)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
-        .stderr(File::create(log)?)
+        .stderr(crate::private::create(log)?)
         .spawn()?;
     let line = serde_json::to_string(request)?;
     if let Some(mut input) = child.stdin.take() {

@@ -10,6 +10,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
+use hearth_common::private;
 use lab_clock::{Served, start};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::socket::{AddressFamily, SockFlag, SockType, setsockopt, socketpair, sockopt};
@@ -111,7 +112,8 @@ impl Board {
         let log_path = folder.join(format!("{}.log", plan.name));
         let complaints = folder.join(format!("{}.qemu.log", plan.name));
         let create = |path: &PathBuf| {
-            File::create(path).map_err(|error| format!("cannot write {}: {error}", path.display()))
+            private::create(path)
+                .map_err(|error| format!("cannot write {}: {error}", path.display()))
         };
         create(&complaints)?;
         let kind = match &plan.what {

@@ -3,10 +3,11 @@
 //! The format is that of draft-ietf-opsawg-pcap ("PCAP Capture File Format"), with nanoseconds, little-endian: sections
 //! 4 (file header) and 5 (packet record).
 
-use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use hearth_common::private;
 
 use super::background::BackgroundFile;
 use super::switch::MAX_FRAME;
@@ -39,7 +40,7 @@ impl Capture {
         if std::fs::metadata(path).is_ok_and(|there| !there.is_file()) {
             return Err(io::Error::other("it exists and is not a regular file"));
         }
-        let file = BackgroundFile::new(File::create(path)?)?;
+        let file = BackgroundFile::new(private::create(path)?)?;
         Self::new(BufWriter::new(file))
     }
 }

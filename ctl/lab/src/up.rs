@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::carried;
 use cluster_proto::wire::frame::VERSION_8;
+use hearth_common::private;
 use hearth_common::process;
 use hearth_common::report::{Answer, Failure};
 use hearth_common::source::resolve;
@@ -239,7 +240,12 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         Some(folder) => folder.clone(),
         None => default_folder(&name).map_err(trouble)?,
     };
-    fs::create_dir_all(&folder).map_err(|error| Failure::file("make", &folder, error))?;
+    private::create_folder(&folder).map_err(|error| Failure::file("make", &folder, error))?;
+    if arguments.folder.is_none() {
+        // An earlier release has left its disks there for every user to read.
+        private::restrict_folder(&folder)
+            .map_err(|error| Failure::file("protect", &folder, error))?;
+    }
     let folder = folder
         .canonicalize()
         .map_err(|error| Failure::file("find", &folder, error))?;
@@ -250,8 +256,8 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
     };
 
     let tables = tables(&configuration.board, &named.boards, arguments.boards).map_err(trouble)?;
-    let staging =
-        tempfile::tempdir_in(&folder).map_err(|error| Failure::file("write", &folder, error))?;
+    let staging = private::temporary_folder(&folder)
+        .map_err(|error| Failure::file("write", &folder, error))?;
     let profile = arguments
         .profile
         .or(lab.profile)
@@ -505,7 +511,8 @@ impl Making<'_> {
                     "there is no hearth.img beside this program: `scripts/build` makes it, `--image` names another".into(),
                 ))?;
                 let image = self.folder.join("hearth.img");
-                fs::write(&image, bytes).map_err(|error| Failure::file("write", &image, error))?;
+                private::write(&image, bytes)
+                    .map_err(|error| Failure::file("write", &image, error))?;
                 Ok(image)
             }
         }

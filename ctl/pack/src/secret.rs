@@ -5,14 +5,17 @@
 
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::package::KEY_BYTES;
+use hearth_common::private::{PartialFile, git};
 use hearth_common::report::Failure;
 
 use crate::config::lock;
+use crate::config::notify::Channel;
+use crate::config::plan::Outline;
 
 /// What the key's file is called, beside the configuration of the cluster, where nothing else is said.
 pub const KEY_FILE: &str = "cluster.key";
@@ -39,17 +42,43 @@ pub fn read_or_make(path: &Path) -> Result<Secret, Failure> {
     if let Some(secret) = read(path)? {
         return Ok(secret);
     }
-    match make(path) {
-        Ok(key) => Ok(Secret {
+    let key = random_bytes().map_err(Failure::Trouble)?;
+    if key_file(&key, path)?.finish_new()? {
+        return Ok(Secret {
             key,
             made: true,
             open: false,
-        }),
-        // Somebody else made it meanwhile: theirs is the cluster's.
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            read(path)?.ok_or_else(|| Failure::file("read the key", path, error))
+        });
+    }
+    // Somebody else made it meanwhile: theirs is the cluster's.
+    read(path)?.ok_or_else(|| Failure::file("read the key", path, "it is a link to nothing"))
+}
+
+/// Has Git ignore the private files of a configuration that exist already, since an earlier release or the user has
+/// written them. Failures do not count, because a folder that is read-only must stay usable.
+pub fn keep_out_of_git(configuration: &Path, key: &Path, outline: Option<&Outline>) {
+    let _ = git::protect_configuration(configuration);
+    let former = former_path(key);
+    let mut secrets = vec![key, &former];
+    if let Some(Outline { backup, notify, .. }) = outline {
+        for policy in backup
+            .default
+            .iter()
+            .chain(backup.guests.values().flatten())
+        {
+            secrets.push(&policy.repository.password_file);
+            secrets.extend(policy.repository.environment_file.as_deref());
         }
-        Err(error) => Err(Failure::file("write", path, error)),
+        for target in &notify.targets {
+            if let Channel::Webhook(_, endpoint) | Channel::Heartbeat(_, endpoint) = &target.channel
+            {
+                secrets.push(&endpoint.url_file);
+                secrets.extend(endpoint.token_file.as_deref());
+            }
+        }
+    }
+    for secret in secrets.into_iter().filter(|it| it.exists()) {
+        let _ = git::ignore(secret);
     }
 }
 
@@ -121,10 +150,9 @@ pub fn renew(path: &Path) -> Result<(), Failure> {
     })?;
     let former = former_path(path);
     match read_former(path)? {
-        None => write(&key.key, &former, false)
-            .map_err(|error| Failure::file("write", &former, error))?,
+        None if key_file(&key.key, &former)?.finish_new()? => {}
         Some(kept) if kept == key.key => {}
-        Some(_) => {
+        _ => {
             return Err(Failure::Trouble(format!(
                 "the key is being changed already: {} is still there. `hearth status` says who has to be packed again, and `hearth key done` ends it",
                 former.display()
@@ -132,7 +160,7 @@ pub fn renew(path: &Path) -> Result<(), Failure> {
         }
     }
     let new = random().map_err(|error| Failure::file("write", path, error))?;
-    write(&new, path, true).map_err(|error| Failure::file("write", path, error))
+    key_file(&new, path)?.finish()
 }
 
 /// Removes the former key. Returns whether there was one.
@@ -160,34 +188,16 @@ fn parse(digits: &str) -> Option<[u8; KEY_BYTES]> {
     Some(key)
 }
 
-/// A new key in a new file, which has the whole key from the moment that it has its name.
-///
-/// # Errors
-/// What the system says; that there is such a file already, which is left as it is.
-fn make(path: &Path) -> io::Result<[u8; KEY_BYTES]> {
-    let key = random()?;
-    write(&key, path, false)?;
-    Ok(key)
-}
-
-/// Writes a key's file, whole or not at all; only with `over` in the place of another.
-fn write(key: &[u8; KEY_BYTES], path: &Path, over: bool) -> io::Result<()> {
+/// A file with this key, which gets the name `path` when it is finished.
+fn key_file(key: &[u8; KEY_BYTES], path: &Path) -> Result<PartialFile, Failure> {
     let mut digits = String::new();
     for byte in key {
         let _ = write!(digits, "{byte:02x}"); // A string takes everything.
     }
     digits.push('\n');
-    // Only its owner can read such a file.
-    let mut file = tempfile::Builder::new()
-        .prefix(KEY_FILE)
-        .tempfile_in(path.with_file_name(""))?;
-    file.write_all(digits.as_bytes())?;
-    file.as_file().sync_all()?;
-    match over {
-        true => file.persist(path)?,
-        false => file.persist_noclobber(path)?,
-    };
-    Ok(())
+    let mut file = PartialFile::create(path)?;
+    file.write(digits.as_bytes())?;
+    Ok(file)
 }
 
 /// Random bytes from the system.
@@ -270,7 +280,10 @@ mod tests {
         let first = read_or_make(&path).unwrap().key;
         assert_eq!(read_former(&path).unwrap(), None);
         // Interrupted after the first step.
-        write(&first, &former_path(&path), false).unwrap();
+        key_file(&first, &former_path(&path))
+            .unwrap()
+            .finish()
+            .unwrap();
         renew(&path).unwrap();
         let second = read(&path).unwrap().unwrap();
         assert!(second.key != first && !second.open);

@@ -1,13 +1,12 @@
 //! An SQLite database that threads share.
 
-use std::fs::File;
 use std::io::ErrorKind;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use hearth_client::{Code, Error, Result};
+use hearth_common::private;
 use rusqlite::types::{FromSql, Type};
 use rusqlite::{Connection, ErrorCode, Params, Row};
 use serde::de::DeserializeOwned;
@@ -27,10 +26,16 @@ pub struct Database {
 impl Database {
     /// Opens a database, and runs `schema` if it is new.
     pub fn open(path: &Path, schema: &str) -> Result<Self> {
+        // SQLite's journals have the same name with a suffix.
+        for suffix in ["-wal", "-shm", "-journal"] {
+            let mut journal = path.as_os_str().to_owned();
+            journal.push(suffix);
+            private::git::ignore(journal.as_ref())
+                .map_err(|error| Error::file("write", path, error))?;
+        }
         // SQLite would let everybody read a new file. An existing one must not be opened here, since closing it would
         // release the locks of this process's other connections.
-        let mut options = File::options();
-        if let Err(error) = options.create_new(true).write(true).mode(0o600).open(path)
+        if let Err(error) = private::create_new(path)
             && error.kind() != ErrorKind::AlreadyExists
         {
             return Err(Error::file("write", path, error));

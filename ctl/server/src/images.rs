@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use hearth_client::{Code, Environment, Error, Result};
+use hearth_common::private;
 use hearth_pack::Size;
 use rusqlite::params;
 use schemars::JsonSchema;
@@ -96,7 +97,9 @@ impl ImageStore {
         let incoming = folder.join(INCOMING);
         // It is missing on the first start.
         let _ = fs::remove_dir_all(&incoming);
-        fs::create_dir_all(&incoming).map_err(|error| Error::file("create", &incoming, error))?;
+        private::git::ignore(&folder)
+            .and_then(|()| private::create_subfolder(&incoming))
+            .map_err(|error| Error::file("create", &incoming, error))?;
         let store = Self {
             reserved_bytes: RESERVED_DISK_BYTES,
             folder,
@@ -190,8 +193,8 @@ impl ImageStore {
     /// A place for a new file called `name`, which is removed again unless it is added.
     pub fn stage(&self, name: &str) -> Result<Staged> {
         let incoming = self.folder.join(INCOMING);
-        let folder =
-            TempDir::new_in(&incoming).map_err(|it| Error::file("write", &incoming, it))?;
+        let folder = private::temporary_folder(&incoming)
+            .map_err(|it| Error::file("write", &incoming, it))?;
         let name = safe_name(name);
         Ok(Staged {
             path: folder.path().join(&name),
@@ -326,7 +329,10 @@ impl<'a> Upload<'a> {
     pub fn begin(store: &'a ImageStore, name: &str) -> Result<Self> {
         let staged = store.stage(name)?;
         Ok(Self {
-            file: File::create_new(&staged.path).map_err(upload_error)?,
+            file: private::options()
+                .create_new(true)
+                .open(&staged.path)
+                .map_err(upload_error)?,
             hasher: Sha256::new(),
             length: 0,
             check_at: 0,

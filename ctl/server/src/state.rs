@@ -1,11 +1,11 @@
 //! The folder in which a server keeps its tokens, history, notifications and images.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
+use std::fs::{self, File, TryLockError};
 use std::io::Write as _;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use hearth_client::{Code, Error, Result};
+use hearth_common::private;
 
 /// A server's state folder, which only its user can enter.
 #[derive(Clone, Debug)]
@@ -35,9 +35,25 @@ impl StateFolder {
         (is_held && !url.is_empty()).then_some(url)
     }
 
+    /// Writes a page that redirects a browser to a sign-in `link`, and returns its path. Every user of this machine can
+    /// read a browser's arguments, but only this one that page.
+    ///
+    /// # Errors
+    /// It cannot be written.
+    pub fn redirect_page(&self, link: &str) -> Result<PathBuf> {
+        let link = link.replace('&', "&amp;").replace('"', "&quot;");
+        let page = format!(
+            "<!doctype html>\n<meta http-equiv=\"refresh\" content=\"0; url={link}\">\n<title>Hearth</title>\n\
+             <a href=\"{link}\">Sign in to Hearth</a>\n"
+        );
+        let path = self.0.join("sign-in.html");
+        private::write(&path, page).map_err(|error| Error::file("write", &path, error))?;
+        Ok(path)
+    }
+
     pub(crate) fn lock(&self) -> Result<ServerLock> {
         let path = self.lock_path();
-        let file = File::options().create(true).append(true).open(&path);
+        let file = private::options().create(true).append(true).open(&path);
         let file = file.map_err(|error| Error::file("write", &path, error))?;
         match file.try_lock() {
             Ok(()) => Ok(ServerLock { file, path }),
@@ -72,13 +88,7 @@ impl StateFolder {
 
 /// Creates a folder that only this user can enter, unless it exists.
 pub(crate) fn create_private_folder(path: &Path) -> Result<()> {
-    if path.is_dir() {
-        return Ok(());
-    }
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(path);
-    // Configurations are often kept in git, and this must not go with them.
-    let ignored = created.and_then(|()| fs::write(path.join(".gitignore"), "*\n"));
-    ignored.map_err(|error| Error::file("create", path, error))
+    private::create_folder(path).map_err(|error| Error::file("create", path, error))
 }
 
 /// Proof that no other server uses the folder.

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use hearth_client::{Code, Error, Result};
+use hearth_common::private::git;
 use hearth_lab::carried;
 
 /// The default name of a configuration.
@@ -67,6 +68,8 @@ pub fn write(folder: &Path, configuration: &str) -> Result<[&'static str; 2]> {
     write_new(&folder.join(GUEST), guest)?;
     write_new(&folder.join(CONFIGURATION), configuration.as_bytes())
         .inspect_err(|_| drop(fs::remove_file(folder.join(GUEST))))?;
+    // If this fails, the first command that writes a secret tries again, and says why.
+    let _ = git::protect_configuration(&folder.join(CONFIGURATION));
     Ok([CONFIGURATION, GUEST])
 }
 

@@ -23,6 +23,7 @@ use cluster_proto::package::disk_id;
 use cluster_proto::wire::frame::VERSION_8;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_client::{Code, Error};
+use hearth_common::private;
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
 use hearth_pack::{self as pack, DiskFormat, Packed, Size};
@@ -151,7 +152,8 @@ pub fn run(arguments: &Arguments) -> Result<Flashed, Error> {
         (_, Some(folder)) if arguments.all => {
             let boards = all_boards(&arguments.cluster)?;
             if !arguments.update {
-                fs::create_dir_all(folder).map_err(|error| Error::file("make", folder, error))?;
+                private::create_folder(folder)
+                    .map_err(|error| Error::file("make", folder, error))?;
             }
             for board in boards {
                 let image = image_at(&folder.join(format!("{board}.img")))?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use hearth_client::{Code, Error};
 use hearth_common::interrupt::Interrupt;
+use hearth_common::private;
 use hearth_common::progress::Bar;
 use hearth_pack::Size;
 use nix::libc::O_EXCL;
@@ -200,10 +201,7 @@ impl Target {
             Self::Image { path, .. } => folder_of(path),
             Self::Disk { .. } => std::env::temp_dir(),
         };
-        let made = tempfile::Builder::new()
-            .prefix(".hearth-flash-")
-            .tempdir_in(&folder);
-        made.map_err(|error| Error::file("write to", &folder, error))
+        private::temporary_folder(&folder).map_err(|error| Error::file("write to", &folder, error))
     }
 
     /// Has `write` fill an image, and puts that where it belongs; where that is.
@@ -220,7 +218,10 @@ impl Target {
         let (image, ranges) = make_image(&made, write)?;
         match self {
             Self::Image { path, .. } => {
-                let named = image.sync_all().and_then(|()| fs::rename(&made, &path));
+                let named = image
+                    .sync_all()
+                    .and_then(|()| private::git::ignore(&path))
+                    .and_then(|()| fs::rename(&made, &path));
                 named.map_err(|error| Error::file("write", &path, error))?;
                 Ok(path)
             }
@@ -301,11 +302,11 @@ fn make_image(
     path: &Path,
     write: impl FnOnce(&File) -> io::Result<Vec<Range<u64>>>,
 ) -> Result<(File, Vec<Range<u64>>), Error> {
-    let mut options = OpenOptions::new();
-    // It has the cluster's key.
-    let options = options.read(true).write(true).create_new(true).mode(0o600);
     let failed = |error| Error::file("write", path, error);
-    let image = options.open(path).map_err(failed)?;
+    let image = private::options()
+        .create_new(true)
+        .open(path)
+        .map_err(failed)?;
     let ranges = write(&image).map_err(failed)?;
     Ok((image, ranges))
 }

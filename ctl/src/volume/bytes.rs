@@ -1,16 +1,15 @@
 //! The bytes of volumes, to and from image files.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use el2_hyp::volume::checksums::BLOCK_BYTES;
 use el2_hyp::volume::{Extent, Label, SECTOR_BYTES};
 use hearth_client::{Code, Error};
+use hearth_common::private::PartialFile;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
-use hearth_common::whole::write_atomically;
 use hearth_pack::DiskImage;
 use hearth_pack::disk::Disk;
 use storage::requests::MAX_TRANSFER_BYTES;
@@ -126,24 +125,23 @@ pub fn export(
     on_damage: OnDamage,
     path: &Path,
 ) -> Result<Vec<u64>, Error> {
-    write_atomically(path, |path| {
-        let cannot_write = |error| Failure::file("write", path, error);
-        let file = File::create_new(path).map_err(cannot_write)?;
-        file.set_len(contents.length()).map_err(cannot_write)?;
-        let damaged = scan(contents, |at, bytes, first_damaged| {
-            if let Some(first) = first_damaged.filter(|_| on_damage == OnDamage::Refuse) {
-                return Err(Code::Damaged.error(format!(
+    let cannot_write = |error| Failure::file("write", path, error);
+    let mut partial = PartialFile::create(path)?;
+    let (file, _) = partial.file()?;
+    file.set_len(contents.length()).map_err(cannot_write)?;
+    let damaged = scan(contents, |at, bytes, first_damaged| {
+        if let Some(first) = first_damaged.filter(|_| on_damage == OnDamage::Refuse) {
+            return Err(Code::Damaged.error(format!(
                     "the block at byte {first} of volume {name} is damaged, and no file was written; --salvage copies the volume as it is"
                 )));
-            }
-            if !is_zero(bytes) {
-                file.write_all_at(bytes, at).map_err(cannot_write)?;
-            }
-            Ok(())
-        })?;
-        file.sync_data().map_err(cannot_write)?;
-        Ok(damaged)
-    })
+        }
+        if !is_zero(bytes) {
+            file.write_all_at(bytes, at).map_err(cannot_write)?;
+        }
+        Ok(())
+    })?;
+    partial.finish()?;
+    Ok(damaged)
 }
 
 /// Bytes of an extent.

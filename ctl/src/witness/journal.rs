@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_proto::limits::MAX_RECORD;
 use cluster_proto::node::Journal as Place;
+use hearth_common::private;
 
 /// The first bytes of a journal, and its version.
 const HEAD: [u8; 12] = *b"HEARTHJL\x01\0\0\0";
@@ -73,7 +74,7 @@ impl Journal {
     pub fn write(&mut self, place: Place, record: &[u8]) -> io::Result<()> {
         match place {
             Place::Begin => {
-                let mut file = File::create(self.folder.join(NEW))?;
+                let mut file = private::create(&self.folder.join(NEW))?;
                 file.write_all(&HEAD)?;
                 put(&mut file, record)?;
                 self.new = Some(file);

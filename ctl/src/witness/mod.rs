@@ -26,6 +26,7 @@ use cluster_proto::service::time::Source;
 use cluster_proto::wire::auth::ClusterKey;
 use hearth_client::{Code, Done, Error, WithCode as _};
 use hearth_common::interrupt::Interrupt;
+use hearth_common::private;
 use hearth_common::report::{Answer, EXIT_CODES};
 use hearth_common::state;
 use hearth_common::wire::{GROUP, PORT, UdpWire, Wire};
@@ -353,9 +354,9 @@ fn default_folder(identity: &Identity) -> Result<PathBuf, Error> {
 
 /// Makes the folder, and holds it for this process alone.
 fn lock(folder: &Path) -> Result<File, Error> {
-    fs::create_dir_all(folder).map_err(|error| Error::file("make", folder, error))?;
+    private::create_folder(folder).map_err(|error| Error::file("make", folder, error))?;
     let path = folder.join(LOCK);
-    let file = File::create(&path).map_err(|error| Error::file("write", &path, error))?;
+    let file = private::create(&path).map_err(|error| Error::file("write", &path, error))?;
     file.try_lock().map_err(|_| {
         Code::Conflict.error(format!(
             "another witness uses the memory in {}: one voter must not be there twice",

@@ -123,6 +123,7 @@ impl ClusterConfig {
         let key_file = source.key_file(&outline);
         let secret = secret::read(&key_file)?
             .ok_or_else(|| Code::File.error(secret::missing_key(&source.cluster, &key_file)))?;
+        secret::keep_out_of_git(&source.cluster, &key_file, Some(&outline));
         Ok(Self {
             source: source.clone(),
             path: source.cluster.clone(),

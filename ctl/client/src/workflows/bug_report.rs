@@ -11,6 +11,7 @@ use std::time::Duration;
 use cluster_proto::ids::BoardId;
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use hearth_common::private::PartialFile;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -19,7 +20,7 @@ use super::upgrade::running_image;
 use crate::base::clock::rfc3339;
 use crate::operations::boards::{diagnostics, log, self_test};
 use crate::operations::events::{self, Period};
-use crate::operations::partial_file::{Access, PartialFile, replaced_file};
+use crate::operations::partial_file::replaced_file;
 use crate::queries::status;
 use crate::{Client, Code, Error, Result};
 
@@ -279,7 +280,7 @@ pub fn write(client: &mut Client, request: &BugReportRequest) -> Result<BugRepor
         return Err(Code::InvalidRequest.error(message));
     }
     replaced_file(&file, request.overwrite)?;
-    let mut partial = PartialFile::create(&file, Access::Default)?;
+    let mut partial = PartialFile::create(&file)?;
     let contents = collect(client, request.skips_tests);
     if client.is_cancelled() {
         return Err(Code::Cancelled.error("cancelled: no archive was written"));

@@ -3,13 +3,13 @@
 use std::fs;
 use std::path::Path;
 
+use hearth_common::private::Access;
 use hearth_pack::secret;
 use jiff::tz::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::kept_config;
-use crate::operations::partial_file::Access;
 use crate::{Client, Code, Result};
 
 pub use super::backup::claim::receive_claim;
@@ -103,7 +103,7 @@ pub fn receive(configuration: &Path, bytes: &[u8]) -> Result<()> {
     let delivery: Delivery = serde_json::from_slice(bytes).map_err(|_| {
         Code::InvalidRequest.error("the delivery to the server is incomplete: repeat the command")
     })?;
-    let write = |path: &Path, bytes: &[u8]| kept_config::write(path, bytes, Access::Owner);
+    let write = |path: &Path, bytes: &[u8]| kept_config::write(path, bytes, Access::Private);
     let zone_file = configuration.with_file_name(TIME_ZONE_FILE);
     // Renewing the key on a journey must not move the nightly backups.
     let zone = delivery

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use hearth_common::private;
 use serde::{Deserialize, Serialize};
 
 use crate::subnet::Subnet;
@@ -41,7 +42,7 @@ impl Leases {
     }
 
     pub fn save(&self) {
-        if let Err(error) = fs::write(&self.file, serde_json::json!(self.held).to_string()) {
+        if let Err(error) = private::write(&self.file, serde_json::json!(self.held).to_string()) {
             eprintln!("{}: {error}", self.file.display());
         }
     }

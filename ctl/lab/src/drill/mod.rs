@@ -33,6 +33,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use hearth_common::private;
 use hearth_common::report::{Answer, Failure};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -410,7 +411,7 @@ fn late(command: &LateOf) -> Result<cost::Late, String> {
 fn leave(folder: &Path, name: &str, what: &impl Serialize) -> Result<(), String> {
     let path = folder.join(name);
     let text = serde_json::to_string(what).map_err(|error| error.to_string())?;
-    fs::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
+    private::write(&path, text).map_err(|error| format!("cannot write {}: {error}", path.display()))
 }
 
 /// What was left there, if anything was.
@@ -438,6 +439,6 @@ fn judge(command: &Judge) -> Result<Answer, Failure> {
     let path = command.folder.join(VERDICT);
     let text = serde_json::to_string_pretty(&verdict)
         .map_err(|error| Failure::file("write", &path, error))?;
-    fs::write(&path, text).map_err(|error| Failure::file("write", &path, error))?;
+    private::write(&path, text).map_err(|error| Failure::file("write", &path, error))?;
     judged(verdict.violations.is_empty(), verdict)
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use hearth_common::private;
 use serde::Serialize;
 
 use super::judge::{self, Limits, Verdict};
@@ -51,7 +52,7 @@ pub fn write(folders: &[PathBuf], output: &Path) -> Result<Report, String> {
         .iter()
         .map(|folder| read(folder))
         .collect::<Result<_, _>>()?;
-    fs::write(output, page::page(&drills))
+    private::write(output, page::page(&drills))
         .map_err(|error| format!("cannot write {}: {error}", output.display()))?;
     let judged = |drill: Drill| Judged {
         passed: drill.passed(),

@@ -13,6 +13,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
+use hearth_common::private;
 use hearth_common::process;
 use lab_clock::Instant;
 use nix::sys::signal::{SigSet, Signal, kill};
@@ -70,7 +71,7 @@ pub struct WatchSpec {
 /// Why it does not watch, or that the service does not answer.
 pub fn begin(order: &WatchSpec) -> Result<(), String> {
     let trouble = |error: std::io::Error| format!("cannot start the watch: {error}");
-    fs::create_dir_all(&order.folder).map_err(trouble)?;
+    private::create_folder(&order.folder).map_err(trouble)?;
     crate::capture(&order.lab, order.folder.join(FRAMES))?;
     let log = order.folder.join(LOG);
     let told = process::spawn(&["drill", "record"], order, &log).map_err(trouble)?;
@@ -101,10 +102,10 @@ fn follow(order: &WatchSpec) -> Result<(), String> {
     let process = order.folder.join(PROCESS);
     // One of an earlier watch names a stranger by now.
     let _ = fs::remove_file(&process);
-    let mut writer = BufWriter::new(File::create(&path).map_err(trouble)?);
+    let mut writer = BufWriter::new(private::create(&path).map_err(trouble)?);
     let lock = File::open(&path).map_err(trouble)?;
     lock.lock().map_err(trouble)?;
-    fs::write(process, std::process::id().to_string()).map_err(trouble)?;
+    private::write(&process, std::process::id().to_string()).map_err(trouble)?;
 
     let (notes, seen) = mpsc::channel();
     let ended = Arc::new(AtomicBool::new(false));

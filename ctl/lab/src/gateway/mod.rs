@@ -8,7 +8,6 @@ mod filter;
 mod tests;
 
 use std::collections::HashMap;
-use std::fs::File;
 use std::io;
 use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd};
@@ -16,6 +15,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use hearth_common::private;
 use smoltcp::wire::EthernetProtocol;
 
 use crate::forward::MAC;
@@ -65,7 +65,7 @@ impl Gateway {
         command
             .stdin(Stdio::null())
             .stdout(Stdio::null())
-            .stderr(File::create(log)?);
+            .stderr(private::create(log)?);
         let process = spawn(command, vec![theirs.into()])?;
         Ok(Self {
             subnet,

@@ -10,6 +10,7 @@ mod tests;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use hearth_common::private;
 use hearth_common::report::Failure;
 use hearth_pack::FullClusterState;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
@@ -91,7 +92,7 @@ impl AppliedConfiguration {
 }
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    fs::write(path, text).map_err(|error| Failure::file("write", path, error))
+    private::write(path, text).map_err(|error| Failure::file("write", path, error))
 }
 
 /// A board or witness that has just been packed.

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use hearth_common::private;
 use nix::sys::signal::Signal;
 
 use super::super::plan::BoardKind;
@@ -27,7 +28,9 @@ pub fn copy(from: Option<&Path>, to: PathBuf) -> Result<Option<PathBuf>, String>
     let is_same =
         fs::canonicalize(from).is_ok_and(|it| fs::canonicalize(&to).is_ok_and(|to| to == it));
     if !is_same {
-        fs::copy(from, &to).map_err(|error| format!("cannot copy {}: {error}", from.display()))?;
+        let copied = fs::File::open(from)
+            .and_then(|mut it| std::io::copy(&mut it, &mut private::create(&to)?));
+        copied.map_err(|error| format!("cannot copy {}: {error}", from.display()))?;
     }
     Ok(Some(to))
 }

@@ -9,6 +9,7 @@ use cluster_proto::journal_area::{AREA_BYTES, LARGE_AREA_BYTES};
 use el2_hyp::volume::partition::{self, PartitionError};
 use el2_hyp::volume::table::{COPY_START, JOURNAL_START, MIN_DISK_SECTORS, Table};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use hearth_common::private;
 use hearth_common::report::Failure;
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
 use storage::label::{PoolLabel, tail_offset};
@@ -131,9 +132,7 @@ impl Disk {
             );
             return Err(Failure::Trouble(what));
         }
-        let mut options = OpenOptions::new();
-        let made = options.read(true).write(true).create_new(true).open(path);
-        let file = made.map_err(|error| Failure::file("make", path, error))?;
+        let file = private::create_new(path).map_err(|error| Failure::file("make", path, error))?;
         file.set_len(bytes / SECTOR_BYTES * SECTOR_BYTES)
             .map_err(|error| {
                 let _ = std::fs::remove_file(path); // What matters is why it could not be made.

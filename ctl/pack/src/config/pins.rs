@@ -5,11 +5,11 @@
 //! seeds, so that it does not depend on the release of this tool either.
 
 use std::fs;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::manifest::{Backing, Digest, Guest, ImageNumber};
 use cluster_proto::state::types::{SEED_SERIAL, VARIABLES_SERIAL};
+use hearth_common::private::{self, PartialFile};
 use hearth_common::report::Failure;
 use hearth_init_protocol::settings::Settings;
 use serde::{Deserialize, Serialize};
@@ -120,7 +120,10 @@ impl FirmwareStore {
         fs::read_to_string(&path).or_else(|_| {
             let salt = random_salt()?;
             self.write(&path, salt.as_bytes())
-                .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+                .map_err(|failure| match failure {
+                    Failure::Trouble(why) => why,
+                    _ => format!("cannot write {}", path.display()),
+                })?;
             Ok(salt)
         })
     }
@@ -141,7 +144,14 @@ impl FirmwareStore {
             .read_at(&mut bytes, 0)
             .map_err(|error| Failure::file("read", from, error))?;
         self.write(&to, &bytes)
-            .map_err(|error| Failure::file("write", &to, error))
+    }
+
+    fn write(&self, to: &Path, bytes: &[u8]) -> Result<(), Failure> {
+        self.create()
+            .map_err(|error| Failure::file("create", &self.0, error))?;
+        let mut file = PartialFile::create(to)?;
+        file.write(bytes)?;
+        file.finish()
     }
 
     /// Creates the folder, and keeps it out of version control.
@@ -149,19 +159,6 @@ impl FirmwareStore {
     /// # Errors
     /// It cannot be written.
     pub fn create(&self) -> std::io::Result<()> {
-        fs::create_dir_all(&self.0)?;
-        fs::write(
-            self.0.join(".gitignore"),
-            "# These files may hold secrets.\n*\n",
-        )
-    }
-
-    fn write(&self, to: &Path, bytes: &[u8]) -> std::io::Result<()> {
-        self.create()?;
-        let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
-        file.write_all(bytes)?;
-        file.as_file().sync_all()?;
-        file.persist(to)?;
-        Ok(())
+        private::create_folder(&self.0)
     }
 }

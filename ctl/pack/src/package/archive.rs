@@ -3,23 +3,20 @@
 use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Seek as _, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use cluster_proto::package::{
     CONFIGURATION_ENTRY, EntryName, KEY_BYTES, KEY_ENTRY, MANIFEST_ENTRY, MAX_SETTINGS_BYTES,
     Package, SETTINGS_ENTRY,
 };
+use hearth_common::private::PartialFile;
 use hearth_common::report::Failure;
-use hearth_common::whole::write_whole;
 
 use crate::config::images::crc32c;
 use crate::config::planned::Plan;
 
 /// The mode of an archive's entries: a file that all may read.
 const ENTRY_MODE: u32 = 0o100_444;
-/// The package's own mode: readable and writable for its owner, and for nobody else.
-const OWNER_ONLY: u32 = 0o600;
 /// The shortest hole that a package has, bytes.
 const HOLE_BYTES: usize = 64 << 10;
 /// How much is collected before it is written.
@@ -35,20 +32,13 @@ pub fn write_out(
     key: &[u8; KEY_BYTES],
     configuration: Option<&[u8]>,
 ) -> Result<u64, Failure> {
-    write_whole(output, |beside| {
-        let written = write_beside(beside, plan, key, configuration);
-        written.map_err(|error| Failure::file("write", output, error))?;
-        check(beside, plan, key)
-    })
-}
-
-fn owner_only(path: &Path) -> io::Result<File> {
-    File::options()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(OWNER_ONLY)
-        .open(path)
+    let mut partial = PartialFile::create(output)?;
+    let (file, temporary) = partial.file()?;
+    write_archive(file, plan, key, configuration)
+        .map_err(|error| Failure::file("write", output, error))?;
+    let length = check(temporary, plan, key)?;
+    partial.finish()?;
+    Ok(length)
 }
 
 /// A new file, in which nothing is written where it holds zeros: disks are mostly empty. [`SparseFile::finish`] gives
@@ -85,14 +75,14 @@ impl Write for SparseFile {
 /// The manifest first, then the key, then the images in the manifest's order, with nothing in it that differs from run
 /// to run. A witness runs no guests and is given no images. Who can read the package has the key, so only its owner
 /// can.
-fn write_beside(
-    path: &Path,
+fn write_archive(
+    file: &File,
     plan: &Plan,
     key: &[u8; KEY_BYTES],
     configuration: Option<&[u8]>,
 ) -> io::Result<()> {
     let manifest = plan.manifest(Some(crc32c(key))).map_err(io::Error::other)?;
-    let mut out = BufWriter::with_capacity(BUFFER_BYTES, SparseFile(owner_only(path)?));
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, SparseFile(file.try_clone()?));
     let entry = |name: &str, number: u32| {
         cpio::newc::Builder::new(name)
             .ino(number)

@@ -68,6 +68,7 @@ pub fn pack(arguments: &Arguments, observer: &Arc<dyn Observer>) -> Result<Packe
     if has_nics && lock == Lock::default() {
         plan.images.note(NO_LOCK);
     }
+    secret::keep_out_of_git(path, &key, plan::outline(&source).ok().as_ref());
     let secret = secret::read_or_make(&key)?;
     if is_new {
         // Where it cannot be kept, or another was made meanwhile, the guests' addresses are others.

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::StreamExt as _;
 use hearth_client::templates::{self, AddTemplateRequest, TemplateChanged};
 use hearth_client::{Code, Done, Error, Preview, WithCode as _};
+use hearth_common::private;
 use hearth_pack::container::is_container_template;
 use hearth_pack::{ImageSource, Size, boot};
 use schemars::JsonSchema;
@@ -286,7 +287,10 @@ fn fetch(job: &mut Job, request: Fetch) -> ApiResult<Image> {
         job.app
             .images
             .check_space(fs::metadata(&cached).map_err(failed)?.len())?;
-        fs::copy(&cached, &staged.path).map_err(failed)?;
+        let mut copy = private::create(&staged.path).map_err(failed)?;
+        fs::File::open(&cached)
+            .and_then(|mut it| std::io::copy(&mut it, &mut copy))
+            .map_err(failed)?;
     }
     job.keep(staged)
 }

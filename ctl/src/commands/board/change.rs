@@ -8,6 +8,7 @@ use hearth_client::membership::{
 };
 use hearth_client::upgrade::UpgradeHost as _;
 use hearth_client::{Client, Code, Error, Plan, Result, Wait, WithCode as _};
+use hearth_common::private;
 use hearth_common::report::EXIT_CODES;
 use hearth_lab as lab;
 
@@ -121,7 +122,7 @@ struct FirstBoot<'a> {
 impl NewBoard for FirstBoot<'_> {
     fn prepare(&self, _: &mut Client, name: &str) -> Result<Option<String>> {
         let pack = || -> Result<_> {
-            let folder = tempfile::tempdir()
+            let folder = private::temporary_folder(&std::env::temp_dir())
                 .map_err(|error| Error::file("make", &std::env::temp_dir(), error))?;
             let package = folder.path().join("boot.cpio");
             self.files.pack(name, &package)?;

@@ -174,7 +174,7 @@ pub fn web(arguments: &Web, json: bool) -> Result<Output> {
     let offer_link = |url: String, started| -> Result<_> {
         let link = Credentials::open(&folder)?.login_link(&url)?;
         if !arguments.no_open {
-            open_in_browser(&link);
+            open_in_browser(&folder, &link)?;
         }
         Ok(Serving {
             url,
@@ -239,20 +239,22 @@ fn stop_on_signal() -> Result<CancelToken> {
 }
 
 /// Tries to open a link. Without a desktop, `xdg-open` would start a text browser, and use the link up.
-fn open_in_browser(link: &str) {
+fn open_in_browser(folder: &StateFolder, link: &str) -> Result<()> {
     let is_set = |name| env::var_os(name).is_some_and(|it| !it.is_empty());
     let opener = env::var_os("BROWSER").filter(|it| !it.is_empty());
     let opener = opener
         .or_else(|| (is_set("DISPLAY") || is_set("WAYLAND_DISPLAY")).then(|| "xdg-open".into()));
     if let Some(opener) = opener {
+        let page = folder.redirect_page(link)?;
         // The shell leaves the browser to init, and Ctrl-C here must not reach it. The link is printed in any case.
         let _ = Command::new("sh")
             .args(["-c", r#""$0" "$1" &"#])
-            .args([opener, link.into()])
+            .args([opener, page.into()])
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .status();
     }
+    Ok(())
 }

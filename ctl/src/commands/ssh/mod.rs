@@ -11,6 +11,7 @@ use cluster_proto::state::types::Wanted;
 use hearth_client::guests::{addresses, login_user};
 use hearth_client::wait::{Waited, wait_asking};
 use hearth_client::{Client, ClusterView, Code, Error, Result, Wait, WithCode as _};
+use hearth_common::private;
 use hearth_lab::Tunnel;
 
 use super::{Output, Target, WaitOptions};
@@ -72,7 +73,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
 
     let folder = hearth_common::state::folder("ssh")
         .ok_or_else(|| Code::File.error("set HOME, where host keys are kept"))?;
-    std::fs::create_dir_all(&folder).map_err(|error| Error::file("make", &folder, error))?;
+    private::create_subfolder(&folder).map_err(|error| Error::file("make", &folder, error))?;
     let login = Login {
         guest,
         user,

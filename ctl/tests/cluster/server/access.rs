@@ -356,6 +356,47 @@ fn sign_in(site: &Site, secret: &str) -> Reply {
 }
 
 #[test]
+fn a_browser_gets_its_link_from_a_private_file() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let site = Site::start();
+    let (browser, arguments) = (site.boards.path("browser"), site.boards.path("arguments"));
+    fs::write(
+        &browser,
+        "#!/bin/sh\nprintf %s \"$*\" >\"$0.new\" && mv \"$0.new\" \"${0%/*}/arguments\"\n",
+    )
+    .unwrap();
+    fs::set_permissions(&browser, fs::Permissions::from_mode(0o700)).unwrap();
+    let mut web = site.boards.command(&["web"]);
+    assert!(
+        web.env("BROWSER", &browser)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
+    let page = (0..3_000).find_map(|_| {
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        fs::read_to_string(&arguments).ok()
+    });
+    let page = page.expect("the browser was started");
+    assert_eq!(
+        fs::metadata(&page).unwrap().permissions().mode() & 0o777,
+        0o600
+    );
+    let text = fs::read_to_string(&page).unwrap();
+    let code = text
+        .split_once("#login=")
+        .unwrap()
+        .1
+        .split('"')
+        .next()
+        .unwrap();
+    assert!(!page.contains(code));
+    sign_in(&site, code).expect(200);
+}
+
+#[test]
 fn a_link_signs_in_once_and_revoking_ends_sessions() {
     let site = Site::start();
     let link = site.link();

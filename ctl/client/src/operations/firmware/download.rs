@@ -11,9 +11,9 @@ use cluster_proto::manifest;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::fetch::{Fetch, State, Store};
 use cluster_proto::state::types::{Digest, Image};
+use hearth_common::private::PartialFile;
 use hearth_pack::FirmwareStore;
 
-use crate::operations::partial_file::{Access, PartialFile};
 use crate::{Client, ClusterView, Code, Error, Result};
 
 /// The largest image that is read into memory. Firmware and seeds are smaller.
@@ -81,9 +81,9 @@ pub fn fetch(client: &mut Client, view: &ClusterView, digest: &Digest) -> Result
     store
         .create()
         .map_err(|error| Error::file("create", &path, error))?;
-    let mut file = PartialFile::create(&path, Access::Owner)?;
+    let mut file = PartialFile::create(&path)?;
     download_to(client, view, digest, file.file()?)?;
-    file.finish()
+    Ok(file.finish()?)
 }
 
 /// Like [`fetch`], for those of the images that the boards still have.

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use cluster_proto::service::jobs::ExportMode;
 use el2_hyp::volume::Label;
+use hearth_common::private::PartialFile;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,7 @@ use super::download::{ChangedRange, Dataset, Destination, Download};
 use super::repair::first_sound;
 use super::source::choose_snapshot;
 use crate::base::ids::hex;
-use crate::operations::partial_file::{Access, PartialFile, replaced_file};
+use crate::operations::partial_file::replaced_file;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
@@ -151,7 +152,7 @@ impl Diff {
         let Some(path) = &request.file else {
             return download(ExportMode::Ranges).run(client, None);
         };
-        let mut partial = PartialFile::create(path, Access::Default)?;
+        let mut partial = PartialFile::create(path)?;
         let (file, path) = partial.file()?;
         let ranges = download(ExportMode::Verified).run(
             client,
@@ -161,6 +162,7 @@ impl Diff {
                 offset: 0,
             }),
         )?;
-        partial.finish().map(|()| ranges)
+        partial.finish()?;
+        Ok(ranges)
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use cluster_proto::ids::Epoch;
 use cluster_proto::state::types::Wanted;
 use el2_hyp::volume::Label;
+use hearth_common::private::PartialFile;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,7 @@ use super::source;
 use crate::cluster::key_guard::Use;
 use crate::operations::boards::damage::Damage;
 use crate::operations::guests::stopping::stop_command;
-use crate::operations::partial_file::{Access, PartialFile, replaced_file};
+use crate::operations::partial_file::replaced_file;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
@@ -191,7 +192,7 @@ impl Export {
         task: Task,
         request: &ExportRequest,
     ) -> Result<Exported> {
-        let mut partial = PartialFile::create(&request.file, Access::Default)?;
+        let mut partial = PartialFile::create(&request.file)?;
         let (file, temporary) = partial.file()?;
         let to = Destination {
             file,

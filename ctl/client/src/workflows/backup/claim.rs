@@ -9,13 +9,13 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{fs, iter};
 
+use hearth_common::private::Access;
 use hearth_pack::secret;
 use serde::{Deserialize, Serialize};
 
 use super::key_file::{Contender, KeyFile, LOCK_INTERVAL, WAITING_BYTE, waiting_for_backup};
 use crate::cluster::key_guard::server_guest;
 use crate::operations::containers::{ExecRequest, run_command};
-use crate::operations::partial_file::Access;
 use crate::workflows::{in_cluster, kept_config};
 use crate::{CancelToken, Client, Code, Environment, Error, Result, WithCode as _};
 
@@ -232,7 +232,7 @@ pub fn receive_claim(key_file: &Path, request: &[u8], unix_ms: u64) -> Result<()
         gives_way_to,
     });
     let bytes = serde_json::to_vec(&record).expect("it has no map");
-    kept_config::write(&record_path(key_file), &bytes, Access::Owner)?;
+    kept_config::write(&record_path(key_file), &bytes, Access::Private)?;
     match is_wanted {
         true => Err(Code::Timeout.error("the server waits for the backup to give way")),
         false => Ok(()),

@@ -19,6 +19,7 @@ use fuser::{
     LockOwner, OpenFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
     ReplyWrite, Request, Session, WriteFlags,
 };
+use hearth_common::private;
 use rustix::fs::{Mode, OFlags};
 
 /// Nothing in the tree changes, so the kernel may keep what it has learnt.
@@ -112,7 +113,7 @@ pub fn mount<'a>(
     entries
         .enumerate()
         .try_for_each(|(index, entry)| tree.add(index, &entry))?;
-    let folder = tempfile::tempdir()?;
+    let folder = private::temporary_folder(&std::env::temp_dir())?;
     let mut session = Session::new(tree, folder.path(), &Config::default())?;
     let mut unmounter = session.unmount_callable();
     thread::Builder::new().spawn(move || session.run())?;

@@ -3,8 +3,7 @@
 //! Without this, removing a pack would also destroy the backups that need only its sound part. restic cuts a file that
 //! holds one blob into that same blob, so backing such files up stores the blobs again under their IDs.
 
-use std::fs;
-
+use hearth_common::private;
 use serde::Deserialize;
 
 use super::prune::forget;
@@ -46,7 +45,7 @@ impl Salvage {
             match restic.run(&["cat", "blob", "--no-lock", &id]) {
                 Ok(bytes) => {
                     let path = scratch.path().join(&id);
-                    fs::write(&path, bytes).map_err(|error| scratch_error(&path, error))?;
+                    private::write(&path, bytes).map_err(|error| scratch_error(&path, error))?;
                     is_empty = false;
                 }
                 Err(error) if matches!(error.code, Code::Damaged | Code::Failed) => {}

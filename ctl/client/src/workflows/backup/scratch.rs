@@ -1,11 +1,11 @@
 //! Private folders for what passes between the boards and restic.
 
-use std::fs::{self, File, Permissions};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use tempfile::TempDir;
+use hearth_common::private::{self, TempDir};
 
 use crate::{Error, Result};
 
@@ -31,10 +31,7 @@ impl Scratch {
 
     pub fn try_inside(parent: &Path) -> std::io::Result<Self> {
         remove_abandoned(parent);
-        let folder = tempfile::Builder::new()
-            .prefix(PREFIX)
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir_in(parent)?;
+        let folder = private::temporary_folder_named(parent, PREFIX)?;
         let lock = File::open(folder.path())?;
         lock.lock().map(|()| Self {
             folder,

@@ -1,7 +1,6 @@
 //! A cluster's repositories. What is done here needs neither the boards nor their key.
 
-use std::io::Write as _;
-
+use hearth_common::private::PartialFile;
 use hearth_pack::backup::{BackupConfig, BackupPolicy, RepositoryConfig};
 use hearth_pack::secret;
 use schemars::JsonSchema;
@@ -214,23 +213,15 @@ impl Store {
 
 /// Writes a random password unless the file exists, and returns whether it has.
 fn create_password(config: &RepositoryConfig) -> Result<bool> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-
     let path = &config.password_file;
+    if path.exists() {
+        return Ok(false);
+    }
     let words = (0..PASSWORD_WORDS).map(|_| secret::random_number().map(|it| format!("{it:016x}")));
     let password: String = words.collect::<Result<_, _>>().code(Code::Failed)?;
-    match std::fs::File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(path)
-    {
-        Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => Ok(false),
-        opened => opened
-            .and_then(|mut file| writeln!(file, "{password}").and_then(|()| file.sync_all()))
-            .map(|()| true)
-            .map_err(|error| Error::file("write", path, error)),
-    }
+    let mut file = PartialFile::create(path)?;
+    file.write(format!("{password}\n").as_bytes())?;
+    Ok(file.finish_new()?)
 }
 
 /// How a guest is backed up.

@@ -10,6 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::thread;
 use std::time::Duration;
 
+use hearth_common::private;
 use hearth_pack::content::ReadAt;
 use hearth_pack::{DiskImage, FoundImage};
 
@@ -148,7 +149,10 @@ impl Stored {
     pub fn fetch_images(&self, folder: &Path) -> Result<BTreeMap<String, FoundImage>> {
         let fetch = |sha256: &String| {
             let path = folder.join(sha256);
-            let file = File::create_new(&path).map_err(|error| scratch_error(&path, error))?;
+            let file = private::options()
+                .create_new(true)
+                .open(&path)
+                .map_err(|error| scratch_error(&path, error))?;
             Ok((sha256.clone(), self.write_image(sha256, file, &path)?))
         };
         self.contents.images.keys().map(fetch).collect()

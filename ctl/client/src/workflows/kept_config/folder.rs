@@ -4,10 +4,10 @@
 //! A file that another machine has outside its folder lies below [`MIRROR`] here. The cluster never sees that path.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::fs;
 use std::path::{Component, Path, PathBuf};
 
+use hearth_common::private::{self, Access, PartialFile};
 use hearth_common::source::{Source, resolve};
 use hearth_pack::Lock;
 use toml_edit::DocumentMut;
@@ -15,7 +15,6 @@ use toml_edit::DocumentMut;
 use super::references::{self, Role};
 use super::{Bundle, FORMAT, Kept, KeptFile, parse};
 use crate::operations::load::document_of;
-use crate::operations::partial_file::{Access, PartialFile};
 use crate::{Error, Result};
 
 /// The lock's key for the digest of the ancestor.
@@ -47,7 +46,7 @@ impl Folder<'_> {
             write(
                 &self.ancestor_path(&kept.digest),
                 &kept.bytes,
-                Access::Owner,
+                Access::Private,
             )?;
             lock[ANCESTOR_KEY] = toml_edit::value(&kept.digest);
         }
@@ -55,7 +54,7 @@ impl Folder<'_> {
         write(
             &hearth_pack::lock_path(self.0),
             text.as_bytes(),
-            Access::Default,
+            Access::Public,
         )?;
         if let Some(former) = former.filter(|it| ancestor.is_none_or(|kept| kept.digest != *it)) {
             // Nothing reads a copy that is left over.
@@ -112,8 +111,8 @@ impl Folder<'_> {
     /// Copies a file that is about to be replaced to a new name, and returns that.
     pub fn save_copy(self, path: &Path) -> Result<PathBuf> {
         let copy = self.unused_path("replaced", path)?;
-        let copied = fs::copy(path, &copy).and_then(|_| fs::File::open(&copy)?.sync_all());
-        copied.map_err(|error| Error::file("write", &copy, error))?;
+        let bytes = fs::read(path).map_err(|error| Error::file("read", path, error))?;
+        write(&copy, &bytes, Access::Private)?;
         Ok(copy)
     }
 
@@ -151,12 +150,7 @@ impl Folder<'_> {
 }
 
 fn create_ignored(folder: &Path) -> Result<()> {
-    if folder.is_dir() {
-        return Ok(());
-    }
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    let ignored = created.and_then(|()| fs::write(folder.join(".gitignore"), "*\n"));
-    ignored.map_err(|error| Error::file("create", folder, error))
+    private::create_folder(folder).map_err(|error| Error::file("create", folder, error))
 }
 
 /// Replaces a file atomically and durably, unless it has these bytes.
@@ -165,9 +159,9 @@ pub fn write(path: &Path, bytes: &[u8], access: Access) -> Result<()> {
         return Ok(());
     }
     create_parent(path)?;
-    let mut file = PartialFile::create(path, access)?;
+    let mut file = PartialFile::with_access(path, access)?;
     file.write(bytes)?;
-    file.finish()
+    Ok(file.finish()?)
 }
 
 pub fn create_parent(file: &Path) -> Result<()> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
+use hearth_common::private::Access;
 use hearth_common::source::Source;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,7 +14,6 @@ use super::folder::{self, Folder, is_inside, mirrored};
 use super::merge::{Changes, merge};
 use super::pull::has_digest;
 use super::{Bundle, Kept, KeptFile, parse, references};
-use crate::operations::partial_file::Access;
 use crate::workflows::create::configuration;
 use crate::{Code, Error, Result};
 
@@ -149,7 +149,7 @@ impl<'a> Incoming<'a> {
                 saved.push(folder.save_copy(&path)?);
             }
             match text {
-                Some(text) => folder::write(&path, text.as_bytes(), Access::Owner)?,
+                Some(text) => folder::write(&path, text.as_bytes(), self.access(place))?,
                 None => {
                     fs::remove_file(&path).map_err(|error| Error::file("remove", &path, error))?
                 }
@@ -168,7 +168,7 @@ impl<'a> Incoming<'a> {
                 configuration::write(&new)?;
             }
         } else {
-            folder::write(folder.0, source.text.as_bytes(), Access::Owner)?;
+            folder::write(folder.0, source.text.as_bytes(), Access::Versioned)?;
         }
         if is_server {
             self.remove_unused_files();
@@ -185,6 +185,14 @@ impl<'a> Incoming<'a> {
         })
     }
 
+    /// Keys and user data for cloud-init belong to the configuration. Every other file that it brings is a secret.
+    fn access(&self, place: &str) -> Access {
+        match self.kept.bundle.files.contains_key(place) {
+            true => Access::Versioned,
+            false => Access::Private,
+        }
+    }
+
     /// A password that has lost a conflict may be the only one for some backups, and the next `apply` drops it.
     fn save_unused_secrets(&self) -> Result<Vec<PathBuf>> {
         let (own, mut saved) = (self.folder.read()?, Vec::new());
@@ -192,7 +200,7 @@ impl<'a> Incoming<'a> {
             let mut known = self.ancestor.iter().chain([&own]);
             if known.all(|it| it.text(name) != Some(text.as_str())) {
                 let path = self.folder.unused_path("unused", name.as_ref())?;
-                folder::write(&path, text.as_bytes(), Access::Owner)?;
+                folder::write(&path, text.as_bytes(), Access::Private)?;
                 saved.push(path);
             }
         }

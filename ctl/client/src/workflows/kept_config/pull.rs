@@ -5,6 +5,7 @@ use std::net::SocketAddrV4;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::manifest::{Digest, MAX_BOARDS};
+use hearth_common::private::{Access, PartialFile};
 use hearth_common::source::Source;
 use hearth_pack::{FoundImage, secret};
 use schemars::JsonSchema;
@@ -18,7 +19,6 @@ use crate::cluster::connection::parse_name;
 use crate::operations::firmware::download::{download, download_to};
 use crate::operations::firmware::pins;
 use crate::operations::lock;
-use crate::operations::partial_file::{Access, PartialFile};
 use crate::operations::replicas::board_names;
 use crate::{Client, ClusterConfig, ClusterView, Code, ConfigSource, Environment, Error, Result};
 
@@ -89,7 +89,7 @@ pub fn pull(request: &PullRequest, environment: Environment) -> Result<Pulled> {
     let mut answer = Pulled::default();
     // The configuration comes last, so that it is never there without its lock.
     for (path, text) in texts.iter().rev().filter(|it| !it.0.exists()) {
-        folder::write(path, text.as_bytes(), Access::Owner)?;
+        folder::write(path, text.as_bytes(), Access::Versioned)?;
     }
     answer.files.extend(texts.into_iter().map(|it| it.0));
     let client = &mut connect_to_pulled(request, environment)?;
@@ -327,9 +327,9 @@ fn fetch_image(client: &mut Client, sha256: &str, path: &Path) -> Result<()> {
     let digest = held_image(&view, sha256);
     let digest = digest.ok_or_else(|| Code::NotFound.error("no board has it"))?;
     create_parent(path)?;
-    let mut partial = PartialFile::create(path, Access::Default)?;
+    let mut partial = PartialFile::with_access(path, Access::Versioned)?;
     download_to(client, &view, &digest, partial.file()?)?;
-    partial.finish()
+    Ok(partial.finish()?)
 }
 
 #[cfg(test)]

@@ -1,8 +1,7 @@
 //! Upgrades a board that boots from an SD card written by `hearth flash`. The card has two boot partitions: the board
 //! writes the new files to the inactive one, and boots that once.
 
-use std::fs::File;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
 use cluster_proto::service::seal::Seal;
 use cluster_proto::state::types::Digest;
+use hearth_common::private;
 use hearth_pack::{FoundImage, Size};
 
 use super::loader::{Loader, UpgradeHost};
@@ -153,13 +153,7 @@ impl<'a> SdCardLoader<'a> {
     ) -> Result<FoundImage> {
         let path = package.with_file_name("partition.img");
         let write_error = |error| Error::file("write", &path, error);
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(0o600)
-            .open(&path)
-            .map_err(write_error)?;
+        let file = private::create_new(&path).map_err(write_error)?;
         let length = self
             .host
             .write_boot_partition(&file, self.sectors, &board.name, package)?

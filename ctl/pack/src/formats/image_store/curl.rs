@@ -1,6 +1,7 @@
 //! One request by `curl`.
 
 use std::fs::File;
+use std::io::Write as _;
 use std::process::Command;
 
 use super::task::ImageError;
@@ -53,15 +54,19 @@ impl Request<'_> {
             .args(["--connect-timeout", TIMEOUT_SECONDS])
             .args(["--speed-time", TIMEOUT_SECONDS])
             .args(["--continue-at", &self.offset.to_string()])
-            .args(["--url", self.url, "--dump-header"])
+            .args(["--config", "-", "--dump-header"])
             .arg(path_of(&headers)?)
             .stdout(self.to.try_clone()?);
-        let curl = Helper::spawn(&mut command).map_err(|error| {
+        let (curl, mut input) = Helper::spawn_with_input(&mut command).map_err(|error| {
             Unusable::new(
                 format!("needs curl, which does not start ({error})"),
                 "install it, or download the file yourself",
             )
         })?;
+        // A URL may hold a password or a signature, and every user of this machine can read a process's arguments.
+        // If curl has ended already, its own error says more.
+        let _ = input.write_all(url_option(self.url).as_bytes());
+        drop(input);
         let outcome = curl.wait(|| tick(content_length(&read_output(&headers)?)))?;
         let is_beyond_end =
             self.offset > 0 && status(&read_output(&headers)?) == Some(RANGE_NOT_SATISFIABLE);
@@ -72,6 +77,15 @@ impl Request<'_> {
             _ => Ending::Failed(outcome.errors),
         })
     }
+}
+
+/// The line of curl's configuration that names this URL.
+fn url_option(url: &str) -> String {
+    let escaped = url.replace('\\', r"\\").replace('"', r#"\""#);
+    format!(
+        "url = \"{}\"\n",
+        escaped.replace('\n', r"\n").replace('\r', r"\r")
+    )
 }
 
 /// The status of the last response. Those before it are redirects.

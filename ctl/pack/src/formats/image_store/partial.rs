@@ -5,9 +5,11 @@
 
 use std::fs::{self, File, TryLockError};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+
+use hearth_common::private;
 
 use super::checksum::FileDigest;
 use super::scratch::{Scratch, write_error};
@@ -32,7 +34,7 @@ impl Partial {
     pub fn open(cache: &Path, digest: &FileDigest, task: &Task<'_>) -> Result<Self, ImageError> {
         let failed = |error| write_error(cache, &error, CACHE_HELP);
         let path = cache.join(digest.as_str()).with_extension(EXTENSION);
-        fs::create_dir_all(cache).map_err(failed)?;
+        private::create_subfolder(cache).map_err(failed)?;
         loop {
             if let Some(file) = lock(&path).map_err(failed)? {
                 remove_abandoned(cache);
@@ -61,7 +63,7 @@ impl Partial {
     /// Gives the verified file its name in `folder`, in the place of a damaged copy.
     pub fn finish(self, folder: &Path, name: &str) -> Result<PathBuf, ImageError> {
         let path = folder.join(name);
-        let moved = fs::create_dir_all(folder).and_then(|()| fs::rename(&self.path, &path));
+        let moved = private::create_subfolder(folder).and_then(|()| fs::rename(&self.path, &path));
         moved.map_err(|error| write_error(folder, &error, CACHE_HELP))?;
         Ok(path)
     }
@@ -78,8 +80,7 @@ impl Drop for Partial {
 
 /// Opens or creates the file at `path` with its lock, unless another command has that.
 fn lock(path: &Path) -> io::Result<Option<File>> {
-    let mut options = File::options();
-    options.read(true).append(true).create(true).mode(0o600);
+    let options = private::options().append(true).create(true).clone();
     let file = options.open(path)?;
     match file.try_lock() {
         Err(TryLockError::WouldBlock) => Ok(None),

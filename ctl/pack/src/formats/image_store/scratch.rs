@@ -1,10 +1,11 @@
 //! Sparse files without a name, which the kernel removes however the process ends.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::{env, io};
 
+use hearth_common::private;
 use hearth_common::size::Size;
 
 use super::task::ImageError;
@@ -40,7 +41,7 @@ pub fn scratch_folder() -> Option<PathBuf> {
 }
 
 fn is_writable_disk(folder: &Path) -> bool {
-    let file = fs::create_dir_all(folder).and_then(|()| tempfile::tempfile_in(folder));
+    let file = private::create_subfolder(folder).and_then(|()| tempfile::tempfile_in(folder));
     let system = file.ok().and_then(|it| rustix::fs::fstatfs(it).ok());
     system.is_some_and(|it| !MEMORY_FILE_SYSTEMS.contains(&(it.f_type as u32)))
 }
@@ -63,7 +64,7 @@ impl Scratch {
             )
         };
         let folder = folder.ok_or_else(no_folder)?;
-        let file = fs::create_dir_all(&folder).and_then(|()| tempfile::tempfile_in(&folder));
+        let file = private::create_subfolder(&folder).and_then(|()| tempfile::tempfile_in(&folder));
         let file = file.map_err(|error| write_error(&folder, &error, HELP))?;
         Ok(Self::of(file, folder, HELP))
     }

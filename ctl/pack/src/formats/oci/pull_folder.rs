@@ -1,11 +1,12 @@
 //! The temporary folder into which skopeo downloads, since it cannot write to files without a name.
 
 use std::collections::HashMap;
-use std::fs::{self, DirEntry, File, Permissions};
+use std::fs::{self, DirEntry, File};
 use std::io;
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use hearth_common::private;
 use tempfile::TempDir;
 
 use super::layout::BLOB_FOLDER;
@@ -24,13 +25,10 @@ impl PullFolder {
             // A leftover that cannot be removed only takes space.
             let _ = remove_if_abandoned(&entry);
         }
-        let folder = tempfile::Builder::new()
-            .prefix(PREFIX)
-            .permissions(Permissions::from_mode(0o700))
-            .tempdir_in(parent)?;
+        let folder = private::temporary_folder_named(parent, PREFIX)?;
         let lock = File::open(folder.path())?;
         lock.lock_shared()?;
-        fs::create_dir_all(folder.path().join(BLOB_FOLDER))?;
+        private::create_subfolder(&folder.path().join(BLOB_FOLDER))?;
         Ok(Self {
             folder,
             _lock: lock,

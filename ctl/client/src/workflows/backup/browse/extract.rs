@@ -12,6 +12,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use cluster_proto::service::volume_stream::is_zero;
+use hearth_common::private;
 use hearth_pack::Size;
 
 use super::debugfs::{Inode, MAX_FOLDER_ENTRIES, unreadable};
@@ -81,6 +82,7 @@ pub fn write(
         return Err(Code::InvalidRequest
             .error(format!("{} is neither a file nor a folder", node.display())));
     }
+    private::git::ignore(&to).map_err(failed)?;
     fs::rename(path, &to).map_err(failed)
 }
 
@@ -174,7 +176,12 @@ impl Writer<'_> {
             .file_system
             .stat(&Vec::from_iter(entries.iter().filter_map(|it| it.inode)))?;
         let shown = printable(path.as_os_str().as_bytes());
-        fs::create_dir(path).map_err(|error| Error::file("create", Path::new(&shown), error))?;
+        // A hostile file system may list a name twice, first as a link.
+        let created = match path.symlink_metadata() {
+            Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+            Err(_) => private::create_subfolder(path),
+        };
+        created.map_err(|error| Error::file("create", Path::new(&shown), error))?;
         self.open_entries += entries.len();
         for entry in entries {
             let (inode, path) = (
@@ -205,7 +212,13 @@ impl Writer<'_> {
         failed: &dyn Fn(io::Error) -> Error,
     ) -> Result<()> {
         self.tree.file_system.check_readable(inode)?;
-        let (file, mut offset) = (File::create_new(path).map_err(failed)?, 0);
+        let (file, mut offset) = (
+            private::options()
+                .create_new(true)
+                .open(path)
+                .map_err(failed)?,
+            0,
+        );
         file.set_len(inode.bytes).map_err(failed)?;
         let FetchedFiles { files, bytes, .. } = self.fetched;
         self.tree.file_system.read(inode, &mut |part| {
@@ -225,9 +238,9 @@ impl Writer<'_> {
 
 fn finish(file: &File, inode: &Inode, added_permissions: u32) -> io::Result<()> {
     file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(inode.modified))?;
-    // A guest must not let the other users of this machine change the files.
+    // The guest's permissions for its other users must not extend to those of this machine.
     file.set_permissions(Permissions::from_mode(
-        inode.permissions & !0o022 | added_permissions,
+        inode.permissions & OWNER_PERMISSIONS | added_permissions,
     ))
 }
 

@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+use hearth_common::private;
 use hearth_pack::content::ReadAt;
 use hearth_pack::{DiskImage, Size, boot};
 
@@ -443,7 +443,13 @@ fn present(source: &VolumeSource, volume: &SharedVolume) -> Result<Location> {
 /// Writes a volume from the offset `start` on to a sparse file.
 fn copy(source: &VolumeSource, start: u64, path: &Path) -> Result<()> {
     let failed = |error| scratch_error(path, error);
-    let (file, mut segments) = (File::create_new(path).map_err(failed)?, source.segments());
+    let (file, mut segments) = (
+        private::options()
+            .create_new(true)
+            .open(path)
+            .map_err(failed)?,
+        source.segments(),
+    );
     file.set_len(source.volume.bytes - start).map_err(failed)?;
     let meter = source
         .environment()

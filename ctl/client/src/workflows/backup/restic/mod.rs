@@ -11,7 +11,6 @@ pub mod ssh;
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Seek as _};
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{self, Path, PathBuf};
 use std::process::{ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -19,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use hearth_common::private;
 use hearth_pack::backup::RepositoryConfig;
 
 pub use self::errors::NO_SPACE_ADVICE;
@@ -395,11 +395,11 @@ fn has_writable_cache(variables: &[(String, String)]) -> bool {
     let folder = variable("RESTIC_CACHE_DIR")
         .or_else(|| Some(variable("XDG_CACHE_HOME")?.join("restic")))
         .or_else(|| Some(variable("HOME")?.join(in_home)));
-    let mut builder = fs::DirBuilder::new();
-    builder.recursive(true).mode(0o700);
     // A relative one would end up among the files that are backed up.
     folder.is_some_and(|it| {
-        it.is_absolute() && builder.create(&it).is_ok() && tempfile::tempfile_in(&it).is_ok()
+        it.is_absolute()
+            && private::create_subfolder(&it).is_ok()
+            && tempfile::tempfile_in(&it).is_ok()
     })
 }
 

@@ -5,6 +5,8 @@ use std::io::{self, Read as _};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+use hearth_common::private;
+
 use super::process::POLL_INTERVAL;
 use super::{Restic, Running, SHORT_ID_DIGITS};
 use crate::workflows::backup::fuse::DetachedMount;
@@ -22,7 +24,9 @@ pub struct Mounted {
 impl Mounted {
     /// Returns `None` if this machine cannot mount the repository. Other commands then say what else may be wrong.
     pub fn open(restic: &Restic, id: &str) -> Option<Self> {
-        let folder = tempfile::tempdir().ok().filter(|_| restic.may_use_fuse())?;
+        let folder = private::temporary_folder(&std::env::temp_dir())
+            .ok()
+            .filter(|_| restic.may_use_fuse())?;
         let arguments = ["mount", "--no-lock", folder.path().to_str()?];
         let mut running = restic.spawn(None, &arguments, Stdio::null()).ok()?;
         while !folder.path().join("ids").exists() {

@@ -8,6 +8,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use hearth_common::private;
 use tempfile::NamedTempFile;
 
 /// How long a lost process is remembered. After that its lock is removed like anybody's.
@@ -20,7 +21,7 @@ fn folder() -> Option<PathBuf> {
 /// Records a process until the result is dropped. A failure only makes the next backup wait longer for its lock.
 pub fn record(pid: u32) -> Option<NamedTempFile> {
     let folder = folder()?;
-    fs::create_dir_all(&folder).ok()?;
+    private::create_subfolder(&folder).ok()?;
     let file = NamedTempFile::with_prefix_in(format!("{pid}-"), &folder).ok()?;
     file.as_file().lock().ok()?;
     File::open(folder).and_then(|it| it.sync_all()).ok()?;

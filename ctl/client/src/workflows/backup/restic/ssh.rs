@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::{env, fs};
 
+use hearth_common::private::{self, Access};
+
 use super::temporary_file;
-use crate::operations::partial_file::Access;
 use crate::workflows::kept_config;
 use crate::{Code, Error, Result};
 
@@ -28,10 +29,10 @@ pub fn prepare() -> Result<PathBuf> {
     let home = env::home_dir().ok_or_else(|| Code::File.error("HOME is not set"))?;
     let (settings, key) = (home.join(".ssh/config"), home.join(".ssh/id_ed25519"));
     if !settings.exists() {
-        kept_config::write(&settings, SETTINGS.as_bytes(), Access::Owner)?;
+        kept_config::write(&settings, SETTINGS.as_bytes(), Access::Private)?;
     }
     if !key.exists() {
-        let folder = tempfile::tempdir_in(&home).map_err(temporary_file)?;
+        let folder = private::temporary_folder(&home).map_err(temporary_file)?;
         let new = folder.path().join("key");
         let options = ["-t", "ed25519", "-N", "", "-C", "hearth-server", "-f"];
         keygen(Command::new("ssh-keygen").args(options).arg(&new))?;

@@ -1,16 +1,17 @@
 //! Writes a backup's volumes to disk images on this machine.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use cluster_proto::service::volume_stream::is_zero;
+use hearth_common::private::PartialFile;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::words::listed;
-use crate::operations::partial_file::{Access, PartialFile, replaced_file};
+use crate::operations::partial_file::replaced_file;
 use crate::workflows::backup::catalog::{Backup, Selection};
 use crate::workflows::backup::contents::{SEGMENT_BYTES, StoredVolume};
 use crate::workflows::backup::store::Store;
@@ -149,22 +150,15 @@ fn write_volume(
     path: &Path,
     format: FileFormat,
 ) -> Result<()> {
-    let mut raw = PartialFile::create(path, Access::Owner)?;
+    let mut raw = PartialFile::create(path)?;
     let (file, temporary) = raw.file()?;
     write_raw(stored, volume, file, path)?;
     if format == FileFormat::Raw {
-        return raw.finish();
+        return Ok(raw.finish()?);
     }
-    let converted = temporary.with_added_extension("qcow2");
-    let done = convert(temporary, &converted).and_then(|()| {
-        File::open(&converted)?.sync_all()?;
-        fs::rename(&converted, path)
-    });
-    done.map_err(|error| {
-        // It may never have been created.
-        let _ = fs::remove_file(&converted);
-        Error::file("write", path, error)
-    })
+    let mut converted = PartialFile::create(path)?;
+    convert(temporary, converted.file()?.1).map_err(|error| Error::file("write", path, error))?;
+    Ok(converted.finish()?)
 }
 
 fn write_raw(stored: &Stored, volume: &StoredVolume, file: &File, path: &Path) -> Result<()> {
@@ -187,13 +181,6 @@ fn write_raw(stored: &Stored, volume: &StoredVolume, file: &File, path: &Path) -
 }
 
 fn convert(raw: &Path, qcow2: &Path) -> std::io::Result<()> {
-    use std::os::unix::fs::OpenOptionsExt as _;
-
-    File::options()
-        .write(true)
-        .create_new(true)
-        .mode(Access::Owner as u32)
-        .open(qcow2)?;
     // A relative path could be taken for an option or a protocol.
     let (raw, qcow2) = (std::path::absolute(raw)?, std::path::absolute(qcow2)?);
     let output = Command::new("qemu-img")
@@ -216,7 +203,7 @@ fn convert(raw: &Path, qcow2: &Path) -> std::io::Result<()> {
 
 /// Writes an image, or one of the configuration's files if the backup has it.
 fn copy_file(stored: &Stored, name: &str, path: &Path) -> Result<()> {
-    let mut partial = PartialFile::create(path, Access::Owner)?;
+    let mut partial = PartialFile::create(path)?;
     if stored.contents.images.contains_key(name) {
         let (file, temporary) = partial.file()?;
         let file = file
@@ -236,5 +223,5 @@ fn copy_file(stored: &Stored, name: &str, path: &Path) -> Result<()> {
             Ok(bytes) => partial.write(&bytes)?,
         }
     }
-    partial.finish()
+    Ok(partial.finish()?)
 }

@@ -9,6 +9,7 @@ use std::path::PathBuf;
 use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::{BoardId, MigrationId};
 use cluster_proto::state::types::Phase;
+use hearth_common::private::PartialFile;
 use hearth_pack::{Size, secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::key_guard::Use;
 use crate::cluster::words::listed;
 use crate::operations::firmware::BootImages;
-use crate::operations::partial_file::{Access, PartialFile, replaced_file};
+use crate::operations::partial_file::replaced_file;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::repair::{diagnose, with_repair};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
@@ -99,7 +100,7 @@ impl Request for SaveRequest {
             let (view, board, stream) = &found;
             let boot = BootImages::download(client, view, stream.guest)?;
             // The file holds all of the guest's secrets.
-            let file = PartialFile::create(&self.file, Access::Owner)?;
+            let file = PartialFile::create(&self.file)?;
             let mut snapshot = SaveSnapshot::request(client, view, *board, *stream)?;
             let saved = self.write(client, &found, &mut snapshot, boot, file);
             if let Some(snapshot) = snapshot {

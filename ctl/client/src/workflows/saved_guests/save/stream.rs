@@ -7,9 +7,9 @@ use cluster_proto::bulk::{BATCH, ReceiverStatus, Refusal, SaveSummary, Sink};
 use cluster_proto::ids::{BoardId, Micros, Span};
 use cluster_proto::service::{SaveRefusal, ServiceMessage};
 use el2_hyp::record::MAX_SECTION;
+use hearth_common::private::PartialFile;
 
 use crate::cluster::bulk::{Arrival, Incoming, MAX_WAIT};
-use crate::operations::partial_file::PartialFile;
 use crate::workflows::saved_guests::file::RecordChecker;
 use crate::{Client, Code, Error, Result};
 

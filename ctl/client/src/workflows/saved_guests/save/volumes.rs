@@ -6,9 +6,9 @@ use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::volumes::{MAX_REQUEST, VolumeError};
 use el2_hyp::volume::Label;
+use hearth_common::private::PartialFile;
 
 use crate::base::clock::Stopwatch;
-use crate::operations::partial_file::PartialFile;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{VolumeCopy, disk, mib, no_disk};
@@ -130,7 +130,6 @@ mod tests {
 
     use super::*;
     use crate::fake::Fake;
-    use crate::operations::partial_file::Access;
 
     #[test]
     fn a_volume_that_has_grown_since_the_request_fails_the_save() {
@@ -148,7 +147,7 @@ mod tests {
                 last_sent: client.stopwatch(),
             };
             let (view, path) = (client.view().unwrap(), fake.folder.path().join("saved"));
-            let mut file = PartialFile::create(&path, Access::Owner).unwrap();
+            let mut file = PartialFile::create(&path).unwrap();
             let result = snapshot.append_to(client, &view, &mut file, 0);
             assert_eq!(result.err().map(|it| it.code), expected);
         }

@@ -89,7 +89,7 @@ fn a_folder_is_listed_and_fetched_without_the_boards_and_nothing_leaves_it() {
     let photo = site.home.join("pictures/best").metadata().unwrap();
     assert_eq!(
         (photo.mode() & 0o7777, photo.mtime()),
-        (0o755, 1_700_000_000)
+        (0o700, 1_700_000_000)
     );
 
     assert_fails(site.get("db", "/pictures", ""), Code::AlreadyExists);
