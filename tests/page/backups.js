@@ -28,7 +28,7 @@ await withPage(loginLink, async (page) => {
   await page.keyboard.press("Escape");
   await button("Restore beside").click();
   await field("Name of the new guest").fill("copy");
-  await page.getByLabel("Start it").check();
+  await field("Start it").check();
   await answer("Restore");
   await section("Overview");
   await page.locator(".board [data-guest=copy]").waitFor();

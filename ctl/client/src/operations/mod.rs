@@ -13,7 +13,7 @@ pub mod guests;
 pub(crate) mod load;
 pub mod lock;
 pub mod migrate;
-pub(crate) mod partial_file;
+pub(crate) mod output_file;
 pub mod policy;
 pub mod power;
 pub mod protection;

@@ -20,7 +20,7 @@ use super::upgrade::running_image;
 use crate::base::clock::rfc3339;
 use crate::operations::boards::{diagnostics, log, self_test};
 use crate::operations::events::{self, Period};
-use crate::operations::partial_file::replaced_file;
+use crate::operations::output_file::replaced_file;
 use crate::queries::status;
 use crate::{Client, Code, Error, Result};
 

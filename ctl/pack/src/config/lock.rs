@@ -8,11 +8,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{self, Write as _};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::manifest::{MAX_BOARDS, Mac, Name};
 use cluster_proto::timing::Timing;
+use hearth_common::private::{Access, PartialFile};
 use hearth_common::report::Failure;
 use serde::Deserialize;
 
@@ -149,27 +150,11 @@ impl Lock {
     /// Whether it was written: with `new`, only where there is none.
     fn put(&self, configuration: &Path, new: bool) -> Result<bool, Failure> {
         let path = path_of(configuration);
-        let folder = match path.parent() {
-            Some(folder) if folder != Path::new("") => folder,
-            _ => Path::new("."),
-        };
-        let written = tempfile::Builder::new()
-            .prefix(".cluster.lock")
-            .permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))
-            .tempfile_in(folder)
-            .and_then(|mut file| {
-                file.write_all(self.text().as_bytes())?;
-                file.as_file().sync_all()?;
-                match new {
-                    true => file.persist_noclobber(&path),
-                    false => file.persist(&path),
-                }
-                .map_err(|error| error.error)
-            });
-        match written {
-            Ok(_) => Ok(true),
-            Err(error) if new && error.kind() == io::ErrorKind::AlreadyExists => Ok(false),
-            Err(error) => Err(Failure::file("write", &path, error)),
+        let mut file = PartialFile::with_access(&path, Access::Public)?;
+        file.write(self.text().as_bytes())?;
+        match new {
+            true => file.finish_new(),
+            false => file.finish().map(|()| true),
         }
     }
 

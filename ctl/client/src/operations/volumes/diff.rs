@@ -13,7 +13,7 @@ use super::download::{ChangedRange, Dataset, Destination, Download};
 use super::repair::first_sound;
 use super::source::choose_snapshot;
 use crate::base::ids::hex;
-use crate::operations::partial_file::replaced_file;
+use crate::operations::output_file::replaced_file;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;

@@ -19,7 +19,7 @@ use super::source;
 use crate::cluster::key_guard::Use;
 use crate::operations::boards::damage::Damage;
 use crate::operations::guests::stopping::stop_command;
-use crate::operations::partial_file::replaced_file;
+use crate::operations::output_file::replaced_file;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, GuestId, Incarnation};
 use cluster_proto::state::types::{Guest, Operation, Phase, PowerOffAction, Wanted};
+use hearth_common::private;
 use tempfile::TempDir;
 
 use super::claim::{UpgradeClaim, running_image};
@@ -129,7 +130,7 @@ pub fn pack(
     board: &OutdatedBoard,
     host: &dyn UpgradeHost,
 ) -> Result<(TempDir, PathBuf)> {
-    let folder = tempfile::tempdir()
+    let folder = private::temporary_folder(&std::env::temp_dir())
         .map_err(|error| Code::File.error(format!("cannot create a temporary folder: {error}")))?;
     let package = folder.path().join("boot.cpio");
     host.pack(&board.name, &package)?;

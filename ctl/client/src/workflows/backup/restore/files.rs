@@ -11,7 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::cluster::words::listed;
-use crate::operations::partial_file::replaced_file;
+use crate::operations::output_file::replaced_file;
 use crate::workflows::backup::catalog::{Backup, Selection};
 use crate::workflows::backup::contents::{SEGMENT_BYTES, StoredVolume};
 use crate::workflows::backup::store::Store;

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use crate::cluster::key_guard::Use;
 use crate::cluster::words::listed;
 use crate::operations::firmware::BootImages;
-use crate::operations::partial_file::replaced_file;
+use crate::operations::output_file::replaced_file;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::repair::{diagnose, with_repair};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
