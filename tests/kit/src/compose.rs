@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use hearth_init_protocol::extras::Extras;
-use hearth_init_protocol::project::{Bundle, MISTAKE, NOTHING_NEW, Order, Source};
+use hearth_init_protocol::project::{Bundle, FileChanges, MISTAKE, NOTHING_NEW, Order, Source};
 use hearth_init_protocol::report::{EngineReport, ProjectReport, ServiceReport, ServiceState};
 
 use crate::CommandResult;
@@ -16,6 +16,8 @@ pub struct FakeCompose {
     pub projects: BTreeMap<(String, String), Bundle>,
     /// Whether a registry has newer images, and whether those work.
     pub new_images_work: Option<bool>,
+    /// The engines have the init of 0.3.0.
+    pub has_older_init: bool,
     /// The update that each guest has staged last.
     staged: BTreeMap<String, String>,
 }
@@ -28,10 +30,27 @@ fn compose_file(bundle: &Bundle) -> String {
     String::from_utf8_lossy(&contents.unwrap_or_default()).into_owned()
 }
 
+/// What the digested bundle `new` costs, if the app has written nothing.
+fn changes(old: &Bundle, new: &Bundle) -> FileChanges {
+    let mut changes = FileChanges::default();
+    for (path, entry) in old.digested().files {
+        let Some(bytes) = old.files[&path].contents.as_ref().map(|it| it.len() as u64) else {
+            continue;
+        };
+        match new.files.get(&path) {
+            None if !new.is_partial => changes.deleted.insert(path, bytes),
+            Some(other) if other.contents != entry.contents => changes.replaced.insert(path, bytes),
+            _ => None,
+        };
+    }
+    changes
+}
+
 impl FakeCompose {
     pub(crate) fn report(&self, guest: &str) -> EngineReport {
         let mut engine = EngineReport::default();
         engine.is_ready = true;
+        engine.keeps_data = !self.has_older_init;
         for (_, bundle) in self.projects.iter().filter(|it| it.0.0 == guest) {
             let mut project = ProjectReport::default();
             (project.name, project.version) = (bundle.name.clone(), bundle.version.clone());
@@ -71,11 +90,34 @@ impl FakeCompose {
                 .get(&key(name))
                 .ok_or(format!("the guest runs no project {name}"))
         };
+        let cost = |new: &Bundle| {
+            find(&new.name)
+                .map(|old| changes(old, new))
+                .unwrap_or_default()
+        };
+        let is_approved = match &order {
+            Order::Preview(_) | Order::Change(..) if self.has_older_init => {
+                return Err("the guest's init does not know this request".into());
+            }
+            Order::Change(bundle, approved) => {
+                cost(&bundle.digested()).first_beyond(approved).is_none()
+            }
+            Order::Up(bundle) => self.has_older_init || cost(&bundle.digested()).is_empty(),
+            _ => true,
+        };
+        if !is_approved {
+            return Err("a file would be deleted or replaced, and no plan has said so".into());
+        }
         let text = match order {
-            Order::Up(bundle) if compose_file(&bundle).contains("invalid") => {
+            Order::Preview(bundle) => {
+                serde_json::to_string(&cost(&bundle)).expect("its keys are strings")
+            }
+            Order::Up(bundle) | Order::Change(bundle, _)
+                if compose_file(&bundle).contains("invalid") =>
+            {
                 return Ok((MISTAKE, "yaml: line 1: did not find expected key".into()));
             }
-            Order::Up(mut bundle) => {
+            Order::Up(mut bundle) | Order::Change(mut bundle, _) => {
                 if let Some(old) = find(&bundle.name).ok().filter(|_| bundle.is_partial) {
                     bundle.files = old.files.clone().into_iter().chain(bundle.files).collect();
                 }

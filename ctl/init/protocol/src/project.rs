@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
 /// The name under which a Compose guest has the init.
 pub const PROGRAM: &str = "hearth-compose";
@@ -59,16 +60,45 @@ pub struct Bundle {
     pub replace: BTreeSet<String>,
 }
 
+/// The files in a guest that a bundle would cost, each with its present size.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileChanges {
+    /// Those that the bundle no longer has.
+    pub deleted: BTreeMap<String, u64>,
+    /// Those that get other contents.
+    pub replaced: BTreeMap<String, u64>,
+}
+
+impl FileChanges {
+    /// Whether no file is lost.
+    pub fn is_empty(&self) -> bool {
+        self.deleted.is_empty() && self.replaced.is_empty()
+    }
+
+    /// A file that this deletes or replaces, and `approved` does not.
+    pub fn first_beyond(&self, approved: &Self) -> Option<&str> {
+        let deleted = self
+            .deleted
+            .keys()
+            .filter(|it| !approved.deleted.contains_key(*it));
+        let replaced = self
+            .replaced
+            .keys()
+            .filter(|it| !approved.replaced.contains_key(*it));
+        deleted.chain(replaced).next().map(String::as_str)
+    }
+}
+
 /// What `hearth-compose order` reads from its standard input. It writes its progress and its error to standard error.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Adds or changes a project, and starts it.
+    /// Adds or changes a project, and starts it. It fails if that would delete or replace a file.
     Up(Bundle),
-    /// Removes a project's containers.
+    /// Stops a project until its next `Up`.
     Down {
         /// The project.
         project: String,
-        /// Deletes its folder and named volumes too.
+        /// Deletes its containers, images, folder and volumes.
         with_data: bool,
     },
     /// Prints how many bytes `with_data` would delete.
@@ -97,6 +127,10 @@ pub enum Order {
         /// New files for some projects.
         bundles: Vec<Bundle>,
     },
+    /// Prints the [`FileChanges`] of a [digested](Bundle::digested) bundle as JSON.
+    Preview(Bundle),
+    /// Like `Up`, but it may make these changes.
+    Change(Bundle, FileChanges),
 }
 
 /// What a user may edit of a project.
@@ -122,10 +156,10 @@ impl Order {
     /// It is malformed, or names a project or a file in a way that [`Bundle::check`] refuses.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let order = postcard::from_bytes(bytes).map_err(|_| {
-            "the guest's init does not know this request: `hearth guest update` gives it this tool's"
+            "the guest's init does not know this request: `hearth guest update GUEST --init-only` gives it this tool's"
         })?;
         match &order {
-            Self::Up(bundle) => bundle.check(),
+            Self::Up(bundle) | Self::Preview(bundle) | Self::Change(bundle, _) => bundle.check(),
             Self::Stage { bundles, .. } => bundles.iter().try_for_each(Bundle::check),
             Self::Down { project, .. }
             | Self::Measure(project)
@@ -137,7 +171,22 @@ impl Order {
     }
 }
 
+/// Stands for a file's contents in a comparison.
+pub fn digest(contents: &[u8]) -> Vec<u8> {
+    Sha256::digest(contents).to_vec()
+}
+
 impl Bundle {
+    /// A copy with the [`digest`] of each file in place of its contents, which is much quicker to send.
+    #[must_use]
+    pub fn digested(&self) -> Self {
+        let mut copy = self.clone();
+        for entry in copy.files.values_mut() {
+            entry.contents = entry.contents.as_deref().map(digest);
+        }
+        copy
+    }
+
     /// Checks its name, paths and size.
     ///
     /// # Errors

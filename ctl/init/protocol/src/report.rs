@@ -37,6 +37,8 @@ pub struct EngineReport {
     pub is_ready: bool,
     /// An update is being tried, and the ports are closed.
     pub is_on_trial: bool,
+    /// False for the init of 0.3.0, which deletes files and images without saying so.
+    pub keeps_data: bool,
     /// The projects that should run.
     pub projects: Vec<ProjectReport>,
 }

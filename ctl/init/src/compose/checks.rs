@@ -78,7 +78,16 @@ impl<D: Docker> Engine<D> {
                 keys["image"].as_str().map_or_else(built, String::from),
             )
         };
+        let volumes = config["volumes"]
+            .as_object()
+            .into_iter()
+            .flat_map(|it| it.values());
         let project = Project {
+            writable: self.writable_mounts(&config),
+            external_volumes: volumes
+                .filter(|it| it["external"] == true)
+                .map(|it| text(&it["name"]))
+                .collect(),
             images: services
                 .filter(|it| it.1["scale"] != 0 && it.1["deploy"]["replicas"] != 0)
                 .map(image_of)

@@ -211,6 +211,7 @@ impl<D: Docker> Engine<D> {
         if self.has_half_staged_update()? {
             self.discard_update()?;
         }
+        self.return_tags()?;
         self.warn(self.finish_down());
         for project in self.store.projects()? {
             let name = &project.name;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use hearth_init_protocol::stream::Health;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::output::Output;
 use crate::support::{Context as _, uptime};
@@ -18,6 +18,7 @@ use crate::support::{Context as _, uptime};
 pub const SOCKET: &str = "/run/docker.sock";
 const COMPOSE: &str = "/usr/libexec/docker/cli-plugins/docker-compose";
 const PROJECT_LABEL: &str = "com.docker.compose.project";
+const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
 /// The events that change a service's state.
 const EVENTS: &str =
     r#"{"type":["container"],"event":["start","die","destroy","pause","unpause","health_status"]}"#;
@@ -33,6 +34,8 @@ const CLOCK_TICK: Duration = Duration::from_millis(10);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Container {
     pub id: String,
+    pub name: String,
+    pub restart_policy: RestartPolicy,
     /// The name that Compose has for its project.
     pub project: String,
     pub service: String,
@@ -43,8 +46,35 @@ pub struct Container {
     pub restarts: u64,
     /// The sources of its mounts.
     pub mounts: Vec<PathBuf>,
+    /// Those of them that it may write to.
+    pub writable: Vec<PathBuf>,
     /// Each like `8080:80/tcp`.
     pub ports: Vec<String>,
+}
+
+/// When Docker starts a container by itself. The default is never.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RestartPolicy {
+    pub name: String,
+    pub max_retries: u64,
+}
+
+impl Default for RestartPolicy {
+    fn default() -> Self {
+        Self {
+            name: "no".into(),
+            max_retries: 0,
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Volume {
+    pub name: String,
+    pub folder: PathBuf,
+    /// The name that Compose has for the project that declares it. An anonymous volume has none.
+    pub project: String,
+    pub is_anonymous: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -70,8 +100,11 @@ pub trait Docker: Sync {
     fn tag(&self, id: &str, reference: &str) -> io::Result<()>;
     /// Removes a tag, or an image by its ID. That fails if a container uses it.
     fn remove_image(&self, name: &str) -> io::Result<()>;
-    /// The folders of a project's named volumes.
-    fn volumes(&self, project: &str) -> io::Result<Vec<PathBuf>>;
+    fn rename(&self, id: &str, name: &str) -> io::Result<()>;
+    fn set_restart_policy(&self, id: &str, policy: &RestartPolicy) -> io::Result<()>;
+    fn volumes(&self) -> io::Result<Vec<Volume>>;
+    /// Fails if a container uses it.
+    fn remove_volume(&self, name: &str) -> io::Result<()>;
     /// Runs Compose in `folder`, and gives `print` each line of its standard output.
     fn compose(
         &self,
@@ -88,7 +121,7 @@ pub struct Daemon;
 impl Daemon {
     /// Calls `on_change` whenever a container may have changed, until Docker ends.
     pub fn watch(mut on_change: impl FnMut()) -> io::Result<()> {
-        let (_, mut events) = request("GET", &format!("/events?filters={}", escaped(EVENTS)))?;
+        let (_, mut events) = request("GET", &format!("/events?filters={}", escaped(EVENTS)), "")?;
         // Something may have happened before the subscription.
         on_change();
         while events.read(&mut [0; 4096])? > 0 {
@@ -100,7 +133,7 @@ impl Daemon {
 
 impl Docker for Daemon {
     fn is_running(&self) -> bool {
-        request("GET", "/_ping").is_ok_and(|it| it.0 == 200)
+        request("GET", "/_ping", "").is_ok_and(|it| it.0 == 200)
     }
 
     fn containers(&self) -> io::Result<Vec<Container>> {
@@ -138,10 +171,37 @@ impl Docker for Daemon {
         call("DELETE", &format!("/images/{}", escaped(name))).map(drop)
     }
 
-    fn volumes(&self, project: &str) -> io::Result<Vec<PathBuf>> {
+    fn rename(&self, id: &str, name: &str) -> io::Result<()> {
+        call(
+            "POST",
+            &format!("/containers/{id}/rename?name={}", escaped(name)),
+        )
+        .map(drop)
+    }
+
+    fn set_restart_policy(&self, id: &str, policy: &RestartPolicy) -> io::Result<()> {
+        let update = json!({"RestartPolicy": {"Name": policy.name, "MaximumRetryCount": policy.max_retries}});
+        call_with(
+            "POST",
+            &format!("/containers/{id}/update"),
+            &update.to_string(),
+        )
+        .map(drop)
+    }
+
+    fn volumes(&self) -> io::Result<Vec<Volume>> {
         let listed = call("GET", "/volumes")?.unwrap_or_default();
-        let own = items(&listed["Volumes"]).filter(|it| it["Labels"][PROJECT_LABEL] == project);
-        Ok(own.map(|it| text(&it["Mountpoint"]).into()).collect())
+        let describe = |it: &Value| Volume {
+            name: text(&it["Name"]),
+            folder: text(&it["Mountpoint"]).into(),
+            project: text(&it["Labels"][PROJECT_LABEL]),
+            is_anonymous: !it["Labels"][ANONYMOUS_LABEL].is_null(),
+        };
+        Ok(items(&listed["Volumes"]).map(describe).collect())
+    }
+
+    fn remove_volume(&self, name: &str) -> io::Result<()> {
+        call("DELETE", &format!("/volumes/{}", escaped(name))).map(drop)
     }
 
     fn compose(
@@ -233,8 +293,20 @@ impl Container {
             items(outer).map(move |it| format!("{}:{inner}", text(&it["HostPort"])))
         }));
         ports.dedup();
+        let policy = &details["HostConfig"]["RestartPolicy"];
+        let restart_policy = match text(&policy["Name"]) {
+            name if name.is_empty() => RestartPolicy::default(),
+            name => RestartPolicy {
+                name,
+                max_retries: policy["MaximumRetryCount"].as_u64().unwrap_or(0),
+            },
+        };
+        let writable = items(&details["Mounts"]).filter(|it| it["RW"] == true);
         Self {
             id: text(&details["Id"]),
+            name: text(&details["Name"]).trim_start_matches('/').into(),
+            restart_policy,
+            writable: writable.map(|it| text(&it["Source"]).into()).collect(),
             project: text(&labels[PROJECT_LABEL]),
             service: text(&labels["com.docker.compose.service"]),
             image_id: text(&details["Image"]),
@@ -276,10 +348,13 @@ fn escaped(text: &str) -> String {
 }
 
 /// Returns the status and the body. With HTTP/1.0, that has no chunks and ends with the connection.
-fn request(method: &str, path: &str) -> io::Result<(u16, impl Read + use<>)> {
+fn request(method: &str, path: &str, json: &str) -> io::Result<(u16, impl Read + use<>)> {
     let mut socket = UnixStream::connect(SOCKET).context("reach Docker")?;
-    socket
-        .write_all(format!("{method} {path} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())?;
+    let headers = format!(
+        "Content-Type: application/json\r\nContent-Length: {}",
+        json.len()
+    );
+    socket.write_all(format!("{method} {path} HTTP/1.0\r\n{headers}\r\n\r\n{json}").as_bytes())?;
     let (mut reader, mut head) = (BufReader::new(socket), String::new());
     while reader.read_line(&mut head)? > "\r\n".len() {}
     let status = head.split(' ').nth(1).and_then(|it| it.parse().ok());
@@ -291,7 +366,11 @@ fn request(method: &str, path: &str) -> io::Result<(u16, impl Read + use<>)> {
 
 /// Returns `None` for something that does not exist.
 fn call(method: &str, path: &str) -> io::Result<Option<Value>> {
-    let (status, mut body) = request(method, path)?;
+    call_with(method, path, "")
+}
+
+fn call_with(method: &str, path: &str, argument: &str) -> io::Result<Option<Value>> {
+    let (status, mut body) = request(method, path, argument)?;
     let mut json = Vec::new();
     body.read_to_end(&mut json)?;
     match status {

@@ -1,19 +1,19 @@
 //! Docker and Compose for the tests.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fs, io};
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::docker::{self, Container, Docker, Run};
+use super::docker::{self, Container, Docker, RestartPolicy, Run, Volume};
 use super::output::Output;
 use crate::support::lock;
 
 /// A Docker whose Compose files are JSON. A service with `"fails": true` cannot start, and one whose image has the ID
-/// `bad` exits at once.
+/// `bad` exits at once. Its `mounts` are read-only, its `writes` are not, and `"anonymous": true` gives it a volume.
 #[derive(Clone, Default)]
 pub struct FakeDocker(pub Arc<Mutex<World>>);
 
@@ -25,12 +25,52 @@ pub struct World {
     pub images: Vec<String>,
     /// Each with its definition.
     pub containers: Vec<(Container, Value)>,
+    pub volumes: Vec<Volume>,
     pub created: u32,
     pub restarted: Vec<String>,
 }
 
 impl World {
+    fn require_free(&self, name: &str) -> io::Result<()> {
+        match self.containers.iter().any(|it| it.0.name == name) {
+            true => Err(io::Error::other(format!(
+                "the name {name} is already in use"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    fn container(&mut self, id: &str) -> &mut Container {
+        &mut self
+            .containers
+            .iter_mut()
+            .find(|it| it.0.id == id)
+            .unwrap()
+            .0
+    }
+
+    /// The volume of the container that is `replaced`, or a new one.
+    fn anonymous_volume(&mut self, replaced: Option<&Container>) -> Volume {
+        let is_inherited =
+            |volume: &&Volume| replaced.is_some_and(|it| it.mounts.contains(&volume.folder));
+        if let Some(volume) = self.volumes.iter().find(is_inherited) {
+            return volume.clone();
+        }
+        let volume = Volume {
+            name: format!("volume-{}", self.created),
+            folder: format!("/nonexistent/volume-{}", self.created).into(),
+            is_anonymous: true,
+            ..Volume::default()
+        };
+        self.volumes.push(volume.clone());
+        volume
+    }
+
     fn up(&mut self, folder: &Path, config: &Value, recreates: bool) -> io::Result<()> {
+        let is_orphan = |it: &Container| {
+            config["name"] == it.project && config["services"][&it.service].is_null()
+        };
+        self.containers.retain(|it| !is_orphan(&it.0));
         for (service, keys) in config["services"].as_object().unwrap() {
             let (project, image_id) = (
                 docker::text(&config["name"]),
@@ -43,10 +83,22 @@ impl World {
             let is_outdated =
                 |it: &(Container, Value)| recreates && (it.1 != *keys || it.0.image_id != image_id);
             if at.is_none_or(|it| is_outdated(&self.containers[it])) {
-                at.map(|it| self.containers.remove(it));
+                let replaced = at.map(|it| self.containers.remove(it).0);
                 self.created += 1;
-                let container = Container {
+                let name = keys["container_name"]
+                    .as_str()
+                    .map_or(format!("{project}-{service}-1"), String::from);
+                self.require_free(&name)?;
+                let mut container = Container {
                     id: self.created.to_string(),
+                    name,
+                    restart_policy: RestartPolicy {
+                        name: "always".into(),
+                        max_retries: 0,
+                    },
+                    writable: docker::items(&keys["writes"])
+                        .map(|it| folder.join(docker::text(it)))
+                        .collect(),
                     project: project.clone(),
                     service: service.clone(),
                     image_id,
@@ -55,6 +107,11 @@ impl World {
                         .collect(),
                     ..Container::default()
                 };
+                if keys["anonymous"] == true {
+                    container
+                        .mounts
+                        .push(self.anonymous_volume(replaced.as_ref()).folder);
+                }
                 self.containers.push((container, keys.clone()));
             }
             let own = self
@@ -118,8 +175,25 @@ impl Docker for FakeDocker {
         Ok(())
     }
 
-    fn volumes(&self, _: &str) -> io::Result<Vec<PathBuf>> {
-        Ok(Vec::new())
+    fn rename(&self, id: &str, name: &str) -> io::Result<()> {
+        let mut world = lock(&self.0);
+        world.require_free(name)?;
+        world.container(id).name = name.into();
+        Ok(())
+    }
+
+    fn set_restart_policy(&self, id: &str, policy: &RestartPolicy) -> io::Result<()> {
+        lock(&self.0).container(id).restart_policy = policy.clone();
+        Ok(())
+    }
+
+    fn volumes(&self) -> io::Result<Vec<Volume>> {
+        Ok(lock(&self.0).volumes.clone())
+    }
+
+    fn remove_volume(&self, name: &str) -> io::Result<()> {
+        lock(&self.0).volumes.retain(|it| it.name != name);
+        Ok(())
     }
 
     fn compose(
@@ -139,7 +213,15 @@ impl Docker for FakeDocker {
             io::Result::Ok(config)
         };
         match arguments {
-            ["config", ..] => print(&read()?.to_string())?,
+            ["config", ..] => {
+                let mut config = read()?;
+                for keys in config["services"].as_object_mut().unwrap().values_mut() {
+                    let bind =
+                        |it| json!({"type": "bind", "source": folder.join(docker::text(it))});
+                    keys["volumes"] = docker::items(&keys["writes"]).map(bind).collect();
+                }
+                print(&config.to_string())?;
+            }
             ["pull", _, "--", services @ ..] => {
                 for (service, keys) in read()?["services"].as_object().unwrap() {
                     if services.is_empty() || services.contains(&service.as_str()) {
@@ -159,6 +241,15 @@ impl Docker for FakeDocker {
                 world.up(folder, &read()?, !options.contains(&"--no-recreate"))?
             }
             ["restart", .., service] => world.restarted.push(service.to_string()),
+            [_, project, "stop"] => {
+                for (container, _) in world
+                    .containers
+                    .iter_mut()
+                    .filter(|it| it.0.project == *project)
+                {
+                    container.run = Run::Exited { has_failed: true };
+                }
+            }
             [_, project, "down", ..] => world.containers.retain(|it| it.0.project != *project),
             [_, _, "logs", ..] => {
                 print("\x1b[2Kthe password is correct-horse, and the limit 10000")?

@@ -8,8 +8,8 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::path::Path;
 
-use hearth_init_protocol::project::{Bundle, Entry, Files, MAX_PROJECT_BYTES};
-use rustix::fs::{AtFlags, Mode, OFlags, fchmod, mkdirat, openat, renameat, unlinkat};
+use hearth_init_protocol::project::{Bundle, Entry, FileChanges, Files, MAX_PROJECT_BYTES, digest};
+use rustix::fs::{AtFlags, Mode, OFlags, fchmod, mkdirat, openat, renameat, statat, unlinkat};
 use rustix::io::Errno;
 
 use crate::support::Context as _;
@@ -48,8 +48,7 @@ impl Folder {
     /// them that `new` would have changed too. Repeating it after a crash completes it.
     pub fn install(&self, old: &Files, new: &Bundle) -> io::Result<Vec<String>> {
         for (path, entry) in old.iter().rev() {
-            let is_file_in_new = new.files.get(path).map(|it| it.contents.is_some());
-            if is_file_in_new != Some(entry.contents.is_some()) {
+            if is_dropped(path, entry, &new.files) {
                 self.remove_unless_changed(path, entry)?;
             }
         }
@@ -79,6 +78,45 @@ impl Folder {
             }
         }
         Ok(files)
+    }
+
+    /// The files that [`Self::install`] would delete or replace. `new` has the digests of its files.
+    pub fn changes(&self, old: &Files, new: &Bundle) -> io::Result<FileChanges> {
+        let mut changes = FileChanges::default();
+        for (path, entry) in old.iter().filter(|it| is_dropped(it.0, it.1, &new.files)) {
+            if let Found::File(present) = self.read(path)?
+                && entry.contents.as_ref() == Some(&present)
+            {
+                changes.deleted.insert(path.clone(), present.len() as u64);
+            }
+        }
+        for (path, entry) in &new.files {
+            let Some(new_digest) = &entry.contents else {
+                continue;
+            };
+            let sent = old.get(path).and_then(|it| it.contents.as_ref());
+            let is_forced = new.replace.contains(path);
+            let bytes = match self.read(path)? {
+                Found::File(present) if digest(&present) == *new_digest => None,
+                Found::File(present) if is_forced || sent == Some(&present) => {
+                    Some(present.len() as u64)
+                }
+                Found::Other if is_forced => self.size(path)?,
+                _ => None,
+            };
+            changes.replaced.extend(bytes.map(|it| (path.clone(), it)));
+        }
+        Ok(changes)
+    }
+
+    fn size(&self, path: &str) -> io::Result<Option<u64>> {
+        let Some((parent, name)) = self.parent(path, false)? else {
+            return Ok(None);
+        };
+        Ok(statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW)?
+            .st_size
+            .try_into()
+            .ok())
     }
 
     fn install_entry(
@@ -168,6 +206,11 @@ impl Folder {
         }
         Ok(Some((folder, name)))
     }
+}
+
+/// Whether `new` lacks a file or folder that was sent, or has the other kind in its place.
+pub fn is_dropped(path: &str, sent: &Entry, new: &Files) -> bool {
+    new.get(path).map(|it| it.contents.is_some()) != Some(sent.contents.is_some())
 }
 
 /// Opens a folder. With a `mode`, it creates a missing one.

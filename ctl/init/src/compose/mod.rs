@@ -2,20 +2,23 @@
 //!
 //! - `daemon` is the engine's entrypoint. It runs Docker, and keeps the projects started.
 //! - `orders` carries out what the tool asks.
-//! - Both use an [`Engine`], whose work is in `checks` (new files), `projects` (starting and removing), `update` and
-//!   `services` (their state).
+//! - Both use an [`Engine`], whose work is in `checks` and `changes` (new files, and what they cost), `projects`
+//!   (starting), `down`, `update`, `pins` (the images that an update has skipped) and `services` (their state).
 //! - `store` keeps the projects' records, `files` writes their folders, and `variables` finds their secrets.
 //! - `docker` talks to Docker and Compose, and `gate` keeps a container from starting without its share.
 
+mod changes;
 mod checks;
 mod daemon;
 mod docker;
+mod down;
 #[cfg(test)]
 mod fake_docker;
 mod files;
 mod gate;
 mod orders;
 mod output;
+mod pins;
 mod projects;
 mod services;
 mod store;

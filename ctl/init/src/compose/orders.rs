@@ -4,7 +4,9 @@ use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-use hearth_init_protocol::project::{MAX_ORDER_BYTES, MISTAKE, NOTHING_NEW, Order, Source};
+use hearth_init_protocol::project::{
+    FileChanges, MAX_ORDER_BYTES, MISTAKE, NOTHING_NEW, Order, Source,
+};
 
 use super::docker::{Docker, Run};
 use super::store::{INSTALLED, RUNNING};
@@ -38,7 +40,9 @@ impl<D: Docker> Engine<D> {
         result: &mut (impl io::Write + Send),
     ) -> io::Result<u8> {
         match order {
-            Order::Up(bundle) => self.change(|| self.up(bundle))?,
+            Order::Up(bundle) => self.change(|| self.up(bundle, &FileChanges::default()))?,
+            Order::Change(bundle, approved) => self.change(|| self.up(bundle, &approved))?,
+            Order::Preview(bundle) => serde_json::to_writer(result, &self.file_changes(bundle)?)?,
             Order::Down { project, with_data } => self.change(|| self.down(&project, with_data))?,
             Order::Restart(project, service) => self.change(|| {
                 self.require(&project, &RUNNING)?;

@@ -1,11 +1,11 @@
-//! Installs, starts and removes projects. The caller holds the engine's lock.
+//! Installs and starts projects. The caller holds the engine's lock.
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use hearth_init_protocol::project::{Bundle, Files};
+use hearth_init_protocol::project::{Bundle, FileChanges, Files};
 use hearth_init_protocol::report::ServiceState;
 
 use super::Engine;
@@ -13,17 +13,22 @@ use super::checks::CANDIDATES;
 use super::docker::{Container, Docker, Run};
 use super::files::Folder;
 use super::store::{INSTALLED, Project, RUNNING_OR_DOWN, Stage};
-use crate::storage::tree::{self, if_present};
+use crate::storage::tree;
 use crate::support::replace_file;
 
-/// Records the project that is being taken down.
-const LEAVING: &str = "leaving";
 /// A project's images are pulled before it is changed, so starting it needs no registry.
 const UP: [&str; 4] = ["up", "--detach", "--pull=never", "--remove-orphans"];
 
 impl<D: Docker> Engine<D> {
     /// Adds or changes a project. If it then does not start, it returns to its earlier files.
-    pub(super) fn up(&self, bundle: Bundle) -> io::Result<()> {
+    pub(super) fn up(&self, bundle: Bundle, approved: &FileChanges) -> io::Result<()> {
+        if let Some(path) = self.file_changes(bundle.digested())?.first_beyond(approved) {
+            return Err(io::Error::other(format!(
+                "{path} of {} would be deleted or replaced, and no plan has said so. Nothing has changed: `hearth \
+                 compose GUEST up FOLDER` shows the plan",
+                bundle.name
+            )));
+        }
         let (project, bundle) = self.prepare(bundle)?;
         let name = &project.name;
         let earlier = self.store.first(name, &[Stage::Current])?;
@@ -94,7 +99,15 @@ impl<D: Docker> Engine<D> {
         else {
             return Ok(());
         };
-        let (old, folder) = (self.installed_files(name)?, self.store.folder(name));
+        let (mut old, folder) = (self.installed_files(name)?, self.store.folder(name));
+        let left = self.leave_data_to_app(&mut old, &bundle)?;
+        if let Some(first) = left.first() {
+            self.output.say(&format!(
+                "warning: files that are no longer sent stay in {}, since a service may write there: {first}{}",
+                folder.display(),
+                if left.len() > 1 { format!(" and {} more", left.len() - 1) } else { String::new() }
+            ));
+        }
         let installed = Folder::create(&folder).and_then(|it| it.install(&old, &bundle));
         let kept =
             installed.or_else(|it| self.record_outcome(name, Err(it)).map(|()| Vec::new()))?;
@@ -129,7 +142,7 @@ impl<D: Docker> Engine<D> {
             self.store.folder(&project.name),
         );
         self.store.set_outdated(&project.name, true)?;
-        self.replace_containers(&project.name)?;
+        self.replace_containers(project)?;
         let is_outdated = |it: &Container| {
             let has_stayed =
                 |old: &Container| old.id == it.id && matches!(old.run, Run::Running(_));
@@ -155,9 +168,20 @@ impl<D: Docker> Engine<D> {
         }
     }
 
-    fn replace_containers(&self, name: &str) -> io::Result<()> {
-        self.compose(&self.store.folder(name), &UP)?;
-        self.store.set_outdated(name, false)
+    fn replace_containers(&self, project: &Project) -> io::Result<()> {
+        // Compose leaves the anonymous volumes of a service that is gone, and nothing tells whose they were.
+        self.record_anonymous_volumes(project)?;
+        self.start(project, &[])?;
+        self.store.set_outdated(&project.name, false)
+    }
+
+    fn start(&self, project: &Project, options: &[&str]) -> io::Result<()> {
+        self.unpark(project)?;
+        let (folder, arguments) = (
+            self.store.folder(&project.name),
+            [&UP[..], options].concat(),
+        );
+        self.with_pinned_images(project, || self.compose(&folder, &arguments))
     }
 
     /// Starts what Docker has not started by itself. It replaces containers only to complete a change or an update.
@@ -166,14 +190,11 @@ impl<D: Docker> Engine<D> {
         let is_running = |it: &Container| matches!(it.run, Run::Running(_));
         let exists = |service: &String| containers.iter().any(|it| it.service == *service);
         let result = match self.store.is_outdated(name) {
-            true => self.replace_containers(name),
+            true => self.replace_containers(project),
             false if containers.iter().all(is_running) && project.images.keys().all(exists) => {
                 Ok(())
             }
-            false => self.compose(
-                &self.store.folder(name),
-                &[&UP[..], &["--no-recreate"]].concat(),
-            ),
+            false => self.start(project, &["--no-recreate"]),
         };
         self.record_outcome(name, result)
     }
@@ -214,92 +235,18 @@ impl<D: Docker> Engine<D> {
         })
     }
 
-    /// Removes a project's containers and networks.
-    pub(super) fn down(&self, name: &str, with_data: bool) -> io::Result<()> {
-        self.require(name, &RUNNING_OR_DOWN)?;
-        // It lies in memory if the volume is full, which is a reason to delete a project.
-        let (intent, path) = (
-            serde_json::to_vec(&(name, with_data))?,
-            self.store.private(LEAVING),
-        );
-        self.store
-            .write_durably(&path, &intent)
-            .or_else(|_| fs::write(self.shared.join(LEAVING), &intent))?;
-        self.finish_down()
-    }
-
-    /// Completes the removal that has begun, if any has.
-    pub(super) fn finish_down(&self) -> io::Result<()> {
-        for path in [self.store.private(LEAVING), self.shared.join(LEAVING)] {
-            let Some(intent) = if_present(fs::read(&path))? else {
-                continue;
-            };
-            let (name, with_data): (String, bool) = serde_json::from_slice(&intent)?;
-            let result = self.remove(&name, with_data);
-            if result.is_ok() || self.docker.is_running() {
-                fs::remove_file(path)?;
-                self.store.flush()?;
-            }
-            result?;
-        }
-        Ok(())
-    }
-
-    fn remove(&self, name: &str, with_data: bool) -> io::Result<()> {
-        let Some(project) = self.store.first(name, &RUNNING_OR_DOWN)? else {
-            return Ok(());
-        };
-        // Away from its files, Compose goes by the labels. So this works whatever has happened to those.
-        let mut arguments = vec![
-            "--project-name",
-            &project.compose_name,
-            "down",
-            "--remove-orphans",
-        ];
-        arguments.extend(with_data.then_some("--volumes"));
-        self.compose(&self.store.private(""), &arguments)?;
-        self.store.advance(name, Stage::Pending, Stage::Current)?;
-        self.store.advance(name, Stage::Current, Stage::Down)?;
-        if_present(fs::remove_file(self.outcome_file(name)))?;
-        match with_data {
-            true => self.store.delete(name),
-            false => Ok(()),
-        }
-    }
-
-    /// The size of a project's folder and named volumes, in bytes.
-    pub(super) fn measure(&self, name: &str) -> io::Result<u64> {
-        let project = self.require(name, &RUNNING_OR_DOWN)?;
-        let mut bytes = 0_u64;
-        for folder in self
-            .docker
-            .volumes(&project.compose_name)?
-            .into_iter()
-            .chain([self.store.folder(name)])
-        {
-            tree::walk(&folder, |_, metadata| {
-                bytes = bytes.saturating_add(if metadata.is_file() {
-                    metadata.len()
-                } else {
-                    0
-                });
-                Ok(())
-            })?;
-        }
-        Ok(bytes)
-    }
-
-    /// Deletes the images that neither a project nor a container uses, and the folders of checks.
+    /// Deletes the images that no container and no project uses, even one that is down, and the folders of checks.
     pub(super) fn prune(&self) -> io::Result<()> {
         tree::remove(&self.store.private(CANDIDATES))?;
         let mut used = BTreeSet::new();
-        for reference in self
-            .store
-            .projects()?
-            .iter()
-            .flat_map(|it| it.images.values())
-        {
-            used.extend(self.docker.image_id(reference)?);
+        for name in self.store.names()? {
+            let Some(project) = self.store.first(&name, &RUNNING_OR_DOWN)? else {
+                continue;
+            };
+            for reference in project.images.values() {
+                used.extend(self.docker.image_id(reference)?);
+            }
+            used.extend(self.pins(&project)?.into_values());
         }
         for (id, tags) in self
             .docker

@@ -67,6 +67,7 @@ impl<D: Docker> Engine<D> {
         let (projects, containers) = (self.store.projects()?, self.docker.containers()?);
         let mut report = EngineReport::default();
         (report.is_ready, report.is_on_trial) = (true, self.trial()?.is_some());
+        report.keeps_data = true;
         report.projects = projects
             .iter()
             .map(|it| self.describe(it, &containers))

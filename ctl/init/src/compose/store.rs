@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use hearth_init_protocol::project::{Bundle, Order};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::tree::{self, if_present};
@@ -47,6 +48,12 @@ pub struct Project {
     pub images: BTreeMap<String, String>,
     /// The values to mask.
     pub secrets: Vec<String>,
+    /// The paths in the guest that its services mount writable.
+    #[serde(default)]
+    pub writable: Vec<PathBuf>,
+    /// The names of the volumes that it uses and does not own.
+    #[serde(default)]
+    pub external_volumes: Vec<String>,
 }
 
 pub struct Store {
@@ -167,6 +174,25 @@ impl Store {
             true => File::create(path).map(drop),
             false => tree::remove(&path),
         }
+    }
+
+    /// A record that belongs to no single version of a project. One that was never written is empty.
+    pub fn record<T: DeserializeOwned + Default>(&self, name: &str, file: &str) -> io::Result<T> {
+        match if_present(fs::read(self.records(name).join(file)))? {
+            Some(json) => Ok(serde_json::from_slice(&json)?),
+            None => Ok(T::default()),
+        }
+    }
+
+    /// Writes such a record, if it has changed.
+    pub fn set_record<T>(&self, name: &str, file: &str, value: &T) -> io::Result<()>
+    where
+        T: Serialize + DeserializeOwned + Default + PartialEq,
+    {
+        if self.record::<T>(name, file)? == *value {
+            return Ok(());
+        }
+        self.write_durably(&self.records(name).join(file), &serde_json::to_vec(value)?)
     }
 
     /// Deletes a project's folder, and then its records.

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::symlink;
 use std::time::Duration;
 
-use hearth_init_protocol::project::{Bundle, Entry, Files, NOTHING_NEW, Order};
+use hearth_init_protocol::project::{Bundle, Entry, FileChanges, Files, NOTHING_NEW, Order};
 use hearth_init_protocol::report::ServiceState;
 use hearth_init_protocol::stream::Health;
 use proptest::prelude::*;
@@ -15,6 +15,8 @@ use super::files::Folder;
 use super::update::Verdict;
 use super::*;
 use crate::support::lock;
+
+mod data;
 
 struct Guest {
     folder: TempDir,
@@ -83,7 +85,25 @@ impl Guest {
     }
 
     fn up(&self, services: Value, more: &[(&str, &str)]) -> Result<(), String> {
-        self.obey(Order::Up(project(services, more))).map(drop)
+        self.send(project(services, more))
+    }
+
+    fn preview(&self, bundle: &Bundle) -> FileChanges {
+        serde_json::from_str(&self.obey(Order::Preview(bundle.digested())).unwrap().1).unwrap()
+    }
+
+    /// Approves whatever the bundle costs.
+    fn send(&self, bundle: Bundle) -> Result<(), String> {
+        let changes = self.preview(&bundle);
+        self.obey(Order::Change(bundle, changes)).map(drop)
+    }
+
+    fn down(&self, with_data: bool) -> Result<(), String> {
+        self.obey(Order::Down {
+            project: "shop".into(),
+            with_data,
+        })
+        .map(drop)
     }
 
     fn stage(&self, bundles: Vec<Bundle>) -> Result<(u8, String), String> {
@@ -154,7 +174,7 @@ fn a_bad_file_or_a_missing_image_changes_nothing() {
             "manifest unknown",
         ),
     ] {
-        let error = guest.obey(Order::Up(bundle)).unwrap_err();
+        let error = guest.send(bundle).unwrap_err();
         assert!(
             error.contains(why) && error.contains("nothing has changed"),
             "{error}"
@@ -235,7 +255,7 @@ fn what_the_app_has_written_is_kept_unless_it_is_replaced_by_name() {
         shop(),
         &[("kept", "new"), ("consumed", "sent"), ("data/a", "new")],
     );
-    guest.obey(Order::Up(bundle.clone())).unwrap();
+    guest.send(bundle.clone()).unwrap();
     assert_eq!(fs::read_to_string(guest.path("kept")).unwrap(), "the app's");
     assert!(
         !guest.path("dropped").exists()
@@ -243,7 +263,7 @@ fn what_the_app_has_written_is_kept_unless_it_is_replaced_by_name() {
             && !outside.join("a").exists()
     );
     bundle.replace.insert("kept".into());
-    guest.obey(Order::Up(bundle)).unwrap();
+    guest.send(bundle).unwrap();
     assert_eq!(fs::read_to_string(guest.path("kept")).unwrap(), "new");
 }
 
@@ -270,15 +290,11 @@ fn an_order_that_was_killed_is_finished_and_a_boot_needs_no_registry() {
 fn a_project_that_is_down_stays_so_and_keeps_its_files_until_they_are_deleted() {
     let mut guest = Guest::new();
     guest.up(shop(), &[("a", "12345")]).unwrap();
-    let down = |with_data| Order::Down {
-        project: "shop".into(),
-        with_data,
-    };
-    guest.obey(down(false)).unwrap();
+    guest.down(false).unwrap();
     guest.boot(None);
     assert!(
         guest.running().is_empty()
-            && guest.world(|it| it.images.is_empty())
+            && guest.world(|it| it.images.len()) == 2
             && guest.path("a").exists()
     );
     let bytes = fs::metadata(guest.path("compose.yaml")).unwrap().len() + 5;
@@ -286,14 +302,9 @@ fn a_project_that_is_down_stays_so_and_keeps_its_files_until_they_are_deleted() 
         guest.obey(Order::Measure("shop".into())).unwrap().1,
         format!("{bytes}\n")
     );
-    guest.obey(down(true)).unwrap();
-    assert!(
-        !guest.path("").exists()
-            && guest
-                .obey(down(true))
-                .unwrap_err()
-                .contains("no project shop")
-    );
+    guest.down(true).unwrap();
+    assert!(guest.world(|it| it.images.is_empty() && it.containers.is_empty()));
+    assert!(!guest.path("").exists() && guest.down(true).unwrap_err().contains("no project shop"));
 }
 
 #[test]
@@ -314,7 +325,7 @@ fn files_that_were_half_written_go_back_too() {
     bundle.replace.insert("z".into());
     assert!(
         guest
-            .obey(Order::Up(bundle))
+            .send(bundle)
             .unwrap_err()
             .contains("runs with its earlier files")
     );
@@ -348,7 +359,7 @@ fn two_projects_cannot_have_one_name_in_compose() {
             files: files(&[("compose.yaml", &text)]),
             ..Bundle::default()
         };
-        assert!(guest.obey(Order::Up(bundle)).unwrap_err().contains(why));
+        assert!(guest.send(bundle).unwrap_err().contains(why));
     }
 }
 
@@ -534,6 +545,11 @@ proptest! {
         let folder = Folder::create(place.path()).unwrap();
         let bundle = |files: &Files| Bundle { files: files.clone(), ..Bundle::default() };
         folder.install(&Files::new(), &bundle(&old)).unwrap();
+        let changes = folder.changes(&old, &bundle(&new).digested()).unwrap();
+        for (path, entry) in &old {
+            prop_assert_eq!(changes.deleted.contains_key(path), !new.contains_key(path));
+            prop_assert_eq!(changes.replaced.contains_key(path), new.get(path).is_some_and(|it| it != entry));
+        }
         for _ in 0..2 {
             prop_assert_eq!(folder.install(&old, &bundle(&new)).unwrap(), Vec::<String>::new());
         }

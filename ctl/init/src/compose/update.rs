@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Engine;
 use super::docker::{Docker, Run};
+use super::pins::Images;
 use super::store::Stage;
 use crate::storage::tree::if_present;
 
@@ -173,15 +174,21 @@ impl<D: Docker> Engine<D> {
         Ok(())
     }
 
+    /// An image that somebody has deleted cannot get its tag back, and must not block all other work.
+    pub(super) fn move_tags_if_present(&self, images: &Images) -> io::Result<()> {
+        for (reference, id) in images {
+            if self.docker.image_id(id)?.is_some() {
+                self.move_tags(&[(reference.clone(), id.clone())].into())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Drops a staged update, and all images that nothing uses.
     pub(super) fn discard_update(&self) -> io::Result<()> {
+        self.return_tags()?;
         if let Some(update) = self.recorded_update()? {
-            // An image that somebody has deleted cannot get its tag back, and must not block all other work.
-            for (reference, id) in &update.old_images {
-                if self.docker.image_id(id)?.is_some() {
-                    self.move_tags(&[(reference.clone(), id.clone())].into())?;
-                }
-            }
+            self.move_tags_if_present(&update.old_images)?;
             self.forget_update()?;
         }
         for name in self.store.names()? {
@@ -192,8 +199,10 @@ impl<D: Docker> Engine<D> {
 
     /// Gives the projects their new images and files, which take effect as they are started. It can be repeated.
     pub(super) fn begin_trial(&self, update: &Update) -> io::Result<()> {
+        self.return_tags()?;
         self.move_tags(&update.new_images)?;
         for name in self.store.names()? {
+            self.update_pins(&name, &update.old_images, &update.new_images)?;
             self.store.set_outdated(&name, true)?;
             self.store.advance(&name, Stage::Staged, Stage::Pending)?;
         }

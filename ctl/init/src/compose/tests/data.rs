@@ -1,0 +1,195 @@
+//! What sending a project again, and taking it down, must not lose.
+
+use super::*;
+use crate::compose::docker::RestartPolicy;
+
+fn named(name: &str, services: Value) -> Bundle {
+    Bundle {
+        name: name.into(),
+        ..project(services, &[])
+    }
+}
+
+fn with_volume() -> Value {
+    json!({"db": {"image": "db", "anonymous": true, "container_name": "the.db"}})
+}
+
+#[test]
+fn nothing_below_a_writable_mount_is_deleted() {
+    let writing = json!({"web": {"image": "web", "writes": ["data"]}});
+    let reading = json!({"web": {"image": "web"}});
+    for (before, after, is_down) in [
+        (&writing, &writing, false),
+        (&writing, &reading, false),
+        (&reading, &writing, false),
+        (&writing, &reading, true),
+    ] {
+        let guest = Guest::new();
+        guest
+            .up(
+                before.clone(),
+                &[("data/scans/passport", "scan"), ("database", "sent")],
+            )
+            .unwrap();
+        if is_down {
+            guest.down(false).unwrap();
+            guest.world(|it| it.containers.clear());
+        }
+        for _ in 0..2 {
+            guest.up(after.clone(), &[]).unwrap();
+            assert!(guest.path("data/scans/passport").exists() && !guest.path("database").exists());
+        }
+    }
+}
+
+#[test]
+fn containers_tell_the_mounts_that_an_older_record_lacks() {
+    let guest = Guest::new();
+    let services = json!({"web": {"image": "web", "writes": [""]}});
+    guest
+        .up(
+            services.clone(),
+            &[("key", "sent"), ("compose.override.yml", "")],
+        )
+        .unwrap();
+    let summary =
+        json!({"name": "shop", "version": "", "compose_name": "shop", "images": {}, "secrets": []});
+    fs::write(
+        guest.engine.store.private("projects/shop/current/summary"),
+        summary.to_string(),
+    )
+    .unwrap();
+    let changes = guest.preview(&project(services, &[]));
+    assert_eq!(
+        Vec::from_iter(changes.deleted.keys()),
+        ["compose.override.yml"]
+    );
+}
+
+#[test]
+fn no_file_is_deleted_or_replaced_without_approval() {
+    let guest = Guest::new();
+    guest
+        .up(
+            shop(),
+            &[(".env", "A=1"), ("site.conf", "one"), ("same", "")],
+        )
+        .unwrap();
+    let mut bundle = project(shop(), &[("site.conf", "other"), ("same", ""), ("new", "")]);
+    let changes = guest.preview(&bundle);
+    assert_eq!(changes.deleted, [(".env".into(), 3)].into());
+    assert_eq!(changes.replaced, [("site.conf".into(), 3)].into());
+    let only_deletion = FileChanges {
+        deleted: changes.deleted,
+        ..FileChanges::default()
+    };
+    for (order, path) in [
+        (Order::Up(bundle.clone()), ".env"),
+        (Order::Change(bundle.clone(), only_deletion), "site.conf"),
+    ] {
+        assert!(guest.obey(order).unwrap_err().starts_with(path));
+        assert!(guest.path(".env").exists() && !guest.path("new").exists());
+    }
+    bundle.is_partial = true;
+    assert!(guest.preview(&bundle).deleted.is_empty());
+}
+
+#[test]
+fn up_after_down_has_the_same_containers_and_volumes() {
+    let mut guest = Guest::new();
+    guest.up(with_volume(), &[]).unwrap();
+    let state = |guest: &Guest| {
+        (
+            guest.docker.containers().unwrap(),
+            guest.docker.volumes().unwrap(),
+        )
+    };
+    let before = state(&guest);
+    for _ in 0..2 {
+        guest.down(false).unwrap();
+    }
+    assert_eq!(state(&guest).0[0].restart_policy, RestartPolicy::default());
+    guest.publish("db", "db-2");
+    guest.boot(None);
+    assert!(guest.running().is_empty());
+
+    // Meanwhile, its container's name is free.
+    guest
+        .send(named(
+            "other",
+            json!({"web": {"image": "web", "container_name": "the.db"}}),
+        ))
+        .unwrap();
+    guest
+        .obey(Order::Down {
+            project: "other".into(),
+            with_data: true,
+        })
+        .unwrap();
+    guest.up(with_volume(), &[]).unwrap();
+    assert_eq!(state(&guest), before);
+}
+
+#[test]
+fn deleting_a_project_takes_all_of_its_anonymous_volumes_and_no_others() {
+    let guest = Guest::new();
+    guest
+        .send(named(
+            "other",
+            json!({"db": {"image": "db", "anonymous": true}}),
+        ))
+        .unwrap();
+    let others = guest.docker.volumes().unwrap();
+    guest.up(with_volume(), &[]).unwrap();
+    guest
+        .up(json!({"renamed": {"image": "db", "anonymous": true}}), &[])
+        .unwrap();
+    guest.down(false).unwrap();
+    assert_eq!(guest.docker.volumes().unwrap().len(), 3);
+    guest.down(true).unwrap();
+    assert_eq!(guest.docker.volumes().unwrap(), others);
+}
+
+#[test]
+fn a_project_that_an_update_has_skipped_keeps_its_image_until_the_next() {
+    let mut guest = Guest::new();
+    let update = |guest: &mut Guest| {
+        assert_eq!(guest.stage(Vec::new()).unwrap().0, 0);
+        guest.boot(Some("one"));
+        guest.boot(Some("one"));
+        assert_eq!(guest.verdict(), Verdict::Passed);
+        guest.engine.forget_update().unwrap();
+        guest.engine.prune().unwrap();
+    };
+    guest
+        .send(named("other", json!({"db": {"image": "db"}})))
+        .unwrap();
+    guest.up(with_volume(), &[]).unwrap();
+    guest.down(false).unwrap();
+    for image in ["db-2", "db-3"] {
+        guest.publish("db", image);
+        update(&mut guest);
+        assert_eq!(guest.running(), [image]);
+    }
+    let mut services = with_volume();
+    for mounts in [json!([]), json!(["site.conf"])] {
+        services["db"]["mounts"] = mounts;
+        guest.up(services.clone(), &[]).unwrap();
+        assert_eq!(guest.running(), ["db-1", "db-3"]);
+        assert_eq!(guest.world(|it| it.tags["db"].clone()), "db-3");
+    }
+
+    // The power fails while the tag is borrowed.
+    fs::write(
+        guest.engine.store.private("borrowed-tags"),
+        r#"{"db": "db-3"}"#,
+    )
+    .unwrap();
+    guest.docker.tag("db-1", "db").unwrap();
+    guest.boot(None);
+    assert_eq!(guest.world(|it| it.tags["db"].clone()), "db-3");
+
+    update(&mut guest);
+    assert_eq!(guest.running(), ["db-3", "db-3"]);
+    assert_eq!(guest.world(|it| it.images.clone()), ["db-3"]);
+}
