@@ -29,16 +29,24 @@ await withPage(loginLink, async (page) => {
   await button("Edit", project("shop")).click();
   assert.equal(await field("Compose file").inputValue(), `# ${markup}\nservices: {}\n`);
   await field("Compose file").fill("invalid");
-  await button("Start", page.getByRole("dialog")).click();
+  await answer("Start");
+  await sees("replaces 1 file of it: compose.yaml");
+  await answer("Confirm");
   await sees("did not find expected key", page.getByRole("dialog"));
   await inspect(page, "compose-editor");
   await field("Compose file").fill("sick");
   await answer("Start");
+  await answer("Confirm");
   await sees("unhealthy", project("shop"));
 
   await button("Add project").click();
-  await field("Project name").fill("films");
+  await field("Project name").fill("shop");
   await field("Compose file").fill("services: {}");
+  await answer("Start");
+  await sees("deletes 1 file of it: .env");
+  await button("Cancel", page.getByRole("dialog").filter({ hasText: "deletes 1 file" })).click();
+  await sees("cancelled", page.getByRole("dialog"));
+  await field("Project name").fill("films");
   await answer("Start");
   await button("Take down", project("films")).click();
   await field("Delete its data too").check();

@@ -123,6 +123,35 @@ fn a_container_that_exits_at_once_is_reported_and_corrected() {
 }
 
 #[test]
+fn an_update_of_the_init_alone_pulls_nothing() {
+    let site = Site::start();
+    fs::create_dir(site.path("shop")).unwrap();
+    fs::write(site.path("shop/compose.yaml"), "services: {}").unwrap();
+    Image::tiny("v1").write_archive(&site.path("hearth-compose.tar"));
+    site.run(0, "guest create apps --compose shop --memory 128 --size 32");
+    let shown = || {
+        site.run(0, "guest show apps --json")[0]
+            .parse::<Value>()
+            .unwrap()
+    };
+    let digest = shown()["container"]["digest"].clone();
+
+    Image::tiny("v2").write_archive(&site.path("hearth-compose.tar"));
+    fs::write(site.path("initrd"), "a newer init").unwrap();
+    // A trial of the projects' newer images would fail.
+    site.0
+        .boards
+        .with(|it| it.init.compose.new_images_work = Some(false));
+    let said = site.run(0, "guest update apps --init-only --yes").concat();
+    assert!(
+        said.contains("use this tool's kernel and init") && !said.contains("pull"),
+        "{said}"
+    );
+    assert_eq!(shown()["container"]["digest"], digest);
+    assert!(site.run(0, "guest update apps --init-only")[0].contains("already up to date"));
+}
+
+#[test]
 fn exec_passes_bytes_keys_sizes_and_exit_codes() {
     let site = Site::start();
     site.run(0, &format!("{CREATE} --no-wait"));

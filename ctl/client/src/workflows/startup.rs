@@ -63,7 +63,7 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
     })?;
     if waited == Waited::Complete && has_volumes {
         // Changed files are left to `apply`.
-        let left = configured::send(client, true, |_, has_earlier| !has_earlier)?;
+        let left = configured::send(client, true, &configured::Selection::Missing)?;
         client.notes(left);
     }
     Ok(waited)

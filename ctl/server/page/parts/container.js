@@ -39,9 +39,10 @@ export function UpdateButton({ name, isGroup = false, isCompose = false }) {
 /** @param {{ name: string, isGroup: boolean, isCompose: boolean, onClose: () => void }} props */
 function UpdateDialog({ name, isGroup, isCompose, onClose }) {
   const { source, isPreparing, isRefused, picker } = useContainerSource("The newest image of its tag");
-  const submit = (/** @type {Fields} */ { back }) => {
+  const submit = (/** @type {Fields} */ { back, init }) => {
     onClose();
-    perform("POST", isGroup ? path`/groups/${name}/update` : path`/guests/${name}/update`, { ...source, back: !!back });
+    const request = { ...source, back: !!back, ...(init && { init_only: true }) };
+    perform("POST", isGroup ? path`/groups/${name}/update` : path`/guests/${name}/update`, request);
   };
   return html`<${Dialog} title="Update ${name}" verb="Show the plan" disabled=${isPreparing || isRefused}
     onSubmit=${submit} onCancel=${onClose}>
@@ -51,6 +52,10 @@ function UpdateDialog({ name, isGroup, isCompose, onClose }) {
         ? "All projects restart with their newest images, and go back to a snapshot if a healthy service then fails."
         : "It restarts with the new image, and goes back to a snapshot if that does not become healthy."}</p>
     ${!isCompose && picker}
+    ${!isGroup && html`<label class="check">
+      <input type="checkbox" name="init" />
+      <span>Only its kernel and init<small>It keeps what it runs.</small></span>
+    </label>`}
     <label class="check">
       <input type="checkbox" name="back" />
       <span>Undo the last update instead

@@ -1,6 +1,6 @@
 // The projects of a Compose guest: each service's state, ports and log, and the forms that change them.
 import { useState } from "preact/hooks";
-import { ending, perform, startTask } from "../actions.js";
+import { dismiss, ending, perform, startTask, watch } from "../actions.js";
 import { messageOf, path } from "../api.js";
 import { taskRevision, useResource } from "../hooks.js";
 import { html } from "../html.js";
@@ -22,8 +22,8 @@ const TONES = {
   failed: "bad",
 };
 
-/** @param {{ guest: Guest }} props */
-export function Projects({ guest }) {
+/** @param {{ guest: Guest, mayUpdate: boolean }} props */
+export function Projects({ guest, mayUpdate }) {
   /** @type {import("../hooks.js").Resource<Api<"ComposeStatus">>} */
   const status = useResource(path`/guests/${guest.name}/compose`, {
     revision: [taskRevision(), guest.epoch, guest.phase_id].join(),
@@ -32,9 +32,15 @@ export function Projects({ guest }) {
   const [isAdding, setAdding] = useState(false);
   const mayChange = mayOperate(guest) && !!status.data?.ready;
   const tools = mayChange && html`<${Action} opensDialog onClick=${() => setAdding(true)}>Add project<//>`;
+  const updateInit = () => perform("POST", path`/guests/${guest.name}/update`, { init_only: true });
   return html`<${Card} title="Projects" tools=${tools}>
     ${isAdding && html`<${Editor} guest=${guest.name} onClose=${() => setAdding(false)} />`}
-    ${loaded(status, ({ ready, projects }) => html`
+    ${loaded(status, ({ ready, older_init, projects }) => html`
+      ${older_init && html`<${Problem} tone="warn"
+        text="Its init is too old to change a project or take it down without losing data." />`}
+      ${older_init && mayUpdate && html`<div class="buttons">
+        <${Action} onClick=${updateInit}>Update the init<//>
+      </div>`}
       ${!ready && html`<p class="muted">Docker is starting.</p>`}
       ${ready && !projects.length && html`<p class="muted">It runs no project yet.</p>`}
       ${projects.map((it) =>
@@ -55,7 +61,7 @@ function Project({ guest, project: { name, failure, services, omitted }, mayChan
         <${Action} kind="small" opensDialog onClick=${() => setEditing(true)}>Edit<//>
         <${Action} kind="small" onClick=${() => perform("POST", `${route}/restart`, {})}>Restart<//>
         <${Prompt} label="Take down" title="Take ${name} down" verb="Show the plan" kind="small" onSubmit=${takeDown}>
-          <p>Its containers and images are removed.</p>
+          <p>Its services are stopped. Its images and data stay.</p>
           <label class="check"><input type="checkbox" name="volumes" /><span>Delete its data too</span></label>
         <//>`}
     </div>
@@ -99,7 +105,11 @@ function Editor({ guest, name, source, onClose }) {
     setProblem("");
     try {
       const project = projectOf(fields, name && source ? { name, file: source.file } : undefined);
-      const task = await ending(await startTask("POST", path`/guests/${guest}/compose`, { project, wait: "no" }));
+      const id = await startTask("POST", path`/guests/${guest}/compose`, { project, wait: "no" });
+      // The tray asks before files are replaced, and this dialog shows the outcome.
+      watch(id);
+      const task = await ending(id);
+      dismiss(id);
       if (task.state === "succeeded") onClose();
       else setProblem(task.error?.trouble ?? "It was cancelled.");
     } catch (error) {

@@ -34,7 +34,7 @@ export function ContainerSummary({ guest }) {
   const mayUpdate = mayStop(guest) && operatesCluster() && !guest.group && (guest.manager !== "file" || isAdmin());
   const isCompose = !!status.data?.compose;
   const tools = mayUpdate && html`<${UpdateButton} name=${guest.name} isCompose=${isCompose} />`;
-  return html`${isCompose && html`<${Projects} guest=${guest} />`}
+  return html`${isCompose && html`<${Projects} guest=${guest} mayUpdate=${mayUpdate} />`}
   <${Card} title=${isCompose ? "Engine" : "Container"} tools=${tools}>
     ${loaded(status, ({ image, digest, health, health_output, volumes, used_percent, ended }) => html`
       <${Facts} rows=${[

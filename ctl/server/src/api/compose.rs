@@ -59,7 +59,8 @@ pub fn routes() -> Vec<Route> {
             .task(Guest(Operator), send)
             .summary("Send a project to {guest}")
             .description(
-                "If Compose refuses the files, the task fails with its error, and nothing changes.",
+                "If files of a project with that name would be deleted or replaced, its plan names them and awaits \
+                 confirmation. If Compose refuses the files, the task fails with its error, and nothing changes.",
             )
             .with_secret_body(),
         route("get_project", "GET /guests/{guest}/compose/{project}")

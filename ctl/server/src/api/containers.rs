@@ -114,6 +114,9 @@ struct UpdateContainer {
     /// New files for projects of a Compose guest, which go back with the rest.
     #[serde(default)]
     compose: Vec<ComposeProject>,
+    /// Only give it this server's kernel and init, and keep all images.
+    #[serde(default)]
+    init_only: bool,
 }
 
 /// Asks to replace a group's members with ones of another image. The default is the newest image of its tag.
@@ -228,9 +231,10 @@ fn update(job: &mut Job, update: UpdateContainer) -> ApiResult<Updated> {
     let mut request = UpdateRequest::new(guest);
     (request.back, request.timeout_s) = (update.back, update.timeout_s);
     request.compose = update.compose;
+    request.init_only = update.init_only;
     request.container = match chosen_image(job, update.container, update.archive)? {
         // Going back pulls nothing unless the request names an image.
-        None if update.back => None,
+        None if update.back || update.init_only => None,
         None if present.image == ENGINE_ARCHIVE => Some(present.image),
         // An operator can give a guest any settings disk, so what that names is checked like a request.
         None => Some(registry_image(&job.who, present.image)?),

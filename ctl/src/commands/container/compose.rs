@@ -41,16 +41,17 @@ pub struct Arguments {
 enum Command {
     /// Send a project's folder, and start what is new or has changed.
     ///
-    /// The project is named after the folder, which may have 8 MiB. Files that the app has changed are kept. If Compose
-    /// refuses the files, nothing changes. Only missing images are pulled. If cluster.toml has the guest, it gets the
-    /// folder too. The command waits up to 5 minutes until the services are up.
+    /// The project is named after the folder, which may have 8 MiB. Files that the app has changed are kept, and
+    /// nothing below a writable mount is deleted. It names any other file that it would delete or replace, and asks.
+    /// If Compose refuses the files, nothing changes. Only missing images are pulled. If cluster.toml has the guest, it
+    /// gets the folder too. The command waits up to 5 minutes until the services are up.
     Up {
         /// The folder with compose.yaml, .env and the files that they mount.
         folder: PathBuf,
         /// Overwrite this file of the project even if the app has changed it; may be given several times.
         #[arg(long, value_name = "PATH")]
         replace: Vec<String>,
-        /// Do not ask before that.
+        /// Do not ask. The plan is printed all the same.
         #[arg(long, short)]
         yes: bool,
         /// Accepted out of habit: the services always run in the background.
@@ -96,11 +97,11 @@ enum Command {
         #[command(flatten)]
         target: Target,
     },
-    /// Remove a project's containers and images. Its files and volumes stay.
+    /// Stop a project until the next `up`. Its images and all of its data stay.
     Down {
         /// The project; by default the only one.
         project: Option<String>,
-        /// Delete its folder and its named volumes too.
+        /// Delete its containers, images, folder and volumes.
         #[arg(long)]
         volumes: bool,
         /// Do not ask. The plan is printed all the same.
@@ -143,7 +144,7 @@ pub fn run(arguments: &Arguments, json: bool) -> Result<Output> {
             (request.replace, request.wait) = (replace.clone(), wait.given());
             let plan = compose::plan_up(client, &request)?;
             let output = |it: &ProjectStarted| Output::of(it).failed_if(it.complete == Some(false));
-            confirm_and_run(client, plan, "Overwrite it?", *yes, output)
+            confirm_and_run(client, plan, "Send the project?", *yes, output)
         }),
         Command::Ps { target } => Ok(Output::of(&compose::status(&mut target.connect()?, guest)?)),
         Command::Logs {

@@ -43,6 +43,9 @@ pub struct Arguments {
     /// Return to the image from before the last update, and to a guest's data.
     #[arg(long)]
     back: bool,
+    /// Only give it this tool's kernel and init, and keep all images.
+    #[arg(long, conflicts_with_all = ["back", "container", "compose"])]
+    init_only: bool,
     /// Do not ask. The plan is printed all the same.
     #[arg(long, short)]
     yes: bool,
@@ -56,6 +59,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     let mut request = UpdateRequest::new(&arguments.guest);
     request.container = arguments.container.clone();
     request.group = arguments.group;
+    request.init_only = arguments.init_only;
     (request.timeout_s, request.back) = (arguments.timeout, arguments.back);
     let question = if request.back {
         "Go back?"

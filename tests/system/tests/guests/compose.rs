@@ -137,7 +137,7 @@ fn a_project_keeps_its_rows_through_a_lost_board_and_updates_and_its_connections
         let good = fs::read_to_string(&file).unwrap();
         fs::write(&file, good.replace("    ports:", "    portz:")).unwrap();
         assert_has(
-            &exits(cluster, 3, "compose apps up shop"),
+            &exits(cluster, 3, "compose apps up shop --yes"),
             &["portz", "nothing has changed"],
         );
         fs::write(&file, good).unwrap();
@@ -220,6 +220,63 @@ fn a_project_keeps_its_rows_through_a_lost_board_and_updates_and_its_connections
                 !hearth(cluster, &format!("{line} --json")).contains(PASSWORD),
                 "{line}"
             );
+        }
+    });
+}
+
+#[test]
+fn a_project_keeps_its_images_and_data_while_it_is_down() {
+    in_own_network(set_up, || {
+        let (registry, cluster) = (registry(), &start("compose_down", &["alpha"]));
+        cluster.write_projects(&registry);
+        let folder = cluster.folder().join("notes");
+        fs::create_dir_all(folder.join("data")).unwrap();
+        fs::write(folder.join("data/key"), "sent").unwrap();
+        // The image has the VOLUME /data.
+        let services = |version: u8| {
+            let text = format!(
+                "services:\n  cache:\n    image: {}/redis:7\n    restart: always\n    volumes: ['./data:/keys']\n    \
+                 environment: [VERSION={version}]\n",
+                registry.host()
+            );
+            fs::write(folder.join("compose.yaml"), text).unwrap();
+        };
+        services(1);
+        cluster.create_compose_guest("notes", &[]);
+        shell(cluster, "cache", "echo written >/data/note");
+        let docker = |words: &str| hearth(cluster, &format!("guest exec apps -- docker {words}"));
+
+        hearth(cluster, "compose apps down notes --yes");
+        registry.push("redis:7", &broken_image());
+        hearth(cluster, "guest reboot apps --wait --timeout 30m");
+        let is_ready = || {
+            cluster
+                .run(&["guest", "exec", "apps", "--", "hearth-compose", "check"])
+                .status
+                .success()
+        };
+        assert!(cluster.until(TIMEOUT, is_ready));
+        assert_eq!(docker("ps --quiet"), "");
+
+        fs::remove_dir_all(folder.join("data")).unwrap();
+        hearth(cluster, "compose apps up notes --timeout 30m");
+        assert_eq!(
+            shell(cluster, "cache", "cat /data/note /keys/key"),
+            "written\nsent"
+        );
+        assert_has(
+            &docker("inspect --format={{.HostConfig.RestartPolicy.Name}} notes-cache-1"),
+            &["always"],
+        );
+
+        // Docker itself would spare the volume once a new container has inherited it.
+        services(2);
+        hearth(cluster, "compose apps up notes --yes --timeout 30m");
+        assert_eq!(shell(cluster, "cache", "cat /data/note"), "written");
+        hearth(cluster, "compose apps down notes --yes");
+        hearth(cluster, "compose apps down notes --volumes --yes");
+        for list in ["ps --all", "volume ls", "image ls"] {
+            assert_eq!(docker(&format!("{list} --quiet")), "", "{list}");
         }
     });
 }

@@ -105,6 +105,12 @@ impl Conditions {
                     "Docker has not started. `hearth guest logs {guest}` may say why"
                 ));
             }
+            if engine.is_ready && !engine.keeps_data {
+                this.notes.push(format!(
+                    "its init is too old to change projects without losing data. `hearth guest update {guest} \
+                     --init-only` gives it the new one"
+                ));
+            }
             if engine.is_on_trial {
                 this.troubles.push(format!(
                     "its ports are closed while it tries an update. `hearth guest update {guest} --back` undoes that"

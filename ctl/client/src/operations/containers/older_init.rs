@@ -35,9 +35,7 @@ pub(crate) fn older_init_notes(client: &Client, view: &ClusterView) -> Vec<Strin
 }
 
 fn update_advice(subject: &str) -> String {
-    format!(
-        "`hearth guest update {subject}` gives it the new one, and the newest version of its image"
-    )
+    format!("`hearth guest update {subject} --init-only` gives it the new one, and keeps its image")
 }
 
 /// True if the file chooses the kernel or initrd of this guest or group, so that updates keep them.

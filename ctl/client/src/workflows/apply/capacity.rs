@@ -222,7 +222,6 @@ mod tests {
             },
             name: "web".into(),
             text: String::new(),
-            advice: None,
         };
         let fits = check_capacity(&now.0, &goal.0.state, &[change], &BTreeMap::new(), restart);
         fits.err().map(|error| error.message)

@@ -6,7 +6,7 @@ use cluster_proto::state::types::{DeviceSpec, Manager, Protection, ReplicaRules,
 use hearth_pack::{FullClusterState, protect};
 
 use super::groups::GroupChanges;
-use super::machine::{ContainerDifference, Machine, rule_differences};
+use super::machine::{Machine, rule_differences};
 use super::managers::{adoption, may_take};
 use super::policies::{grace_change, policy_change};
 use super::services::{self, KeptGuests};
@@ -224,14 +224,7 @@ fn restart_change(present: &Machine<'_>, wanted: &Machine<'_>) -> Option<Change>
     };
     let by = pending.filter(same).filter(has_rules);
     let text = format!("guest {name}: {}", differences.join("; "));
-    let swaps_image =
-        present.container_difference(wanted, &home) == Some(ContainerDifference::Image);
-    Some(Change {
-        advice: swaps_image.then(|| {
-            format!("`hearth guest update {name}` also takes a snapshot, and can go back")
-        }),
-        ..Step::Replace { guest, by }.on(name, text)
-    })
+    Some(Step::Replace { guest, by }.on(name, text))
 }
 
 #[cfg(test)]

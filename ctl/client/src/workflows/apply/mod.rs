@@ -7,6 +7,7 @@
 //! describes the result. `replace_board` applies only what follows from new hardware, and `one_guest` only what
 //! Kubernetes or an edit asks of a guest. `policies` compares failover delays, checks and the rejoin grace.
 //! `one_group` serves the update of a group of containers, and `homes` keeps local volumes where they are.
+//! `updates` hands a container's new image to an update.
 
 mod capacity;
 mod changes;
@@ -29,6 +30,7 @@ mod services;
 mod starting;
 mod step;
 mod types;
+mod updates;
 
 use hearth_common::source::Source;
 use schemars::JsonSchema;
@@ -39,10 +41,11 @@ use crate::operations::lock;
 use crate::operations::volumes::provision::Compared;
 use crate::plan::executor::{self, Effects, Request, stale_plan};
 use crate::plan::loss::Loss;
-use crate::workflows::compose::configured::{self, Unsent};
+use crate::workflows::compose::configured::{self, Selection};
 use crate::workflows::kept_config;
 use crate::{Client, Code, Plan, Planned, Preview, Result, WithCode as _};
 use prepare::Prepared;
+use updates::ImageUpdate;
 
 pub(crate) use checks::can_take_copy;
 pub(crate) use images::upload_lost;
@@ -97,8 +100,17 @@ pub(crate) fn plan_sparing(
     client.notes(prepared.plan.images.notes());
     let (unsent, remarks) = configured::survey(client)?;
     client.notes(remarks);
+    let mut losses = Vec::new();
+    for update in &prepared.updates {
+        let (lines, lost) = update.preview(client)?;
+        prepared.report.changes.extend(lines);
+        losses.extend(lost);
+    }
     for project in &unsent {
-        prepared.report.done = "nothing was changed".into();
+        if let Some(change) = project.preview(client)? {
+            client.notes(change.advice());
+            losses.extend(change.losses());
+        }
         prepared.report.changes.push(PlannedChange {
             kind: ObjectKind::Guest,
             name: project.guest.clone(),
@@ -106,12 +118,14 @@ pub(crate) fn plan_sparing(
             at_next_start: false,
         });
     }
-    let replaced = Vec::from_iter(unsent.iter().filter_map(Unsent::loss));
-    client.notes(replaced.iter().map(Loss::to_string));
+    if !prepared.report.changes.is_empty() {
+        prepared.report.done = "nothing was changed".into();
+    }
+    client.notes(losses.iter().map(Loss::to_string));
     Ok(ApplyPlan {
         request: request.clone(),
         configuration: prepared.digest(),
-        destroys: [prepared.effects().into_plan(()).destroys, replaced].concat(),
+        destroys: [prepared.effects().into_plan(()).destroys, losses].concat(),
         report: prepared.report,
         compared: prepared.volumes.compared,
         planned_unix_ms: client.unix_ms(),
@@ -165,15 +179,29 @@ impl<'a> Request for &'a ApplyPlan {
             prepared.is_upload(&change.change)
                 || planned.iter().any(|it| it.change == change.change)
         };
-        if let Some(change) = prepared.report.changes.iter().find(|it| !is_planned(it)) {
+        let updates = Vec::from_iter(prepared.updates.iter().map(ImageUpdate::change));
+        let mut changes = prepared.report.changes.iter().chain(&updates);
+        if let Some(change) = changes.find(|it| !is_planned(it)) {
             return Err(stale_plan(change));
         }
         Ok((prepared.effects(), prepared))
     }
 
     fn run(&self, client: &mut Client, prepared: Prepared<'a>, _: &Effects) -> Result<Applied> {
+        let updates = prepared.updates.clone();
         let mut applied = prepared.run(client)?;
         kept_config::keep_for_server(client)?;
+        for update in &updates {
+            let done = update.run(client, &self.destroys).map_err(|error| {
+                let name = &update.name;
+                error.map_message(|why| {
+                    format!("the configuration is applied up to the new image of {name}: {why}")
+                })
+            })?;
+            client.note(done);
+            applied.changes.push(update.change());
+            applied.applied = true;
+        }
         let planned = &self.report.changes;
         let projects = Vec::from_iter(
             planned
@@ -181,13 +209,10 @@ impl<'a> Request for &'a ApplyPlan {
                 .filter(|it| it.change.contains(configured::GETS_FILES)),
         );
         if !projects.is_empty() {
-            let is_planned = |it: &Unsent, _| {
-                projects
-                    .iter()
-                    .any(|planned| planned.change == it.describe())
-            };
+            let lines = Vec::from_iter(projects.iter().map(|it| it.change.as_str()));
+            let selection = Selection::Planned(&lines, &self.destroys);
             let left =
-                configured::send(client, self.request.wait, is_planned).map_err(|error| {
+                configured::send(client, self.request.wait, &selection).map_err(|error| {
                     error.map_message(|why| {
                         format!("the configuration is applied, except for a project: {why}")
                     })

@@ -22,13 +22,14 @@ use super::report::{self, boards_where, manual_steps, misplaced, outdated_packag
 use super::runner::Executor;
 use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
+use super::updates::{self, ImageUpdate};
 use super::{groups, images};
 use crate::cluster::pools::view_after_loading;
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
 use crate::operations::containers;
 use crate::operations::groups::{member_losses, scaling_loss};
-use crate::operations::load::load_configuration;
+use crate::operations::load::{check_configuration, load_configuration};
 use crate::operations::policy;
 use crate::operations::templates;
 use crate::operations::volumes::disks::is_to_run;
@@ -60,6 +61,8 @@ pub struct Prepared<'a> {
     homes: Vec<Operation>,
     changes: Vec<Change>,
     pub volumes: Provision,
+    /// The new images of containers. All else here is as if those guests kept their present ones.
+    pub updates: Vec<ImageUpdate>,
     /// The answer as long as nothing has run.
     pub report: Applied,
 }
@@ -74,9 +77,13 @@ impl<'a> Prepared<'a> {
         compared: &[Compared],
         spared: &[String],
     ) -> Result<Self> {
-        let (mut plan, old_lock) = load_configuration(client)?;
+        let (mut plan, mut old_lock) = load_configuration(client)?;
         let mut view = view_after_loading(client)?;
         kept_config::check_current(client, &view)?;
+        let (updates, with_present_images) = updates::find(client, &view)?;
+        if let Some(source) = with_present_images {
+            (plan, old_lock) = check_configuration(client, &source)?;
+        }
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         if replaced.is_none() && !plan.containers().is_empty() {
             containers::templates::require_support(&view).map_err(advise_two_steps)?;
@@ -88,9 +95,6 @@ impl<'a> Prepared<'a> {
             Some(_) => Vec::new(),
         };
         let mut changes = compare(client, &view, &plan, &wanted, Manager::File)?;
-        for Change { text, advice, .. } in &mut changes {
-            text.extend(advice.iter().map(|it| format!(" ({it})")));
-        }
         let is_spared =
             |it: &mut Change| matches!(it.step, Step::Delete { .. }) && spared.contains(&it.name);
         let staying = changes
@@ -152,7 +156,7 @@ impl<'a> Prepared<'a> {
             volumes.add_loss(loss, false);
         }
         let lost = volumes.absent.iter().filter(|it| it.is_lost);
-        let report = Applied {
+        let mut report = Applied {
             done: "nothing was changed".into(),
             changes: report::lines(&view, &volumes, &changes, request.restart),
             applied: false,
@@ -161,6 +165,10 @@ impl<'a> Prepared<'a> {
             unmanaged: unmanaged(&view.state, &plan),
             lost_volumes: lost.map(|it| it.name.to_string()).collect(),
         };
+        for line in &mut report.changes {
+            // The update restarts the guest.
+            line.at_next_start &= updates.iter().all(|it| it.name != line.name);
+        }
         let new_lock = (lock != old_lock).then_some(lock);
         let mut prepared = Self {
             request,
@@ -172,6 +180,7 @@ impl<'a> Prepared<'a> {
             homes,
             changes,
             volumes,
+            updates,
             report,
         };
         match prepared.report.changes.is_empty() {
@@ -280,17 +289,8 @@ impl<'a> Prepared<'a> {
         create_missing(client, std::mem::take(&mut self.volumes.new))?;
         let (request, edition) = (self.request, self.report.edition);
         submit(client, Operation::Follow { edition })?;
-        let mut executor = Executor {
-            client,
-            plan: &self.plan,
-            wanted: &self.wanted,
-            manager: Manager::File,
-            edition,
-            restart: request.restart,
-            changes: &self.changes,
-            volumes: &self.volumes,
-            timeout: Duration::from_secs(request.timeout_s),
-        };
+        let for_updates = self.take_changes_for_updates();
+        let mut executor = self.executor(client, &self.changes, request.restart);
         executor.run()?;
         if self
             .changes
@@ -304,6 +304,9 @@ impl<'a> Prepared<'a> {
             true => executor.confirm_checks(&self.view.state),
             false => Ok(()),
         };
+        // They have grown by now.
+        self.volumes.small.clear();
+        self.executor(client, &for_updates, false).run()?;
         (self.report.applied, self.report.done) = (true, self.summary());
         let (next, after) = (&mut self.report.next, client.view()?);
         next.extend(manual_steps(&self.changes, &path, request.restart));
@@ -314,6 +317,34 @@ impl<'a> Prepared<'a> {
         }
         healthy.inspect_err(|_| client.notes(&self.report.next))?;
         Ok(self.report)
+    }
+
+    fn executor<'e>(
+        &'e self,
+        client: &'e mut Client,
+        changes: &'e [Change],
+        restart: bool,
+    ) -> Executor<'e> {
+        Executor {
+            client,
+            plan: &self.plan,
+            wanted: &self.wanted,
+            manager: Manager::File,
+            edition: self.report.edition,
+            restart,
+            changes,
+            volumes: &self.volumes,
+            timeout: Duration::from_secs(self.request.timeout_s),
+        }
+    }
+
+    /// The changes that stay pending until an update restarts their guest. Its old image must not start with them.
+    fn take_changes_for_updates(&mut self) -> Vec<Change> {
+        let waits = |change: &mut Change| {
+            matches!(change.step, Step::Replace { guest, .. } if is_to_run(&self.view, guest))
+                && self.updates.iter().any(|it| it.name == change.name)
+        };
+        self.changes.extract_if(.., waits).collect()
     }
 
     /// The cluster chooses the board for a further copy of volumes that were never used. Their guest waits for it.

@@ -93,7 +93,6 @@ impl Step {
             step: self,
             name,
             text,
-            advice: None,
         }
     }
 }
@@ -105,8 +104,6 @@ pub struct Change {
     /// The object's name in the configuration or, if it is being removed, in the cluster.
     pub name: String,
     pub text: String,
-    /// A better way to make this change, which only the plan of `apply` shows.
-    pub advice: Option<String>,
 }
 
 identifiers! {

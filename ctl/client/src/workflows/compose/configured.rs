@@ -3,16 +3,17 @@
 use std::path::{self, Path, PathBuf};
 
 use hearth_common::source::{Source, resolve};
-use hearth_init_protocol::project::Order;
+use hearth_init_protocol::report::EngineReport;
 use toml_edit::{Array, DocumentMut, Item};
 
+use super::changes::ProjectChange;
 use super::project::name_of;
 use super::{ComposeProject, order, up};
 use crate::operations::guests::lifecycle::is_stopped;
 use crate::operations::load::document_of;
 use crate::workflows::create::configuration::{self, tables};
 use crate::workflows::kept_config;
-use crate::{Client, Code, Error, Loss, LossKind, Result, Wait};
+use crate::{Client, Code, Error, Loss, Result, Wait};
 
 /// What a plan says of an [`Unsent`] project.
 pub(crate) const GETS_FILES: &str = "gets the files of the project";
@@ -99,20 +100,17 @@ pub(crate) fn save(
 pub(crate) struct Unsent {
     pub guest: String,
     project: ComposeProject,
-    /// The guest is known to have other files of it.
-    has_other: bool,
+    /// `None` if the guest does not exist yet, or its Docker does not answer.
+    engine: Option<EngineReport>,
 }
 
 impl Unsent {
-    /// Those files may be newer, from the page or from an update.
-    pub fn loss(&self) -> Option<Loss> {
-        let (guest, name) = (&self.guest, self.project.name());
-        let text = format!(
-            "the present files of {name} are replaced, without a snapshot. If its images change, prefer `hearth guest \
-             update {guest} --compose FOLDER`"
-        );
-        self.has_other
-            .then(|| Loss::new(LossKind::Rollback, guest, text))
+    /// What sending it costs, if the guest can be asked. The guest's files may be newer, from the page or an update.
+    pub fn preview(&self, client: &mut Client) -> Result<Option<ProjectChange>> {
+        let preview = |engine| {
+            ProjectChange::preview(client, &self.guest, engine, self.project.bundle.clone())
+        };
+        self.engine.as_ref().map(preview).transpose()
     }
 
     pub fn describe(&self) -> String {
@@ -136,10 +134,7 @@ pub(crate) fn survey(client: &mut Client) -> Result<(Vec<Unsent>, Vec<String>)> 
             ));
             continue;
         }
-        let present = id
-            .and_then(|it| order::ask_engine(client, &view, it))
-            .unwrap_or_default()
-            .projects;
+        let engine = id.and_then(|it| order::ask_engine(client, &view, it));
         let mut names = Vec::new();
         for folder in list
             .iter()
@@ -162,15 +157,13 @@ pub(crate) fn survey(client: &mut Client) -> Result<(Vec<Unsent>, Vec<String>)> 
                 return Err(Code::InvalidRequest.error(why));
             }
             names.push(project.bundle.name.clone());
-            if !present.iter().any(|it| {
+            if !engine.iter().flat_map(|it| &it.projects).any(|it| {
                 (&it.name, &it.version) == (&project.bundle.name, &project.bundle.version)
             }) {
-                let guest = guest.clone();
-                let has_other = present.iter().any(|it| it.name == project.name());
                 unsent.push(Unsent {
-                    guest,
+                    guest: guest.clone(),
                     project,
-                    has_other,
+                    engine: engine.clone(),
                 });
             }
         }
@@ -178,12 +171,19 @@ pub(crate) fn survey(client: &mut Client) -> Result<(Vec<Unsent>, Vec<String>)> 
     Ok((unsent, remarks))
 }
 
-/// Sends those projects that [`survey`] finds and `is_wanted` agrees to, and returns what is left to do. That also
-/// learns whether the guest has an earlier version.
+/// Which of the projects that [`survey`] finds are sent.
+pub(crate) enum Selection<'a> {
+    /// Those that their guests do not run, unless a file would be lost.
+    Missing,
+    /// Those that a plan [describes](Unsent::describe), with its losses.
+    Planned(&'a [&'a str], &'a [Loss]),
+}
+
+/// Sends projects, and returns what is left to do.
 pub(crate) fn send(
     client: &mut Client,
     waits: bool,
-    is_wanted: impl Fn(&Unsent, bool) -> bool,
+    selection: &Selection<'_>,
 ) -> Result<Vec<String>> {
     let (unsent, _) = survey(client)?;
     let mut sent = Vec::new();
@@ -191,13 +191,30 @@ pub(crate) fn send(
         let (Unsent { guest, project, .. }, name) = (item, item.project.name());
         let engine = order::wait_for_engine(client, guest)?;
         let present = engine.projects.iter().find(|it| it.name == name);
-        if is_wanted(item, present.is_some())
-            && present.is_none_or(|it| it.version != project.bundle.version)
-        {
-            client.step(format!("sending {name} to {guest}"));
-            order::run(client, guest, &Order::Up(project.bundle.clone()))?;
-            sent.push((guest, name));
+        let is_selected = match selection {
+            Selection::Missing => present.is_none(),
+            Selection::Planned(lines, _) => lines.contains(&item.describe().as_str()),
+        };
+        if !is_selected || present.is_some_and(|it| it.version == project.bundle.version) {
+            continue;
         }
+        let preview = ProjectChange::preview(client, guest, &engine, project.bundle.clone());
+        let (change, approved) = match (selection, preview) {
+            (Selection::Planned(_, losses), preview) => (preview?, *losses),
+            (Selection::Missing, Ok(change)) if change.is_lossless() => (change, &[][..]),
+            (Selection::Missing, Err(error)) if error.code != Code::Unsupported => {
+                return Err(error);
+            }
+            (Selection::Missing, _) => {
+                client.note(format!(
+                    "{name} is down in {guest}, and has files there: `hearth apply` starts it"
+                ));
+                continue;
+            }
+        };
+        client.step(format!("sending {name} to {guest}"));
+        change.send(client, approved)?;
+        sent.push((guest, name));
     }
     let mut left = Vec::new();
     for (guest, name) in sent {

@@ -1,15 +1,15 @@
-//! Removes a project from its guest.
+//! Stops a project, or deletes it from its guest.
 
 use hearth_init_protocol::project::{Order, check_name};
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{configured, order};
+use super::{changes, configured, order};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::{Client, Code, Done, Loss, LossKind, Planned, Result};
 
-/// Asks to remove a project's containers and images. Its folder and named volumes stay, unless `volumes` is set.
+/// Asks to stop a project until it is sent again. Its images and all of its data stay, unless `volumes` is set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ComposeDownRequest")]
@@ -19,7 +19,7 @@ pub struct DownRequest {
     pub guest: String,
     /// The project's name.
     pub project: String,
-    /// Delete its folder and named volumes too. Absolute bind mounts and shares stay.
+    /// Delete its containers, images, folder and volumes. Absolute bind mounts and shares stay.
     #[serde(default)]
     pub volumes: bool,
 }
@@ -38,7 +38,7 @@ impl DownRequest {
 /// Plans that. The project also leaves the guest's `compose` in the configuration file.
 ///
 /// # Errors
-/// There is no such Compose guest or project, or the guest is stopped.
+/// There is no such Compose guest or project, the guest is stopped, or its init is too old to keep the data.
 pub fn plan_down(client: &mut Client, request: &DownRequest) -> Result<Planned<DownRequest>> {
     executor::plan(client, request.clone())
 }
@@ -54,8 +54,13 @@ impl Request for DownRequest {
         check_name(project).map_err(|why| Code::InvalidRequest.error(why))?;
         let engine = order::wait_for_engine(client, guest)?;
         let is_running = engine.projects.iter().any(|it| it.name == *project);
+        if is_running && !self.volumes && !engine.keeps_data {
+            let danger =
+                format!("would delete the images of {project}, and lose its anonymous volumes");
+            return Err(changes::older_init(guest, &danger));
+        }
         let mut losses = Vec::from_iter(is_running.then(|| {
-            let text = format!("the containers of {project} are removed, with what they have written outside named volumes and bind mounts");
+            let text = format!("the services of {project} are stopped");
             Loss::new(LossKind::Memory, guest, text)
         }));
         if self.volumes || !is_running {
@@ -66,7 +71,7 @@ impl Request for DownRequest {
                 .parse()
                 .map_or("all".into(), |it| Size(it).to_string());
             let text = format!(
-                "the folder and the named volumes of {project} are deleted, with {size} of files"
+                "the containers, the folder and the volumes of {project} are deleted, with {size} of files"
             );
             losses.extend(
                 self.volumes
@@ -91,8 +96,8 @@ impl Request for DownRequest {
         Ok(Done::new(match self.volumes {
             true => format!("{project} and its data are deleted"),
             false => format!(
-                "{project} is down. Its folder and named volumes are kept for the next `up`, and `hearth compose {guest} down {project} \
-                 --volumes` deletes them"
+                "{project} is down. Its images and data are kept for the next `up`, and `hearth compose {guest} down \
+                 {project} --volumes` deletes them"
             ),
         }))
     }

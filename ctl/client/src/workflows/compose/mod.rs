@@ -1,8 +1,10 @@
 //! The Compose projects of a guest (`docs/internals/compose.md`).
 //!
 //! `project` reads a project's files, and `order` has the guest's engine do something with them. `up` and `down` are
-//! the changes, and `services` the questions. `configured` keeps the guests equal to the key `compose`.
+//! the changes, `changes` finds what new files cost, and `services` has the questions. `configured` keeps the guests
+//! equal to the key `compose`.
 
+pub(crate) mod changes;
 pub(crate) mod configured;
 mod down;
 pub(crate) mod order;

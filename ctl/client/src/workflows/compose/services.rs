@@ -43,6 +43,9 @@ pub struct ComposeStatus {
     pub ready: bool,
     /// True while it tries an update, with its ports closed.
     pub updating: bool,
+    /// True if its init could delete data. Changing a project is then refused until an update with `init_only`.
+    #[serde(default)]
+    pub older_init: bool,
     /// Its projects, except those that are down.
     pub projects: Vec<ProjectStatus>,
 }
@@ -109,6 +112,7 @@ pub fn status(client: &mut Client, guest: &str) -> Result<ComposeStatus> {
         guest: guest.into(),
         ready: engine.is_ready,
         updating: engine.is_on_trial,
+        older_init: engine.is_ready && !engine.keeps_data,
         projects: engine
             .projects
             .iter()

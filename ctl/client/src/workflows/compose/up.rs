@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
-use hearth_init_protocol::project::Order;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::changes::ProjectChange;
 use super::services::{ComposeStateId, ProjectStatus};
 use super::{ComposeProject, configured, order};
 use crate::cluster::wait::wait_asking;
 use crate::operations::containers::DEFAULT_HEALTH_TIMEOUT_S;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
-use crate::{Client, Code, Loss, LossKind, Planned, Result, Wait};
+use crate::{Client, Code, Planned, Result, Wait};
 
 /// Asks to add a project to a Compose guest, or to give it changed files.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -42,11 +42,11 @@ pub struct ProjectStarted {
     pub project: Option<ProjectStatus>,
 }
 
-/// Plans that. Only the execution has Compose check the files. A folder is added to the guest's `compose` in the
-/// configuration file, if that has the guest.
+/// Plans that, and names the guest's files that it deletes or replaces. Only the execution has Compose check the
+/// files. A folder is added to the guest's `compose` in the configuration file, if that has the guest.
 ///
 /// # Errors
-/// There is no such Compose guest, or it is stopped.
+/// There is no such Compose guest, it is stopped, or its init is too old to keep the project's data.
 pub fn plan_up(client: &mut Client, request: &UpRequest) -> Result<Planned<UpRequest>> {
     executor::plan(client, request.clone())
 }
@@ -66,12 +66,11 @@ impl UpRequest {
 }
 
 impl Request for UpRequest {
-    type Found = Order;
+    type Found = ProjectChange;
     type Output = ProjectStarted;
 
-    fn check(&self, client: &mut Client) -> Result<(Effects, Order)> {
-        let (guest, name, view) = (&self.guest, self.project.name(), client.view()?);
-        order::require_guest(client, &view, guest)?;
+    fn check(&self, client: &mut Client) -> Result<(Effects, ProjectChange)> {
+        let (guest, name) = (&self.guest, self.project.name());
         let mut bundle = self.project.bundle.clone();
         bundle.replace.extend(
             self.replace
@@ -81,26 +80,29 @@ impl Request for UpRequest {
         bundle
             .check()
             .map_err(|why| Code::InvalidRequest.error(why))?;
-        let losses = bundle.replace.iter().map(|path| {
-            let text = format!("what the app has written to {path} of {name} is overwritten");
-            Loss::new(LossKind::Rollback, guest, text)
-        });
+        let engine = order::wait_for_engine(client, guest)?;
+        let change = ProjectChange::preview(client, guest, &engine, bundle)?;
         let mut steps = vec![format!(
             "send {name} to {guest}, and start the services that are new or have changed"
         )];
         if configured::edit(client, guest, name, self.project.folder.as_deref(), true)?.is_some() {
             steps.push("add its folder to the configuration file".into());
         }
+        steps.extend(change.advice());
         Ok((
-            Effects::steps(steps).losing_in(&view, losses),
-            Order::Up(bundle),
+            Effects::steps(steps).losing_in(&client.view()?, change.losses()),
+            change,
         ))
     }
 
-    fn run(&self, client: &mut Client, order: Order, _: &Effects) -> Result<ProjectStarted> {
+    fn run(
+        &self,
+        client: &mut Client,
+        change: ProjectChange,
+        approved: &Effects,
+    ) -> Result<ProjectStarted> {
         let (guest, name) = (&self.guest, self.project.name());
-        order::wait_for_engine(client, guest)?;
-        let sent = order::run(client, guest, &order);
+        let sent = change.send(client, &approved.losses);
         // A project that has failed to start may be the guest's all the same.
         let has_project = |client: &mut Client| {
             let engine = order::wait_for_engine(client, guest);

@@ -87,7 +87,7 @@ impl GuestUpdate {
         }
         let update = Self {
             is_compose: extras.is_compose,
-            has_projects: engine.iter().flatten().any(|it| !it.is_on_trial),
+            has_projects: !request.init_only && engine.iter().flatten().any(|it| !it.is_on_trial),
             has_shares: !extras.shares.is_empty(),
             request: request.clone(),
             guest,
@@ -104,7 +104,7 @@ impl GuestUpdate {
         // A new engine may be the cure for a Docker that does not start.
         if engine.is_some()
             && !update.has_projects
-            && (is_unchanged || is_on_trial || !request.compose.is_empty())
+            && (is_unchanged && !request.init_only || is_on_trial || !request.compose.is_empty())
         {
             return Err(refusal(
                 Code::Conflict,

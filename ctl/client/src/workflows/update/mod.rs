@@ -52,6 +52,12 @@ pub struct UpdateRequest {
     /// New files for projects of a Compose guest, which are tried together with the new images.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub compose: Vec<ComposeProject>,
+    /// Only give it this tool's kernel and init. It keeps its image, and a Compose guest those of its projects.
+    #[serde(default)]
+    pub init_only: bool,
+    /// `container` is spelled as in the configuration file, so a path begins in that file's folder.
+    #[serde(skip)]
+    pub(crate) is_from_file: bool,
 }
 
 /// The result of an update.
@@ -98,6 +104,9 @@ impl Request for UpdateRequest {
                 Code::InvalidRequest.error("the timeout must be between one second and a day")
             );
         }
+        if self.init_only {
+            self.check_init_only(client)?;
+        }
         let view = client.view()?;
         let is_compose =
             |client: &mut Client| is_compose(client, &view, view.guest_named(&self.guest)?);
@@ -107,7 +116,14 @@ impl Request for UpdateRequest {
         }
         match view.guest_named(&self.guest) {
             _ if self.group => GroupUpdate::check(client, &view, self),
-            Ok(guest) => GuestUpdate::check(client, &view, guest, self),
+            Ok(guest) => {
+                let (effects, prepared) = GuestUpdate::check(client, &view, guest, self)?;
+                let losses = [effects.losses, projects::losses(client, self)?].concat();
+                Ok((
+                    Effects::steps(effects.steps).losing_in(&view, losses),
+                    prepared,
+                ))
+            }
             Err(_) if view.group_named(&self.guest).is_ok() => {
                 GroupUpdate::check(client, &view, self)
             }
@@ -160,6 +176,22 @@ impl UpdateRequest {
         }
     }
 
+    fn check_init_only(&self, client: &Client) -> Result<()> {
+        let name = &self.guest;
+        if self.back || self.container.is_some() || !self.compose.is_empty() {
+            let why = "an update of the init alone takes no image or files, and does not go back";
+            return Err(Code::InvalidRequest.error(why));
+        }
+        if has_own_runtime(client, name)? {
+            let why = format!(
+                "the configuration file chooses the init of {name}. Remove its `kernel`, `initrd` and `command_line` \
+                 there, and repeat the command"
+            );
+            return Err(refusal(Code::Conflict, why));
+        }
+        Ok(())
+    }
+
     fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout_s.unwrap_or(DEFAULT_HEALTH_TIMEOUT_S))
     }
@@ -191,12 +223,17 @@ impl ImageChange {
         let previous = old.previous.clone().filter(|previous| {
             request.back && digest.as_ref().is_none_or(|it| *it == previous.digest)
         });
-        let digest = digest.or(previous.as_ref().map(|it| it.digest.clone()));
+        let digest = match request.init_only {
+            true => Some(old.digest.clone()),
+            false => digest.or(previous.as_ref().map(|it| it.digest.clone())),
+        };
         if request.back && digest.is_none() {
             let why = format!("{} has had no update to undo", request.guest);
             return Err(refusal(Code::NotFound, why));
         }
         let reference = match (&request.container, view.state.successor(guest)) {
+            _ if request.init_only => old.reference.clone(),
+            (Some(configured), _) if request.is_from_file => configured.clone(),
             (Some(typed), _) => templates::reference_text(client, typed)?,
             _ if let Some(previous) = previous => previous.reference,
             (None, Some(pending)) => ImageVersion::of(client, view, pending)?.reference,

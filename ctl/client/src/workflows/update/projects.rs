@@ -5,8 +5,9 @@ use hearth_pack::secret;
 
 use super::UpdateRequest;
 use crate::operations::containers::plain_line;
+use crate::workflows::compose::changes::ProjectChange;
 use crate::workflows::compose::{configured, order};
-use crate::{Client, Code, Result, WithCode as _};
+use crate::{Client, Code, Loss, Result, WithCode as _};
 
 /// Names an update in the guest and in its settings.
 pub(super) fn new_trial() -> Result<String> {
@@ -38,6 +39,18 @@ pub(super) fn trial_steps(request: &UpdateRequest) -> [String; 2] {
             request.timeout().as_secs()
         ),
     ]
+}
+
+/// The files that the request's projects delete or replace.
+pub(super) fn losses(client: &mut Client, request: &UpdateRequest) -> Result<Vec<Loss>> {
+    let mut losses = Vec::new();
+    for project in &request.compose {
+        let engine = order::wait_for_engine(client, &request.guest)?;
+        let change =
+            ProjectChange::preview(client, &request.guest, &engine, project.bundle.clone())?;
+        losses.extend(change.losses());
+    }
+    Ok(losses)
 }
 
 /// Has the guest prepare the update `trial`. Returns whether anything is new.

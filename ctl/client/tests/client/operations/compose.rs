@@ -128,6 +128,107 @@ fn the_configuration_and_the_commands_keep_one_list_of_projects() {
 }
 
 #[test]
+fn a_plan_names_the_files_that_it_deletes_or_replaces_and_covers_no_others() {
+    let (rig, client) = &mut start_compose();
+    let plan_files = |client: &mut Client, text: &str, partial| {
+        let files = [("compose.yaml".into(), text.into())].into();
+        let project = ComposeProject::from_texts("shop", files, partial).unwrap();
+        compose::plan_up(client, &UpRequest::new("app", project)).unwrap()
+    };
+    let unchanged = plan_files(client, "first", true);
+    assert_eq!(unchanged.destroys, []);
+    let lost = plan_files(client, "pasted", false).preview().destroys;
+    assert!(
+        lost.len() == 2
+            && lost[0].contains("deletes 1 file of it: .env (")
+            && lost[1].contains("replaces 1 file of it: compose.yaml ("),
+        "{lost:?}"
+    );
+
+    write_project(rig, "shop", "second");
+    let applying = stored(plan_apply(client, &ApplyRequest::default()));
+    assert_eq!(applying.preview().destroys, lost[1..]);
+    let mut updating = UpdateRequest::new("app");
+    updating
+        .compose
+        .push(ComposeProject::read(client, &rig.path("shop")).unwrap());
+    assert!(
+        plan_update(client, &updating)
+            .unwrap()
+            .preview()
+            .destroys
+            .contains(&lost[1])
+    );
+
+    // Somebody else sends a further file meanwhile.
+    let replacing = plan_files(client, "third", true);
+    let files = [
+        ("compose.yaml".into(), "other".into()),
+        ("key".into(), "secret".into()),
+    ]
+    .into();
+    let other = UpRequest::new(
+        "app",
+        ComposeProject::from_texts("shop", files, true).unwrap(),
+    );
+    compose::plan_up(client, &other)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+    assert_fails(unchanged.execute(client), Code::StalePlan);
+    assert_fails(applying.execute(client), Code::StalePlan);
+    replacing.execute(client).unwrap();
+    assert_eq!(
+        compose::source(client, "app", "shop").unwrap().text,
+        "third"
+    );
+}
+
+#[test]
+fn an_older_init_gets_no_order_that_would_delete_data() {
+    let (rig, client) = &mut start_compose();
+    rig.boards(|it| it.init.compose.has_older_init = true);
+    let advice = "`hearth guest update app --init-only`";
+    assert!(compose::status(client, "app").unwrap().older_init);
+    assert!(
+        status::query(client)
+            .unwrap()
+            .notes
+            .concat()
+            .contains(advice)
+    );
+    up(rig, client, "shop").unwrap();
+    write_project(rig, "films", "new");
+    up(rig, client, "films").unwrap();
+
+    write_project(rig, "shop", "second");
+    let mut updating = UpdateRequest::new("app");
+    updating
+        .compose
+        .push(ComposeProject::read(client, &rig.path("shop")).unwrap());
+    let mut down = DownRequest::new("app", "shop");
+    for refusal in [
+        up(rig, client, "shop").unwrap_err(),
+        plan_apply(client, &ApplyRequest::default()).unwrap_err(),
+        plan_update(client, &updating).unwrap_err(),
+        compose::plan_down(client, &down).unwrap_err(),
+    ] {
+        assert!(refusal.message.contains(advice), "{refusal}");
+    }
+    let own_init = plan_update(client, request!("guest": "app", "init_only": true)).unwrap_err();
+    assert!(
+        own_init.message.contains("Remove its `kernel`"),
+        "{own_init}"
+    );
+    // Deleting on request stays possible, since it is the way out of a full volume.
+    down.volumes = true;
+    compose::plan_down(client, &down)
+        .unwrap()
+        .execute(client)
+        .unwrap();
+}
+
+#[test]
 fn only_files_inside_a_folder_of_bounded_size_are_sent() {
     let rig = Rig::real("");
     let client = &rig.connect();

@@ -201,6 +201,14 @@ fn a_clone_with_secrets_or_a_writable_share_starts_only_on_request() {
     }
 }
 
+fn delete_snapshot_of_update(client: &mut Client) {
+    let all = snapshots::list(client, "app").unwrap().snapshots;
+    let taken = all.iter().find(|it| it.name.starts_with("pre-update-"));
+    let request = request!("guest": "app", "snapshot": taken.unwrap().name);
+    let plan = snapshots::plan_delete(client, request).unwrap();
+    plan.execute(client).unwrap();
+}
+
 #[test]
 fn apply_swaps_the_image_and_keeps_the_old_one_for_a_snapshot() {
     let (rig, client) = &mut with_saved_guest();
@@ -212,10 +220,8 @@ fn apply_swaps_the_image_and_keeps_the_old_one_for_a_snapshot() {
     let digest = publish(rig, "next.tar", "v2");
     rig.edit("app.tar", "next.tar");
     let applied = format!("{:?}", apply(client, true).unwrap());
-    assert!(
-        applied.contains("discards the files outside its volumes (`hearth guest update app`"),
-        "{applied}"
-    );
+    assert!(applied.contains("is updated to ./next.tar"), "{applied}");
+    delete_snapshot_of_update(client);
     assert_eq!(settings(client, "app").digest, digest);
     assert_eq!(template_names(client).len(), 2);
     rig.settle();
@@ -318,12 +324,11 @@ fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
     let folder = tempfile::tempdir().unwrap();
     let archive = folder.path().join("app.tar");
     Image::tiny("v1").write_archive(&archive);
-    let keys = format!(
-        "{}check = 'none'\ncontainer = {{ image = {archive:?}, size = 32 }}\n",
-        RUNTIME.replace("128", "16")
-    );
+    let keys =
+        format!("{RUNTIME}check = 'none'\ncontainer = {{ image = {archive:?}, size = 32 }}\n");
+    let member_keys = keys.replace("memory = 128", "memory = 16");
     let rig = Rig::real(&format!(
-        "[[guest]]\nname = 'app'\n{keys}[[group]]\nname = 'web'\nsize = 2\n{keys}"
+        "[[guest]]\nname = 'app'\n{keys}[[group]]\nname = 'web'\nsize = 2\n{member_keys}"
     ));
     let client = &mut rig.connect();
     assert_applied(client);
@@ -333,7 +338,8 @@ fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
     let digest = publish(&rig, "next.tar", "v2");
     rig.edit(archive.to_str().unwrap(), "next.tar");
     apply(client, true).unwrap();
-    assert_eq!(orderly_stops(client), ["app", "web-2", "web-1"]);
+    assert_eq!(orderly_stops(client), ["web-2", "web-1", "app"]);
+    delete_snapshot_of_update(client);
     let state = client.view().unwrap().state;
     for (.., guest) in state.guests().filter(|it| !state.is_template(it.0)) {
         assert_eq!(settings(client, &guest.spec.name).digest, digest);

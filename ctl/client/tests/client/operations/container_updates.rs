@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_proto::state::types::Wanted;
+use hearth_client::apply::plan_apply;
 use hearth_client::clock::Clock;
 use hearth_client::key_guard::Authority;
 use hearth_client::update::{UpdateRequest, Updated, plan_update};
@@ -123,6 +124,53 @@ fn updates_keep_one_way_back_which_needs_no_registry() {
     assert_eq!(go_back(client).snapshot.unwrap(), "before-rollback-1");
     assert_runs(rig, client, "v2", "two");
     assert_eq!(apply(&mut rig.connect(), true).unwrap().changes, []);
+}
+
+#[test]
+fn apply_updates_to_a_changed_image_with_its_other_changes_and_goes_back_if_that_fails() {
+    for restart in [false, true] {
+        let (rig, client) = &mut start();
+        write(rig, "good");
+        let name_image = |version: &str| {
+            let file = format!("{version}.tar");
+            Image::tiny(version).write_archive(&rig.path(&file));
+            rig.edit("./app.tar", &file);
+        };
+        name_image("bad");
+        rig.boards(|it| it.init.exits.insert(Image::tiny("bad").digest(), 1));
+        let error = apply(client, restart).unwrap_err();
+        assert!(
+            error.message.contains("is back on its old image and data"),
+            "{error}"
+        );
+        assert_runs(rig, client, "v1", "good");
+
+        name_image("v2");
+        rig.edit("size = 32", "size = 32, user = 'www'");
+        let plan = stored(plan_apply(client, request!("restart": restart)));
+        let shown = format!("{:?}", plan.preview());
+        for part in [
+            "as snapshot pre-update-",
+            "outside its volumes are discarded",
+            "other container settings",
+        ] {
+            assert!(shown.contains(part), "{shown}");
+        }
+        let stops = orderly_stops(client).len();
+        assert!(plan.execute(client).unwrap().applied);
+        assert_eq!(orderly_stops(client).len(), stops + 1);
+        assert_runs(rig, client, "v2", "good");
+        assert_eq!(apply(client, restart).unwrap().changes, []);
+        assert!(
+            fs::read_to_string(rig.path("cluster.toml"))
+                .unwrap()
+                .contains("v2.tar")
+        );
+
+        write(rig, "later");
+        go_back(client);
+        assert_runs(rig, client, "v1", "good");
+    }
 }
 
 #[test]
@@ -451,7 +499,7 @@ fn status_names_the_update_for_an_older_init_unless_the_file_chooses_the_kernel(
         let notes = hearth_client::status::query(client).unwrap().notes;
         notes
             .iter()
-            .any(|it| it.contains("`hearth guest update app`"))
+            .any(|it| it.contains("`hearth guest update app --init-only`"))
     };
     assert!(!has_note(client));
     for key in [
