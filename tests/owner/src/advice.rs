@@ -60,6 +60,10 @@ impl Owner {
             if QUERIES.contains(&command.as_str()) || source.starts_with(line.as_str()) {
                 continue;
             }
+            // These are alternatives, and a second copy might contradict the file.
+            if sentence.contains("accepts the risk") && !line.ends_with(" 1") {
+                continue;
+            }
             let has_blanks = line
                 .split(' ')
                 .any(|word| word.chars().all(|it| it.is_ascii_uppercase()));

@@ -193,11 +193,14 @@ fn a_pending_disk_that_only_the_owner_has_does_not_prevent_a_failover() {
 
 #[test]
 fn a_stopped_guest_neither_gets_nor_loses_a_local_volume_unnoticed() {
-    let rig = Rig::real(&DB_TABLE.replace(", copies = 2, replace_after = 10", ""));
+    let rig = Rig::real(&DB_TABLE.replace("copies = 2, replace_after = 10", "copies = 1"));
     let client = &mut rig.connect();
     rig.want(DB, Wanted::Stopped);
     rig.power(ALPHA, false);
-    rig.edit("size = 2 }", "size = 2 }, { volume = 'logs', size = 1 }");
+    rig.edit(
+        "copies = 1 }",
+        "copies = 1 }, { volume = 'logs', size = 1 }",
+    );
     assert_fails(apply(client, false), Code::Unreachable);
 
     rig.power(ALPHA, true);
