@@ -83,6 +83,7 @@ fn released_cluster(lock: &str) -> Boards {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("kernel"), [1; 5_000]).unwrap();
     fs::write(folder.path().join("cluster.lock"), lock).unwrap();
+    fs::write(folder.path().join("cluster.key"), "5".repeat(64)).unwrap();
     let text = configuration(&[GUEST, GROUP]);
     let boards = Boards::with_disks(folder, &text, &NAMES, Vec::new(), Class::NONE);
     boards.well();
