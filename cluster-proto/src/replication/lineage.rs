@@ -29,7 +29,8 @@ const WHOLE: u32 = (1 << 29) - 1;
 const CONTINUES: u32 = 1 << 16;
 const FINAL: u32 = 1 << 17;
 const RECEIPT: u32 = 1 << 18;
-const MARKS: u32 = (RECEIPT << 1) - 1;
+const LOCAL_WRITES: u32 = 1 << 19;
+const MARKS: u32 = (LOCAL_WRITES << 1) - 1;
 /// The flush limit of a history in which any write may have been flushed.
 pub(super) const NO_FLUSH_LIMIT: u32 = u32::MAX;
 /// The newest history stays, and so does the one before, in case another copy has missed the newest.
@@ -63,12 +64,14 @@ pub(super) struct History {
     /// It only records how far a resync has come, and is forgotten first.
     pub is_resume_point: bool,
     pub participants: Participants,
-    /// It starts from exactly what this copy had at the end of its previous history.
+    /// No write of a guest and no resync lies between this copy's previous history and this one.
     pub continues: bool,
     /// No write beyond the reach was ever acknowledged.
     pub is_final: bool,
     /// The entry says nothing about the contents. It only records that these writes are accounted for.
     pub is_receipt: bool,
+    /// The volume has been written as a local one after this history.
+    has_local_writes: bool,
     /// No flush has covered a write with a higher number. Only the first volume's newest history can have a limit.
     pub flush_limit: u32,
 }
@@ -100,11 +103,6 @@ impl History {
     /// Whether the copy was complete in this history. One that is being resynced has resume points without participants.
     pub fn is_complete(&self) -> bool {
         self.segments == WHOLE && (!self.is_resume_point || self.participants != 0)
-    }
-
-    /// Whether this is the newest history of a volume that has changed outside it, and whose highest stamp is `stamp`.
-    pub fn has_outside_changes(&self, stamp: u64) -> bool {
-        !stamp.saturating_sub(self.base).is_multiple_of(2)
     }
 
     /// The lowest stamp of a chunk that may differ from the history after write `number`.
@@ -178,13 +176,26 @@ impl Lineage {
     pub(super) fn begin(&mut self, mut history: History, stamp: u64) -> u64 {
         *self = self.with_reach(stamp);
         let previous = &mut self.0[0];
-        history.continues &= previous.base != 0 && !previous.has_outside_changes(stamp);
+        history.continues &= previous.base != 0;
         if previous.base != 0 {
             previous.flush_limit = NO_FLUSH_LIMIT;
         }
         history.base = self.outside_stamp(stamp).saturating_add(1);
         self.insert(0, history);
         history.base
+    }
+
+    /// Records that the volume is about to be written as a local one, as on a standalone board.
+    pub fn note_local_write(&mut self) {
+        self.0[0].has_local_writes = self.0[0].base != 0 && self.0[0].segments == WHOLE;
+    }
+
+    /// Whether a guest may have written outside the newest history. That happens to a local volume, and to a copy that
+    /// `was_alone` in the in-sync set. On others, only repairs and torn writes have odd stamps.
+    pub(super) fn may_have_outside_writes(&self, stamp: u64, was_alone: bool) -> bool {
+        let [newest, ..] = self.0;
+        (was_alone || newest.has_local_writes)
+            && !stamp.saturating_sub(newest.base).is_multiple_of(2)
     }
 
     /// Records that the newest history has no acknowledged write that this copy lacks, and never will.
@@ -311,7 +322,8 @@ impl Wire for Lineage {
             let marks = u32::from(it.participants)
                 | flag(it.continues, CONTINUES)
                 | flag(it.is_final, FINAL)
-                | flag(it.is_receipt, RECEIPT);
+                | flag(it.is_receipt, RECEIPT)
+                | flag(it.has_local_writes, LOCAL_WRITES);
             let segments = it.segments & !flag(it.segments == WHOLE, marks);
             (segments | flag(it.is_resume_point, RESUME_POINT)).put(to)
         })
@@ -340,6 +352,7 @@ impl Wire for Lineage {
                 continues: marks & CONTINUES != 0,
                 is_final: marks & FINAL != 0,
                 is_receipt,
+                has_local_writes: marks & LOCAL_WRITES != 0,
                 flush_limit: match at == 0 && participants != 0 {
                     true => number,
                     false => NO_FLUSH_LIMIT,

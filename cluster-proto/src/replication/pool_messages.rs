@@ -71,6 +71,8 @@ tagged! {
             finalizes_previous: bool,
             /// For the follower that is being resynced.
             receipt: Option<Receipt>,
+            /// Whether the owner's disk names it as the only member.
+            is_owner_alone: bool,
         },
         /// A volume now equals one of the owner's snapshots, below a sector.
         1 => Reached {

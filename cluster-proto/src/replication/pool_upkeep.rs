@@ -1,7 +1,8 @@
 //! What an owner does for pools beside writes and resyncs: it starts [histories](super::lineage), and sends a
 //! follower the blocks that its scrub has found damaged.
 
-use super::lineage::{participants, volume_history_id};
+use super::divergence::reach_in;
+use super::lineage::participants;
 use super::owner::Owner;
 use super::peer::{Progress, Stream};
 use super::pool::{Dataset, PoolVolumes};
@@ -99,6 +100,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             participants,
             finalizes_previous: self.membership.is_intact,
             receipt,
+            is_owner_alone: self.metadata.members == BoardSet::of(self.setup.board),
         };
         self.history_start = Some(number);
         self.writes
@@ -113,15 +115,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let mut first = pool.state(Dataset::live(0))?;
         first.lineage.finalize();
         let last = (first.lineage.entries(first.stamp)).find(|it| it.participants & third != 0)?;
-        let reach_of = |volume| {
-            let state = pool.state(Dataset::live(volume))?;
-            let id = volume_history_id(last.id, volume);
-            let entries = state.lineage.entries(state.stamp).filter(|it| it.id == id);
-            entries.map(|it| it.reach).max()
-        };
         Some(Receipt {
             id: last.id,
-            reach: (0..self.sizes.len() as u8).filter_map(reach_of).max()?,
+            reach: reach_in(pool, last.id),
             is_final: last.is_final,
             participants: last.participants,
         })

@@ -187,6 +187,7 @@ fn begin_history(
                 participants,
                 finalizes_previous,
                 receipt,
+                is_owner_alone,
             } => {
                 stamps.start = number;
                 let unfinished = resume_point.filter(|it| is_resyncing && *it != ResumePoint::END);
@@ -201,7 +202,8 @@ fn begin_history(
                 let mut history = History::new(volume_history_id(id, volume), limit);
                 history.is_resume_point = resume_point.is_some();
                 history.participants = unfinished.map_or(participants, |_| 0);
-                history.continues = !is_resyncing;
+                history.continues =
+                    !is_resyncing && !new.may_have_outside_writes(state.stamp, is_owner_alone);
                 if volume == 0 && !is_resyncing && participants.count_ones() > 1 {
                     history.flush_limit = 0;
                 }

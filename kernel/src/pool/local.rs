@@ -3,6 +3,7 @@
 //! A request is cut into parts at the boundaries of chunks. One that finds the pool full gives its buffers back and is
 //! *parked*. The device's other requests pass it, as virtio allows, so the guest can still read and discard.
 
+use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::Tag;
@@ -57,6 +58,8 @@ pub struct LocalVolume {
     pub has_failed: bool,
     /// Marks its writes as outside any replicated stream, in case it has been a replica or becomes one.
     position: u64,
+    /// It is a replica, and its lineage does not say yet that it has local writes, which a resync must not destroy.
+    must_note_write: bool,
     requests: [Request; IN_FLIGHT],
     /// The requests with parts that have not been submitted, oldest first.
     backlog: heapless::Deque<u8, IN_FLIGHT>,
@@ -86,6 +89,8 @@ impl LocalVolume {
             has_failed: false,
             position: Lineage::read(&dataset.metadata().replication[Lineage::OFFSET..])
                 .outside_stamp(dataset.position),
+            must_note_write: ReplicaMetadata::read(&dataset.metadata().replication)
+                .is_some_and(|it| it.name != 0),
             requests: Default::default(),
             backlog: heapless::Deque::new(),
             busy: 0,
@@ -132,6 +137,9 @@ impl LocalVolume {
     /// Submits the rest of a request. Its action is passed so that each caller gets only the code that it needs.
     #[inline(always)]
     fn submit(&mut self, queue: &mut Requests, tag: usize, action: Action) -> Result<(), Busy> {
+        if matches!(action, Action::Write | Action::Discard) && self.must_note_write {
+            self.note_write(queue)?;
+        }
         let request = &mut self.requests[tag];
         loop {
             let id = u64::from(request.submitted) << 32 | tag as u64;
@@ -167,6 +175,27 @@ impl LocalVolume {
             if request.submitted == request.sectors {
                 return Ok(());
             }
+        }
+    }
+
+    /// Enters the first write in the lineage, ahead of that write in the pool's log.
+    #[cold]
+    #[inline(never)]
+    fn note_write(&mut self, queue: &mut Requests) -> Result<(), Busy> {
+        let noted = queue.with_pool(|pool, _| {
+            let mut metadata = pool.get(self.dataset)?.metadata();
+            let stored = &mut metadata.replication[Lineage::OFFSET..][..Lineage::BYTES];
+            let mut lineage = Lineage::read(stored);
+            lineage.note_local_write();
+            stored.copy_from_slice(&lineage.to_bytes());
+            pool.set_metadata(self.dataset, &metadata.encode())
+        });
+        // After any other error the write fails too.
+        self.must_note_write = noted == Err(Error::Busy);
+        if self.must_note_write {
+            Err(Busy)
+        } else {
+            Ok(())
         }
     }
 

@@ -5,7 +5,8 @@
 //! through resyncs and rollbacks, so entries are never withdrawn. They can only be forgotten, and then there is no
 //! proof.
 
-use crate::replication::lineage::{History, Lineage};
+use crate::manifest::MAX_GUEST_VOLUMES;
+use crate::replication::lineage::{History, Lineage, volume_history_id};
 use crate::replication::pool::{Dataset, MAX_SNAPSHOTS, PoolVolumes};
 
 /// A follower's copy of one volume.
@@ -23,16 +24,18 @@ impl VolumeCopy {
     /// Whether the source `accounts_for` every write of this copy that a flush may have covered.
     pub fn is_ancestor(&self, mut accounts_for: impl FnMut(u64, u32) -> bool) -> bool {
         let mut histories = self.lineage.histories(self.stamp);
-        // An owner starts a history before the guest writes, so this volume has not been used.
+        // An owner starts a history before the guest writes, but in release 0.3.0 only one with a follower did.
         let Some(mut newest) = histories.next() else {
-            return true;
+            return !self.was_alone || self.stamp == 0;
         };
-        if self.was_alone {
-            // It may have been a local volume since. On other copies, only repairs and torn writes have such stamps.
-            if newest.has_outside_changes(self.stamp) {
-                return false;
-            }
-        } else if let Some((_, limit)) = self.flush_limit.filter(|it| it.0 == newest.id) {
+        if (self.lineage).may_have_outside_writes(self.stamp, self.was_alone) {
+            return false;
+        }
+        // What a sole copy has acknowledged exists nowhere else, so it is kept even if it was not flushed.
+        if let Some((_, limit)) = self
+            .flush_limit
+            .filter(|it| it.0 == newest.id && !self.was_alone)
+        {
             newest.reach = newest.reach.min(limit);
         }
         for history in [newest].into_iter().chain(histories) {
@@ -51,6 +54,20 @@ fn covers(entry: &History, id: u64, write: u32) -> bool {
     entry.id == id && entry.is_complete() && (entry.reach >= write || entry.is_final)
 }
 
+/// The last write that any volume accounts for, of the history that has this `id` in the first.
+pub(in crate::replication) fn reach_in(pool: &mut dyn PoolVolumes, id: u64) -> u32 {
+    let reach_of = |volume| {
+        let state = pool.state(Dataset::live(volume))?;
+        let entries = state.lineage.entries(state.stamp);
+        let own = entries.filter(|it| it.id == volume_history_id(id, volume));
+        own.map(|it| it.reach).max()
+    };
+    (0..MAX_GUEST_VOLUMES as u8)
+        .filter_map(reach_of)
+        .max()
+        .unwrap_or(0)
+}
+
 /// Whether an owner's volume or one of its snapshots accounts for history `id` up to `write`.
 pub(super) fn accounts_for(pool: &mut dyn PoolVolumes, volume: u8, id: u64, write: u32) -> bool {
     let Some(mut live) = pool.state(Dataset::live(volume)) else {
@@ -58,7 +75,10 @@ pub(super) fn accounts_for(pool: &mut dyn PoolVolumes, volume: u8, id: u64, writ
     };
     // An owner has every acknowledged write of its newest history.
     live.lineage.finalize();
-    if (live.lineage.entries(live.stamp)).any(|it| covers(&it, id, write)) {
+    // Writes are numbered across all volumes and applied in order, so the last that any volume has counts for each.
+    let reach = reach_in(pool, volume_history_id(id, volume));
+    let needed = if reach >= write { 0 } else { write };
+    if (live.lineage.entries(live.stamp)).any(|it| covers(&it, id, needed)) {
         return true;
     }
     for index in 0..MAX_SNAPSHOTS {
@@ -89,7 +109,8 @@ mod tests {
     impl Volume {
         fn write(mut self, id: u64, writes: u64) -> Self {
             let mut history = History::new(id, u64::MAX);
-            (history.participants, history.continues) = (0b11, true);
+            history.participants = 0b11;
+            history.continues = !self.lineage.may_have_outside_writes(self.stamp, true);
             let base = self.lineage.begin(history, self.stamp);
             if writes > 0 {
                 self.stamp = base + 2 * writes;
@@ -148,7 +169,18 @@ mod tests {
         let (source, changed) = (at(1, 9), at(1, 5).change_outside());
         assert!(changed.is_ancestor_of(&source, false));
         assert!(!changed.is_ancestor_of(&source, true));
+        let mut local = changed.clone();
+        local.lineage.note_local_write();
+        local.lineage = Lineage::read(&local.lineage.to_bytes());
+        assert!(!local.is_ancestor_of(&source, false));
         assert!(!changed.write(2, 0).is_ancestor_of(&source, false));
+        // A sole copy of release 0.3.0 has no history at all.
+        assert!(Volume::default().is_ancestor_of(&source, true));
+        assert!(
+            !Volume::default()
+                .change_outside()
+                .is_ancestor_of(&source, true)
+        );
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use cluster_proto::ids::MigrationId;
 use cluster_proto::replication::SECTOR;
 use cluster_proto::replication::fault::Fault;
+use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::owner::OwnerError;
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::state::types::{
@@ -11,6 +12,7 @@ use cluster_proto::state::types::{
 use kernel::replication::{GroupEvent, RequestKind};
 
 use super::checksums::BLOCK_SECTORS;
+use super::fixture::NAMES;
 use super::node::Completion;
 use super::world::{GUEST, SIZES, World};
 use crate::violation::{Violation, violation};
@@ -95,7 +97,7 @@ impl World {
             GroupEvent::CopyDiverged(board) => {
                 return violation(
                     "an ancestor is not kept",
-                    format!("board {at} from board {board}"),
+                    format!("board {at} from board {board}: {}", self.lineages()),
                 );
             }
             GroupEvent::PoolFull(true) => self.stats.see("pool_full"),
@@ -108,6 +110,19 @@ impl World {
     /// told from one that a disk has not kept.
     fn may_have_diverged(&self) -> bool {
         self.has_seen_damage() || self.is_weak || self.operator.may_have_diverged
+    }
+
+    /// The highest stamp and the lineage of each volume in a pool.
+    fn lineages(&mut self) -> String {
+        let mut lines = Vec::new();
+        for (at, board) in self.boards.iter_mut().enumerate() {
+            let Some(disk) = board.pool() else { continue };
+            for volume in NAMES.iter().filter_map(|it| disk.pool().find(it)) {
+                let lineage = Lineage::read(&volume.metadata().replication[Lineage::OFFSET..]);
+                lines.push(format!("board {at} at {}: {lineage:?}", volume.position));
+            }
+        }
+        lines.join("\n")
     }
 
     /// Has the guest migrate away from this board's failed disk. Returns false if it has to be stopped instead.

@@ -12,6 +12,9 @@ const SEEDS: (u64, u64) = (8, 300);
 /// Microseconds in which the guest writes a good deal, and in which a resync ends.
 const BUSY: u64 = 600_000;
 
+/// Microseconds in which the slowest leader fences a board and lets it join, or a guest starts and all are in sync.
+const RECOVERY: u64 = 5_000_000;
+
 fn plan(seed: u64, scene: fn(&mut Dice, usize) -> Strikes) -> Plan {
     let mut dice = Dice::new(seed);
     let copies = 2 + dice.pick(2);
@@ -70,14 +73,42 @@ fn long_absence(dice: &mut Dice, copies: usize) -> Strikes {
         match copies {
             2 => strikes.push((BUSY / 2, Strike::Restart)),
             _ => strikes.extend([
-                (2 * BUSY, Strike::Kill(lost)),
+                (BUSY / 4, Strike::Kill(lost)),
+                (1, Strike::Idle(true)),
                 (BUSY / 2, Strike::Boot(lost)),
+                (RECOVERY, Strike::Idle(false)),
             ]),
         }
     }
     strikes.extend((dice.below(2) == 0).then_some((BUSY, Strike::Rollback)));
     strikes.push((BUSY, Strike::Boot(absent)));
     strikes
+}
+
+/// The power fails again and again under load, and all boards have joined before the guest starts.
+fn repeated_outages(dice: &mut Dice, copies: usize) -> Strikes {
+    let mut strikes = Vec::new();
+    for _ in 0..4 {
+        strikes.extend([
+            (dice.below(BUSY / 2), Strike::Outage),
+            (1, Strike::Stall(true)),
+            (1, Strike::Idle(true)),
+        ]);
+        strikes.extend((0..copies).map(|at| (1, Strike::Boot(at))));
+        strikes.extend([
+            (RECOVERY, Strike::Stall(false)),
+            (RECOVERY, Strike::Idle(false)),
+        ]);
+    }
+    strikes
+}
+
+#[test]
+fn power_cuts_leave_no_snapshot_if_all_boards_return() {
+    assert_eq!(
+        holds(repeated_outages).never_seen(&["diverged"]),
+        ["diverged"]
+    );
 }
 
 #[test]

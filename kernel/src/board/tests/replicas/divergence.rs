@@ -2,12 +2,15 @@
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::replication::ReplicaMetadata;
+use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::service::jobs::{NewSnapshot, ReplicaRank};
 use cluster_proto::state::types::{Operation, Phase, Wanted};
 use storage::label::PoolLabel;
 use storage::{CHUNK_BYTES, Kind};
 
 use super::{DB, Io, Lab, VolumeChange, local, pool, replicated};
+use crate::testing::disk_program::Drive;
+use crate::testing::package::disk_guest;
 use crate::volumes::{RollbackTarget, take_snapshot};
 
 /// By then the idle pools have made everything durable, and no barrier has begun yet.
@@ -425,4 +428,77 @@ fn a_third_board_that_was_off_through_many_failovers_keeps_nothing() {
     lab.rejoin(2, &[0, 1, 2]);
     assert_eq!(lab.first_byte(2, "data"), Some(10));
     lab.assert_nothing_diverged();
+}
+
+impl Lab {
+    /// Like [`of_five`](Self::of_five), with a second volume. Returns its drive too.
+    fn with_two_volumes() -> (Self, Drive) {
+        let volumes = [replicated("data"), replicated("two")];
+        let mut lab = Self::with_boards(5, &volumes, |_| pool().with_volume("two", Kind::Thin, 1));
+        lab.wait_for_members(&[0, 1]);
+        (lab, Drive::of(&disk_guest("db", &volumes), 1))
+    }
+}
+
+#[test]
+fn an_unflushed_write_to_a_second_volume_is_dropped_without_a_trace() {
+    let (mut lab, second) = Lab::with_two_volumes();
+    let first = core::mem::replace(&mut lab.drive, second);
+    lab.write(0, 1);
+    lab.cluster.io(first, Io::Write(0, vec![1; 4096])).unwrap();
+    lab.lose_last_write(0, false);
+    lab.expect(0, 1);
+    lab.rejoin(1, &[0, 1]);
+    assert_eq!(lab.first_byte(1, "two"), Some(1));
+    lab.assert_nothing_diverged();
+}
+
+#[test]
+fn a_copy_whose_volumes_come_from_different_replicas_is_kept() {
+    let (mut lab, _) = Lab::with_two_volumes();
+    lab.cluster.boards[1].kill();
+    lab.write_flushed(2);
+    lab.want(Wanted::Stopped, Phase::Unowned);
+    lab.edit(0, |pool| {
+        let volume = pool.find("two").unwrap();
+        let (id, mut metadata) = (volume.id, volume.metadata());
+        let mut replica = ReplicaMetadata::read(&metadata.replication).unwrap();
+        replica.name += 1;
+        metadata.replication[..ReplicaMetadata::BYTES].copy_from_slice(&replica.to_bytes());
+        pool.set_metadata(id, &metadata.encode())
+    })
+    .unwrap();
+    lab.cluster.run_ms(IDLE_SYNC_MS);
+    lab.cluster.boards[0].kill();
+    lab.cluster.reboot(1);
+    lab.cluster.run_ms(1_500);
+    lab.force(1);
+    lab.want(Wanted::Running, Phase::Running);
+    lab.expect(0, 1);
+    lab.rejoin(0, &[0, 1]);
+    let kept = lab
+        .diverged(0)
+        .into_iter()
+        .find(|it| it.0.starts_with("data@"));
+    assert_eq!(lab.first_byte(0, &kept.unwrap().0), Some(2));
+}
+
+#[test]
+fn a_local_write_to_a_replica_is_entered_in_its_lineage() {
+    let is_entered = |lab: &Lab| {
+        let queue = lab.cluster.boards[0].parts.pool.lock().unwrap();
+        let metadata = queue.pool().find("data").unwrap().metadata();
+        let stored = Lineage::read(&metadata.replication[Lineage::OFFSET..]);
+        let mut entered = stored;
+        entered.note_local_write();
+        entered == stored
+    };
+    let mut lab = Lab::replicated(|_| pool());
+    lab.cluster.execute(Operation::Localize { guest: DB });
+    lab.cluster.run_until("it is local", |it| {
+        it.boards[0].logged("on this board alone") == 1
+    });
+    assert!(!is_entered(&lab));
+    lab.write(0, 2);
+    assert!(is_entered(&lab));
 }
