@@ -265,3 +265,41 @@ fn a_board_that_a_copy_has_left_is_not_reused_once_a_namesake_was_given_up_there
     scene.order(Operation::DeleteGuest { guest });
     assert!(!scene.0.has_had_copy(GUEST, DESTINATION));
 }
+
+fn move_replica(scene: &mut Scene, from: BoardId, to: BoardId) -> Outcome {
+    let guest = GUEST;
+    scene.order(Operation::MoveReplica { guest, from, to })
+}
+
+#[test]
+fn a_moved_copy_leaves_only_when_the_others_are_in_sync_and_it_is_not_the_keeper() {
+    let mut scene = stopped(&[SOURCE, DESTINATION]);
+    let set = |scene: &Scene| scene.0.replicas(GUEST).unwrap().clone();
+    assert_eq!(move_replica(&mut scene, SOURCE, THIRD), DONE);
+    assert_eq!(
+        (set(&scene).leaving(), set(&scene).rules.copies),
+        (Some(SOURCE), 2)
+    );
+    assert_eq!(scene.0.in_sync(GUEST).len(), 2);
+    assert_eq!(
+        move_replica(&mut scene, DESTINATION, THIRD),
+        refused(Denied::Moving)
+    );
+    // That would leave one copy in sync.
+    assert_eq!(
+        move_replica(&mut scene, DESTINATION, SOURCE),
+        refused(Denied::NoData)
+    );
+
+    assert_eq!(keep(&mut scene, SOURCE), DONE);
+    scene.in_sync(&[SOURCE, DESTINATION, THIRD]);
+    assert_eq!(set(&scene).leaving(), Some(SOURCE));
+    scene.order(Operation::EndKeeping {
+        guest: GUEST,
+        epoch: scene.epoch(),
+        is_outdated: false,
+    });
+    let moved = [DESTINATION, THIRD].into_iter().collect();
+    assert_eq!((set(&scene).boards, set(&scene).members()), (moved, moved));
+    assert!(set(&scene).former.is_empty() && scene.0.has_had_copy(GUEST, SOURCE));
+}

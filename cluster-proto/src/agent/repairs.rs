@@ -262,7 +262,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (state, board) = (self.node.cluster_state(), self.node.board());
         if self.repairs.subset_in[guest.at()] == Some(state.tenure(board))
             && let Some(set) = state.replicas(guest)
-            && set.former.has(board)
+            && (set.former - set.boards).has(board)
             && state.in_sync(guest) == set.boards
             && self.node.lease().holds(self.now)
         {
@@ -279,8 +279,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let why = host
                 .provide_replica(state, (board, guest), Provision::Make)
                 .err();
-            let is_news = why != state.obstacle(guest, board);
-            return is_news.then_some(Operation::Decline { guest, board, why });
+            if why != state.obstacle(guest, board) {
+                return Some(Operation::Decline { guest, board, why });
+            }
         }
         let vacant = self.repairs.vacant[guest.at()]?;
         let (heard_at, footprint_mib) = vacant
@@ -292,6 +293,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             || !state.may_replace(guest, vacant.board)
         {
             return None;
+        }
+        let generation = set.generation;
+        let rebuild = Operation::RebuildReplica {
+            guest,
+            generation,
+            board,
+        };
+        if set.leaving() == Some(board) {
+            return Some(rebuild);
         }
         let offer = match state.has_had_copy(guest, board) {
             true => Provision::OfferAgain,
@@ -306,10 +316,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if offer == Provision::Offer {
             self.repairs.subset_in[guest.at()] = Some(state.tenure(board));
         }
-        Some(Operation::Volunteer {
-            guest,
-            generation: set.generation,
-            board,
+        Some(match self.node.all_understand(rebuild.version()) {
+            true => rebuild,
+            false => Operation::Volunteer {
+                guest,
+                generation,
+                board,
+            },
         })
     }
 }

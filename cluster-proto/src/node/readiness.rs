@@ -2,7 +2,8 @@
 
 use super::Node;
 use crate::ids::{BoardId, BoardSet, GuestId, Index};
-use crate::state::readiness::{VolumeReport, volume_wait};
+use crate::state::readiness::{Readiness, VolumeReport, volume_wait};
+use crate::state::types::Operation;
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::Writer;
 use crate::wire::note::Note;
@@ -63,6 +64,19 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .iter()
             .filter(waits)
             .collect()
+    }
+
+    /// Whether `operation` would make a copy count that its board reports as incomplete. The cluster state does not
+    /// know that, so this is checked before the operation enters the log.
+    pub(super) fn chooses_incomplete_copy(&self, operation: &Operation) -> bool {
+        let (Operation::Force { guest, board } | Operation::LocalizeStopped { guest, board }) =
+            *operation
+        else {
+            return false;
+        };
+        // A report may be older than the copy's admission.
+        self.volume_report(board).of(guest) == Readiness::Incomplete
+            && !self.cluster_state.in_sync(guest).has(board)
     }
 
     /// What `board` has reported. Until it has seen the newest volume, its volumes count as missing.

@@ -108,6 +108,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             waiting.operator = operator;
             return;
         }
+        if self.chooses_incomplete_copy(&operation) {
+            let why = Denied::NoData;
+            self.send_outcome(&id, Outcome::Refused { why }, operator, out);
+            return;
+        }
         let forwarding = Forwarding {
             id: id.clone(),
             operation,
@@ -163,7 +168,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// True if an operation of `version` shuts no board out. From version 7 on, boards that are down count, too.
     /// From version 9 on, so does the image to which a board on trial could fall back.
-    pub(super) fn all_understand(&self, version: u8) -> bool {
+    pub(crate) fn all_understand(&self, version: u8) -> bool {
         let is_first_use = version >= SERVICES_SINCE && version > self.cluster_state.terms.version;
         let mut others = self.cluster_state.board_set().without(self.board).iter();
         version <= self.common_version()

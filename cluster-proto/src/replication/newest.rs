@@ -15,12 +15,31 @@ use crate::state::types::Replicas;
 /// How long a forced copy waits to hear the generations of the others. They are overwritten in any case.
 const FORCED_TIMEOUT: Span = Span::millis(1_000);
 
+impl ReplicaMetadata {
+    /// The metadata of a copy that a resync has yet to fill, or is overwriting. No set has all boards as its members.
+    pub const INCOMPLETE: Self = Self {
+        members: BoardSet::ALL,
+        ..Self::NONE
+    };
+
+    /// Whether the volumes hold no state that the guest ever had, so that nothing but a resync may use them.
+    #[must_use]
+    pub fn is_incomplete(&self) -> bool {
+        self.name == 0 && self.members == BoardSet::ALL
+    }
+}
+
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Asks for a set of this replica alone, if it turns out to be the newest.
     pub(super) fn find_newest(&mut self, now: Micros, set: &Replicas, disk: &mut impl Board) {
         let (own, board) = (self.metadata, self.setup.board);
         let (is_first, others) = (set.first == board, set.boards.without(board));
         let heard = self.answering(|_| true);
+        if own.is_incomplete() {
+            // Not even an operator can choose it: the resync would spread its gaps to every other copy.
+            self.membership.error = Some(OwnerError::Lost);
+            return;
+        }
         if set.forced && is_first {
             // The disk records the operator's choice first, so that it survives the loss of the cluster state.
             let statuses = self.streams().filter_map(|it| it.status.as_ref());

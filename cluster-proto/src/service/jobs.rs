@@ -214,6 +214,17 @@ tagged! {
             /// As for an import.
             cluster: u32,
         },
+        /// Does what `Create` does for a volume that a resync is to fill. Until then its disk marks it as incomplete.
+        16 => CreateReplica {
+            /// Its name.
+            name: Name,
+            /// Its size in MiB.
+            mib: u32,
+            /// No space is reserved for it.
+            is_thin: bool,
+            /// What it is a clone of.
+            origin: Option<Origin>,
+        },
     }
 }
 
@@ -298,6 +309,8 @@ choice! {
         Invalid = 12,
         /// The board has restarted, or the guest has started, stopped or moved. The change may have been made or not.
         Interrupted = 13,
+        /// The volume is a copy whose resync has not finished.
+        Incomplete = 14,
     }
 }
 
@@ -313,7 +326,7 @@ impl From<JobError> for VolumeError {
                 Self::NoRoom
             }
             JobError::InUse | JobError::NeedsPool | JobError::Interrupted => Self::Taken,
-            JobError::DiskFailed | JobError::Damaged => Self::Disk,
+            JobError::DiskFailed | JobError::Damaged | JobError::Incomplete => Self::Disk,
             JobError::Abandoned => Self::Silent,
         }
     }

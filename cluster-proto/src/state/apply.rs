@@ -32,6 +32,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.volumes.reindex();
         if self.is_version_9() {
             self.reconcile_keepers();
+            self.finish_replica_moves();
         }
         // These two are frequent, and affect no standby, service or group.
         if !matches!(entry.decree, Command::Clock { .. } | Command::Cap { .. }) {

@@ -65,6 +65,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             Operation::Migrate { guest, .. }
             | Operation::Relocate { guest, .. }
+            | Operation::MoveReplica { guest, .. }
             | Operation::Replicate { guest, .. }
             | Operation::Localize { guest }
                 if self.awaits_board(*guest) =>
@@ -150,6 +151,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::Limit { guest, limits } => self.set_cap_limits(*guest, *limits),
             Operation::Force { guest, board } => self.force_replica(*guest, *board),
             Operation::Relocate { guest, boards } => self.relocate(*guest, *boards),
+            Operation::MoveReplica { guest, from, to } => self.move_replica(*guest, *from, *to),
+            Operation::RebuildReplica {
+                guest,
+                generation,
+                board,
+            } => self.rebuild_replica(*guest, *generation, *board),
             Operation::Protect { guest, wanted } => self.protect(*guest, *wanted),
             Operation::SetRules { guest, rules } => self.set_rules(*guest, *rules),
             Operation::Evacuate { guest, epoch, to } => self.evacuate(*guest, *epoch, *to),

@@ -47,6 +47,7 @@ pub mod readiness;
 mod reboots;
 mod reconcile;
 pub(crate) mod records;
+mod replica_moves;
 mod replica_policy;
 mod replica_rules;
 mod replicas;

@@ -488,6 +488,24 @@ tagged! {
             /// The new record.
             record: Verification,
         },
+        /// Moves a replica. The old one stays until the new one is in sync.
+        70 => MoveReplica {
+            /// The guest.
+            guest: GuestId,
+            /// The board that gives its replica up.
+            from: BoardId,
+            /// The board that gets one. If that is the board which a move is leaving, the move is cancelled.
+            to: BoardId,
+        },
+        /// Does what `Volunteer` does, but the lost replica stays until the new one is in sync.
+        71 => RebuildReplica {
+            /// The guest.
+            guest: GuestId,
+            /// The generation of the in-sync set in which the board has seen the vacancy.
+            generation: u32,
+            /// The board that volunteers.
+            board: BoardId,
+        },
         /// Asks a guest to shut down, and pulls its plug when the time has run out, or at once if it cannot react.
         /// Boards know it since version 10. It needs no more of the cluster state than `Shutdown` does, so its first
         /// use does not have to wait for a board that is off.
@@ -592,6 +610,8 @@ impl Operation {
             | Self::ReplicateStopped { .. }
             | Self::LocalizeStopped { .. }
             | Self::ProvideVolumes { .. }
+            | Self::MoveReplica { .. }
+            | Self::RebuildReplica { .. }
             | Self::RecordVerification { .. } => VERSION_9,
             Self::SetStopTimeout { .. } => VERSION_10,
             _ => VERSION,

@@ -18,9 +18,12 @@ pub enum Readiness {
     Unused,
     /// A volume is not there, or is still being made.
     Missing,
+    /// All volumes are there, but a resync has not finished with them.
+    Incomplete,
 }
 
-/// What a board's disk has of the volumes of guests without an owner.
+/// What a board's disk has of the volumes of guests without an owner. Both of a guest's bits together stand for
+/// [`Readiness::Incomplete`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct VolumeReport {
     /// A bit for each guest that is [`Readiness::Missing`].
@@ -59,13 +62,15 @@ impl VolumeReport {
 
     /// Adds a guest to the report.
     pub fn add(&mut self, guest: GuestId, readiness: Readiness) {
-        let words = match readiness {
-            Readiness::Ready => return,
-            Readiness::Unused => &mut self.unused,
-            Readiness::Missing => &mut self.missing,
-        };
-        if let Some(word) = words.get_mut(guest.at() / PART_GUESTS) {
-            *word |= 1 << (guest.at() % PART_GUESTS);
+        let (part, bit) = (guest.at() / PART_GUESTS, 1 << (guest.at() % PART_GUESTS));
+        if part >= PARTS {
+            return;
+        }
+        if matches!(readiness, Readiness::Missing | Readiness::Incomplete) {
+            self.missing[part] |= bit;
+        }
+        if matches!(readiness, Readiness::Unused | Readiness::Incomplete) {
+            self.unused[part] |= bit;
         }
     }
 
@@ -78,12 +83,11 @@ impl VolumeReport {
                 .get(guest.at() / PART_GUESTS)
                 .is_some_and(|it| it & bit != 0)
         };
-        if is_in(&self.missing) {
-            Readiness::Missing
-        } else if is_in(&self.unused) {
-            Readiness::Unused
-        } else {
-            Readiness::Ready
+        match (is_in(&self.missing), is_in(&self.unused)) {
+            (true, true) => Readiness::Incomplete,
+            (true, false) => Readiness::Missing,
+            (false, true) => Readiness::Unused,
+            (false, false) => Readiness::Ready,
         }
     }
 
@@ -111,7 +115,7 @@ impl VolumeReport {
 /// What a guest has to wait for before it can use its volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeWait {
-    /// This board's disk lacks a volume.
+    /// This board's disk lacks a volume, or its copy is incomplete.
     Volume(BoardId),
     /// This board is to have a copy, and is not in the cluster.
     Board(BoardId),
@@ -145,7 +149,7 @@ pub fn volume_wait<const B: usize, const G: usize, const D: usize>(
     }
     match reports(board).of(id) {
         Readiness::Ready => None,
-        Readiness::Missing => Some(VolumeWait::Volume(board)),
+        Readiness::Missing | Readiness::Incomplete => Some(VolumeWait::Volume(board)),
         // The first use needs an answer from every copy, since any of them could hold data.
         Readiness::Unused => {
             let set = set.filter(|set| set.generation == 0 && !set.forced)?;

@@ -27,7 +27,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let set = self.replicas(id).filter(|_| rules.is_valid());
         let set = set.ok_or(Denied::Invalid)?;
         let mut boards = set.boards;
-        if boards.len() != rules.copies.into() {
+        if set.staying().len() != rules.copies.into() {
             if set.generation != 0 || set.forced {
                 return Err(Denied::Invalid);
             }
@@ -77,7 +77,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             true => set.boards - self.in_sync(id),
             false => self.lagging(id),
         };
-        let all = incomplete.iter().filter_map(vacancy);
+        let all = (incomplete & set.staying()).iter().filter_map(vacancy);
         all.min_by_key(|it| it.after)
             .filter(|_| after_s != 0 && !self.disarmed)
     }
@@ -141,15 +141,20 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 
-    /// Whether a board may take over a copy of a guest's volumes, if its disk has room.
+    /// Whether a board may take over a copy of a guest's volumes, if its disk has room. One whose copy is leaving does
+    /// that by keeping it.
     #[must_use]
     pub fn may_volunteer(&self, id: GuestId, board: BoardId) -> bool {
         let is_free = |it: &super::Board| it.tenure.0 != 0 && !it.drained;
         let is_new = |it: &super::replicas::Replicas| !it.boards.has(board);
+        let may_keep_copy = |it: &super::replicas::Replicas| {
+            it.leaving() == Some(board) && self.obstacle(id, board).is_none()
+        };
+        let may_take_copy = |it: &super::replicas::Replicas| {
+            is_new(it) && self.has_replica_slot(board) && self.may_host(id, board, it.first)
+        };
         self.board(board).is_some_and(is_free)
-            && self.has_replica_slot(board)
-            && (self.replicas(id))
-                .is_some_and(|it| is_new(it) && self.may_host(id, board, it.first))
+            && (self.replicas(id)).is_some_and(|it| may_keep_copy(it) || may_take_copy(it))
     }
 
     /// A board says why it cannot keep its copy, or that it can again.
@@ -182,16 +187,25 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         generation: u32,
         board: BoardId,
     ) -> Result<u16, Denied> {
-        let set = self.replicas(id).filter(|it| it.generation == generation);
-        let lost = self.vacancy(id).filter(|it| self.may_replace(id, it.board));
-        let (set, lost) = set.zip(lost).ok_or(Denied::Outdated)?;
-        if !self.may_volunteer(id, board) {
-            return Err(Denied::NoBoard);
-        }
-        let boards = set.boards.without(lost.board) | BoardSet::of(board);
-        self.relocate_replicas(id, boards)?;
-        self.outfits[id.at()].replicas.former.set(lost.board, true);
+        let lost = self.vacancy_for(id, generation, board)?;
+        self.replace_replica(id, lost, board)?;
+        self.outfits[id.at()].replicas.former.set(lost, true);
         self.record_event(EventKind::Rebuilding, Reason::None, board, Some(id));
         Ok(id.0)
+    }
+
+    /// The board whose copy `board` may take over in that generation.
+    pub(super) fn vacancy_for(
+        &self,
+        id: GuestId,
+        generation: u32,
+        board: BoardId,
+    ) -> Result<BoardId, Denied> {
+        let set = self.replicas(id).filter(|it| it.generation == generation);
+        let lost = self.vacancy(id).filter(|it| self.may_replace(id, it.board));
+        let lost = set.and(lost).ok_or(Denied::Outdated)?;
+        (self.may_volunteer(id, board))
+            .then_some(lost.board)
+            .ok_or(Denied::NoBoard)
     }
 }

@@ -53,6 +53,7 @@ record! {
         /// The boards that cannot keep their copies.
         declined: Vec<Declined, { REPLICAS - 1 }, u8>,
         /// Boards whose copy the cluster has made elsewhere by itself. What is left of it there may be used again.
+        /// One that is still among `boards` is [leaving](Self::leaving).
         former: BoardSet,
     }
 }
@@ -455,7 +456,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             let provided_on = self.additions[by.at()].provided_on;
             set.in_sync
                 .retain(|it| is_kept && provided_on.has(it.board));
-            set.former = BoardSet(0);
+            set.former = set.former & set.boards;
             if !set.in_sync.is_empty() {
                 // The next owner or keeper reports the sizes of the new volumes.
                 set.sizes.clear();

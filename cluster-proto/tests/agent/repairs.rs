@@ -93,20 +93,21 @@ fn the_copy_of_a_board_that_stays_out_is_made_elsewhere_and_may_come_back() {
         "not yet"
     );
     cluster.run_until("another copy", SOON, |cluster| {
-        set(cluster, owner).boards == boards([owner, third])
+        set(cluster, owner).staying() == boards([owner, third])
     });
+    assert_eq!(set(&cluster, owner).leaving(), Some(BoardId(other as u8)));
     cluster.boot(other);
     cluster.boards[third].replica_obstacle = Some(ReplicaObstacle::DiskFailed);
     cluster.run(AFTER);
     assert_eq!(
-        set(&cluster, owner).boards,
+        set(&cluster, owner).staying(),
         boards([owner, third]),
         "the disk may return"
     );
     cluster.run_until("the former copy", Span(2 * SOON.0), |cluster| {
         set(cluster, owner).boards == boards([owner, other])
     });
-    assert_eq!(cluster.boards[other].provision, Some(Provision::OfferAgain));
+    assert_eq!(set(&cluster, owner).leaving(), None);
 }
 
 #[test]
@@ -170,6 +171,6 @@ fn a_vacant_copy_goes_to_the_board_with_the_most_room_that_can_take_it() {
         cluster.run_until("another copy", AFTER, |it| {
             set(it, owner).boards != boards([owner, other])
         });
-        assert_eq!(set(&cluster, owner).boards, boards([owner, taker]));
+        assert_eq!(set(&cluster, owner).staying(), boards([owner, taker]));
     }
 }

@@ -279,6 +279,16 @@ pub fn export(
     };
     let (id, mut exported) = (dataset.id, report(open, name, &dataset));
     exported.problems = losses(open);
+    let replica = ReplicaMetadata::read(&dataset.metadata().replication);
+    if options.snapshot.is_none() && replica.is_some_and(|it| it.is_incomplete()) {
+        let problem = format!("this copy of {name} is incomplete, since its resync did not finish");
+        if !options.salvage {
+            return Err(Code::Conflict.error(format!(
+                "{problem}. Export another board's copy, or add --salvage to save what it has"
+            )));
+        }
+        exported.problems.push(problem);
+    }
     exported.damaged_blocks =
         bytes::export(&mut open.contents(id)?, name, on_damage, options.file)?;
     Ok(Done::Exported(exported))

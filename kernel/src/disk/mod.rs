@@ -253,6 +253,8 @@ pub enum VolumeError {
     Memory,
     /// The board has reached its limit of replicas.
     TooManyReplicas,
+    /// The volume is a copy whose resync has not finished.
+    Incomplete,
 }
 
 impl VolumeError {
@@ -269,6 +271,9 @@ impl fmt::Display for VolumeError {
             Self::Unknown => "this board's disk has no such volume",
             Self::Taken => "another guest has it",
             Self::ReadOnly => "it is read-only, and cannot be replicated",
+            Self::Incomplete => {
+                "this board's copy is incomplete, since its resync has not finished"
+            }
             Self::Memory => "there is no memory for its replication buffers",
             Self::TooManyReplicas => "this board has reached its limit of replicated volumes",
         })

@@ -1,5 +1,6 @@
 //! Connects guests' block devices to local volumes.
 
+use cluster_proto::replication::ReplicaMetadata;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{
     self as device, DmaSegment, Flushed, Operation, Refused, Tag,
@@ -36,7 +37,7 @@ impl BoardPool {
     /// and whether it is read-only.
     ///
     /// # Errors
-    /// The volume is absent, or memory is short.
+    /// The volume is absent or incomplete, or memory is short.
     #[cold]
     pub fn attach(
         &self,
@@ -106,7 +107,11 @@ impl OpenPool {
     ) -> Result<(Extent, bool), VolumeError> {
         let label = Label::new(name).ok_or(VolumeError::Unknown)?;
         let dataset = self.queue.pool().find(name).ok_or(VolumeError::Unknown)?;
-        let is_read_only = dataset.metadata().is_read_only;
+        let metadata = dataset.metadata();
+        if ReplicaMetadata::read(&metadata.replication).is_some_and(|it| it.is_incomplete()) {
+            return Err(VolumeError::Incomplete);
+        }
+        let is_read_only = metadata.is_read_only;
         let buffers = GuestBuffers::new().ok_or(VolumeError::Memory)?;
         let client = self
             .queue

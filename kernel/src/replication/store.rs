@@ -117,13 +117,17 @@ pub trait Store: Board {
     fn lose_disk(&mut self);
 }
 
-/// The newest metadata among a group's volumes, without an identity if they come from different replicas. A volume that
-/// was just added has none yet, and is left out by the caller.
+/// The newest metadata among a group's volumes, without an identity if they come from different replicas. One
+/// incomplete volume makes the copy incomplete. The caller leaves out a volume that was just added, which has none yet.
 pub fn newest_metadata(volumes: impl Iterator<Item = ReplicaMetadata>) -> ReplicaMetadata {
     let newest = |one: ReplicaMetadata, other: ReplicaMetadata| {
         let is_newer = other.generation > one.generation;
         let newest = if is_newer { other } else { one };
         match one.name == other.name {
+            _ if one.is_incomplete() || other.is_incomplete() => ReplicaMetadata {
+                generation: newest.generation,
+                ..ReplicaMetadata::INCOMPLETE
+            },
             true => newest,
             false => ReplicaMetadata { name: 0, ..newest },
         }

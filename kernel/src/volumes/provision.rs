@@ -70,7 +70,7 @@ pub fn readiness(
     guest: GuestId,
     is_creating: &dyn Fn(&str) -> bool,
 ) -> Readiness {
-    let mut is_unused = true;
+    let (mut is_unused, mut is_incomplete) = (true, false);
     for volume in state
         .volumes_of(guest)
         .filter(|it| it.kind != VolumeKind::Ephemeral)
@@ -79,10 +79,12 @@ pub fn readiness(
         let Some(Stored { replica, .. }) = name.and_then(|it| stored(board, &it)) else {
             return Readiness::Missing;
         };
+        is_incomplete |= replica.is_some_and(|it| it.is_incomplete());
         is_unused &= volume.kind == VolumeKind::Replicated
             && replica.is_none_or(|it| (it.name, it.generation) == (0, 0));
     }
     match is_unused {
+        _ if is_incomplete => Readiness::Incomplete,
         true => Readiness::Unused,
         false => Readiness::Ready,
     }
@@ -183,7 +185,7 @@ pub fn next_task(
         let name = volume.name.clone();
         first = first.or_else(|| match stored {
             _ if matches!(holder, Some(Holder::PoolJob(_))) => None,
-            None => Some(JobTask::Create {
+            None => Some(JobTask::CreateReplica {
                 name,
                 mib,
                 is_thin,
@@ -328,7 +330,8 @@ fn may_overwrite(volume: &Stored, holder: Option<Holder>, provision: Provision) 
             Provision::Make => !matches!(holder, Some(Holder::Guest(_))),
             Provision::Offer => false,
             Provision::OfferAgain => {
-                holder.is_none() && volume.replica.is_some_and(|it| it.generation != 0)
+                let was_replica = |it: ReplicaMetadata| it.generation != 0 || it.is_incomplete();
+                holder.is_none() && volume.replica.is_some_and(was_replica)
             }
         }
 }

@@ -216,6 +216,12 @@ impl Disk {
                 mib,
                 is_thin,
                 origin,
+            }
+            | JobTask::CreateReplica {
+                name,
+                mib,
+                is_thin,
+                origin,
             } => {
                 let contents = origin
                     .as_ref()

@@ -2,6 +2,7 @@
 
 mod damage;
 mod divergence;
+mod moves;
 
 use std::num::NonZero;
 use std::thread;

@@ -39,7 +39,9 @@ impl ReplicaState {
         if has_pool && self.has_failed {
             self.queue.drop_updates();
         } else if has_pool {
-            self.queue.submit_updates(board, is_complete, |_| false);
+            let held_from = self.pending_resync_mark().unwrap_or(u64::MAX);
+            let is_ready = |it: &Entry<RequestKind>| it.number < held_from && is_complete(it);
+            self.queue.submit_updates(board, is_ready, |_| false);
         }
         if !has_pool || self.queue.has_reads() {
             self.queue.submit(board, operation, |_| false);
@@ -89,6 +91,19 @@ impl ReplicaState {
             self.is_status_due = true;
             self.fail();
         }
+    }
+
+    /// The number of the entry that marks the disk as incomplete, until it is durable. No later update may overtake it.
+    #[inline]
+    fn pending_resync_mark(&self) -> Option<u64> {
+        if !self.is_resyncing {
+            return None;
+        }
+        let is_it = |it: &&Entry<RequestKind>| {
+            matches!(it.part, RequestKind::Mark { metadata, .. } if metadata.is_incomplete())
+                && !it.is_settled()
+        };
+        self.queue.iter().find(is_it).map(|it| it.number)
     }
 
     /// Makes the owner continue without this replica, and try another stream later.

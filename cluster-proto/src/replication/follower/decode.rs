@@ -154,7 +154,11 @@ impl ReplicaState {
                 Ok(())
             }
             Record::Mark => {
-                let metadata: ReplicaMetadata = whole(payload)?;
+                let mut metadata: ReplicaMetadata = whole(payload)?;
+                if metadata.name == 0 {
+                    // A resync begins. None of its writes reaches the disk before this does.
+                    metadata.members = ReplicaMetadata::INCOMPLETE.members;
+                }
                 self.push(
                     SectorRange::NONE,
                     0,

@@ -22,15 +22,16 @@ Set the same number in its configuration afterwards (copies = 2), or `hearth app
 
 const MOVE_ABOUT: &str = "\
 Moves one copy of a guest's replicated volumes to another board, whether or not the guest runs: because the copy's board is \
-gone for good, or because the guest is to migrate there. Until the new copy is in sync, one board fewer has all of \
-the guest's data; `hearth status` shows the progress, and --wait waits for it.
+gone for good, or because the guest is to migrate there. The old copy stays in use until the new one is in sync; \
+one of three is dropped at once. The boards finish the move by themselves, and --wait waits for that. --to with the \
+old board cancels it.
 
-The former board removes its copy once the others are in sync, unless it has snapshots or may hold newer data. \
-In that case, `hearth volume remove` frees the space.";
+Afterwards `hearth volume remove` frees the old copy's space.";
 
 const FORCE_ABOUT: &str = "\
 A guest with replicated volumes starts only on a board that has all of its data, and waits for one if necessary. If \
-that board is gone for good, this lets the guest continue from the copy on BOARD, whatever others may have.
+that board is gone for good, this lets the guest continue from the copy on BOARD, whatever others may have. A copy \
+whose resync has not finished is refused.
 
 What was written since BOARD was last in sync is lost, also on the other boards: they are resynced from BOARD when \
 they are back. The guest must not run: `hearth guest stop` stops it.";

@@ -270,6 +270,12 @@ impl<D: DiskDriver> Jobs for ExtentJobs<D> {
                 mib,
                 is_thin: false,
                 origin: None,
+            }
+            | JobTask::CreateReplica {
+                name,
+                mib,
+                is_thin: false,
+                origin: None,
             } => (VolumeTask::Make, name, mib),
             JobTask::Grow { name, mib } => (VolumeTask::Grow, name, mib),
             JobTask::Import {

@@ -404,7 +404,9 @@ impl<D: DiskDriver> Replicator<D> {
             .index_of(id)
             .and_then(|index| self.with(index, |it| it.group.store().metadata()));
         let known = state.replicas(id).zip(state.guest(id)).zip(metadata);
-        known.is_none_or(|((replicas, guest), metadata)| metadata.may_count(replicas, guest.owner))
+        known.is_none_or(|((replicas, guest), metadata)| {
+            !metadata.is_incomplete() && metadata.may_count(replicas, guest.owner)
+        })
     }
 }
 

@@ -53,6 +53,8 @@ pub struct NewVolume {
     pub kind: Kind,
     pub blocks: u32,
     pub origin: Option<Origin>,
+    /// It has no valid contents until a resync has filled it.
+    pub is_replica: bool,
 }
 
 impl NewVolume {
@@ -72,6 +74,10 @@ impl NewVolume {
                 }
                 replica_state::seeded(id, source.position)
             }
+        };
+        let metadata = match self.is_replica {
+            true => replica_state::incomplete(metadata),
+            false => metadata,
         };
         let properties = Role::Volume(&self.name).properties(self.kind, self.blocks, &metadata);
         create_clone(pool, self.job, properties, self.origin.as_ref())

@@ -330,7 +330,8 @@ impl Jobs for PoolRunner<'_> {
             JobTask::Import { name, .. }
             | JobTask::ImportOver { name, .. }
             | JobTask::Patch { name, .. }
-            | JobTask::Create { name, .. } => self.evict(Role::IncompleteVolume(name)),
+            | JobTask::Create { name, .. }
+            | JobTask::CreateReplica { name, .. } => self.evict(Role::IncompleteVolume(name)),
             _ => {}
         }
         self.begin(request.id, &mut |planner| planner.task(&request.task));

@@ -21,6 +21,7 @@ use super::job::{Job, Work};
 use super::measure::{Figures, Measure};
 use super::patch::Patch;
 use super::repair::Repair;
+use super::replica_state;
 use crate::volumes::jobs::Effect;
 
 type Result<T = Work> = core::result::Result<T, JobError>;
@@ -82,7 +83,11 @@ impl Planner<'_> {
                 } else {
                     ExportMode::Salvage
                 };
-                Export::new(self.pool(), &Origin::Volume { name }, None, mode, 1).map(Work::Export)
+                let origin = Origin::Volume { name };
+                if mode == ExportMode::Verified {
+                    self.check_complete(&origin)?;
+                }
+                Export::new(self.pool(), &origin, None, mode, 1).map(Work::Export)
             }
             (VolumeTask::Copy | VolumeTask::CopyWhenSaved, [source]) => {
                 let origin = Some(Origin::Volume {
@@ -132,8 +137,15 @@ impl Planner<'_> {
                 mib,
                 is_thin,
                 origin,
+            }
+            | JobTask::CreateReplica {
+                name,
+                mib,
+                is_thin,
+                origin,
             } => {
                 if let Some(origin) = &origin {
+                    self.check_complete(origin)?;
                     edits::resolve(self.pool(), origin).map_err(job_error)?;
                 }
                 self.claim_new(&name)?;
@@ -144,6 +156,7 @@ impl Planner<'_> {
                     kind,
                     blocks: blocks(mib)?,
                     origin,
+                    is_replica: matches!(task, JobTask::CreateReplica { .. }),
                 };
                 edit(move |pool| volume.create(pool))
             }
@@ -259,8 +272,14 @@ impl Planner<'_> {
                 mode,
                 window,
                 ..
-            } => Export::new(self.pool(), &origin, base, mode, STREAM_DEPTH)
-                .map(|export| Work::Export(export.within(window))),
+            } => {
+                // Checks and repairs read windows, and judge each block for themselves.
+                if mode == ExportMode::Verified && window.is_none() {
+                    self.check_complete(&origin)?;
+                }
+                Export::new(self.pool(), &origin, base, mode, STREAM_DEPTH)
+                    .map(|export| Work::Export(export.within(window)))
+            }
         }
     }
 
@@ -361,6 +380,16 @@ impl Planner<'_> {
         edits::volume(self.pool(), volume)
             .map(drop)
             .map_err(job_error)
+    }
+
+    /// Refuses to pass on the contents of a copy whose resync has not finished. Its snapshots are whole.
+    fn check_complete(&mut self, origin: &Origin) -> Result<()> {
+        let Origin::Volume { name } = origin else {
+            return Ok(());
+        };
+        let volume = edits::volume(self.pool(), name);
+        let is_incomplete = volume.is_ok_and(|it| replica_state::is_incomplete(&it.metadata()));
+        ensure(!is_incomplete, JobError::Incomplete)
     }
 
     /// True if tools see a complete volume of that name.

@@ -25,6 +25,18 @@ pub fn seeded(id: u64, position: u64) -> Metadata {
     metadata
 }
 
+/// For a new volume that a resync is to fill.
+pub fn incomplete(mut metadata: Metadata) -> Metadata {
+    let replica = ReplicaMetadata::INCOMPLETE.to_bytes();
+    metadata.replication[..ReplicaMetadata::BYTES].copy_from_slice(&replica);
+    metadata
+}
+
+/// Whether a resync has yet to finish with a volume.
+pub fn is_incomplete(volume: &Metadata) -> bool {
+    ReplicaMetadata::read(&volume.replication).is_some_and(|it| it.is_incomplete())
+}
+
 /// The stamp for writes that belong to no history, in a clone of a snapshot whose highest stamp is `position`.
 pub fn outside_stamp(snapshot: &Metadata, position: u64) -> u64 {
     Lineage::read(&snapshot.replication[LINEAGE]).outside_stamp(position)

@@ -22,6 +22,7 @@ pub mod guest;
 mod keepers;
 pub mod leader;
 pub mod medium;
+mod moves;
 pub mod node;
 pub mod operator;
 pub mod pool_disk;
@@ -146,6 +147,14 @@ pub enum Strike {
     Relocate(usize),
     /// An operator takes a board's replica away, or gives it back.
     Resize(usize),
+    /// An operator moves a board's replica to the board without one, or cancels a move in its favour.
+    MoveReplica(usize),
+    /// Nothing more happens until a board's resync has begun.
+    AwaitResync(usize),
+    /// The guest has to go on with the boards that are up.
+    ExpectWrites,
+    /// An operator forces a board's copy if it is incomplete, and then corrects that.
+    ForceIncomplete(usize),
     /// Somebody sends again what he has recorded of an earlier stream.
     Replay,
     /// An operator says with how few copies the guest may go on.
@@ -347,6 +356,19 @@ impl World {
             }
             Strike::Relocate(at) if self.relocate(at) => "relocated",
             Strike::Resize(at) if self.resize(at) => "resized",
+            Strike::MoveReplica(at) if self.move_replica(at) => "replica_moved",
+            Strike::AwaitResync(at) => {
+                self.violation = self.await_resync(at);
+                "resync_awaited"
+            }
+            Strike::ExpectWrites => {
+                self.violation = self.expect_writes();
+                "writes_expected"
+            }
+            Strike::ForceIncomplete(at) => {
+                self.violation = self.force_incomplete(at);
+                "force_tried"
+            }
             Strike::Replay => {
                 self.replay();
                 "replay"
@@ -414,6 +436,7 @@ impl World {
             | Strike::Reform
             | Strike::Replace(_)
             | Strike::Relocate(_)
+            | Strike::MoveReplica(_)
             | Strike::Resize(_) => "not_now",
         };
         self.stats.see(what);

@@ -20,10 +20,10 @@ impl World {
             Some(mark.generation) == newest && mark.members.has(it.id)
         };
         let has_given_up = self.keeping().count() < self.boards.len();
-        !self
-            .boards
-            .iter()
-            .any(|it| it.metadata() == ReplicaMetadata::NONE)
+        let is_new = |it: &Node| {
+            [ReplicaMetadata::NONE, ReplicaMetadata::INCOMPLETE].contains(&it.metadata())
+        };
+        !self.boards.iter().any(is_new)
             && self
                 .newest()
                 .replicas(GUEST)

@@ -102,6 +102,7 @@ impl Policy<'_> {
             | Limit { guest, .. }
             | Force { guest, .. }
             | Relocate { guest, .. }
+            | MoveReplica { guest, .. }
             | Protect { guest, .. }
             | SetRules { guest, .. }
             | Replicate { guest, .. }
@@ -199,6 +200,11 @@ impl Policy<'_> {
                 origin: Some(base),
                 ..
             }
+            | CreateReplica {
+                name,
+                origin: Some(base),
+                ..
+            }
             | ImportOver { name, base, .. } => {
                 self.new_volume(name).and(self.origin(base, Use::Copy))
             }
@@ -209,7 +215,9 @@ impl Policy<'_> {
                 ..
             } => self.template(name),
             Patch { name, volume, .. } => self.new_volume(name).and(self.volume(volume, Use::Copy)),
-            Create { name, .. } | Import { name, .. } => self.new_volume(name),
+            Create { name, .. } | CreateReplica { name, .. } | Import { name, .. } => {
+                self.new_volume(name)
+            }
             Repair { origin, .. }
             | Export {
                 origin,

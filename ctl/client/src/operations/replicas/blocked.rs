@@ -1,9 +1,10 @@
 //! Explains why a guest that should run has no owner: its volumes are missing, or no copy is known to be current.
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Phase, Reason, VolumeKind, Wanted};
 
+use super::fallback::{self, choose_yourself, forceable_boards};
 use super::{before_placement, is_member, names};
 use crate::ClusterView;
 use crate::cluster::words::listed;
@@ -51,45 +52,49 @@ pub(crate) fn why_waiting(view: &ClusterView, id: GuestId) -> Option<String> {
     let away = names(view, with_data, |board| !is_member(view, board));
     let others = names(view, known.boards, |board| board != guest.owner);
     let refused = view.board_name(guest.owner);
-    let (waits, gone, older) = if away.len() == with_data.len() {
+    let name = view.guest_name(id);
+    // The copies that are no way out, if the operator is to be offered one.
+    let (waits, gone, lost) = if away.len() == with_data.len() {
         let away = listed(&away, "or");
         let waits = format!("it waits for {away}: no online board has all of its data");
-        let older = names(view, known.boards, |board| is_member(view, board));
         // A board that is heard is about to join, and nobody should give up its data.
         let is_joining = with_data.iter().any(|board| view.is_heard(board));
         // Before the first resync the other copies are empty.
         let has_older_data = known.generation != 0 || !known.forced;
-        let older = older.into_iter().next();
-        (waits, away, older.filter(|_| has_older_data && !is_joining))
+        let lost = if has_older_data {
+            with_data
+        } else {
+            known.boards
+        };
+        (waits, away, (!is_joining).then_some(lost))
     } else if !matches!(guest.reason, Reason::OldVolumes | Reason::NoVolume) {
         return None;
     } else if known.in_sync.is_empty() && known.boards.iter().all(|it| is_member(view, it)) {
         // The guest is tried on each board in turn, so the last one that refused may well have the oldest copy.
-        let name = &guest.spec.name;
+        let choice = match forceable_boards(view, id).len() {
+            0 | 1 => fallback::without(view, id, BoardSet(0)),
+            _ => choose_yourself(&name),
+        };
         return Some(format!(
             "no copy of its volumes is known to be the newest. If disks have changed boards, change them back. \
-             Otherwise look at each copy (`hearth volume export VOLUME FILE --board BOARD`), and choose one with \
-             `hearth volume force {name} --board BOARD`"
+             Otherwise {choice}"
         ));
     } else if known.in_sync.is_empty() {
         let others = listed(&others, "and");
         let waits = format!(
             "it waits for {others}: the copy of its volumes on {refused} is not known to be the newest"
         );
-        (waits, others, Some(refused))
+        (waits, others, Some(BoardSet(0)))
     } else {
         let waits = format!(
             "the disk of {refused} is missing, or was swapped or rolled back and lacks some of its data"
         );
-        (waits, "that".into(), others.into_iter().next())
+        (waits, "that".into(), Some(BoardSet::of(guest.owner)))
     };
-    let force = older.map(|board| {
-        let name = &guest.spec.name;
-        format!(
-            "; if {gone} is gone for good, `hearth volume force {name} --board {board}` starts it from the copy there"
-        )
-    });
-    Some(waits + &force.unwrap_or_default())
+    Some(match lost.map(|lost| fallback::without(view, id, lost)) {
+        Some(way_out) => format!("{waits}; if {gone} is gone for good, {way_out}"),
+        None => waits,
+    })
 }
 
 /// What to do for a guest whose volumes are missing, if it has a backup.

@@ -1,6 +1,7 @@
 //! Guests' replicated volumes: which replicas are in sync, and which board a guest waits for.
 
 mod blocked;
+pub(crate) mod fallback;
 mod lookup;
 mod stopped;
 #[cfg(test)]
@@ -307,7 +308,9 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
             "its volumes are not in sync on {others} yet{advice}"
         ));
     }
-    let lagging = Some(view.state.incomplete_copies(id)).filter(|it| !it.is_empty())?;
+    let set = view.state.replicas(id)?;
+    let lagging =
+        Some(view.state.incomplete_copies(id) & set.staying()).filter(|it| !it.is_empty())?;
     let describe = |board| {
         let other = view.board_name(board);
         match (view.state.obstacle(id, board), is_member(view, board)) {
@@ -340,7 +343,11 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
         };
         text += &outlook;
     }
-    let least = view.state.replicas(id)?.rules.min_copies;
+    if let Some(leaving) = set.leaving().filter(|it| view.state.in_sync(id).has(*it)) {
+        let leaving = view.board_name(leaving);
+        text += &format!(". The copy on {leaving} stays until the others are in sync");
+    }
+    let least = set.rules.min_copies;
     if in_sync < least.into() && view.is_owned(id) {
         text +=
             &format!(". Its writes wait until enough copies are in sync (min_copies = {least})");
@@ -357,6 +364,20 @@ fn obstacle_text(why: ReplicaObstacle) -> &'static str {
         ReplicaObstacle::DiskFailed => "its disk has failed",
         ReplicaObstacle::NameTaken => "it has another volume of that name",
     }
+}
+
+/// Describes a move of one of a guest's copies that has not ended.
+pub(crate) fn move_note(view: &ClusterView, id: GuestId) -> Option<String> {
+    let leaving = view.state.replicas(id)?.leaving()?;
+    let (name, board) = (view.guest_name(id), view.board_name(leaving));
+    Some(match view.owner(id) == Some(leaving) {
+        true => format!(
+            "{name} runs on {board}, so the copy that was to move from there stays until `hearth migrate {name}`"
+        ),
+        false => {
+            format!("the copy of {name} on {board} is dropped once its other copies are in sync")
+        }
+    })
 }
 
 /// Waits until the replica of a guest on `board` is in sync, and reports the progress.

@@ -1,26 +1,22 @@
 //! The copies of volumes that no running guest uses: whether the boards are verifying them, and what to do if not.
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::Manager;
 
+use super::fallback::{
+    boards_with, choose_yourself, forceable_boards, incomplete_boards, last_resort,
+};
 use super::{board_names, degraded, is_member};
 use crate::cluster::wait::{DISK_WAIT, wait_until};
 use crate::operations::guests::past_runs::{has_run, may_have_run};
 use crate::{Client, ClusterView, Result};
 
-/// The boards of a guest's replicas that report its volumes in this state.
-fn boards_with(view: &ClusterView, id: GuestId, readiness: Readiness) -> BoardSet {
-    let boards = view.state.replicas(id).map_or(BoardSet(0), |it| it.boards);
-    let reports = |board: &BoardId| view.volume_report(*board).of(id) == readiness;
-    boards.iter().filter(reports).collect()
-}
-
 /// Whether no copy of a guest without an owner is known to be current, and a keeper is about to establish that.
 pub(crate) fn awaits_keeper(view: &ClusterView, id: GuestId) -> bool {
     let (state, missing) = (&view.state, boards_with(view, id, Readiness::Missing));
-    let mut candidates = (state.board_set() - missing).iter();
+    let mut candidates = (state.board_set() - missing - incomplete_boards(view, id)).iter();
     state.in_sync(id).is_empty()
         && view.leader.is_some()
         && state.needs_keeper(id, missing)
@@ -98,17 +94,29 @@ pub(crate) fn undecided(view: &ClusterView, id: GuestId) -> String {
     );
     let boards = view.state.replicas(id).map_or(BoardSet(0), |it| it.boards);
     let away: BoardSet = boards.iter().filter(|it| !is_member(view, *it)).collect();
-    let present = boards - away - missing;
-    let force = |board: &str| format!("`hearth volume force {name} --board {board}`");
-    let choice = match Vec::from_iter(present.iter())[..] {
-        [] => "restore a backup (`hearth backup list`)".into(),
-        [only] => format!("run {}", force(&view.board_name(only))),
-        _ => format!(
-            "look at each copy (`hearth volume export VOLUME FILE --board BOARD`), and choose one with {}",
-            force("BOARD")
+    let choice = match Vec::from_iter(forceable_boards(view, id).iter())[..] {
+        [] => last_resort(view, id),
+        [only] => format!(
+            "run `hearth volume force {name} --board {}`",
+            view.board_name(only)
         ),
+        _ => choose_yourself(&name),
     };
-    if !away.is_empty() {
+    let chosen = view
+        .state
+        .replicas(id)
+        .filter(|it| it.forced)
+        .map(|it| it.first);
+    if let Some(board) = chosen.filter(|it| incomplete_boards(view, id).has(*it)) {
+        let otherwise = match away.is_empty() {
+            true => "Instead".into(),
+            false => format!("Bring {} back, or else", board_names(view, away)),
+        };
+        let board = view.board_name(board);
+        format!(
+            "the copy on {board} was chosen, but its resync had not finished. {otherwise} {choice}"
+        )
+    } else if !away.is_empty() {
         let away = board_names(view, away);
         format!("its copies cannot be verified without {away}. If that is gone for good, {choice}")
     } else if !missing.is_empty() {
@@ -140,7 +148,8 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<String> {
         true if missing.has(set.first) && may_have_run(&view.state, id) => BoardSet(0),
         false if !set.in_sync.is_empty() => set.members(),
         _ => set.boards,
-    } - missing;
+    } - missing
+        - incomplete_boards(view, id);
     let lacking = (set.boards - current).iter();
     let lacking: BoardSet = lacking.filter(|it| is_member(view, *it)).collect();
     if lacking.is_empty() {

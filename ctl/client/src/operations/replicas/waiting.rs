@@ -4,7 +4,8 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::readiness::{VolumeWait, keeps_volumes, volume_wait};
 use cluster_proto::state::types::{Manager, VolumeKind};
 
-use super::is_member;
+use super::fallback::incomplete_boards;
+use super::{is_member, undecided};
 use crate::ClusterView;
 use crate::cluster::words::listed;
 
@@ -21,6 +22,16 @@ pub(crate) fn before_placement(view: &ClusterView, id: GuestId) -> Option<String
     }
     let wait = |board: &BoardId| volume_wait(state, id, *board, &|it| view.volume_report(it));
     let waits: Vec<_> = inside.iter().map(wait).collect::<Option<_>>()?;
+    if let Some(&board) = (inside.iter()).find(|it| incomplete_boards(view, id).has(**it)) {
+        return Some(match state.replicas(id) {
+            Some(_) => undecided(view, id),
+            None => format!(
+                "its volumes on {} are an incomplete copy, whose resync did not finish. Put its own disk back, or \
+                 restore a backup (`hearth backup list`)",
+                view.board_name(board)
+            ),
+        });
+    }
     let mut lacking = Vec::new();
     for wait in waits {
         match wait {

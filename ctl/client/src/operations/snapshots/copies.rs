@@ -10,6 +10,7 @@ use storage::dataset_info::MAX_SNAPSHOTS;
 
 use crate::cluster::words::listed;
 use crate::operations::guests::stopping::stop_command;
+use crate::operations::replicas::fallback::incomplete_boards;
 use crate::operations::replicas::{
     awaits_keeper, board_names, boards_of, is_read_only, undecided, view_when_verified,
 };
@@ -306,12 +307,14 @@ impl GuestVolumes {
         let set = self.view.state.replicas(self.guest)?;
         let mut all = self.boards.iter().flat_map(|it| self.on(it));
         let is_unused = set.generation == 0 && !set.forced && all.all(|it| it.replica == 0);
+        let incomplete = incomplete_boards(&self.view, self.guest);
         let is_complete =
             |board: &BoardId| self.on(*board).filter(|it| it.ready).count() == self.volumes.len();
         let primary = self
             .boards
             .iter()
             .filter(is_complete)
+            .filter(|it| !incomplete.has(*it))
             .min_by_key(|it| *it != set.first)?;
         (is_unused && !self.view.is_owned(self.guest) && !self.silent().is_empty()).then(|| {
             CurrentCopies {

@@ -6,6 +6,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::REPLICAS;
 use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::state::types::{Guest, Operation, Phase, Reason, Volume, VolumeKind, Wanted};
+use cluster_proto::wire::frame::VERSION_9;
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, ImageSource, Size};
 use schemars::JsonSchema;
@@ -228,6 +229,8 @@ pub struct VolumeSpec {
 /// What a new volume holds.
 pub enum Contents {
     Zeros,
+    /// Nothing that may be used, until a resync has filled it.
+    Replica,
     Image(DiskImage),
     Template(Label),
     /// What this volume of the same disk holds now.
@@ -241,7 +244,7 @@ impl VolumeSpec {
             name: name.clone(),
             bytes: original.bytes,
             is_thin: original.thin && disk.has_pool(),
-            contents: Contents::Zeros,
+            contents: Contents::Replica,
         }
     }
 
@@ -263,6 +266,17 @@ impl VolumeSpec {
         wait: Wait,
     ) -> Result<bool> {
         let (mib, is_thin) = (mib(self.bytes)?, self.is_thin);
+        let can_mark =
+            |it: &BoardId| view.state.disks.pools.has(*it) && view.supports(*it, VERSION_9);
+        if matches!(self.contents, Contents::Replica) && boards.iter().all(can_mark) {
+            let task = JobTask::CreateReplica {
+                name: wire_name(&self.name),
+                mib,
+                is_thin,
+                origin: None,
+            };
+            return run_task(client, view, boards, task).map(|()| true);
+        }
         let mut create = |origin| {
             run_task(
                 client,
@@ -283,8 +297,8 @@ impl VolumeSpec {
                     name: wire_name(&template),
                 }));
             }
-            Contents::Zeros if is_thin => return create(None),
-            Contents::Zeros => Task::Create,
+            Contents::Zeros | Contents::Replica if is_thin => return create(None),
+            Contents::Zeros | Contents::Replica => Task::Create,
             Contents::Image(image) => Task::from_image(image, is_thin),
             Contents::CopyOf(volume) => Task::Snapshot(volume),
         };

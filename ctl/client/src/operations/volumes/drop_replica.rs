@@ -7,7 +7,7 @@ use super::cleanup::remove_dropped;
 use super::disks::{snapshots_on, volume_sizes};
 use crate::cluster::submit::{submit, would_accept};
 use crate::cluster::words::listed;
-use crate::operations::replicas::{self, board_names};
+use crate::operations::replicas::{self, board_names, fallback};
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::{Client, ClusterView, Code, Result};
 
@@ -155,7 +155,10 @@ fn obstacle(view: &ClusterView, id: GuestId, replicas: &Replicas, from: BoardId)
         let others: Vec<_> = others.iter().map(|it| view.board_name(*it)).collect();
         let others = listed(&others, "or");
         let advice = if view.state.tenure(from).0 == 0 {
-            format!("bring it back. If it is gone for good, `hearth volume force {name} --board BOARD` continues from the older copy on {others}")
+            format!(
+                "bring it back. If it is gone for good, {}",
+                fallback::without(view, id, BoardSet::of(from))
+            )
         } else if view.is_owned(id) || is_kept {
             format!("wait until {others} has it, too (`hearth status`)")
         } else {
@@ -193,7 +196,7 @@ mod tests {
         assert!(would_accept(&scene.0, &relocate).is_ok());
         scene.fence(ALPHA);
         assert!(why(&scene, ALPHA).starts_with("only alpha has all of the data of web"));
-        assert!(why(&scene, ALPHA).contains("`hearth volume force web --board BOARD`"));
+        assert!(why(&scene, ALPHA).contains("`hearth volume force web --board beta`"));
 
         assert!(
             would_accept(&scene.0, &relocate).is_err(),

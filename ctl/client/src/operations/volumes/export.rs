@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use cluster_proto::ids::Epoch;
+use cluster_proto::ids::{BoardId, Epoch};
 use cluster_proto::state::types::Wanted;
 use el2_hyp::volume::Label;
 use hearth_common::private::PartialFile;
@@ -10,7 +10,7 @@ use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::disks::{VolumeCopy, board_ids, disks, is_to_run, volume_name};
+use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, is_to_run, volume_name};
 use super::download::{Dataset, Download};
 use super::job::Task;
 use super::read::{Destination, read_volume};
@@ -20,6 +20,7 @@ use crate::cluster::key_guard::Use;
 use crate::operations::boards::damage::Damage;
 use crate::operations::guests::stopping::stop_command;
 use crate::operations::output_file::replaced_file;
+use crate::operations::replicas::fallback::incomplete_boards;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
@@ -95,17 +96,30 @@ impl Request for ExportRequest {
     fn run(&self, client: &mut Client, export: Export, _: &Effects) -> Result<Exported> {
         client.notes(&export.warning);
         let write = |client: &mut Client, copy| export.write(client, copy, Task::Read, self);
-        match first_sound(client, &export.name, &export.copies, write)? {
-            Ok(exported) => Ok(exported),
-            Err(unreadable) if !self.salvage => Err(unreadable.error),
-            Err(_) => {
-                let (copy, names) = (export.copies[0], std::slice::from_ref(&export.name));
-                let mut exported = export.write(client, copy, Task::Salvage, self)?;
-                exported.damage = Some(damage_of(client, &export.view, copy.board, names)?);
-                Ok(exported)
+        if !export.is_incomplete {
+            match first_sound(client, &export.name, &export.copies, write)? {
+                Ok(exported) => return Ok(exported),
+                Err(unreadable) if !self.salvage => return Err(unreadable.error),
+                Err(_) => {}
             }
         }
+        let (copy, names) = (export.copies[0], std::slice::from_ref(&export.name));
+        let mut exported = export.write(client, copy, Task::Salvage, self)?;
+        exported.damage = Some(damage_of(client, &export.view, copy.board, names)?);
+        Ok(exported)
     }
+}
+
+/// The copy of a guest's volume on `board`, if that board reports it as incomplete.
+fn incomplete_copy(
+    view: &ClusterView,
+    name: &Label,
+    disks: &[(BoardId, Disk)],
+    board: BoardId,
+) -> Option<VolumeCopy> {
+    let bytes = disk_of(disks, board)?.volume(name)?.bytes;
+    let mut users = source::users(view, name, board).into_iter();
+    (users.any(|it| incomplete_boards(view, it).has(board))).then_some(VolumeCopy { board, bytes })
 }
 
 pub(crate) struct Export {
@@ -115,6 +129,8 @@ pub(crate) struct Export {
     snapshot: Option<u64>,
     /// The copies that may be read; at least one.
     copies: Vec<VolumeCopy>,
+    /// The only one is a copy whose resync has not finished, which can only be salvaged.
+    is_incomplete: bool,
     losses: Vec<Loss>,
     warning: Option<String>,
 }
@@ -134,8 +150,26 @@ impl Export {
                 name,
                 snapshot: Some(found.id),
                 copies: found.copies,
+                is_incomplete: false,
                 losses,
                 warning: None,
+            });
+        }
+        if let (true, &[board]) = (request.salvage, &named[..])
+            && let Some(copy) = incomplete_copy(&view, &name, &disks, board)
+        {
+            let warning = format!(
+                "the copy on {} is incomplete, so any part of the file may be missing or out of date",
+                view.board_name(board)
+            );
+            return Ok(Self {
+                view,
+                name,
+                snapshot: None,
+                copies: vec![copy],
+                is_incomplete: true,
+                losses,
+                warning: Some(warning),
             });
         }
         let mut warning = None;
@@ -150,6 +184,7 @@ impl Export {
                 name,
                 snapshot: None,
                 copies,
+                is_incomplete: false,
                 losses,
                 warning,
             });

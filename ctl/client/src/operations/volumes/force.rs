@@ -11,7 +11,7 @@ use crate::base::clock::Clock;
 use crate::cluster::submit::submit;
 use crate::cluster::words::{self, listed};
 use crate::operations::events::happened_at;
-use crate::operations::replicas;
+use crate::operations::replicas::{self, fallback};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::plan::planned::Planned;
@@ -143,9 +143,16 @@ fn state_on(copies: &Copies, board: BoardId) -> CopyState {
     found.map_or(CopyState::Unknown, |it| it.1)
 }
 
-/// Says why the replica on `board` is useless: it is missing, or incomplete while another one is not.
+/// Says why the replica on `board` is useless: it is missing, incomplete, or new while another one is not.
 fn unusable(view: &ClusterView, id: GuestId, board: BoardId, copies: &Copies) -> Option<String> {
     let (name, here) = (view.guest_name(id), view.board_name(board));
+    if fallback::incomplete_boards(view, id).has(board) {
+        return Some(format!(
+            "the copy of {name} on {here} is incomplete, since its resync has not finished. If no board with newer \
+             data can return, {}",
+            fallback::without(view, id, BoardSet::of(board))
+        ));
+    }
     let has_data =
         |it: &&(BoardId, CopyState)| it.0 != board && matches!(it.1, CopyState::Replica(_));
     let other = copies.iter().find(has_data).map(|it| view.board_name(it.0));

@@ -1,7 +1,9 @@
 //! Gives another board a replica of a guest's volumes: in place of an existing one, or as the third.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::limits::{MIN_REPLICAS, REPLICAS};
 use cluster_proto::state::types::{Operation, Replicas};
+use cluster_proto::wire::frame::VERSION_9;
 use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -13,12 +15,13 @@ use super::drop_replica::choose_from;
 use super::figures::counted_disks;
 use super::job::{Job, Task};
 use crate::cluster::submit::{submit, would_accept};
+use crate::cluster::wait::{DISK_WAIT, wait_until};
 use crate::cluster::words::listed;
 use crate::operations::replicas::{self, board_names};
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::loss::Loss;
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Done, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Done, Error, Result, Wait, Waited};
 
 /// Asks to move one replica of a guest's volumes to another board.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -46,41 +49,67 @@ pub fn plan_move(client: &mut Client, request: &MoveRequest) -> Result<Planned<M
 impl_plan!(Planned<MoveRequest> => Done);
 
 impl Request for MoveRequest {
-    type Found = (ClusterView, NewReplica, BoardId);
+    type Found = (ClusterView, GuestId, BoardId, Move);
     type Output = Done;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let guest = client.view()?.guest_named(&self.guest)?;
         let view = replicas::view_when_verified(client, guest)?;
-        let (replica, from) = prepare(client, &view, self)?;
-        let effects = Effects::step(replica.step(&view)).losing_in(&view, replica.losses(&view));
-        Ok((effects, (view, replica, from)))
+        let (from, planned) = prepare(client, &view, self)?;
+        let (name, old) = (&self.guest, view.board_name(from));
+        let effects = match &planned {
+            Move::Begin(replica) => {
+                Effects::step(replica.step(&view)).losing_in(&view, replica.losses(&view))
+            }
+            Move::Ongoing => {
+                Effects::step(format!("the copy of {name} on {old} is moving already"))
+            }
+            Move::Cancel { to } => Effects::step(format!(
+                "{} keeps its copy of the volumes of {name}, instead of {old}",
+                view.board_name(*to)
+            )),
+        };
+        Ok((effects, (view, guest, from, planned)))
     }
 
     fn run(
         &self,
         client: &mut Client,
-        (view, replica, from): Self::Found,
+        (view, guest, from, planned): Self::Found,
         _: &Effects,
     ) -> Result<Done> {
-        let complete = replica.create(client, self.wait)?;
-        let (new, old) = (view.board_name(replica.to), view.board_name(from));
-        let names: Vec<_> = replica
-            .volumes
-            .iter()
-            .map(|it| it.name.to_string())
-            .collect();
+        let new = match planned {
+            Move::Begin(replica) => {
+                replica.create(client)?;
+                BoardSet::of(replica.to)
+            }
+            Move::Ongoing => replicas::require(&view, guest)?.staying() - view.state.in_sync(guest),
+            Move::Cancel { to } => {
+                submit(client, Operation::MoveReplica { guest, from, to })?;
+                BoardSet::of(to)
+            }
+        };
+        let mut complete = wait_for_copies(client, guest, new, self.wait)?;
+        if complete == Some(true) {
+            complete = Some(wait_until_dropped(client, guest, from, self.wait)?);
+        }
+        let names = replicas::names_of(&view.state, guest);
+        let names: Vec<_> = names.iter().map(Label::to_string).collect();
+        let old = view.board_name(from);
         let commands: Vec<_> = names
             .iter()
             .map(|it| format!("`hearth volume remove {it} --board {old}`"))
             .collect();
-        let verb = if complete == Some(true) {
-            "has moved"
-        } else {
-            "is moving"
+        let to = match new.is_empty() {
+            true => String::new(),
+            false => format!(" to {}", board_names(&view, new)),
+        };
+        let (verb, when) = match complete {
+            Some(true) => ("has moved", "now"),
+            _ => ("is moving", "once the other copies are in sync"),
         };
         let done = format!(
-            "the copy of {} {verb} from {old} to {new}. What is on {old} is unused now: {} frees its space",
+            "the copy of {} {verb} from {old}{to}. What is on {old} is unused {when}: {} frees its space",
             listed(&names, "and"),
             listed(&commands, "and")
         );
@@ -91,19 +120,39 @@ impl Request for MoveRequest {
     }
 }
 
-/// Returns the new replica, and the board whose replica it replaces.
+/// What a request to move a replica comes to.
+pub(crate) enum Move {
+    Begin(Box<NewReplica>),
+    /// That replica is leaving already.
+    Ongoing,
+    /// Another replica was leaving, and stays in its place.
+    Cancel {
+        to: BoardId,
+    },
+}
+
+/// Returns the board that gives its replica up, and how.
 fn prepare(
     client: &mut Client,
     view: &ClusterView,
     request: &MoveRequest,
-) -> Result<(NewReplica, BoardId)> {
+) -> Result<(BoardId, Move)> {
     let guest = view.guest_named(&request.guest)?;
     let to = optional_board(client, request.to.as_deref())?;
-    let from = choose_from(
-        view,
-        guest,
-        optional_board(client, request.from.as_deref())?,
-    )?;
+    let from = optional_board(client, request.from.as_deref())?;
+    let set = replicas::require(view, guest)?;
+    if let Some(leaving) = set.leaving() {
+        if from.is_none_or(|it| it == leaving) && to.is_none_or(|it| set.staying().has(it)) {
+            return Ok((leaving, Move::Ongoing));
+        }
+        if to.is_some_and(|it| it != leaving) || from == Some(leaving) {
+            return Err(move_in_progress(view, guest, leaving));
+        }
+        let from = choose_from(view, guest, from)?;
+        check_move(view, guest, from, leaving)?;
+        return Ok((from, Move::Cancel { to: leaving }));
+    }
+    let from = choose_from(view, guest, from)?;
     let replica = NewReplica::check(client, view, guest, Some(from), to)?;
     if request.wait.waits() && !can_resync(view, guest) {
         return Err(Code::Conflict.error(format!(
@@ -111,7 +160,80 @@ fn prepare(
             view.guest_name(guest)
         )));
     }
-    Ok((replica, from))
+    Ok((from, Move::Begin(Box::new(replica))))
+}
+
+/// The error for a change that has to wait for the end of a move.
+fn move_in_progress(view: &ClusterView, guest: GuestId, leaving: BoardId) -> Error {
+    Code::Busy.error(format!(
+        "the copy of {0} on {1} is still moving: wait for that with `hearth volume move {0} --wait`, or cancel it with \
+         `hearth volume move {0} --to {1}`",
+        view.guest_name(guest),
+        view.board_name(leaving)
+    ))
+}
+
+/// Checks that the cluster would accept a move, and returns its operation.
+fn check_move(view: &ClusterView, guest: GuestId, from: BoardId, to: BoardId) -> Result<Operation> {
+    let (set, in_sync) = (replicas::require(view, guest)?, view.state.in_sync(guest));
+    if set.boards.len() == REPLICAS && in_sync.has(from) && in_sync.len() <= MIN_REPLICAS {
+        let (name, behind) = (view.guest_name(guest), set.boards - in_sync);
+        return Err(Code::Conflict.error(format!(
+            "{name} needs its copy on {}, since {} is not in sync. Wait until it is (`hearth status`), or move that \
+             copy first",
+            view.board_name(from),
+            board_names(view, behind)
+        )));
+    }
+    let operation = match view.can_use(VERSION_9) {
+        true => Operation::MoveReplica { guest, from, to },
+        false => Operation::Relocate {
+            guest,
+            boards: set.boards.without(from) | BoardSet::of(to),
+        },
+    };
+    would_accept(view, &operation).map(|()| operation)
+}
+
+/// Returns whether the replicas on `boards` got in sync in time, if they were waited for.
+fn wait_for_copies(
+    client: &mut Client,
+    guest: GuestId,
+    boards: BoardSet,
+    wait: Wait,
+) -> Result<Option<bool>> {
+    if !wait.waits() {
+        return Ok(None);
+    }
+    for board in boards.iter() {
+        match replicas::wait_in_sync(client, guest, board, wait.timeout())? {
+            Waited::Complete => {}
+            Waited::TimedOut(_) => return Ok(Some(false)),
+            Waited::Cancelled(_) => {
+                return Err(Code::Cancelled.error(format!(
+                    "stopped waiting: {} continues to resync, and `hearth status` shows its progress",
+                    client.board_name(board)
+                )));
+            }
+        }
+    }
+    Ok(Some(true))
+}
+
+/// Returns whether the boards have dropped the replica on `from` in time. With the new copy in sync, only a fault that
+/// has come between keeps them from that for long.
+fn wait_until_dropped(
+    client: &mut Client,
+    guest: GuestId,
+    from: BoardId,
+    wait: Wait,
+) -> Result<bool> {
+    let timeout = wait.timeout().unwrap_or(DISK_WAIT);
+    let waited = wait_until(client, Some(timeout), &mut |view| {
+        let is_leaving = (view.state.replicas(guest)).is_some_and(|it| it.leaving() == Some(from));
+        Vec::from_iter(replicas::move_note(view, guest).filter(|_| is_leaving))
+    })?;
+    Ok(waited == Waited::Complete)
 }
 
 /// Whether the guest has an owner that fills a new copy, or can get a keeper for that.
@@ -125,8 +247,8 @@ pub struct NewReplica {
     /// The board whose replica it replaces, if any.
     from: Option<BoardId>,
     to: BoardId,
-    /// All boards that have a replica afterwards.
-    boards: BoardSet,
+    /// What makes it a replica.
+    operation: Operation,
     volumes: Vec<ReplicaVolume>,
     /// The disk of `to`.
     disk: Disk,
@@ -149,6 +271,9 @@ impl NewReplica {
     ) -> Result<Self> {
         let guest_name = view.guest_name(guest);
         let replicas = replicas::require(view, guest)?;
+        if let Some(leaving) = replicas.leaving() {
+            return Err(move_in_progress(view, guest, leaving));
+        }
         let disks = counted_disks(client, view, &replicas::names_of(&view.state, guest))?;
         let Some(to) = to.or_else(|| best_other_board(view, guest, replicas, &disks)) else {
             return Err(Code::NoSpace.error(format!(
@@ -160,9 +285,14 @@ impl NewReplica {
         if replicas.boards.has(to) {
             return Err(Code::AlreadyExists.error(format!("{new} has a copy already")));
         }
-        let boards =
-            from.map_or(replicas.boards, |it| replicas.boards.without(it)) | BoardSet::of(to);
-        would_accept(view, &Operation::Relocate { guest, boards })?;
+        let operation = match from {
+            Some(from) => check_move(view, guest, from, to)?,
+            None => {
+                let boards = replicas.boards | BoardSet::of(to);
+                let operation = Operation::Relocate { guest, boards };
+                would_accept(view, &operation).map(|()| operation)?
+            }
+        };
         let Some(originals) = replica_volumes(view, guest, replicas, from, &disks) else {
             return Err(Code::Unreachable.error(format!(
                 "no board that has the volumes of {guest_name} answers, so their sizes are unknown"
@@ -207,7 +337,7 @@ impl NewReplica {
             guest,
             from,
             to,
-            boards,
+            operation,
             volumes,
             disk: disk.clone(),
         })
@@ -287,30 +417,24 @@ impl NewReplica {
     /// Announces and [creates](Self::create) the replica. It is not waited for if nobody can resync it yet.
     pub fn add(&self, client: &mut Client, view: &ClusterView, wait: Wait) -> Result<Option<bool>> {
         client.note(self.step(view));
-        self.create(
-            client,
-            if can_resync(view, self.guest) {
-                wait
-            } else {
-                Wait::No
-            },
-        )
+        self.create(client)?;
+        match can_resync(view, self.guest) {
+            true => wait_for_copies(client, self.guest, BoardSet::of(self.to), wait),
+            false => Ok(None),
+        }
     }
 
-    /// Creates the volumes and makes them a replica. Returns whether that got in sync in time, if it was waited for.
-    fn create(&self, client: &mut Client, wait: Wait) -> Result<Option<bool>> {
-        let Self {
-            guest, boards, to, ..
-        } = *self;
+    /// Creates the volumes and makes them a replica.
+    fn create(&self, client: &mut Client) -> Result<()> {
+        let (to, view) = (self.to, client.view()?);
+        let had_copy = view.state.has_had_copy(self.guest, to);
         let advice = "The copies are where they were: repeat this command";
         for volume in &self.volumes {
             match &volume.existing {
-                Some(existing) if existing.snapshots.is_empty() => continue,
-                // A resync would leave its snapshots, which would then pass for the guest's.
-                Some(_) => {
-                    let view = client.view()?;
-                    Job::new(&volume.name, 0, Task::Remove).run(client, &view, &[to])?;
-                }
+                // The guest's own former copy only has to catch up.
+                Some(it) if had_copy && it.replica != 0 && it.snapshots.is_empty() => continue,
+                // Its data until the resync begins, and its snapshots for good, would pass for the guest's.
+                Some(_) => Job::new(&volume.name, 0, Task::Remove).run(client, &view, &[to])?,
                 None => {}
             }
             create_volume(
@@ -320,17 +444,7 @@ impl NewReplica {
             )
             .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
         }
-        submit(client, Operation::Relocate { guest, boards })?;
-        if !wait.waits() {
-            return Ok(None);
-        }
-        match replicas::wait_in_sync(client, guest, to, wait.timeout())? {
-            Waited::Cancelled(_) => Err(Code::Cancelled.error(format!(
-                "stopped waiting: {} continues to resync, and `hearth status` shows its progress",
-                client.board_name(to)
-            ))),
-            waited => Ok(Some(waited == Waited::Complete)),
-        }
+        submit(client, self.operation.clone()).map(drop)
     }
 }
 

@@ -6,6 +6,7 @@ use el2_hyp::volume::Label;
 
 use super::disks::{Disk, VolumeCopy, attachments, expected_boards};
 use crate::cluster::words::listed;
+use crate::operations::replicas::fallback::{incomplete_boards, last_resort};
 use crate::{ClusterView, Code, Result};
 
 /// Returns the copies that hold the volume's current data: at least one, and all with the same contents. `disks` are
@@ -20,7 +21,7 @@ pub fn choose(
     let is_named = |board: BoardId| named.contains(&board);
     let in_use = expected_boards(&view.state, name.as_str());
     let mut copies = Vec::new();
-    let mut stale = Vec::new();
+    let (mut stale, mut incomplete) = (Vec::new(), None);
     for (board, disk) in disks {
         // A volume that only shares the name of a guest's is read only when its board is named.
         let is_meant =
@@ -29,6 +30,9 @@ pub fn choose(
             continue;
         };
         match replicas(view, name, *board) {
+            Some((guest, _)) if incomplete_boards(view, guest).has(*board) => {
+                incomplete = Some(guest)
+            }
             Some((guest, set)) if !is_current(view, guest, set, *board, disk) => stale.push(*board),
             _ => copies.push(VolumeCopy {
                 board: *board,
@@ -42,6 +46,12 @@ pub fn choose(
     };
     let boards: Vec<_> = copies.iter().map(|it| it.board).collect();
     let Some(&first) = boards.first() else {
+        if let Some(guest) = incomplete.filter(|_| stale.is_empty()) {
+            return Err(Code::Conflict.error(format!(
+                "no complete copy of {name} was found. If no board with one can return, {}",
+                last_resort(view, guest)
+            )));
+        }
         return Err(match &stale[..] { [] => Code::NotFound.error(format!(
                 "no board that answers has a volume {name} with all of its data: see `hearth volume list`"
             )),

@@ -66,6 +66,10 @@ pub fn task_error(client: &Client, board: BoardId, why: JobError) -> Error {
             "it has restarted, or the guest has started, stopped or moved: `hearth volume list` \
              shows whether the change was made",
         ),
+        JobError::Incomplete => (
+            Code::Conflict,
+            "its copy of the volume is incomplete, since a resync has not finished: use another board's",
+        ),
         JobError::NoDisk
         | JobError::NoSpace
         | JobError::DiskFailed

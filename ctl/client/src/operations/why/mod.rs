@@ -207,6 +207,7 @@ pub fn query(client: &mut Client, name: &str) -> Result<Explanation> {
     if let Some(set) = view.state.replicas(id).filter(|it| it.forced) {
         notes.push(replicas::only_copy_note(name, &view.board_name(set.first)));
     }
+    notes.extend(replicas::move_note(&view, id));
     let holders = replicas::boards_of(&view.state, id);
     let lost = alerts::lost_disks(client, &view, holders)?;
     notes.splice(

@@ -138,9 +138,12 @@ pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> 
         if let Some(volume) = stays {
             let guest = view.guest_name(volume.guest);
             let copies = view.state.boards_of(volume);
-            let has_spare = (view.state.board_set() - copies)
-                .iter()
-                .any(|it| can_take_copy(view, volume.guest, it));
+            let is_moving =
+                (view.state.replicas(volume.guest)).is_some_and(|it| it.leaving().is_some());
+            let has_spare = is_moving
+                || (view.state.board_set() - copies)
+                    .iter()
+                    .any(|it| can_take_copy(view, volume.guest, it));
             let advice = match volume.kind {
                 VolumeKind::Replicated if !has_spare && copies.len() > 2 => format!(
                     "`hearth drain {name} --wait` and `hearth volume copies {} 2 --from {name}` give up that copy",

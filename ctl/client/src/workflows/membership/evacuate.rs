@@ -8,7 +8,7 @@ use cluster_proto::wire::frame::VERSION_9;
 use crate::cluster::wait::wait_until;
 use crate::operations::boards::drain::{shutdown_blockers, start_drain};
 use crate::operations::migrate::{MigrateRequest, plan_migrate};
-use crate::operations::replicas::{boards_of, names_of};
+use crate::operations::replicas::{fallback, names_of};
 use crate::operations::volumes::copies::SecondCopy;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::drop_replica::replica_loss;
@@ -211,7 +211,9 @@ fn fate(view: &ClusterView, id: GuestId, board: BoardId) -> Option<Fate> {
     }
     let replicas = view.state.replicas(id).filter(|it| it.boards.has(board))?;
     let mut others = (view.state.board_set() - replicas.boards).iter();
-    Some(match others.any(|it| can_take_copy(view, id, it)) {
+    // During a move the guest has a copy to spare.
+    let can_move = replicas.leaving().is_some() || others.any(|it| can_take_copy(view, id, it));
+    Some(match can_move {
         true => Fate::MoveCopy,
         false => Fate::DropCopy(replicas.rules.copies - 1),
     })
@@ -247,10 +249,9 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
              it up"
         )),
         Some(Fate::MoveCopy | Fate::DropCopy(_)) if !view.is_heard(board) && !has_data_elsewhere => {
-            let other = view.board_name(boards_of(state, id).without(board).iter().next()?);
             Some(format!(
-                "only {name} has all the data of guest {guest}. If it is gone for good, `hearth volume force {guest} \
-                 --board {other}` continues from an older copy"
+                "only {name} has all the data of guest {guest}. If it is gone for good, {}",
+                fallback::without(view, id, BoardSet::of(board))
             ))
         }
         Some(_) if state.successor(id).is_some() => Some(pending),

@@ -157,7 +157,9 @@ impl RemoveBoard<'_> {
             .map(|it| it.0)
             .collect();
         for (id, _, guest) in state.guests() {
-            let boards = boards_of(state, id);
+            let boards = state
+                .replicas(id)
+                .map_or(boards_of(state, id), |it| it.staying());
             let allowed = match guest.spec.allowed {
                 BoardSet(0) => hosts.without(board),
                 allowed => allowed.without(board),

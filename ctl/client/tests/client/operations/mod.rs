@@ -24,6 +24,7 @@ mod key_guard;
 mod managed;
 mod members;
 mod membership;
+mod moves;
 mod new_volumes;
 mod policies;
 mod pools;

@@ -165,7 +165,8 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
                 Contents::Image(to_temporary(client, &name, VolumeCopy { board, bytes })?)
             }
             Origin::Template(template) => Contents::Template(template),
-            Origin::Owner | Origin::Zeros => Contents::Zeros,
+            Origin::Owner => Contents::Replica,
+            Origin::Zeros => Contents::Zeros,
         };
         let (spec, boards) = (
             VolumeSpec {

@@ -149,7 +149,10 @@ impl Survey<'_> {
                 let loss = self.loss(LossKind::Replica, name, boards, &text);
                 self.destroy(loss, None);
             }
-            _ if volume.copies < boards.len() => {
+            // During a move the guest has one copy more than it is to have.
+            _ if (state.replicas(present.guest))
+                .is_some_and(|it| volume.copies < it.staying().len()) =>
+            {
                 let copies = self.size_and_boards(boards, name);
                 let text = format!("one of its copies ({copies}) is removed");
                 let loss = self.loss(LossKind::Replica, name, boards, &text);

@@ -1,0 +1,144 @@
+//! Moves a replica to another board without giving it up first (`docs/concepts/replication.md`).
+//!
+//! During a move the guest has one replica more than its rules ask for. The old one is *leaving*, and is a replica like
+//! any other until the log entry after which all others are in sync. So no tool has to finish a move.
+//!
+//! There is no slot for a fourth replica. One of three is therefore dropped at once, and the other two stand in for it.
+
+use super::ClusterState;
+use super::events::EventKind;
+use super::records::{Denied, Phase, Reason};
+use super::replicas::Replicas;
+use crate::ids::{BoardId, BoardSet, GuestId};
+use crate::limits::{MIN_REPLICAS, REPLICAS};
+
+impl Replicas {
+    /// The board whose replica is dropped as soon as all others are in sync.
+    #[must_use]
+    pub fn leaving(&self) -> Option<BoardId> {
+        (self.former & self.boards).iter().next()
+    }
+
+    /// The boards that have a replica once a move has ended.
+    #[must_use]
+    pub fn staying(&self) -> BoardSet {
+        self.boards - self.former
+    }
+}
+
+impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
+    /// An operator moves the replica on `from` to `to`. During a move, `to` may be the leaving board, which then stays.
+    ///
+    /// # Errors
+    /// `Moving` during another move, `NoData` if the guest runs on `from` or too few copies would be left in sync, and
+    /// as [`relocate_replicas`](Self::relocate_replicas).
+    pub(super) fn move_replica(
+        &mut self,
+        id: GuestId,
+        from: BoardId,
+        to: BoardId,
+    ) -> Result<u16, Denied> {
+        let guest = self.guest(id).ok_or(Denied::Unknown)?;
+        let set = self.replicas(id).ok_or(Denied::Invalid)?;
+        if set.leaving().is_some_and(|it| it != to) {
+            return Err(Denied::Moving);
+        }
+        if !set.staying().has(from) || set.staying().has(to) {
+            return Err(Denied::NoBoard);
+        }
+        let (in_sync, has_slot) = (self.in_sync(id), set.boards.len() < REPLICAS);
+        let is_spare = !in_sync.has(from) || in_sync.without(from).len() >= MIN_REPLICAS;
+        if guest.phase != Phase::Unowned && guest.owner == from || !has_slot && !is_spare {
+            return Err(Denied::NoData);
+        }
+        match has_slot {
+            true => self.begin_replica_move(id, from, to)?,
+            false => self.replace_replica(id, from, to)?,
+        }
+        self.note_vacated(id, BoardSet::of(from), BoardSet::of(to));
+        self.record_operator_event(EventKind::Relocated, Some(to), Some(id));
+        Ok(id.0)
+    }
+
+    /// A board takes over a [vacant](Self::vacancy) copy. That copy is leaving from then on, so it can still be forced
+    /// or resynced if its board returns before the new one is complete.
+    ///
+    /// # Errors
+    /// As [`volunteer`](Self::volunteer).
+    pub(super) fn rebuild_replica(
+        &mut self,
+        id: GuestId,
+        generation: u32,
+        board: BoardId,
+    ) -> Result<u16, Denied> {
+        let lost = self.vacancy_for(id, generation, board)?;
+        if self.outfits[id.at()].replicas.boards.len() == REPLICAS {
+            return self.volunteer(id, generation, board);
+        }
+        self.begin_replica_move(id, lost, board)?;
+        self.additions[id.at()].vacated.set(lost, false);
+        self.record_event(EventKind::Rebuilding, Reason::None, board, Some(id));
+        Ok(id.0)
+    }
+
+    fn begin_replica_move(
+        &mut self,
+        id: GuestId,
+        from: BoardId,
+        to: BoardId,
+    ) -> Result<(), Denied> {
+        let boards = self.outfits[id.at()].replicas.boards | BoardSet::of(to);
+        self.set_replica_boards(id, boards, Some(from))
+    }
+
+    /// Drops the replica on `from` at once, in favour of one on `to`. A move continues, unless it was leaving `to`.
+    pub(super) fn replace_replica(
+        &mut self,
+        id: GuestId,
+        from: BoardId,
+        to: BoardId,
+    ) -> Result<(), Denied> {
+        let set = &self.outfits[id.at()].replicas;
+        let boards = set.boards.without(from) | BoardSet::of(to);
+        let leaving = set.leaving().filter(|it| *it != to);
+        self.set_replica_boards(id, boards, leaving)
+    }
+
+    /// Changes the boards of a guest's replicas, and keeps the number of copies that it is to have.
+    fn set_replica_boards(
+        &mut self,
+        id: GuestId,
+        boards: BoardSet,
+        leaving: Option<BoardId>,
+    ) -> Result<(), Denied> {
+        let rules = self.outfits[id.at()].replicas.rules;
+        self.relocate_replicas(id, boards)?;
+        let set = &mut self.outfits[id.at()].replicas;
+        set.rules = rules;
+        set.former = set.former | leaving.into_iter().collect();
+        Ok(())
+    }
+
+    /// Drops each leaving replica that its guest can do without.
+    pub(super) fn finish_replica_moves(&mut self) {
+        for id in (0..).map(GuestId).take(self.guest_slots()) {
+            let set = &self.outfits[id.at()].replicas;
+            let (Some(leaving), staying) = (set.leaving(), set.staying()) else {
+                continue;
+            };
+            let can_go = self.in_sync(id).covers(staying)
+                && self.replica_writer(id) != Some(leaving)
+                && !self.awaits_board(id);
+            // That is refused while the guest migrates, and is then tried again after the next entry.
+            if !can_go || self.set_replica_boards(id, staying, None).is_err() {
+                continue;
+            }
+            // A board removes what is left of a rebuilt copy, but what an operator has moved away stays.
+            let is_rebuilt = !self.additions[id.at()].vacated.has(leaving);
+            self.outfits[id.at()]
+                .replicas
+                .former
+                .set(leaving, is_rebuilt);
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! What is left to a guest whose current copy is gone. Advice names only a copy that the boards would accept.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::state::readiness::Readiness;
+use cluster_proto::state::types::EventKind;
+
+use super::{board_names, boards_of, is_member, names_of};
+use crate::ClusterView;
+
+/// The boards that report their copy of a guest without an owner in this state.
+pub(super) fn boards_with(view: &ClusterView, id: GuestId, readiness: Readiness) -> BoardSet {
+    let reports = |board: &BoardId| view.volume_report(*board).of(id) == readiness;
+    boards_of(&view.state, id).iter().filter(reports).collect()
+}
+
+/// The boards whose copy of a guest without an owner is only partly written.
+pub(crate) fn incomplete_boards(view: &ClusterView, id: GuestId) -> BoardSet {
+    // A report may be older than the copy's admission.
+    let admitted = view.state.replicas(id).map(|_| view.state.in_sync(id));
+    boards_with(view, id, Readiness::Incomplete) - admitted.unwrap_or_default()
+}
+
+/// The online boards whose copy can be forced.
+pub(super) fn forceable_boards(view: &ClusterView, id: GuestId) -> BoardSet {
+    let mut unusable = boards_with(view, id, Readiness::Missing) | incomplete_boards(view, id);
+    let set = view.state.replicas(id);
+    if set.is_some_and(|it| !it.in_sync.is_empty()) {
+        // The guest has data, and these copies have never had any of it.
+        unusable = unusable | boards_with(view, id, Readiness::Unused);
+    }
+    let boards = (boards_of(&view.state, id) - unusable).iter();
+    boards.filter(|it| is_member(view, *it)).collect()
+}
+
+/// How to continue without the copies on `lost`, as a clause.
+pub(crate) fn without(view: &ClusterView, id: GuestId, lost: BoardSet) -> String {
+    let (name, usable) = (view.guest_name(id), forceable_boards(view, id) - lost);
+    match newest(view, id, usable) {
+        _ if usable.is_empty() => last_resort(view, id),
+        Some(board) => format!(
+            "`hearth volume force {name} --board {}` starts it from the copy there",
+            view.board_name(board)
+        ),
+        None => choose_yourself(&name),
+    }
+}
+
+/// The clause for copies of which none is known to be newer than the others.
+pub(super) fn choose_yourself(guest: &str) -> String {
+    format!(
+        "look at each copy (`hearth volume export VOLUME FILE --board BOARD`), and choose one with `hearth volume \
+         force {guest} --board BOARD`"
+    )
+}
+
+/// The clause for a guest without any complete copy.
+pub(crate) fn last_resort(view: &ClusterView, id: GuestId) -> String {
+    let restore = "restore a backup (`hearth backup list`)";
+    let (incomplete, volumes) = (incomplete_boards(view, id), names_of(&view.state, id));
+    let Some(board) = incomplete.iter().next() else {
+        return restore.into();
+    };
+    let volume = match &volumes[..] {
+        [only] => only.as_str(),
+        _ => "VOLUME",
+    };
+    format!(
+        "{restore}. The copy on {} is incomplete and cannot be used, but `hearth volume export {volume} FILE \
+         --board {} --salvage` saves what it has",
+        board_names(view, incomplete),
+        view.board_name(board)
+    )
+}
+
+/// The one of these copies that was in sync last, if that is known.
+fn newest(view: &ClusterView, id: GuestId, boards: BoardSet) -> Option<BoardId> {
+    let members = view.state.replicas(id)?.members();
+    if boards.len() == 1 {
+        return boards.iter().next();
+    }
+    if members.is_empty() {
+        return None;
+    }
+    // The oldest events are forgotten first, so a board without one has left the set before the others.
+    let departures = (view.state.events.iter())
+        .filter(|it| (it.what, it.guest) == (EventKind::OutOfStep, Some(id)))
+        .filter_map(|it| it.board.filter(|it| boards.has(*it)));
+    (boards & members).iter().next().or(departures.last())
+}

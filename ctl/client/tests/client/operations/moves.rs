@@ -1,0 +1,222 @@
+//! Copies that move or are rebuilt while boards fail, on boards with real pools. An unfinished copy never counts.
+
+use std::time::Duration;
+
+use cluster_proto::ids::{BoardId, BoardSet};
+use cluster_proto::state::types::{Denied, Operation, Outcome, Replicas, Wanted};
+use hearth_client::volumes::{plan_copies, plan_export, plan_force, plan_move};
+use hearth_client::{Client, Code, Plan as _, status};
+use test_boards::{Boards, Io};
+
+use super::backups::boards::RealBoards;
+use super::rig::*;
+
+const DB_TABLE: &str = "\
+[[guest]]
+name = 'db'
+memory = 16
+kernel = 'disks'
+nic = [{}]
+disk = [{ image = 'rows.img', volume = 'data', size = 8, copies = 2, replace_after = 60 }]
+";
+const PIECE: usize = 32 << 10;
+/// What the guest has written: enough for a resync to be interrupted.
+const DATA_BYTES: usize = 4 * MIB;
+const PATIENCE: Duration = Duration::from_secs(120);
+
+/// A cluster whose guest `db` runs on alpha, and has its other copy on beta.
+fn start() -> Rig<RealBoards> {
+    let rig = Rig::real(DB_TABLE);
+    rig.connect();
+    rig.want(DB, Wanted::Stopped);
+    rig.want(DB, Wanted::Running);
+    rig.boards(|it| {
+        assert_eq!(it.owner("db"), Some(ALPHA));
+        (0..DATA_BYTES)
+            .step_by(PIECE)
+            .for_each(|at| it.write("db", at, &[b'd'; PIECE]));
+    });
+    rig
+}
+
+fn set(boards: &Boards) -> Replicas {
+    boards.state(|it| it.replicas(DB).unwrap().clone())
+}
+
+fn board_set(boards: &[usize]) -> BoardSet {
+    boards.iter().map(|it| BoardId(*it as u8)).collect()
+}
+
+fn troubles(client: &mut Client) -> String {
+    status::query(client).unwrap().troubles.join("\n")
+}
+
+impl Rig<RealBoards> {
+    /// Turns alpha off once gamma has the beginning of the data.
+    fn lose_sender(&self) {
+        self.boards(|it| {
+            let deadline = it.now() + PATIENCE;
+            while it.size(GAMMA, "data").is_none() || it.read(GAMMA, "data", 1).unwrap() != b"d" {
+                assert!(it.now() < deadline, "no resync begins");
+                let step = match set(it).boards.has(BoardId(GAMMA as u8)) {
+                    true => Duration::from_millis(1),
+                    false => Duration::from_millis(200),
+                };
+                it.sleep(step);
+            }
+            it.turn_off(ALPHA);
+            assert!(it.read(GAMMA, "data", DATA_BYTES).unwrap().ends_with(&[0]));
+        });
+    }
+
+    /// Moves beta's copy to gamma, and waits for nothing.
+    fn begin_move(&self) {
+        let (client, request) = (
+            &mut self.client(),
+            request!("guest": "db", "from": "beta", "to": "gamma"),
+        );
+        plan_move(client, request).unwrap().execute(client).unwrap();
+    }
+
+    /// Waits until the guest has its copies on these boards alone, and checks their data.
+    #[track_caller]
+    fn expect_copies_on(&self, boards: &[usize]) {
+        let wanted = board_set(boards);
+        self.boards(|it| {
+            let is_whole =
+                |it: &Boards| set(it).boards == wanted && it.state(|it| it.in_sync(DB)) == wanted;
+            assert!(it.wait(PATIENCE, is_whole), "{:?}", set(it));
+            assert_eq!(usize::from(set(it).rules.copies), boards.len());
+            for &board in boards {
+                assert!(it.read(board, "data", DATA_BYTES).unwrap() == [b'd'; DATA_BYTES]);
+            }
+        });
+    }
+
+    /// Leaves the stopped guest with an incomplete copy on gamma, while alpha and beta are off.
+    fn with_only_an_incomplete_copy() -> Self {
+        let rig = start();
+        rig.power(BETA, false);
+        rig.want(DB, Wanted::Stopped);
+        rig.lose_sender();
+        rig
+    }
+}
+
+#[test]
+fn the_guest_runs_from_the_old_copy_if_the_sender_dies() {
+    let rig = start();
+    rig.begin_move();
+    rig.lose_sender();
+    rig.boards(|it| {
+        assert!(it.wait(PATIENCE, |it| it.owner("db") == Some(BETA)));
+        it.sleep(Duration::from_secs(3));
+        let last = (DATA_BYTES / 512 - 1) as u64;
+        assert_eq!(it.io("db", Io::Read(last, 512)), [b'd'; 512]);
+    });
+    // The boards give alpha up after `replace_after`, and beta stays instead.
+    rig.expect_copies_on(&[BETA, GAMMA]);
+}
+
+#[test]
+fn the_boards_finish_the_move_of_a_stopped_guests_copy_after_a_power_cut() {
+    let rig = start();
+    rig.want(DB, Wanted::Stopped);
+    rig.begin_move();
+    rig.lose_sender();
+    rig.boards(|it| {
+        it.turn_off(BETA);
+        it.turn_off(GAMMA);
+        (ALPHA..=GAMMA).for_each(|board| it.turn_on(board));
+    });
+    rig.expect_copies_on(&[ALPHA, GAMMA]);
+    assert_eq!(troubles(&mut rig.client()), "");
+}
+
+#[test]
+fn a_move_can_be_repeated_or_cancelled_and_other_changes_wait_for_it() {
+    let rig = start();
+    rig.begin_move();
+    rig.boards(|it| it.turn_off(GAMMA));
+    rig.begin_move();
+    let client = &mut rig.client();
+    assert_fails(
+        plan_copies(client, request!("name": "data", "copies": 3)),
+        Code::Busy,
+    );
+    let cancel = plan_move(client, request!("guest": "db", "to": "beta")).unwrap();
+    cancel.execute(client).unwrap();
+    rig.expect_copies_on(&[ALPHA, BETA]);
+}
+
+#[test]
+fn a_rebuilds_incomplete_copy_is_refused_and_the_lost_one_is_advised() {
+    let rig = Rig::with_only_an_incomplete_copy();
+    // What gamma knows about its copy has to be on its disk.
+    rig.power(GAMMA, false);
+    rig.power(GAMMA, true);
+    rig.power(BETA, true);
+    let client = &mut rig.client();
+    let advice = troubles(client);
+    assert!(
+        advice.contains("`hearth volume force db --board beta`"),
+        "{advice}"
+    );
+    let error = plan_force(client, request!("guest": "db", "board": "gamma")).unwrap_err();
+    assert!(error.message.contains("on gamma is incomplete"), "{error}");
+    let (guest, board) = (DB, BoardId(GAMMA as u8));
+    let why = Denied::NoData;
+    assert_eq!(
+        client.propose(Operation::Force { guest, board }).unwrap(),
+        Outcome::Refused { why }
+    );
+
+    let force = plan_force(client, request!("guest": "db", "board": "beta")).unwrap();
+    force.execute(client).unwrap();
+    rig.expect_copies_on(&[BETA, GAMMA]);
+}
+
+#[test]
+fn an_incomplete_copy_that_is_forced_while_its_board_is_off_never_counts() {
+    let rig = Rig::with_only_an_incomplete_copy();
+    rig.power(GAMMA, false);
+    rig.power(BETA, true);
+    rig.boards(|it| it.turn_on(ALPHA));
+    let (guest, board) = (DB, BoardId(GAMMA as u8));
+    rig.boards(|it| assert!(it.wait(PATIENCE, |it| it.state(|it| it.tenure(board).0 == 0))));
+    rig.submit(Operation::Force { guest, board });
+    rig.submit(Operation::Want {
+        guest,
+        wanted: Wanted::Running,
+    });
+    rig.power(GAMMA, true);
+    rig.boards(|it| it.sleep(Duration::from_secs(20)));
+    assert!(!rig.runs(DB) && rig.boards(|it| set(it).forced));
+    let client = &mut rig.client();
+    let advice = troubles(client);
+    assert!(
+        advice.contains("the copy on gamma was chosen, but"),
+        "{advice}"
+    );
+    let force = plan_force(client, request!("guest": "db", "board": "alpha")).unwrap();
+    force.execute(client).unwrap();
+    rig.expect_copies_on(&[ALPHA, GAMMA]);
+}
+
+#[test]
+fn an_incomplete_copy_is_exported_only_as_salvage() {
+    let rig = Rig::with_only_an_incomplete_copy();
+    rig.power(BETA, true);
+    let (client, file) = (&mut rig.client(), rig.path("half.img"));
+    let plain = plan_export(
+        client,
+        request!("name": "data", "file": file, "boards": ["gamma"]),
+    );
+    assert_fails(plain, Code::Conflict);
+    let salvage = plan_export(
+        client,
+        request!("name": "data", "file": file, "boards": ["gamma"], "salvage": true),
+    );
+    let exported = salvage.unwrap().execute(client).unwrap();
+    assert!(exported.damage.is_some() && std::fs::read(&file).unwrap().starts_with(b"d"));
+}
