@@ -47,7 +47,7 @@ pub fn repair_table(path: &Path) -> Result<Done> {
     }
 }
 
-/// `accepts` is shown the snapshots that go with the volume, if there are any. Returns `None` if it declines.
+/// On a pool, `accepts` is shown what would be lost. Returns `None` if it declines.
 pub fn remove(
     path: &Path,
     name: &Label,
@@ -60,11 +60,17 @@ pub fn remove(
     }
 }
 
-pub fn import(path: &Path, name: &Label, image: &hearth_pack::ImageSource) -> Result<Done> {
+/// Asks as [`remove`] does.
+pub fn import(
+    path: &Path,
+    name: &Label,
+    image: &hearth_pack::ImageSource,
+    accepts: impl FnOnce(&[String]) -> Result<bool>,
+) -> Result<Option<Done>> {
     let disk = open_disk(path, Access::Write)?;
     match disk.pool_label() {
-        Some(label) => pool::import(&disk, &label, name, image),
-        None => extents::import(&disk, name, image),
+        Some(label) => pool::import(&disk, &label, name, image, accepts),
+        None => extents::import(&disk, name, image).map(Some),
     }
 }
 

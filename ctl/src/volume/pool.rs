@@ -133,11 +133,13 @@ pub fn remove(
     let incomplete = dataset_info::find(open.pool(), Role::IncompleteVolume(name.as_str()));
     let volume = find(open, name).or_else(|error| incomplete.ok_or(error))?;
     let removed = report(open, name, &volume);
-    let losses: Vec<_> = removed
-        .snapshot_names()
-        .map(|it| format!("snapshot {it} of volume {name} is lost with it"))
-        .collect();
-    if !losses.is_empty() && !accepts(&losses)? {
+    let mut losses = vec![format!(
+        "volume {name} is lost ({})",
+        Size(size_of_dataset(&volume))
+    )];
+    let snapshots = removed.snapshot_names();
+    losses.extend(snapshots.map(|it| format!("snapshot {it} of volume {name} is lost with it")));
+    if !accepts(&losses)? {
         return Ok(None);
     }
     // The volume goes last, so that a crash leaves no snapshot for the next volume of that name.
@@ -156,7 +158,8 @@ pub fn import(
     label: &PoolLabel,
     name: &Label,
     image: &hearth_pack::ImageSource,
-) -> Result<Done> {
+    accepts: impl FnOnce(&[String]) -> Result<bool>,
+) -> Result<Option<Done>> {
     let open = &mut PoolDisk::open_to_write(disk, label)?;
     let volume = find(open, name)?;
     let (old, bytes, mut metadata) = (volume.id, size_of_dataset(&volume), volume.metadata());
@@ -168,6 +171,10 @@ pub fn import(
         _ => bytes,
     };
     let free = free_bytes(open.pool());
+    let loss = format!("the contents of volume {name} are lost ({})", Size(bytes));
+    if needed <= free && !accepts(&[loss])? {
+        return Ok(None);
+    }
     let created = match needed <= free {
         true => create_incomplete(open, name, kind, blocks)?,
         false => None,
@@ -204,7 +211,7 @@ pub fn import(
     ];
     open.call(|pool, _| pool.update_all(&exchange))?;
     delete_incomplete(open, name)?;
-    Ok(Done::Imported(report(open, name, &find(open, name)?)))
+    Ok(Some(Done::Imported(report(open, name, &find(open, name)?))))
 }
 
 /// The space that an image takes as a thin volume.

@@ -139,7 +139,11 @@ fn volumes_are_reserved_or_thin_and_give_their_space_back() {
         folder.done("export disk.img big big.raw")["volume"],
         big["volume"]
     );
-    folder.done("remove disk.img big");
+    assert_eq!(
+        folder.fails("remove disk.img big", 3)["code"],
+        "confirmation_required"
+    );
+    folder.done("remove disk.img big --yes");
     assert_eq!(folder.done("list disk.img"), before);
     folder.done("check disk.img");
 }
@@ -155,7 +159,12 @@ fn a_snapshot_outlives_an_import_and_is_not_removed_unasked() {
     );
     folder.assert_holds("data --snapshot monday", "data.raw");
     folder.put("new.raw", b"new");
-    folder.done("import disk.img data new.raw");
+    assert_eq!(
+        folder.fails("import disk.img data new.raw", 3)["code"],
+        "confirmation_required"
+    );
+    folder.assert_holds("data", "data.raw");
+    folder.done("import disk.img data new.raw --yes");
     folder.assert_holds("data", "new.raw");
     assert_eq!(
         folder.fails("remove disk.img data", 3)["code"],
@@ -278,7 +287,7 @@ fn an_unreadable_image_leaves_the_volume_as_it_was() {
         let folder = Folder::new(format);
         // Only the second half is unreadable, so an import that began would overwrite the first.
         folder.put("cut.qcow2", &test_kit::truncated_qcow2());
-        folder.fails("import disk.img data cut.qcow2", 3);
+        folder.fails("import disk.img data cut.qcow2 --yes", 3);
         folder.assert_holds("data", "data.raw");
     }
 }
@@ -309,7 +318,7 @@ fn a_killed_import_leaves_the_old_contents_or_the_new() {
     for mib in (2..=64).step_by(2) {
         fs::write(&disk, &original).unwrap();
         let script = format!(
-            "ulimit -c 0; ulimit -f {}; exec \"$0\" volume import disk.img data new.raw",
+            "ulimit -c 0; ulimit -f {}; exec \"$0\" volume import disk.img data new.raw --yes",
             mib * 2048
         );
         let mut import = std::process::Command::new("sh");

@@ -237,7 +237,7 @@ struct Remove {
     /// The volume on that disk.
     #[arg(value_parser = volume_name)]
     name: Option<Label>,
-    /// Do not ask. The command asks in a running cluster, whose volumes may belong to several people.
+    /// Do not ask.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -250,7 +250,7 @@ impl Remove {
         if let Some(disk) = self.on.offline(disk) {
             let prompt = Prompt {
                 question: "Remove it?",
-                unattended: "--yes removes it with its snapshots",
+                unattended: "--yes removes it",
             };
             let removed = offline::remove(existing_disk(disk)?, &name, |losses| {
                 confirmed(losses, prompt, self.yes)

@@ -9,7 +9,8 @@ use hearth_pack::ImageSource;
 
 use super::operands::{OnBoards, named_file};
 use crate::always_waits::AlwaysWaits;
-use crate::commands::execute::{confirm_and_run, run_plan};
+use crate::commands::confirm::{Prompt, confirmed};
+use crate::commands::execute::{confirm_and_run, declined, run_plan};
 use crate::commands::image_options::ImageOptions;
 use crate::commands::output::Output;
 use crate::volume as offline;
@@ -29,7 +30,7 @@ pub struct Import {
     image: Option<PathBuf>,
     #[command(flatten)]
     image_options: ImageOptions,
-    /// Do not ask. The command asks in a running cluster, whose volumes may belong to several people.
+    /// Do not ask.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -40,11 +41,19 @@ pub struct Import {
 
 impl Import {
     pub fn run(&self) -> Result<Output> {
+        const QUESTION: &str = "Replace its contents?";
         let (disk, name, image) = named_file(&self.first, &self.second, self.image.as_deref());
         let image = self.image_options.fetch(image)?;
         if let Some(disk) = self.on.offline(disk) {
             let image = ImageSource::file(&image, self.image_options.raw);
-            return offline::import(disk, &name, &image).map(Output::displayed);
+            let prompt = Prompt {
+                question: QUESTION,
+                unattended: "--yes replaces the contents",
+            };
+            let imported = offline::import(disk, &name, &image, |losses| {
+                confirmed(losses, prompt, self.yes)
+            })?;
+            return Ok(imported.map_or_else(declined, Output::displayed));
         }
         let request = ImportRequest {
             raw: self.image_options.raw,
@@ -54,7 +63,7 @@ impl Import {
         };
         self.on.target.change(|client| {
             let plan = plan_import(client, &request)?;
-            confirm_and_run(client, plan, "Replace its contents?", self.yes, Output::of)
+            confirm_and_run(client, plan, QUESTION, self.yes, Output::of)
         })
     }
 }
