@@ -202,6 +202,10 @@ pub(super) struct Stream<R> {
     /// The block that the follower waits for, and the number of its newest such report.
     pub damaged: Option<DamagedBlock>,
     pub damage_reports: u32,
+    /// True once the follower has shown a block that may be a good copy of a lost one. It then has to take a snapshot,
+    /// whose record `is_keeping_due`, before the resync overwrites that block.
+    pub has_unproven_block: bool,
+    pub is_keeping_due: bool,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
@@ -242,6 +246,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             prunes_done: 0,
             damaged: None,
             damage_reports: 0,
+            has_unproven_block: false,
+            is_keeping_due: false,
         }
     }
 

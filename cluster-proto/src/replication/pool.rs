@@ -19,6 +19,9 @@ pub const MAX_SNAPSHOT_NAME: usize = 63;
 pub const MAX_SNAPSHOTS: usize = 64;
 /// How the name of a snapshot starts that keeps flushed writes from being overwritten by an older copy.
 pub const DIVERGED_PREFIX: &str = "diverged-";
+/// How the name of such a snapshot starts if it is taken in the middle of a resync, to keep blocks that may be good
+/// copies of damaged ones. Only those blocks are of use.
+pub const UNPROVEN_PREFIX: &str = "diverged-blocks-";
 /// How the name of a backup's snapshot starts. A board deletes such a snapshot by itself when its pool is full.
 pub const BACKUP_PREFIX: &str = "auto-backup";
 /// As a snapshot's size: whatever size the volume has.

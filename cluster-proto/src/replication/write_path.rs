@@ -9,13 +9,17 @@
 //!
 //! Tests for a [`Mutation`] select deliberate faults for the simulator. They are always false on a board.
 
+use core::fmt::Write as _;
 use core::task::Poll;
 
 use super::fault::{Fault, Mutation};
 use super::link::RecordOrigin;
 use super::owner::{Owner, Send};
 use super::peer::{Progress, Stream};
-use super::pool::{Dataset, PoolVolumes, set_background};
+use super::pool::{
+    Dataset, PoolVolumes, SnapshotInfo, UNPROVEN_PREFIX, WHOLE_VOLUME, set_background,
+};
+use super::pool_messages::PoolRecord;
 use super::queue::{Action, DiskState, Entry, RequestQueue, SectorRange};
 use super::record::{DIGEST, HEAD, Record};
 use super::request::{Request, RequestKind};
@@ -111,6 +115,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 self.poll_again |= has_pool;
             } else if core::mem::take(&mut stream.is_metadata_due) {
                 stream.begin_metadata(stream.metadata);
+            } else if core::mem::take(&mut stream.is_keeping_due) {
+                stream.begin_keeping(self.sizes.len());
             } else if let Some(is_whole) = stream.settle_due.take() {
                 // Tells the follower that a comparison has ended, of the whole volumes or only of their changes.
                 (stream.link).begin(&Record::Settle { is_whole }, &[], 0, RecordOrigin::Other);
@@ -198,6 +204,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     fn begin_metadata(&mut self, metadata: ReplicaMetadata) {
         self.metadata_sent += 1;
         (self.link).begin(&Record::Mark, &metadata.to_bytes(), 0, RecordOrigin::Other);
+    }
+
+    /// Starts the record for a snapshot that keeps the follower's unproven blocks.
+    #[cold]
+    fn begin_keeping(&mut self, volumes: usize) {
+        let id = (self.key.digest(UNPROVEN_PREFIX.as_bytes()) ^ (u64::from(self.name) << 32)) | 1;
+        let mut name = heapless::String::new();
+        let fits = write!(name, "{UNPROVEN_PREFIX}{:x}", id >> 40);
+        debug_assert!(fits.is_ok(), "the name is short");
+        let snapshot = PoolRecord::Snapshot {
+            info: SnapshotInfo { id, time: 0, name },
+            sizes: core::iter::repeat_n(WHOLE_VOLUME, volumes).collect(),
+        };
+        let record = Record::Pool { position: None };
+        (self.link).begin(&record, &snapshot.to_bytes(), 0, RecordOrigin::Other);
     }
 
     /// Starts a [`Record::Prune`], if both boards have pools and any of the volumes has a tombstone.

@@ -24,6 +24,8 @@ pub(super) enum Proof {
     Version,
     /// Extents record no versions, so the checksum and the [write intents](crate::replication::intents) decide.
     Extents,
+    /// There is none. Its bytes repair nothing, but show whether they are worth keeping.
+    None,
 }
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
@@ -45,13 +47,61 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             self.fetch = None;
             return Poll::Ready(());
         }
-        let is_right = standing == Some(FollowerHealth::Ready)
-            && ready!(has_come)
-            && ready!(self.judge(repair, from, board));
-        match is_right {
-            true => repair.block.advance(Step::Write),
-            false => self.fetch = None,
+        if standing == Some(FollowerHealth::Ready) {
+            let keeps_nothing = stream.is_some_and(|it| {
+                matches!(it.progress, Progress::Resyncing { .. }) && !it.has_unproven_block
+            });
+            match (repair.block.proof, ready!(has_come)) {
+                (Proof::Version, false) if keeps_nothing => {
+                    repair.block.proof = Proof::None;
+                    self.fetches += 1;
+                    self.fetch = Some(Fetch::for_repair(repair.current().0, from, self.fetches));
+                    return Poll::Pending;
+                }
+                (Proof::None, true) => return self.keep_unproven_block(repair, from, board),
+                (_, true) if ready!(self.judge(repair, from, board)) => {
+                    repair.block.advance(Step::Write);
+                    return Poll::Ready(());
+                }
+                _ => {}
+            }
         }
+        self.fetch = None;
+        Poll::Ready(())
+    }
+
+    /// A replica that is being resynced has sent a block whose version it cannot prove. Unless the checksum refutes
+    /// those bytes they may be the only good copy, so the replica takes a snapshot before it is overwritten.
+    fn keep_unproven_block(
+        &mut self,
+        repair: &Repair,
+        from: BoardId,
+        board: &mut impl Board,
+    ) -> Poll<()> {
+        let (block, at) = repair.current();
+        let Some(theirs) = self.fetch.as_mut().map(Fetch::bytes) else {
+            return Poll::Ready(());
+        };
+        let may_be_good = if repair.snapshot.is_some() || is_void(board, &block) {
+            // No checksum is at hand, but a hole is not worth keeping.
+            theirs.iter().any(|it| *it != 0)
+        } else {
+            board.memory(at, block.bytes()).swap_with_slice(theirs);
+            let verified = verify(board, block, at);
+            board.memory(at, block.bytes()).swap_with_slice(theirs);
+            let Some(verified) = verified else {
+                return Poll::Pending;
+            };
+            verified.wrong == 0
+        };
+        let stream = self
+            .peer_index(from)
+            .and_then(|at| self.peers[at].stream.as_mut());
+        if let Some(stream) = stream.filter(|_| may_be_good) {
+            stream.has_unproven_block = true;
+            stream.is_keeping_due = true;
+        }
+        self.fetch = None;
         Poll::Ready(())
     }
 

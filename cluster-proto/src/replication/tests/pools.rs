@@ -7,6 +7,7 @@ use crate::replication::comparison::Comparison;
 use crate::replication::full_pool::ReturnedWrite;
 use crate::replication::lineage::Lineage;
 use crate::replication::owner::OwnerError;
+use crate::replication::pool::UNPROVEN_PREFIX;
 use crate::replication::queue::{Action, RequestQueue};
 use crate::replication::volume_change::{ChangeError, VolumeChange};
 use crate::replication::{NO_CHECKSUM, SEGMENT};
@@ -301,6 +302,9 @@ fn a_returning_copy_repairs_only_the_blocks_whose_version_it_has() {
                 (vec![&0], 1)
             );
         }
+        let kept = &cluster.its.card.snapshots[0];
+        assert!(kept.0.name.starts_with(UNPROVEN_PREFIX) && kept.1.damaged.is_empty());
+        assert_eq!(kept.1.blocks[&0], 1);
     }
 }
 

@@ -72,15 +72,42 @@ impl World {
         }
     }
 
+    /// A board has lost its power, and so may differ from the others in the last changes.
+    pub(super) fn note_power_cut(&mut self, at: usize) {
+        if self.expects_repair {
+            let mut blocks = Vec::from_iter(self.guest.unflushed());
+            blocks.extend(
+                self.boards[at]
+                    .pool()
+                    .into_iter()
+                    .flat_map(|it| it.rewritten_last()),
+            );
+            self.note_unshared_writes(blocks);
+        }
+    }
+
     /// Another copy may lack writes to these blocks. Pools record a write by chunk, so that copy cannot prove that it
     /// has the version of any other block there.
-    pub(super) fn note_unshared_writes(&mut self, blocks: impl IntoIterator<Item = BlockId>) {
+    fn note_unshared_writes(&mut self, blocks: impl IntoIterator<Item = BlockId>) {
         let pools = self.boards.iter_mut().filter_map(Node::pool).count();
         if self.expects_repair && pools > 1 {
             for (volume, block) in blocks {
                 let first = block - block % BLOCKS;
-                self.beyond_repair
+                self.unprovable
                     .extend((first..first + BLOCKS).map(|it| (volume, it)));
+            }
+        }
+    }
+
+    /// A block whose version no copy can prove may stay lost, but only if a board has kept it in a snapshot of its own.
+    fn note_kept_blocks(&mut self) {
+        for pool in self.boards.iter_mut().filter_map(Node::pool) {
+            // The operator's snapshots have small IDs.
+            for contents in pool.snapshots().split_off(&u32::MAX.into()).values() {
+                let intact = contents.sectors().filter(|it| it.2.is_some());
+                let blocks = intact.map(|(volume, sector, _)| (volume, sector / BLOCK_SECTORS));
+                self.beyond_repair
+                    .extend(blocks.filter(|it| self.unprovable.contains(it)));
             }
         }
     }
@@ -104,7 +131,10 @@ impl World {
                 .find_map(|it| it.wake_group().owner_mut());
             let found = owner.and_then(|it| it.compare(*id.get_or_insert(self.now.0), false));
             match found {
-                Some(found) if found.done == Comparison::DONE => return Ok(()),
+                Some(found) if found.done == Comparison::DONE => {
+                    self.note_kept_blocks();
+                    return Ok(());
+                }
                 Some(found) if !found.is_broken => {}
                 _ => id = None,
             }

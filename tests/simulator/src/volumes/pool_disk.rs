@@ -252,6 +252,21 @@ impl PoolDisk {
         numbers
     }
 
+    /// The blocks that were rewritten outside a history after their volume's last write, as a repair may do.
+    pub fn rewritten_last(&mut self) -> Vec<BlockId> {
+        let mut rewritten = Vec::new();
+        for (volume, name) in NAMES.iter().enumerate() {
+            let found = self.pool().find(name).expect("nobody removes a volume");
+            let (id, position, blocks) = (found.id, found.position, found.properties.blocks);
+            for block in (0..blocks).filter(|_| !position.is_multiple_of(2)) {
+                if self.run_job(|pool, io| pool.last_change(io, id, block)) == Ok(position) {
+                    rewritten.push((volume, block as usize));
+                }
+            }
+        }
+        rewritten
+    }
+
     /// What each snapshot holds, by its ID. A volume that lacks it has no sectors.
     pub fn snapshots(&mut self) -> BTreeMap<u64, Contents> {
         let mut all = BTreeMap::new();

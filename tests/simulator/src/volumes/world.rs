@@ -106,9 +106,11 @@ pub struct World {
     pub(super) is_damaged: bool,
     /// Every damaged block has a good copy, so all have to be repaired in the end.
     pub(super) expects_repair: bool,
-    /// The exceptions: blocks that the guest has changed in part while no other copy was in sync, and between pools
-    /// those in a chunk with a write that another copy may lack.
+    /// The exceptions: blocks that the guest has changed in part while no other copy was in sync, and unprovable
+    /// ones that a snapshot has kept.
     pub(super) beyond_repair: BTreeSet<BlockId>,
+    /// The blocks in a chunk with a write that another pool may lack.
+    pub(super) unprovable: BTreeSet<BlockId>,
     /// A disk was made to fail requests.
     pub(super) has_disk_failed: bool,
     pub(super) operator: Operator,
@@ -157,6 +159,7 @@ impl World {
             is_damaged: false,
             expects_repair: false,
             beyond_repair: BTreeSet::new(),
+            unprovable: BTreeSet::new(),
             has_disk_failed: false,
             operator: Operator::default(),
             is_busy: false,
@@ -325,7 +328,7 @@ impl World {
         }
         self.frames.retain(|it| it.from != at && it.to != at);
         self.shared = self.guest.newest();
-        self.note_unshared_writes(Vec::from_iter(self.guest.unflushed()));
+        self.note_power_cut(at);
     }
 
     /// A board is there again, if it was not.

@@ -105,17 +105,17 @@ fn damage_and_outage(dice: &mut Dice, copies: usize) -> Strikes {
     strikes
 }
 
-/// The same while the guest rests, so that each copy can prove the version of every block.
+/// The same while the guest rests, so that the copies can prove their versions.
 fn damage_and_outage_at_rest(dice: &mut Dice, copies: usize) -> Strikes {
     let mut strikes = work_and_rest();
     strikes.extend([
-        // This flushes all writes.
         (BUSY, Strike::Snapshot),
-        (BUSY, Strike::Damage(dice.pick(copies), any_decay(dice), 3)),
+        (QUIET, Strike::Damage(dice.pick(copies), any_decay(dice), 3)),
+        (1, Strike::ExpectRepair),
         (1, Strike::Outage),
     ]);
     strikes.extend(boot_all(copies));
-    strikes.push((QUIET, Strike::ExpectRepair));
+    strikes.push((QUIET, Strike::Idle(false)));
     strikes
 }
 

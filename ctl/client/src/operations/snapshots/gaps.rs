@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::replication::pool::{BACKUP_PREFIX, DIVERGED_PREFIX};
+use cluster_proto::replication::pool::{BACKUP_PREFIX, DIVERGED_PREFIX, UNPROVEN_PREFIX};
 
 use crate::cluster::words::listed;
 use crate::operations::replicas::names_of;
@@ -96,6 +96,13 @@ fn of_guest(
         _ => "VOLUME",
     };
     let diverged = diverged.iter().map(|(name, board)| {
+        if name.starts_with(UNPROVEN_PREFIX) {
+            return format!(
+                "{guest} has lost damaged blocks, and snapshot {name} on {board} has a copy of them that may be out of \
+                 date: read it (`hearth volume export {volume} FILE --snapshot {name} --board {board} --salvage`), and \
+                 then delete it (`hearth guest snapshot {guest} {name} --delete`)"
+            );
+        }
         format!(
             "{guest} continued from another copy, and snapshot {name} on {board} may have writes that it \
              lacks: read it (`hearth volume export {volume} FILE --snapshot {name} --board {board}`) or return to it \

@@ -5,6 +5,7 @@
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::placement::{Verdict, verdict};
+use cluster_proto::replication::pool::UNPROVEN_PREFIX;
 use cluster_proto::service::jobs::{JobTask, ReplicaRank};
 use cluster_proto::state::types::{Operation, PowerOffAction, Wanted};
 use el2_hyp::volume::Label;
@@ -206,6 +207,13 @@ pub(crate) struct Rollback {
 
 impl Rollback {
     fn check(client: &mut Client, request: &RollbackRequest) -> Result<Self> {
+        if request.snapshot.starts_with(UNPROVEN_PREFIX) {
+            return Err(Code::Refused.error(format!(
+                "snapshot {} was taken in the middle of a resync, and is no consistent state of {}. `hearth status` \
+                 says how to read its blocks",
+                request.snapshot, request.guest
+            )));
+        }
         let keep_as = request.keep_as.as_deref().map(volume_name).transpose()?;
         let guest = GuestVolumes::query(client, &request.guest)?;
         client.permit(&guest.view, guest.guest, Use::Stop)?;

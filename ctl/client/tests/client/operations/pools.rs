@@ -148,6 +148,27 @@ fn local_volumes_and_stopped_guests_are_scrubbed() {
 }
 
 #[test]
+fn the_snapshot_of_unproven_blocks_is_reported_and_cannot_be_returned_to() {
+    let rig = Rig::with_pools();
+    let client = &mut rig.connect();
+    take(client, "db", "kept").unwrap();
+    rig.disk(BETA, |it| {
+        it.volumes.get_mut("data").unwrap().snapshots[0].name = "diverged-blocks-1f".into()
+    });
+    rig.disk(ALPHA, |it| {
+        it.volumes.get_mut("data").unwrap().snapshots.clear()
+    });
+    let notes = status::query(client).unwrap().notes.join("\n");
+    assert!(
+        notes.contains("--snapshot diverged-blocks-1f --board beta") && !notes.contains("rollback"),
+        "{notes}"
+    );
+    let request = request!("guest": "db", "snapshot": "diverged-blocks-1f", "stopped": true);
+    let plan = hearth_client::snapshots::plan_rollback(client, request);
+    assert_eq!(plan.err().map(|it| it.code), Some(Code::Refused));
+}
+
+#[test]
 fn the_snapshot_of_a_diverged_copy_is_reported_and_can_be_returned_to() {
     let rig = Rig::with_pools();
     let client = &mut rig.connect();

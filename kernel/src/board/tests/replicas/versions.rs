@@ -1,5 +1,6 @@
 //! Repairs of a block that ends in its own CRC-32C, as ext4's metadata does. All its versions have the same checksum.
 
+use cluster_proto::replication::pool::UNPROVEN_PREFIX;
 use cluster_proto::service::damage::Outcome;
 use storage::BLOCK_BYTES;
 
@@ -32,6 +33,18 @@ impl Lab {
 
     fn versions_in(&mut self, dataset: &str) -> [Option<u8>; 2] {
         [0, 1].map(|board| self.byte_of(board, dataset, SECTOR as u32 / 8))
+    }
+
+    /// The versions in the snapshots with which the follower has kept unproven blocks.
+    fn kept_versions(&mut self) -> Vec<Option<u8>> {
+        let queue = self.cluster.boards[1].parts.pool.lock().unwrap();
+        let names = queue
+            .pool()
+            .datasets()
+            .map(|it| it.properties.name.to_string());
+        let kept = Vec::from_iter(names.filter(|it| it.contains(UNPROVEN_PREFIX)));
+        drop(queue);
+        kept.iter().map(|it| self.versions_in(it)[1]).collect()
     }
 
     fn has_unrepaired_damage(&self, board: usize) -> bool {
@@ -93,4 +106,20 @@ fn a_copy_that_is_out_of_sync_repairs_a_block_that_has_not_changed_since() {
     assert_eq!(lab.versions_in("data"), [Some(OLD); 2]);
     assert!(lab.read_version() == Some(version(OLD)));
     assert!(!lab.has_unrepaired_damage(0));
+    assert_eq!(lab.kept_versions(), []);
+}
+
+#[test]
+fn a_copy_that_cannot_prove_its_version_is_kept_as_a_snapshot() {
+    let mut lab = Lab::without_follower();
+    lab.write(SECTOR + 8, 1);
+    // The trees know only which chunk has changed.
+    lab.edit(0, |pool| {
+        pool.apply(pool.end());
+        Ok(())
+    })
+    .unwrap();
+    lab.rot_and_resync(OLD);
+    assert!(lab.read_version().is_none());
+    assert_eq!(lab.kept_versions(), [Some(OLD)]);
 }
