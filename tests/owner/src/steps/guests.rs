@@ -186,11 +186,13 @@ fn end(owner: &mut Owner, command: &str, options: &str, runs: bool) -> Outcome {
 }
 
 pub fn stop(owner: &mut Owner) -> Outcome {
-    end(owner, "stop", "", false)
+    let option = if owner.dice.bool() { " --force" } else { "" };
+    end(owner, "stop", option, false)
 }
 
 pub fn restart(owner: &mut Owner) -> Outcome {
-    end(owner, "restart", "", true)
+    let option = if owner.dice.bool() { " --force" } else { "" };
+    end(owner, "restart", option, true)
 }
 
 pub fn shut_down(owner: &mut Owner) -> Outcome {
