@@ -1,7 +1,6 @@
 //! The power button, by which the operator asks a guest to shut down.
 
 use crate::guest::Guest;
-use crate::guest_agent::Status;
 use crate::host::Host;
 use crate::machine;
 use crate::vgic::{Intid, VcpuId};
@@ -9,13 +8,13 @@ use crate::vgic::{Intid, VcpuId};
 const BUTTON_INTID: Intid = Intid::shared(machine::POWER_BUTTON_SPI);
 
 impl Guest {
-    /// Whether the guest has enabled its power button or its agent. One that is suspended has disabled its devices, and
-    /// enables them again when a press wakes it.
+    /// Whether the guest has enabled its power button, or has ever had an agent, which a shutdown ends early. One that
+    /// is suspended has disabled its devices, and enables them again when a press wakes it.
     #[cold]
     pub fn can_be_asked_to_shut_down<H: Host>(&self, host: &H) -> bool {
         let mut has_agent = false;
         self.with_agent(host, &mut |session, _| {
-            has_agent = session.liveness() != Status::Absent
+            has_agent = session.has_had_agent()
         });
         has_agent || self.is_asleep() || self.has_enabled_button()
     }
@@ -28,7 +27,7 @@ impl Guest {
     }
 
     /// Presses the power button, and wakes the guest if it is suspended. Returns false if its machine has no button.
-    /// A guest that has not enabled its button is asked through its agent.
+    /// Its agent is asked too, if the button is not enabled or the press is a repeated one.
     ///
     /// A guest that is not listening misses the press, rather than acting on it much later, so callers repeat it. The
     /// guest may be frozen or quiesced: its RAM does not change then, and at worst its record lacks the press.
@@ -39,8 +38,9 @@ impl Guest {
         } else if !self.press_power_key(host) {
             return false;
         }
-        if !self.is_asleep() && !self.has_enabled_button() {
-            self.with_agent(host, &mut |session, now_ms| session.shut_down(now_ms));
+        if !self.is_asleep() {
+            let has_button = self.has_enabled_button();
+            self.with_agent(host, &mut |session, now_ms| session.shut_down(has_button, now_ms));
         }
         self.wake(host);
         true

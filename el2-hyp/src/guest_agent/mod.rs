@@ -174,6 +174,7 @@ struct Pings {
 #[derive(Default)]
 pub struct Session {
     is_connected: bool,
+    was_asked_to_shut_down: bool,
     /// The number of the newest synchronisation.
     serial: u32,
     /// Not zero while a thaw is owed.
@@ -235,10 +236,17 @@ impl Session {
         self.phase != Phase::Idle || self.owes_thaw() || self.relay.is_in_use()
     }
 
+    /// Whether an agent has ever had the port open. Only an open port is synchronised, and that count migrates.
+    pub fn has_had_agent(&self) -> bool {
+        self.is_connected || self.serial != 0
+    }
+
     /// Asks the agent to power its guest off, unless it is absent or busy. Nothing answers that, so callers repeat it.
-    pub fn shut_down(&mut self, now_ms: u64) {
+    /// A guest that `has_button` gets its first request by the button alone.
+    pub fn shut_down(&mut self, has_button: bool, now_ms: u64) {
         self.poll(now_ms);
-        if self.phase == Phase::Idle && self.obstacle().is_none() {
+        let is_repeated = core::mem::replace(&mut self.was_asked_to_shut_down, true);
+        if (is_repeated || !has_button) && self.phase == Phase::Idle && self.obstacle().is_none() {
             self.begin(Command::ShutDown);
         }
     }

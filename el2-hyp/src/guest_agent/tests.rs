@@ -234,7 +234,7 @@ proptest! {
 #[test]
 fn a_shutdown_is_sent_after_a_synchronisation_and_never_interrupts_a_freeze() {
     let mut frozen = Scene::frozen();
-    frozen.session.shut_down(frozen.now_ms);
+    frozen.session.shut_down(false, frozen.now_ms);
     assert_eq!(frozen.session.output(), b"");
 
     let Scene {
@@ -242,11 +242,15 @@ fn a_shutdown_is_sent_after_a_synchronisation_and_never_interrupts_a_freeze() {
         mut agent,
         now_ms,
     } = Scene::connected();
-    session.shut_down(now_ms);
+    session.shut_down(true, now_ms);
+    assert_eq!(session.output(), b"", "the button gets its chance first");
+    session.shut_down(true, now_ms);
     agent.accept(&mut session, usize::MAX);
     while let Some(answer) = agent.execute() {
         session.receive(&answer);
     }
     assert_eq!(session.output(), b"{\"execute\":\"guest-shutdown\"}\n");
     assert!(!session.poll(now_ms), "no answer is awaited");
+    session.set_connected(false);
+    assert!(session.has_had_agent() && !Session::default().has_had_agent());
 }

@@ -1,6 +1,6 @@
 //! What can be done to a guest that exists.
 
-use hearth_client::guests::lifecycle::{self, PowerRequest};
+use hearth_client::guests::lifecycle::{self, PowerAction, PowerRequest};
 use hearth_client::guests::shutdown::{ShutdownRequest, plan_shutdown};
 use hearth_client::migrate::{self, MigrateRequest, MigrationOutcome, MigrationReport};
 use hearth_client::restore::{RestoreRequest, Restored, plan_restore};
@@ -19,8 +19,8 @@ use crate::http::{Route, route};
 use crate::images::ImageDigest;
 use crate::tasks::Job;
 
-const STOPPING: &str =
-    "It is asked to shut down before its plug is pulled, unless the request says `force`.";
+const STOPPING: &str = "It is asked to shut down before its plug is pulled, unless the request says `force`. \
+    The default wait grows to the guest's time plus a minute.";
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -63,6 +63,7 @@ fn power_routes() -> Vec<Route> {
         route(id, address)
             .task(Guest(Operator), power)
             .fixing("action", action)
+            .waiting(SHORT_WAIT)
     };
     let button = |id, address, reboot: bool| {
         route(id, address)
@@ -73,14 +74,11 @@ fn power_routes() -> Vec<Route> {
     vec![
         switch("start_guest", "POST /guests/{guest}/start", "start")
             .fixing("force", false)
-            .waiting(SHORT_WAIT)
             .summary("Start {guest}"),
         switch("stop_guest", "POST /guests/{guest}/stop", "stop")
-            .waiting(LONG_WAIT)
             .summary("Stop {guest}")
             .description(STOPPING),
         switch("restart_guest", "POST /guests/{guest}/restart", "restart")
-            .waiting(LONG_WAIT)
             .summary("Restart {guest}")
             .description(STOPPING),
         button("shut_down_guest", "POST /guests/{guest}/shutdown", false)
@@ -166,7 +164,10 @@ fn data_routes() -> Vec<Route> {
     ]
 }
 
-fn power(job: &mut Job, request: PowerRequest) -> ApiResult<Done> {
+fn power(job: &mut Job, mut request: PowerRequest) -> ApiResult<Done> {
+    if request.action != PowerAction::Start && !request.force && request.wait == SHORT_WAIT {
+        request.wait = lifecycle::wait_for_stop(&mut job.client, &request.guest)?;
+    }
     let plan = lifecycle::plan_power(&mut job.client, &request)?;
     job.run(plan)
 }

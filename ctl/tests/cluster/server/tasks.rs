@@ -243,11 +243,11 @@ fn each_change_is_logged_with_who_made_it() {
         (&events[0]["by"], &events[0]["guest"]),
         (&json!("otto"), &json!("web"))
     );
-    assert_eq!(events[1]["text"], "root confirmed task 1: Stop web at once");
+    assert_eq!(events[1]["text"], "root confirmed task 1: Stop web");
     assert_eq!(
         site.log(),
-        "otto started task 1: Stop web at once\n\
-         root confirmed task 1: Stop web at once\n\
+        "otto started task 1: Stop web\n\
+         root confirmed task 1: Stop web\n\
          otto started task 2: Take snapshot x root  [2J of db\n\
          task 2 of otto has failed: Take snapshot x root  [2J of db\n"
     );

@@ -89,11 +89,11 @@ impl ShutdownRequest {
         } else {
             ""
         };
-        let command = if self.reboot { "restart" } else { "stop" };
-        format!(
-            "`hearth guest {command} {} --force` pulls its plug{caution}",
-            self.guest
-        )
+        let name = &self.guest;
+        match self.reboot {
+            true => format!("`hearth guest restart {name} --force` pulls its plug{caution}"),
+            false => format!("`hearth guest stop {name} --force` pulls its plug{caution}"),
+        }
     }
 }
 

@@ -22,6 +22,7 @@ use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
 use crate::cluster::words::duration_text;
 use crate::operations::guests::lost_images::pools_without_room;
+use crate::operations::guests::stopping;
 use crate::plan::executor::{Effects, Request, impl_plan};
 use crate::{Client, ClusterView, Code, Done, Planned, Result, Wait};
 use watch::Watch;
@@ -107,10 +108,12 @@ impl Request for ClusterShutdownRequest {
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
         let view = client.view()?;
-        let running = view.state.guests().filter(|it| view.is_owned(it.0));
-        let longest_s = running.map(|it| view.state.stop_timeout_s(it.0)).max();
-        let default_s = longest_s.unwrap_or(SHUTDOWN_GRACE_S);
-        let force_after_s = u16::try_from(self.force_after_s.unwrap_or(default_s.into()))
+        let default_s = || {
+            let guests = view.state.guests().filter(|it| view.is_owned(it.0));
+            let longest_s = guests.map(|it| stopping::timeout_s(client, &view, it.0)).max();
+            u64::from(longest_s.unwrap_or(SHUTDOWN_GRACE_S))
+        };
+        let force_after_s = u16::try_from(self.force_after_s.unwrap_or_else(default_s))
             .ok()
             .filter(|it| *it <= SHUTDOWN_TIMEOUT_MAX_S)
             .ok_or_else(|| {

@@ -375,6 +375,7 @@ impl Executor<'_> {
     }
 
     fn dismiss(&mut self, board: BoardId, name: &str) -> Result<()> {
+        stopping::record_timeouts_on(self.client, board)?;
         self.submit(Operation::Drain {
             board,
             on: true,

@@ -1,7 +1,6 @@
 //! Makes a guest match its template, starts and stops it, and removes it.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::limits::SHUTDOWN_GRACE_S;
 use cluster_proto::state::types::{Manager, Operation, PowerOffAction, Wanted};
 
 use super::claim::managed_guest;
@@ -11,8 +10,8 @@ use super::template::GuestTemplate;
 use crate::cluster::standalone::is_standalone;
 use crate::cluster::submit::submit;
 use crate::operations::firmware::pins;
+use crate::operations::guests::stopping::{Stop, plug_operation};
 use crate::operations::load::{check_unstored, without_lines};
-use crate::operations::replicas::names_of;
 use crate::operations::snapshots::copies::BACKUP_PREFIX;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, disks, expected_boards, no_disk, volume_name};
@@ -150,20 +149,12 @@ pub fn start(client: &mut Client, name: &str) -> Result<()> {
 /// There is no such guest, or Kubernetes does not manage it.
 pub fn shut_down(client: &mut Client, name: &str, timeout_s: Option<u16>) -> Result<()> {
     let (view, guest) = find(client, name)?;
-    let has_data = view.state.shuts_down_cleanly(guest) || !names_of(&view.state, guest).is_empty();
-    let operation = match timeout_s.unwrap_or(if has_data { SHUTDOWN_GRACE_S } else { 0 }) {
-        0 => Operation::Want {
-            guest,
-            wanted: Wanted::Stopped,
-        },
-        timeout_s => Operation::Shutdown {
-            guest,
-            then: PowerOffAction::Stop,
-            timeout_s,
-            force: true,
-        },
-    };
-    submit(client, operation).map(drop)
+    let then = PowerOffAction::Stop;
+    match timeout_s {
+        None => Stop::begin(client, guest, then).map(drop),
+        Some(0) => submit(client, plug_operation(guest, then)).map(drop),
+        Some(timeout_s) => Stop::within(client, &view, guest, then, timeout_s).map(drop),
+    }
 }
 
 fn find(client: &mut Client, name: &str) -> Result<(ClusterView, GuestId)> {

@@ -224,7 +224,7 @@ fn a_shutdown_of_a_panicked_guest_says_that_it_cannot_react() {
         .unwrap();
     let panic = Symptom::KernelPanic;
     rig.fake.cluster.lock().script.symptoms.insert(FILES, panic);
-    rig.cancel_at("its kernel has panicked. `hearth guest stop files` pulls its plug");
+    rig.cancel_at("its kernel has panicked. `hearth guest stop files --force` pulls its plug");
     let plan = plan_shutdown(client, request!("guest": "files"));
     plan.unwrap().execute(client).unwrap();
     assert!(client.cancel_token().is_cancelled());
