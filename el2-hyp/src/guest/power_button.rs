@@ -13,9 +13,7 @@ impl Guest {
     #[cold]
     pub fn can_be_asked_to_shut_down<H: Host>(&self, host: &H) -> bool {
         let mut has_agent = false;
-        self.with_agent(host, &mut |session, _| {
-            has_agent = session.has_had_agent()
-        });
+        self.with_agent(host, &mut |session, _| has_agent = session.has_had_agent());
         has_agent || self.is_asleep() || self.has_enabled_button()
     }
 
@@ -40,7 +38,9 @@ impl Guest {
         }
         if !self.is_asleep() {
             let has_button = self.has_enabled_button();
-            self.with_agent(host, &mut |session, now_ms| session.shut_down(has_button, now_ms));
+            self.with_agent(host, &mut |session, now_ms| {
+                session.shut_down(has_button, now_ms)
+            });
         }
         self.wake(host);
         true

@@ -110,7 +110,9 @@ impl Request for ClusterShutdownRequest {
         let view = client.view()?;
         let default_s = || {
             let guests = view.state.guests().filter(|it| view.is_owned(it.0));
-            let longest_s = guests.map(|it| stopping::timeout_s(client, &view, it.0)).max();
+            let longest_s = guests
+                .map(|it| stopping::timeout_s(client, &view, it.0))
+                .max();
             u64::from(longest_s.unwrap_or(SHUTDOWN_GRACE_S))
         };
         let force_after_s = u16::try_from(self.force_after_s.unwrap_or_else(default_s))

@@ -1,5 +1,7 @@
 //! Creating, migrating, saving and restoring a guest.
 
+mod stops;
+
 use std::fs;
 use std::time::Duration;
 

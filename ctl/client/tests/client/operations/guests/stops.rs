@@ -7,18 +7,27 @@ use hearth_client::snapshots::plan_rollback;
 use hearth_client::{Client, Plan as _, Wait, events, groups};
 use test_kit::PowerButton;
 
-use super::container_definitions::{create, new_container};
-use super::rig::*;
-use super::snapshots::take;
+use crate::operations::container_definitions::{create, new_container};
+use crate::operations::rig::*;
+use crate::operations::snapshots::take;
 
 /// How many events about `guest` have that text.
 fn count_events(client: &mut Client, guest: &str, part: &str) -> usize {
-    let events = events::list(client, events::Period::default()).unwrap().events;
-    events.iter().filter(|it| it.text.starts_with(guest) && it.text.contains(part)).count()
+    let events = events::list(client, events::Period::default())
+        .unwrap()
+        .events;
+    events
+        .iter()
+        .filter(|it| it.text.starts_with(guest) && it.text.contains(part))
+        .count()
 }
 
 fn count_shutdowns(client: &mut Client, guest: &str) -> usize {
-    count_events(client, guest, "shut down after its power button was pressed")
+    count_events(
+        client,
+        guest,
+        "shut down after its power button was pressed",
+    )
 }
 
 #[test]
@@ -58,7 +67,10 @@ fn a_group_lets_a_surplus_member_shut_down() {
     let client = &mut rig.connect();
     rig.append("[[group]]\nname = 'web'\nsize = 2\nmemory = 16\nkernel = 'count.elf'\n");
     apply(client, false).unwrap();
-    let shrink = groups::plan_change(client, request!("name": "web", "size": { "min": 1, "max": 1 }));
+    let shrink = groups::plan_change(
+        client,
+        request!("name": "web", "size": { "min": 1, "max": 1 }),
+    );
     shrink.unwrap().execute(client).unwrap();
     rig.settle();
     assert_eq!(count_shutdowns(client, "web-"), 1);
@@ -71,6 +83,9 @@ fn a_containers_stop_timeout_counts_for_commands_and_for_the_cluster() {
     request.stop_timeout_s = Some(600);
     create(client, &request);
     let view = client.view().unwrap();
-    assert_eq!(view.state.stop_timeout_s(view.guest_named("app").unwrap()), 660);
+    assert_eq!(
+        view.state.stop_timeout_s(view.guest_named("app").unwrap()),
+        660
+    );
     assert_eq!(wait_for_stop(client, "app").unwrap(), Wait::Seconds(720));
 }
