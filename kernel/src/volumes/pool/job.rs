@@ -22,8 +22,8 @@ use crate::volumes::jobs::{Effect, STALL_TIMEOUT};
 pub enum Work {
     Edit(Commit),
     Import(Box<Import>),
-    Export(Export),
-    Repair(Repair),
+    Export(Box<Export>),
+    Repair(Box<Repair>),
     Measure(Measure),
     /// Nothing is left to do.
     Nothing,

@@ -87,7 +87,8 @@ impl Planner<'_> {
                 if mode == ExportMode::Verified {
                     self.check_complete(&origin)?;
                 }
-                Export::new(self.pool(), &origin, None, mode, 1).map(Work::Export)
+                Export::new(self.pool(), &origin, None, mode, 1)
+                    .map(|it| Work::Export(Box::new(it)))
             }
             (VolumeTask::Copy | VolumeTask::CopyWhenSaved, [source]) => {
                 let origin = Some(Origin::Volume {
@@ -265,7 +266,8 @@ impl Planner<'_> {
                 chunk,
                 version,
                 ..
-            } => Repair::new(self.pool(), &origin, chunk, version).map(Work::Repair),
+            } => Repair::new(self.pool(), &origin, chunk, version)
+                .map(|it| Work::Repair(Box::new(it))),
             JobTask::Export {
                 origin,
                 base,
@@ -278,7 +280,7 @@ impl Planner<'_> {
                     self.check_complete(&origin)?;
                 }
                 Export::new(self.pool(), &origin, base, mode, STREAM_DEPTH)
-                    .map(|export| Work::Export(export.within(window)))
+                    .map(|export| Work::Export(Box::new(export.within(window))))
             }
         }
     }

@@ -248,7 +248,7 @@ pub struct NewReplica {
     from: Option<BoardId>,
     to: BoardId,
     /// What makes it a replica.
-    operation: Operation,
+    operation: Box<Operation>,
     volumes: Vec<ReplicaVolume>,
     /// The disk of `to`.
     disk: Disk,
@@ -337,7 +337,7 @@ impl NewReplica {
             guest,
             from,
             to,
-            operation,
+            operation: Box::new(operation),
             volumes,
             disk: disk.clone(),
         })
@@ -444,7 +444,7 @@ impl NewReplica {
             )
             .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;
         }
-        submit(client, self.operation.clone()).map(drop)
+        submit(client, (*self.operation).clone()).map(drop)
     }
 }
 
