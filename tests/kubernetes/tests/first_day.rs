@@ -273,7 +273,7 @@ fn a_guest_that_was_made_by_hand_is_left_alone_until_it_is_adopted() {
     let oslo = fleet.sites["oslo"].clone();
     fs::write(oslo.folder.join("kernel"), [0x14; 4_096]).unwrap();
     let table = "[[guest]]\nname = 'db'\nmemory = 16\nkernel = 'kernel'\nnic = [{ mac = '02:00:00:00:00:07' }]\n\
-                 disk = [{ name = 'data', volume = 'mine', size = 2 }]\n";
+                 failover_delay = '7s'\ndisk = [{ name = 'data', volume = 'mine', size = 2 }]\n";
     let request = CreateGuestRequest {
         table: table.into(),
         origin: oslo.folder.join("db.toml"),
@@ -320,6 +320,9 @@ fn a_guest_that_was_made_by_hand_is_left_alone_until_it_is_adopted() {
         (row().manager, row().epoch),
         (ManagerId::Kubernetes, before.epoch)
     );
+    let view = oslo.client().view().unwrap();
+    let policy = view.state.guest_policy(view.guest_named("db").unwrap());
+    assert_eq!(policy.failover_delay_ms, 7_000);
     let plan = plan_apply(&mut oslo.client(), &ApplyRequest::default()).unwrap();
     assert_eq!(plan.report.changes, []);
     assert_eq!(

@@ -52,14 +52,8 @@ impl Request for SetPolicyRequest {
         } = found;
         if let Some(policy) = policy {
             submit(client, Operation::SetPolicy { guest, policy })?;
-            match manager {
-                Manager::File => {
-                    client.note("change cluster.toml too, or the next `hearth apply` undoes this")
-                }
-                Manager::Kubernetes => {
-                    client.note("Kubernetes undoes this when it next applies the guest's manifest")
-                }
-                _ => {}
+            if manager == Manager::File {
+                client.note("change cluster.toml too, or the next `hearth apply` undoes this");
             }
         }
         Ok(Done::new(text))

@@ -21,7 +21,7 @@ use super::template::{
 };
 use crate::operations::load::with_only_guest;
 use crate::operations::lock;
-use crate::operations::policy::set;
+use crate::operations::policy::{Policy, set};
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{disk_of, disks, volume_name};
@@ -45,6 +45,10 @@ pub fn configuration(
     refuse_others(view, name, present, template)?;
     let mut guest = machine_table(client, template)?;
     guest["name"] = value(name);
+    if let Some(id) = present {
+        // A template has no keys for the failover delay and the check, so the guest keeps those that it has.
+        guest.extend(Policy::from(view.state.guest_policy(id)).table());
+    }
     let spec = present.and_then(|it| view.state.guest(it));
     if spec.is_none_or(|it| it.spec.wanted == Wanted::Stopped) {
         guest["wanted"] = value("stopped");
