@@ -138,13 +138,17 @@ pub(crate) fn plug_operation(guest: GuestId, then: PowerOffAction) -> Operation 
 /// How long a guest may take to shut down, in seconds.
 pub(crate) fn timeout_s(client: &mut Client, view: &ClusterView, guest: GuestId) -> u16 {
     let recorded = view.state.stop_timeout_s(guest);
-    if !view.owner(guest).is_some_and(|it| view.is_heard(it)) {
-        return recorded;
+    match view.owner(guest).is_some_and(|it| view.is_heard(it)) {
+        true => recorded.max(configured_timeout_s(client, view, guest)),
+        false => recorded,
     }
+}
+
+fn configured_timeout_s(client: &mut Client, view: &ClusterView, guest: GuestId) -> u16 {
     // A container from a boot package or an earlier release has nothing recorded. One whose settings cannot be read
     // must still be stoppable.
     let settings = settings_of(client, view, guest).ok().flatten();
-    recorded.max(allowance_s(settings.and_then(|it| it.stop_timeout_ms)))
+    allowance_s(settings.and_then(|it| it.stop_timeout_ms))
 }
 
 /// A container's init keeps its `stop_timeout` itself, so the cluster only has to allow enough time for that.
@@ -157,6 +161,15 @@ fn allowance_s(stop_timeout_ms: Option<u64>) -> u16 {
 /// Tells the cluster the timeout of a guest that was just created from `files`, for the stops that it begins by itself.
 pub(crate) fn record_timeout(client: &mut Client, guest: GuestId, files: &GuestFiles) {
     let timeout_s = allowance_s(files.container().and_then(|it| it.stop_timeout_ms));
+    if timeout_s > SHUTDOWN_GRACE_S {
+        set_timeout(client, guest, timeout_s);
+    }
+}
+
+/// The same for a clone or a restored guest, whose settings only the boards have.
+pub(crate) fn record_timeout_of_copy(client: &mut Client, guest: GuestId) {
+    let Ok(view) = client.view() else { return };
+    let timeout_s = configured_timeout_s(client, &view, guest);
     if timeout_s > SHUTDOWN_GRACE_S {
         set_timeout(client, guest, timeout_s);
     }

@@ -21,6 +21,7 @@ use crate::cluster::key_guard::Use;
 use crate::cluster::submit::{rehearse, submit};
 use crate::operations::containers::definition::settings_of;
 use crate::operations::guest_agent::FreezeOutcome;
+use crate::operations::guests::stopping::record_timeout_of_copy;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::provision::ChosenBoards;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
@@ -110,6 +111,7 @@ impl Request for CloneRequest {
                 volumes.remove(client, &original);
             }
         })?;
+        record_timeout_of_copy(client, guest);
         for ip in definition.ips.iter().skip(self.addresses.len()) {
             client.note(format!("nothing in the cluster has {ip}; if another machine does, choose one with --address"));
         }

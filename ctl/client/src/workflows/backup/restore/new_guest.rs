@@ -12,6 +12,7 @@ use super::transfer::{Displaced, Imported, Transfer};
 use super::{resume, stop};
 use crate::cluster::submit::{rehearse, submit};
 use crate::cluster::words::listed;
+use crate::operations::guests::stopping::record_timeout_of_copy;
 use crate::operations::lock;
 use crate::operations::policy::require_support;
 use crate::operations::volumes::disks::{disk_of, is_to_run, name_list};
@@ -205,8 +206,11 @@ impl NewGuest {
 
     /// Adds the guest to the cluster state, where its images must be.
     pub fn create(&self, client: &mut Client) -> Result<GuestId> {
-        self.blueprint
-            .submit(&mut |it| submit(client, it), Purpose::Stopped)
+        let guest = self
+            .blueprint
+            .submit(&mut |it| submit(client, it), Purpose::Stopped)?;
+        record_timeout_of_copy(client, guest);
+        Ok(guest)
     }
 
     fn install(&self, client: &mut Client) -> Result<Vec<String>> {

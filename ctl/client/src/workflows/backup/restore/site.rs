@@ -14,6 +14,7 @@ use super::{GuestRestore, Restored, templates};
 use crate::cluster::connection::require_services;
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
+use crate::operations::guests::stopping::record_timeout_of_copy;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::{Disk, disk_of};
 use crate::plan::executor::{Effects, Request, authorize, impl_plan};
@@ -353,6 +354,7 @@ impl SiteBackups {
         client.notes(&blueprint.changes);
         upload(client, stored, blueprint.name())?;
         let guest = blueprint.submit(&mut |it| submit(client, it), Purpose::Template)?;
+        record_timeout_of_copy(client, guest);
         let spec = GroupSpec {
             manager: Manager::Command,
             ..group.spec.clone()

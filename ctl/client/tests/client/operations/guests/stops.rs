@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use hearth_client::clone::plan_clone;
 use hearth_client::guests::lifecycle::wait_for_stop;
 use hearth_client::snapshots::plan_rollback;
 use hearth_client::{Client, Plan as _, Wait, events, groups};
@@ -88,4 +89,15 @@ fn a_containers_stop_timeout_counts_for_commands_and_for_the_cluster() {
         660
     );
     assert_eq!(wait_for_stop(client, "app").unwrap(), Wait::Seconds(720));
+
+    let plan = plan_clone(
+        client,
+        request!("guest": "app", "name": "twin", "stopped": true, "no_freeze": true),
+    );
+    plan.unwrap().execute(client).unwrap();
+    let view = client.view().unwrap();
+    assert_eq!(
+        view.state.stop_timeout_s(view.guest_named("twin").unwrap()),
+        660
+    );
 }
