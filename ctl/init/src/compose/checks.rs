@@ -190,6 +190,14 @@ impl<D: Docker> Engine<D> {
             .iter()
             .filter(|it| it.project != *compose_name)
         {
+            let wants_its_name =
+                |it: &String| config["services"][it]["container_name"] == other.name;
+            if project.images.keys().any(wants_its_name) {
+                return refuse(format!(
+                    "the service {} of {} has the container name {} already. Choose another `container_name`",
+                    other.service, other.project, other.name
+                ));
+            }
             for port in &ports {
                 let (number, protocol) = (text(&port["published"]), text(&port["protocol"]));
                 let is_same =

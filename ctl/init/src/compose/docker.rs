@@ -19,6 +19,8 @@ pub const SOCKET: &str = "/run/docker.sock";
 const COMPOSE: &str = "/usr/libexec/docker/cli-plugins/docker-compose";
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 const ANONYMOUS_LABEL: &str = "com.docker.volume.anonymous";
+/// The number of hex digits in the name that Docker gives an anonymous volume.
+const ANONYMOUS_NAME_DIGITS: usize = 64;
 /// The events that change a service's state.
 const EVENTS: &str =
     r#"{"type":["container"],"event":["start","die","destroy","pause","unpause","health_status"]}"#;
@@ -103,7 +105,7 @@ pub trait Docker: Sync {
     fn rename(&self, id: &str, name: &str) -> io::Result<()>;
     fn set_restart_policy(&self, id: &str, policy: &RestartPolicy) -> io::Result<()>;
     fn volumes(&self) -> io::Result<Vec<Volume>>;
-    /// Fails if a container uses it.
+    /// Fails with `ResourceBusy` if a container uses it.
     fn remove_volume(&self, name: &str) -> io::Result<()>;
     /// Runs Compose in `folder`, and gives `print` each line of its standard output.
     fn compose(
@@ -191,13 +193,7 @@ impl Docker for Daemon {
 
     fn volumes(&self) -> io::Result<Vec<Volume>> {
         let listed = call("GET", "/volumes")?.unwrap_or_default();
-        let describe = |it: &Value| Volume {
-            name: text(&it["Name"]),
-            folder: text(&it["Mountpoint"]).into(),
-            project: text(&it["Labels"][PROJECT_LABEL]),
-            is_anonymous: !it["Labels"][ANONYMOUS_LABEL].is_null(),
-        };
-        Ok(items(&listed["Volumes"]).map(describe).collect())
+        Ok(items(&listed["Volumes"]).map(Volume::parse).collect())
     }
 
     fn remove_volume(&self, name: &str) -> io::Result<()> {
@@ -270,6 +266,24 @@ pub fn lines(source: impl Read) -> impl Iterator<Item = String> {
             .ok()?;
         (length > 0).then(|| String::from_utf8_lossy(&line).trim_end_matches('\n').into())
     })
+}
+
+impl Volume {
+    /// Reads what `docker volume inspect` says.
+    pub fn parse(details: &Value) -> Self {
+        let (name, labels) = (text(&details["Name"]), &details["Labels"]);
+        let project = text(&labels[PROJECT_LABEL]);
+        // Docker 26 labels the anonymous volumes that an image declares, but not those that a Compose file declares.
+        let has_random_name =
+            name.len() == ANONYMOUS_NAME_DIGITS && name.bytes().all(|it| it.is_ascii_hexdigit());
+        Self {
+            is_anonymous: !labels[ANONYMOUS_LABEL].is_null()
+                || (project.is_empty() && has_random_name),
+            folder: text(&details["Mountpoint"]).into(),
+            name,
+            project,
+        }
+    }
 }
 
 impl Container {
@@ -377,9 +391,13 @@ fn call_with(method: &str, path: &str, argument: &str) -> io::Result<Option<Valu
         404 => Ok(None),
         200..300 if json.is_empty() => Ok(Some(Value::Null)),
         200..300 => Ok(Some(serde_json::from_slice(&json)?)),
-        _ => Err(io::Error::other(format!(
-            "Docker refuses: {}",
-            text(&serde_json::from_slice::<Value>(&json).unwrap_or_default()["message"])
-        ))),
+        _ => {
+            let kind = match status {
+                409 => io::ErrorKind::ResourceBusy,
+                _ => io::ErrorKind::Other,
+            };
+            let why = text(&serde_json::from_slice::<Value>(&json).unwrap_or_default()["message"]);
+            Err(io::Error::new(kind, format!("Docker refuses: {why}")))
+        }
     }
 }

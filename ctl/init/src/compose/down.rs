@@ -11,7 +11,6 @@ use super::Engine;
 use super::docker::{Container, Docker, RestartPolicy, Volume};
 use super::store::{Project, RUNNING_OR_DOWN, Stage};
 use crate::storage::tree::{self, if_present};
-use crate::support::Context as _;
 
 /// Records the project that is being taken down.
 const LEAVING: &str = "leaving";
@@ -118,13 +117,20 @@ impl<D: Docker> Engine<D> {
     }
 
     /// Gives a project's parked containers their names and restart policies back.
+    ///
+    /// A container whose name is taken keeps its parked name. Compose finds it by its labels, and replaces it if the
+    /// files now give it another name.
     pub(super) fn unpark(&self, project: &Project) -> io::Result<()> {
         for container in self.containers_of(project)? {
             if let Some((name, policy)) = before_parking(&container) {
+                // The parked name is the only record of the policy, so the rename comes last.
                 self.docker.set_restart_policy(&container.id, &policy)?;
-                self.docker
-                    .rename(&container.id, name)
-                    .context(format_args!("give the container {name} its name back"))?;
+                let renamed = self.docker.rename(&container.id, name);
+                if let Err(why) = renamed {
+                    self.output.say(&format!(
+                        "warning: the container {name} cannot have its name back: {why}"
+                    ));
+                }
             }
         }
         Ok(())
@@ -134,12 +140,14 @@ impl<D: Docker> Engine<D> {
         let volumes = self.volumes_of(project)?;
         // The record only matters after a crash, and a full disk must not keep a project from being deleted.
         let _ = self.record_anonymous_volumes(project);
-        self.compose_by_labels(project, &["down", "--remove-orphans", "--volumes"])?;
-        // Docker spares an anonymous volume that a container has inherited from the one that it replaced.
-        for Volume { name, .. } in volumes.iter().filter(|it| it.is_anonymous) {
-            if let Err(why) = self.docker.remove_volume(name) {
-                self.output
-                    .say(&format!("warning: the volume {name} is kept: {why}"));
+        // Compose's `--volumes` would delete a volume that has become external, and miss inherited anonymous ones.
+        self.compose_by_labels(project, &["down", "--remove-orphans"])?;
+        for Volume { name, .. } in &volumes {
+            match self.docker.remove_volume(name) {
+                Err(why) if why.kind() == io::ErrorKind::ResourceBusy => self
+                    .output
+                    .say(&format!("warning: the volume {name} is kept: {why}")),
+                result => result?,
             }
         }
         Ok(())

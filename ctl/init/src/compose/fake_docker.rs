@@ -14,6 +14,7 @@ use crate::support::lock;
 
 /// A Docker whose Compose files are JSON. A service with `"fails": true` cannot start, and one whose image has the ID
 /// `bad` exits at once. Its `mounts` are read-only, its `writes` are not, and `"anonymous": true` gives it a volume.
+/// `named` lists the other volumes that it mounts.
 #[derive(Clone, Default)]
 pub struct FakeDocker(pub Arc<Mutex<World>>);
 
@@ -30,7 +31,34 @@ pub struct World {
     pub restarted: Vec<String>,
 }
 
+/// Docker has one tag for all spellings of a reference.
+fn tag_of(reference: &str) -> &str {
+    reference
+        .trim_start_matches("docker.io/library/")
+        .trim_end_matches(":latest")
+}
+
+fn volume(name: &str, labels: Value) -> Volume {
+    Volume::parse(
+        &json!({"Name": name, "Mountpoint": format!("/nonexistent/{name}"), "Labels": labels}),
+    )
+}
+
 impl World {
+    fn is_in_use(&self, volume: &Volume) -> bool {
+        self.containers
+            .iter()
+            .any(|it| it.0.mounts.contains(&volume.folder))
+    }
+
+    /// Away from its files, Compose takes all volumes with the project's label for the project's own.
+    fn down(&mut self, project: &str, with_volumes: bool) {
+        self.containers.retain(|it| it.0.project != project);
+        let mut volumes = self.volumes.clone();
+        volumes.retain(|it| !with_volumes || it.project != project || self.is_in_use(it));
+        self.volumes = volumes;
+    }
+
     fn require_free(&self, name: &str) -> io::Result<()> {
         match self.containers.iter().any(|it| it.0.name == name) {
             true => Err(io::Error::other(format!(
@@ -56,12 +84,8 @@ impl World {
         if let Some(volume) = self.volumes.iter().find(is_inherited) {
             return volume.clone();
         }
-        let volume = Volume {
-            name: format!("volume-{}", self.created),
-            folder: format!("/nonexistent/volume-{}", self.created).into(),
-            is_anonymous: true,
-            ..Volume::default()
-        };
+        // Docker 26 does not label it.
+        let volume = volume(&format!("{:064x}", self.created), Value::Null);
         self.volumes.push(volume.clone());
         volume
     }
@@ -71,10 +95,21 @@ impl World {
             config["name"] == it.project && config["services"][&it.service].is_null()
         };
         self.containers.retain(|it| !is_orphan(&it.0));
+        for keys in config["volumes"]
+            .as_object()
+            .into_iter()
+            .flat_map(|it| it.values())
+        {
+            let name = docker::text(&keys["name"]);
+            if keys["external"] != true && self.volumes.iter().all(|it| it.name != name) {
+                let labels = json!({"com.docker.compose.project": config["name"]});
+                self.volumes.push(volume(&name, labels));
+            }
+        }
         for (service, keys) in config["services"].as_object().unwrap() {
             let (project, image_id) = (
                 docker::text(&config["name"]),
-                self.tags[keys["image"].as_str().unwrap()].clone(),
+                self.tags[tag_of(keys["image"].as_str().unwrap())].clone(),
             );
             let at = self
                 .containers
@@ -107,6 +142,11 @@ impl World {
                         .collect(),
                     ..Container::default()
                 };
+                for name in docker::items(&keys["named"]) {
+                    container
+                        .mounts
+                        .push(volume(&docker::text(name), Value::Null).folder);
+                }
                 if keys["anonymous"] == true {
                     container
                         .mounts
@@ -156,13 +196,15 @@ impl Docker for FakeDocker {
         let world = lock(&self.0);
         Ok(world
             .tags
-            .get(reference)
+            .get(tag_of(reference))
             .or(world.images.iter().find(|it| *it == reference))
             .cloned())
     }
 
     fn tag(&self, id: &str, reference: &str) -> io::Result<()> {
-        lock(&self.0).tags.insert(reference.into(), id.into());
+        lock(&self.0)
+            .tags
+            .insert(tag_of(reference).into(), id.into());
         Ok(())
     }
 
@@ -192,7 +234,15 @@ impl Docker for FakeDocker {
     }
 
     fn remove_volume(&self, name: &str) -> io::Result<()> {
-        lock(&self.0).volumes.retain(|it| it.name != name);
+        let mut world = lock(&self.0);
+        if world
+            .volumes
+            .iter()
+            .any(|it| it.name == name && world.is_in_use(it))
+        {
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
+        world.volumes.retain(|it| it.name != name);
         Ok(())
     }
 
@@ -225,7 +275,7 @@ impl Docker for FakeDocker {
             ["pull", _, "--", services @ ..] => {
                 for (service, keys) in read()?["services"].as_object().unwrap() {
                     if services.is_empty() || services.contains(&service.as_str()) {
-                        let reference = docker::text(&keys["image"]);
+                        let reference = tag_of(&docker::text(&keys["image"])).to_owned();
                         let id = world
                             .registry
                             .get(&reference)
@@ -250,7 +300,9 @@ impl Docker for FakeDocker {
                     container.run = Run::Exited { has_failed: true };
                 }
             }
-            [_, project, "down", ..] => world.containers.retain(|it| it.0.project != *project),
+            [_, project, "down", options @ ..] => {
+                world.down(project, options.contains(&"--volumes"))
+            }
             [_, _, "logs", ..] => {
                 print("\x1b[2Kthe password is correct-horse, and the limit 10000")?
             }

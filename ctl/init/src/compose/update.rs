@@ -106,9 +106,18 @@ impl<D: Docker> Engine<D> {
                 &[Stage::Staged, Stage::Pending, Stage::Current],
             )?;
         }
+        // A pull also moves the tag of a project that is down and spells it differently, such as `redis:latest`.
+        let mut down = Vec::new();
+        for name in self.store.names()? {
+            down.extend(self.store.first(&name, &[Stage::Down])?);
+        }
         let resolve_all = || {
             let mut ids = BTreeMap::new();
-            for reference in projects.iter().flat_map(|it| it.images.values()) {
+            for reference in projects
+                .iter()
+                .chain(&down)
+                .flat_map(|it| it.images.values())
+            {
                 ids.extend(
                     self.docker
                         .image_id(reference)?

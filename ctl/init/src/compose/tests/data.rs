@@ -1,7 +1,7 @@
 //! What sending a project again, and taking it down, must not lose.
 
 use super::*;
-use crate::compose::docker::RestartPolicy;
+use crate::compose::docker::{RestartPolicy, Volume};
 
 fn named(name: &str, services: Value) -> Bundle {
     Bundle {
@@ -192,4 +192,130 @@ fn a_project_that_an_update_has_skipped_keeps_its_image_until_the_next() {
     update(&mut guest);
     assert_eq!(guest.running(), ["db-3", "db-3"]);
     assert_eq!(guest.world(|it| it.images.clone()), ["db-3"]);
+}
+
+#[test]
+fn a_project_that_is_down_keeps_its_image_however_it_spells_the_tag() {
+    for spelling in ["db:latest", "docker.io/library/db"] {
+        let mut guest = Guest::new();
+        guest
+            .send(named("other", json!({"db": {"image": spelling}})))
+            .unwrap();
+        guest.up(with_volume(), &[]).unwrap();
+        guest.down(false).unwrap();
+        guest.publish("db", "db-2");
+        guest.stage(Vec::new()).unwrap();
+        guest.boot(Some("one"));
+        assert_eq!(guest.verdict(), Verdict::Passed);
+        guest.engine.forget_update().unwrap();
+        guest.up(with_volume(), &[]).unwrap();
+        assert_eq!(guest.running(), ["db-1", "db-2"]);
+    }
+}
+
+#[test]
+fn deleting_a_project_keeps_volumes_that_are_external_or_in_use() {
+    let guest = Guest::new();
+    for is_external in [false, true] {
+        let compose = json!({
+            "services": {"db": {"image": "db", "named": ["data", "cache", "shared"]}},
+            "volumes": {
+                "data": {"name": "data", "external": is_external},
+                "cache": {"name": "cache"},
+                "shared": {"name": "shared"},
+            },
+        });
+        let bundle = Bundle {
+            files: files(&[("compose.yaml", &compose.to_string())]),
+            ..project(json!({}), &[])
+        };
+        guest.send(bundle).unwrap();
+    }
+    guest
+        .send(named(
+            "other",
+            json!({"web": {"image": "web", "named": ["shared"]}}),
+        ))
+        .unwrap();
+    guest.down(true).unwrap();
+    let left = guest.docker.volumes().unwrap();
+    assert_eq!(
+        Vec::from_iter(left.iter().map(|it| &it.name)),
+        ["data", "shared"]
+    );
+}
+
+#[test]
+fn a_volume_is_anonymous_by_its_label_or_by_its_random_name() {
+    let random = "0f".repeat(32);
+    for (name, labels, is_anonymous) in [
+        (&random, json!({"com.docker.volume.anonymous": ""}), true),
+        (&random, Value::Null, true),
+        (
+            &random,
+            json!({"com.docker.compose.project": "shop"}),
+            false,
+        ),
+        (&"cafe".to_owned(), Value::Null, false),
+        (&"z".repeat(64), Value::Null, false),
+    ] {
+        let volume = Volume::parse(&json!({"Name": name, "Labels": labels}));
+        assert_eq!(volume.is_anonymous, is_anonymous, "{name} {labels}");
+    }
+}
+
+#[test]
+fn a_project_whose_container_name_was_taken_starts_with_another_and_keeps_its_volume() {
+    let guest = Guest::new();
+    guest.up(with_volume(), &[]).unwrap();
+    let mounts = guest.docker.containers().unwrap().remove(0).mounts;
+    guest.down(false).unwrap();
+    guest
+        .send(named(
+            "other",
+            json!({"web": {"image": "web", "container_name": "the.db"}}),
+        ))
+        .unwrap();
+    let parked = guest.docker.containers().unwrap();
+    let error = guest.up(with_volume(), &[]).unwrap_err();
+    assert!(
+        error.contains("web of other has the container name the.db"),
+        "{error}"
+    );
+    assert_eq!(guest.docker.containers().unwrap(), parked);
+
+    let mut corrected = with_volume();
+    corrected["db"]["container_name"] = "my.db".into();
+    guest.up(corrected, &[]).unwrap();
+    assert_eq!(guest.running(), ["db-1", "web-1"]);
+    let container = guest.docker.containers().unwrap().pop().unwrap();
+    assert_eq!(container.name, "my.db");
+    assert_eq!(container.mounts, mounts);
+}
+
+#[test]
+fn a_container_whose_default_name_was_taken_runs_and_gets_it_back_later() {
+    let guest = Guest::new();
+    let services = json!({"db": {"image": "db"}});
+    guest.up(services.clone(), &[]).unwrap();
+    let before = guest.docker.containers().unwrap();
+    guest.down(false).unwrap();
+    guest
+        .send(named(
+            "other",
+            json!({"web": {"image": "web", "container_name": "shop-db-1"}}),
+        ))
+        .unwrap();
+    guest.up(services.clone(), &[]).unwrap();
+    assert_eq!(guest.running(), ["db-1", "web-1"]);
+    assert_eq!(
+        guest.docker.containers().unwrap()[0].restart_policy,
+        before[0].restart_policy
+    );
+
+    guest
+        .send(named("other", json!({"web": {"image": "web"}})))
+        .unwrap();
+    guest.up(services, &[]).unwrap();
+    assert_eq!(guest.docker.containers().unwrap()[0], before[0]);
 }
