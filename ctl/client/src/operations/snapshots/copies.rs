@@ -296,6 +296,9 @@ impl GuestVolumes {
                     .filter(|it| versions(*it).eq(versions(primary)))
                     .collect();
             }
+            // A board takes no snapshot of an incomplete copy, even if its bytes are equal so far.
+            let incomplete = incomplete_boards(&self.view, self.guest).without(primary);
+            current.targets = current.targets - incomplete;
             current.unproven = set.members() - current.targets;
         }
         Ok(current)

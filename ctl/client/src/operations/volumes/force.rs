@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
 use cluster_proto::replication::pool::DIVERGED_PREFIX;
+use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{EventKind, Operation, Phase, Reason, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -156,6 +157,8 @@ fn unusable(view: &ClusterView, id: GuestId, board: BoardId, copies: &Copies) ->
     let has_data =
         |it: &&(BoardId, CopyState)| it.0 != board && matches!(it.1, CopyState::Replica(_));
     let other = copies.iter().find(has_data).map(|it| view.board_name(it.0));
+    let has_members = (view.state.replicas(id)).is_some_and(|it| !it.in_sync.is_empty());
+    let is_unused = view.volume_report(board).of(id) == Readiness::Unused;
     match (state_on(copies, board), other) {
         (CopyState::Missing, _) => Some(format!(
             "the disk of {here} does not have the volumes of {name}: see `hearth volume list`"
@@ -163,6 +166,10 @@ fn unusable(view: &ClusterView, id: GuestId, board: BoardId, copies: &Copies) ->
         (CopyState::New, Some(other)) => Some(format!(
             "the copy on {here} is new or incomplete, and {other} has one that was once \
              in sync: choose `--board {other}`"
+        )),
+        (CopyState::New, None) if has_members && is_unused => Some(format!(
+            "the copy of {name} on {here} has never been in sync. If no board with its data can return, {}",
+            fallback::without(view, id, BoardSet::of(board))
         )),
         _ => None,
     }
