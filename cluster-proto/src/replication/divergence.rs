@@ -16,7 +16,7 @@ use super::owner::Owner;
 use super::pool::{DIVERGED_PREFIX, Dataset, SnapshotInfo, WHOLE_VOLUME};
 use super::pool_messages::{PoolRecord, Reply};
 use crate::bulk::Chunk;
-use crate::ids::{BoardId, BoardSet};
+use crate::ids::BoardId;
 pub(super) use ancestry::reach_in;
 use ancestry::{VolumeCopy, accounts_for};
 pub(super) use flush_limit::FlushedWrites;
@@ -62,11 +62,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         self.has_space_for_records().then_some(())?;
         let stream = self.peers[at].stream.as_mut()?;
         let metadata = stream.status.as_ref()?.mark;
-        // Such a copy has never been in sync, or has passed this check before its unfinished resync. One whose volumes
-        // come from different replicas has no identity either, but names members.
-        let is_unused =
-            metadata.name == 0 && [BoardSet(0), BoardSet::ALL].contains(&metadata.members);
-        let Some(resync) = stream.pool_resync.as_mut().filter(|_| !is_unused) else {
+        let Some(resync) = stream
+            .pool_resync
+            .as_mut()
+            .filter(|_| !metadata.is_disposable())
+        else {
             return Some(());
         };
         (!resync.awaits_answer).then_some(())?;
@@ -88,7 +88,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let copy = VolumeCopy {
                 lineage,
                 stamp,
-                was_alone: metadata.members == BoardSet::of(stream.board),
+                was_alone: metadata.was_alone(stream.board),
                 flush_limit: Some((volume_history_id(id, volume), limit)),
             };
             let pool = board.pool()?;

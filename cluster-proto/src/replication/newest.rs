@@ -9,11 +9,16 @@ use super::membership::OwnerError;
 use super::owner::Owner;
 use super::{Board, ReplicaMetadata};
 use crate::bulk::Chunk;
-use crate::ids::{BoardSet, Micros, Span};
+use crate::ids::{BoardId, BoardSet, Micros, Span};
+use crate::limits::BOARDS;
 use crate::state::types::Replicas;
 
 /// How long a forced copy waits to hear the generations of the others. They are overwritten in any case.
 const FORCED_TIMEOUT: Span = Span::millis(1_000);
+
+/// No board has this number. Among the members of a copy without a name, it marks the copy as incomplete.
+const INCOMPLETE_FLAG: BoardId = BoardId(63);
+const _: () = assert!(BOARDS <= INCOMPLETE_FLAG.0 as usize);
 
 impl ReplicaMetadata {
     /// The metadata of a copy that a resync has yet to fill, or is overwriting. No set has all boards as its members.
@@ -25,7 +30,35 @@ impl ReplicaMetadata {
     /// Whether the volumes hold no state that the guest ever had, so that nothing but a resync may use them.
     #[must_use]
     pub fn is_incomplete(&self) -> bool {
-        self.name == 0 && self.members == BoardSet::ALL
+        // Release 0.3.0 began a resync by clearing all but the generation.
+        let is_from_old_resync = self.members.is_empty() && self.generation != 0;
+        self.name == 0 && (self.members.has(INCOMPLETE_FLAG) || is_from_old_resync)
+    }
+
+    /// Whether a resync may overwrite the copy unexamined: it has never been in sync, or was examined before its
+    /// unfinished resync. One whose volumes come from different replicas has no name either, but has members.
+    #[must_use]
+    pub fn is_disposable(&self) -> bool {
+        self.name == 0 && [BoardSet(0), BoardSet::ALL].contains(&self.members)
+    }
+
+    /// The metadata of this copy together with an incomplete volume of that `generation`. The whole is incomplete, but
+    /// the other volumes may still have writes that exist nowhere else.
+    #[must_use]
+    pub fn with_incomplete_volume(self, generation: u32) -> Self {
+        Self {
+            name: 0,
+            generation: self.generation.max(generation),
+            members: match self.is_disposable() {
+                true => Self::INCOMPLETE.members,
+                false => self.members | BoardSet::of(INCOMPLETE_FLAG),
+            },
+        }
+    }
+
+    /// Whether `board` was the only member of the in-sync set.
+    pub(super) fn was_alone(&self, board: BoardId) -> bool {
+        self.members.without(INCOMPLETE_FLAG) == BoardSet::of(board)
     }
 }
 

@@ -124,13 +124,17 @@ pub fn newest_metadata(volumes: impl Iterator<Item = ReplicaMetadata>) -> Replic
         let is_newer = other.generation > one.generation;
         let newest = if is_newer { other } else { one };
         match one.name == other.name {
-            _ if one.is_incomplete() || other.is_incomplete() => ReplicaMetadata {
-                generation: newest.generation,
-                ..ReplicaMetadata::INCOMPLETE
-            },
             true => newest,
             false => ReplicaMetadata { name: 0, ..newest },
         }
     };
-    volumes.reduce(newest).unwrap_or(ReplicaMetadata::NONE)
+    let mut incomplete_generation = None;
+    let with_data = volumes.filter(|it| {
+        if it.is_incomplete() {
+            incomplete_generation = incomplete_generation.max(Some(it.generation));
+        }
+        !(it.is_incomplete() && it.is_disposable())
+    });
+    let metadata = with_data.reduce(newest).unwrap_or(ReplicaMetadata::NONE);
+    incomplete_generation.map_or(metadata, |it| metadata.with_incomplete_volume(it))
 }

@@ -5,6 +5,7 @@ mod divergence;
 mod evacuation;
 mod full_pools;
 mod hiccups;
+mod incomplete;
 mod outages;
 mod power;
 mod reclaiming;

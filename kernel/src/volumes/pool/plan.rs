@@ -163,6 +163,9 @@ impl Planner<'_> {
             }
             JobTask::Snapshot { volumes, snapshot } => {
                 self.check_snapshot(&volumes, &snapshot)?;
+                volumes
+                    .iter()
+                    .try_for_each(|it| self.require_complete(it))?;
                 self.share(&volumes, task)?;
                 edit(move |pool| edits::take_snapshot(pool, &volumes, &snapshot, None))
             }
@@ -221,6 +224,7 @@ impl Planner<'_> {
                 ..
             } => {
                 let blocks = blocks(mib)?;
+                // The base may be incomplete: it only lends the chunks that equal the stream's.
                 let found = edits::resolve(self.pool(), &base).map_err(job_error)?;
                 ensure(found.properties.blocks <= blocks, JobError::Invalid)?;
                 self.import(Destination {
@@ -326,6 +330,10 @@ impl Planner<'_> {
         keep: NewSnapshot,
     ) -> Result {
         self.check_snapshot(&volumes, &keep)?;
+        // The snapshot `keep` would pass for a whole one.
+        volumes
+            .iter()
+            .try_for_each(|it| self.require_complete(it))?;
         self.job.volumes = volumes
             .iter()
             .filter(|it| find_snapshot(self.pool(), it, target.id).is_some())
@@ -386,9 +394,13 @@ impl Planner<'_> {
 
     /// Refuses to pass on the contents of a copy whose resync has not finished. Its snapshots are whole.
     fn check_complete(&mut self, origin: &Origin) -> Result<()> {
-        let Origin::Volume { name } = origin else {
-            return Ok(());
-        };
+        match origin {
+            Origin::Volume { name } => self.require_complete(name),
+            _ => Ok(()),
+        }
+    }
+
+    fn require_complete(&mut self, name: &str) -> Result<()> {
         let volume = edits::volume(self.pool(), name);
         let is_incomplete = volume.is_ok_and(|it| replica_state::is_incomplete(&it.metadata()));
         ensure(!is_incomplete, JobError::Incomplete)

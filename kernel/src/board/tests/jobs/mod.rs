@@ -1,6 +1,7 @@
 //! Volume jobs on whole boards. The client's tests run the same jobs against the real tool.
 
 mod background;
+mod incomplete;
 mod released;
 mod snapshots;
 mod streams;

@@ -14,18 +14,18 @@ use crate::testing::package::disk_guest;
 use crate::volumes::{RollbackTarget, take_snapshot};
 
 /// By then the idle pools have made everything durable, and no barrier has begun yet.
-const IDLE_SYNC_MS: u64 = 3_200;
+pub(super) const IDLE_SYNC_MS: u64 = 3_200;
 
 impl Lab {
     /// The three boards without a copy are a majority, since a board with an old card loses its vote.
-    fn of_five() -> Self {
+    pub(super) fn of_five() -> Self {
         let mut lab = Self::with_boards(5, &[replicated("data")], |_| pool());
         lab.wait_for_members(&[0, 1]);
         lab
     }
 
     /// The dataset names and IDs of the snapshots that a board has taken by itself.
-    fn diverged(&self, board: usize) -> Vec<(String, u64)> {
+    pub(super) fn diverged(&self, board: usize) -> Vec<(String, u64)> {
         let queue = self.cluster.boards[board].parts.pool.lock().unwrap();
         let all = queue
             .pool()
@@ -58,14 +58,14 @@ impl Lab {
         alert.map(|it| it.text.to_string())
     }
 
-    fn write_flushed(&mut self, byte: u8) {
+    pub(super) fn write_flushed(&mut self, byte: u8) {
         self.write(0, byte);
         self.cluster.io(self.drive, Io::Flush).unwrap();
     }
 
     /// Restarts a board, and waits until these are in sync with their present incarnations.
     #[track_caller]
-    fn rejoin(&mut self, board: usize, members: &[u8]) {
+    pub(super) fn rejoin(&mut self, board: usize, members: &[u8]) {
         let replica = |cluster: &super::Cluster| {
             cluster.state(4, |it| {
                 it.replicas(DB).unwrap().on(BoardId(board as u8)).copied()
@@ -110,7 +110,7 @@ impl Lab {
         self.cluster.reboot(loser);
     }
 
-    fn force(&mut self, board: u8) {
+    pub(super) fn force(&mut self, board: u8) {
         self.cluster.execute(Operation::Force {
             guest: DB,
             board: BoardId(board),
@@ -118,7 +118,7 @@ impl Lab {
     }
 
     /// A stopped guest that has flushed a 2 since snapshot 1.
-    fn stopped_after_snapshot() -> Self {
+    pub(super) fn stopped_after_snapshot() -> Self {
         let mut lab = Self::of_five();
         lab.snapshot(1, "one").unwrap();
         lab.write(0, 2);
@@ -432,7 +432,7 @@ fn a_third_board_that_was_off_through_many_failovers_keeps_nothing() {
 
 impl Lab {
     /// Like [`of_five`](Self::of_five), with a second volume. Returns its drive too.
-    fn with_two_volumes() -> (Self, Drive) {
+    pub(super) fn with_two_volumes() -> (Self, Drive) {
         let volumes = [replicated("data"), replicated("two")];
         let mut lab = Self::with_boards(5, &volumes, |_| pool().with_volume("two", Kind::Thin, 1));
         lab.wait_for_members(&[0, 1]);
