@@ -2,6 +2,7 @@
 //! what older ones send.
 
 use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::limits::{BUTTON_REPEAT, SHUTDOWN_GRACE_S};
 use cluster_proto::state::types::{Guest, Operation, Origin, Phase};
 use simulator::campaign::design;
 use simulator::oracle::Violation;
@@ -16,6 +17,16 @@ fn guest(world: &World, id: GuestId) -> Option<&Guest> {
         .node
         .cluster_state()
         .guest(id)
+}
+
+fn is_asked_to_shut_down(world: &World, id: GuestId) -> bool {
+    leader(world).is_some_and(|it| {
+        world.machines[it]
+            .node
+            .cluster_state()
+            .shutdown(id)
+            .is_some()
+    })
 }
 
 #[test]
@@ -41,6 +52,11 @@ fn a_guest_is_stopped_only_for_a_board_that_cannot_take_it_while_it_runs() -> Re
         };
         world.order(leader(&world).expect("there is one"), drain)?;
         world.run_to(world.now + BOUND)?;
+        // A guest that misses the press of its button keeps running until a later one.
+        let plug_at = world.now + u64::from(SHUTDOWN_GRACE_S) * 1_000_000;
+        while is_asked_to_shut_down(&world, id) && world.now < plug_at {
+            world.run_to(world.now + BUTTON_REPEAT.0)?;
+        }
         let guest = guest(&world, id).expect("nobody deletes it");
         assert!(
             guest.phase == Phase::Running && guest.owner != drained,

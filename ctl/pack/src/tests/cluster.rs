@@ -269,7 +269,7 @@ fn mistakes_of_copies_have_their_line() {
         (
             format!("allowed = ['beta']\n{two}"),
             17,
-            "the first copy of this volume would be on a board that may not run",
+            "there is no second board",
         ),
         // Its copy is on beta, too.
         (

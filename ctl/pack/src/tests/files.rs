@@ -32,7 +32,8 @@ fn a_package_has_what_is_in_the_files() {
     fs::write(path("root.qcow2"), disk).unwrap();
     fs::write(path("root.img.xz"), b"\xfd7zXZ\0 and so on").unwrap();
     let text = "cluster.name = 'home'\n[[guest]]\nname = 'web'\nmemory = 64\nkernel = 'vmlinuz'\n\
-        disk = [{ image = 'root.qcow2' }, { image = 'root.img.xz', name = 'other' }]\n";
+        disk = [{ image = 'root.qcow2', ephemeral = true }, \
+        { image = 'root.img.xz', name = 'other', ephemeral = true }]\n";
     let packed = pack(&folder, text, None).unwrap();
     let archive = fs::read(path("boot.cpio")).unwrap();
     let package = Package::parse(&archive).unwrap();

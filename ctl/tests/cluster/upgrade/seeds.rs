@@ -76,7 +76,9 @@ const RELEASES: [(&str, [&str; 2]); 2] = [
 ];
 
 fn configuration(tables: &[&str]) -> String {
-    THREE.split("[[guest]]").next().unwrap().to_owned() + &tables.concat()
+    // Encryption was off in those releases unless the file asked for it, and turning it on makes a new edition.
+    let boards = THREE.split("[[guest]]").next().unwrap();
+    format!("cluster.encrypt = false\n{boards}{}", tables.concat())
 }
 
 fn released_cluster(lock: &str) -> Boards {

@@ -1,5 +1,6 @@
 //! A guest's check on whole boards. The test plays the guest's agent, directly at the board's session.
 
+use cluster_proto::limits::CHECK_SHUTDOWN_S;
 use cluster_proto::manifest::{Guest, MachineOptions};
 use cluster_proto::service::balancing::CheckFailure;
 use cluster_proto::state::types::{
@@ -68,6 +69,8 @@ fn a_silent_agent_restarts_its_guest() {
         with_session(lab, |session, _| FakeAgent::default().serve(session));
         verdict(lab) == CheckVerdict::Passing {}
     });
+    // The guest is asked to shut down first, and ignores that.
+    lab.run_ms(u64::from(CHECK_SHUTDOWN_S) * 1_000);
     assert_eq!(lab.boots(), 1);
     lab.run_until("it has booted again", |it| it.boots() == 2);
     assert_eq!(lab.state(1, |it| it.check_status(WEB).unwrap().restarts), 1);

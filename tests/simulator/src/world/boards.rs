@@ -313,11 +313,16 @@ impl World {
         }
     }
 
-    /// A guest misses the press, has no button, or powers off.
+    /// A guest misses the press, has no button, cannot hear it, or powers off.
     pub(super) fn press_button(&mut self, board: usize, guest: GuestId, epoch: Epoch) {
-        let event = match self.dice.below(4) {
-            0 => return,
-            1 => Local::NoButton { guest, epoch },
+        let event = match self.dice.below(8) {
+            0 | 1 => return,
+            2 => Local::NoButton { guest, epoch },
+            3 => Local::PressUnheard {
+                guest,
+                epoch,
+                is_dead: self.dice.below(2) == 0,
+            },
             _ => {
                 if self.machines[board].copies[guest.at()]
                     .take_if(|it| it.epoch == epoch)

@@ -39,6 +39,7 @@ fn unpacked(test: &str) -> Cluster {
             fs::copy(from, to).expect("a copy");
         }
     }
+    super::accept_traffic_in_the_clear(&cluster);
     cluster
 }
 

@@ -16,6 +16,14 @@ use system::{Cluster, Guest, Package, paths};
 /// A cluster is whole within this, and a guest says its next letters.
 const WITHIN: Duration = Duration::from_secs(60);
 
+/// The first two releases packed their boards without encryption, which `status` accepts only if the file says so.
+fn accept_traffic_in_the_clear(cluster: &Cluster) {
+    let path = cluster.folder().join("cluster.toml");
+    let text = fs::read_to_string(&path).expect("the configuration");
+    let text = text.replace("[cluster]\n", "[cluster]\nencrypt = false\n");
+    fs::write(path, text).expect("the configuration is written");
+}
+
 #[test]
 fn a_released_cluster_goes_on_with_its_witness_and_its_saved_guest() {
     let some = Package::of([Guest::bare_metal("count", 1)]);
@@ -25,6 +33,7 @@ fn a_released_cluster_goes_on_with_its_witness_and_its_saved_guest() {
         let file = file.expect("a file");
         fs::copy(file.path(), cluster.folder().join(file.file_name())).expect("a copy");
     }
+    accept_traffic_in_the_clear(&cluster);
     let image = paths::image().display().to_string();
     let options = ["--smp=1", "--memory=256", "--folder=lab", "--image", &image];
     cluster.good(&[&["lab", "up", "cluster.toml"], &options[..]].concat());

@@ -446,19 +446,19 @@ fn an_upgrade_does_not_wait_for_a_panicked_guest_to_shut_down() {
     client
         .propose(Operation::SetRejoinGrace { grace_ms: 0 })
         .unwrap();
-    rig.fake
-        .cluster
-        .lock()
-        .script
-        .symptoms
-        .insert(FILES, Symptom::KernelPanic);
+    {
+        let script = &mut rig.fake.cluster.lock().script;
+        script.symptoms.insert(FILES, Symptom::KernelPanic);
+        script.power_button = test_kit::PowerButton::Dead;
+    }
     let plan = stored(plan_upgrade(
         client,
         request!("board": "gamma", "all": true),
         &host,
     ));
     completes(plan, client, &host);
-    assert_eq!(rig.fake.cluster.lock().script.presses, 0);
+    // A wait would repeat the press.
+    assert_eq!(rig.fake.cluster.lock().script.presses, 1);
 }
 
 #[test]
