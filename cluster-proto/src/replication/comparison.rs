@@ -243,8 +243,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         let mut sent = compared.blocks & blocks & !own.lost;
         if let (Progress::InSync, Some(comparing)) = (stream.progress, &mut self.comparing) {
-            // A pool names all blocks if it cannot read one. Otherwise both versions pass their checksums, so one of the
-            // disks has lost a write, and nothing says which.
+            // A pool names all blocks if it cannot read one. Otherwise both versions pass their checksums, so one of
+            // the disks has lost a write, and nothing says which.
             if stream.has_pool() && compared.blocks & blocks != blocks {
                 own.right = 0;
             }

@@ -24,7 +24,8 @@ pub(super) use flush_limit::FlushedWrites;
 /// How far the check of a follower's copy has come.
 #[derive(Clone, Copy)]
 pub(super) enum DivergenceCheck {
-    /// The earlier volumes are ancestors. `flush_limit` is that of the first volume's newest history, with its identity.
+    /// The earlier volumes are ancestors. `flush_limit` is that of the first volume's newest history, with its
+    /// identity.
     Examining {
         volume: u8,
         flush_limit: Option<(u64, u32)>,

@@ -100,7 +100,8 @@ impl History {
         }
     }
 
-    /// Whether the copy was complete in this history. One that is being resynced has resume points without participants.
+    /// Whether the copy was complete in this history. One that is being resynced has resume points without
+    /// participants.
     pub fn is_complete(&self) -> bool {
         self.segments == WHOLE && (!self.is_resume_point || self.participants != 0)
     }

@@ -252,7 +252,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
 
     /// Starts a record that reports an unrecoverable block. Returns false if its checksum is not in memory yet.
     fn begin_lost(&mut self, run: SectorRange, fault: Fault, board: &mut impl Board) -> bool {
-        // A pool keeps a block that has the checksum which it is sent. Unless it is in sync, that may be another version.
+        // A pool keeps a block that has the checksum which it is sent. Unless it is in sync, that may be another
+        // version.
         let may_have_other_version = self.has_pool()
             && self.progress != Progress::InSync
             && !fault.is(Mutation::LostBlockKept);
@@ -288,7 +289,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             RequestKind::Pool => self.link.begin(&Record::Pool { position }, &[], at, origin),
             RequestKind::Write { .. } => {
                 // An earlier comparison may still send older data for these sectors, which would overwrite this write.
-                // An earlier comparison or read may also need a repair, for which the follower has to keep this version.
+                // An earlier comparison or read may also need a repair, for which the follower has to keep this
+                // version.
                 let holds = |it: &Entry<Request>| it.number < number && it.part.holds_sectors();
                 if queue.has_reads()
                     && !queue.fault.is(Mutation::ComparisonHoldsNothing)

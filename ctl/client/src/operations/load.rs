@@ -54,8 +54,8 @@ pub fn check_unstored(
     Ok(pack::load_held(source, &lock, &[], &observer)?)
 }
 
-/// Reads a text for the client's configuration file with this lock. A file that is named after the digest of an image in `state` stands for that image.
-/// What is `known` of a container guest counts instead of its pins.
+/// Reads a text for the client's configuration file with this lock. A file that is named after the digest of an image
+/// in `state` stands for that image. What is `known` of a container guest counts instead of its pins.
 pub fn check_known(
     client: &Client,
     source: &Source,
