@@ -124,7 +124,11 @@ fn guests_and_groups_keep_their_seeds_whatever_the_lock_knows() {
         // `hearth config pull` brings the lock that the earlier release has left in the cluster.
         fs::write(boards.path("cluster.lock"), released).unwrap();
         assert_nothing_to_apply(&boards);
-        assert_eq!(lock(&boards), packed);
+        // Unlike `pack`, `apply` also learns from the cluster that no guest has a disk.
+        assert_eq!(
+            lock(&boards),
+            packed.replacen("\n[machines", "\n[disks]\n\n[machines", 1)
+        );
 
         fs::remove_file(boards.path("cluster.lock")).unwrap();
         fs::remove_dir_all(boards.path("cluster.firmware")).unwrap();
