@@ -19,8 +19,6 @@ const HEADING: &str = "# Hearth: secrets and guests' data.";
 /// What the tool or the user may have put into a configuration's folder before the tool listed each file.
 const USUAL_NAMES: &str = "*.key *.key.* *.env *.url *.token *.pem *.cpio *.img *.raw *.qcow2 *.hearth *.pcap *.log \
                            *.secrets/ *.server/ *.firmware/ *.backups/ .hearth-* hearth-report-*";
-/// The web server of `hearth new` is a kernel, and belongs to its configuration.
-const EXAMPLE_EXCEPTION: &str = "!/web.img";
 
 /// Has Git ignore the usual private files beside a configuration and below it.
 ///
@@ -32,9 +30,7 @@ pub fn protect_configuration(configuration: &Path) -> io::Result<()> {
     if rules.contains(HEADING) {
         return Ok(());
     }
-    let mut lines = Vec::from_iter([HEADING].into_iter().chain(USUAL_NAMES.split(' ')));
-    // An exception could override a rule of the user's.
-    lines.extend(rules.is_empty().then_some(EXAMPLE_EXCEPTION));
+    let lines = Vec::from_iter([HEADING].into_iter().chain(USUAL_NAMES.split(' ')));
     append(folder, &rules, &lines.join("\n"))
 }
 

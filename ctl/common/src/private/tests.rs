@@ -95,7 +95,7 @@ fn a_folder_of_an_earlier_release_is_protected_once() {
     create(&root.path().join("beta.cpio")).unwrap();
     assert_eq!(protect(), first);
     create(&root.path().join("export")).unwrap();
-    assert_eq!(taken_by_git(root.path()), ["site.toml", "web.img"]);
+    assert_eq!(taken_by_git(root.path()), ["site.toml"]);
 }
 
 #[test]
