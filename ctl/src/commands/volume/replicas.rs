@@ -77,7 +77,7 @@ impl Copies {
     }
 }
 
-/// Move a copy of a guest's replicated volumes to another board, while the guest runs.
+/// Move a copy of a guest's replicated volumes to another board.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{MOVE_ABOUT}\n\n{EXIT_CODES}"))]
 pub struct Move {

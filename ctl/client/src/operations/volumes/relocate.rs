@@ -78,6 +78,10 @@ impl Request for MoveRequest {
         (view, guest, from, planned): Self::Found,
         _: &Effects,
     ) -> Result<Done> {
+        let prefix = match planned {
+            Move::Cancel { .. } => "the earlier move is cancelled, so ",
+            _ => "",
+        };
         let new = match planned {
             Move::Begin(replica) => {
                 replica.create(client)?;
@@ -109,7 +113,7 @@ impl Request for MoveRequest {
             _ => ("is moving", "once the other copies are in sync"),
         };
         let done = format!(
-            "the copy of {} {verb} from {old}{to}. What is on {old} is unused {when}: {} frees its space",
+            "{prefix}the copy of {} {verb} from {old}{to}. What is on {old} is unused {when}: {} frees its space",
             listed(&names, "and"),
             listed(&commands, "and")
         );
@@ -164,7 +168,7 @@ fn prepare(
 }
 
 /// The error for a change that has to wait for the end of a move.
-fn move_in_progress(view: &ClusterView, guest: GuestId, leaving: BoardId) -> Error {
+pub(super) fn move_in_progress(view: &ClusterView, guest: GuestId, leaving: BoardId) -> Error {
     Code::Busy.error(format!(
         "the copy of {0} on {1} is still moving: wait for that with `hearth volume move {0} --wait`, or cancel it with \
          `hearth volume move {0} --to {1}`",

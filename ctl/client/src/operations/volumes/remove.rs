@@ -1,6 +1,6 @@
 //! Removes an unused volume.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, GuestId};
 use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,6 +11,7 @@ use super::disks::{
     no_disk, volume_name,
 };
 use super::job::{Job, Task};
+use super::relocate::move_in_progress;
 use crate::cluster::words::listed;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refuse_if_cancelled};
 use crate::plan::loss::Loss;
@@ -78,6 +79,19 @@ fn refuse_until_restart(view: &ClusterView, name: &Label, board: BoardId) -> Res
     }
 }
 
+/// Refuses a copy that its guest gives up only when a move has ended.
+fn refuse_until_moved(view: &ClusterView, name: &Label, board: BoardId) -> Result<()> {
+    let is_leaving = |guest: &GuestId| {
+        view.state
+            .replicas(*guest)
+            .is_some_and(|it| it.leaving() == Some(board))
+    };
+    match attachments(view, name).map(|it| it.guest).find(is_leaving) {
+        Some(guest) => Err(move_in_progress(view, guest, board)),
+        None => Ok(()),
+    }
+}
+
 /// Copies of a volume that no guest has according to `view`.
 pub(crate) struct Removal {
     pub(super) view: ClusterView,
@@ -111,6 +125,7 @@ impl Removal {
         for board in boards {
             let disk = disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?;
             refuse_until_restart(&view, &name, board)?;
+            refuse_until_moved(&view, &name, board)?;
             copies.push(UnusedCopy {
                 board,
                 volume: disk.check_removable(&name)?.clone(),

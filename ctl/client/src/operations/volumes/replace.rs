@@ -177,11 +177,15 @@ impl Replacement {
             "for the new contents beside the old",
         );
         fits.map_err(|error| {
-            let (name, board, image) = (&self.old.name, &disk.board, request.image.display());
+            let (name, image) = (&self.old.name, request.image.display());
+            // All copies are named, or those with enough space would keep the old contents under the same name.
+            let copies = self.old.copies.iter();
+            let boards = Vec::from_iter(copies.map(|it| self.old.view.board_name(it.board))).join(",");
             error.map_message(|why| {
                 format!(
-                    "{why}. Free some space, or give up the old contents first: `hearth volume remove {name} --board \
-                     {board}`, then `hearth volume create {name} --from {image} --board {board} --size {}M{}{}`",
+                    "{why}. Free some space, or give up the old contents and their snapshots first: `hearth volume \
+                     remove {name} --board {boards}`, then `hearth volume create {name} --from {image} --board \
+                     {boards} --size {}M{}{}`",
                     bytes >> 20,
                     if thin { " --thin" } else { "" },
                     if request.raw { " --raw" } else { "" }

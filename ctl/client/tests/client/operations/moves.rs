@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Denied, Operation, Outcome, Replicas, Wanted};
-use hearth_client::volumes::{plan_copies, plan_export, plan_force, plan_move};
+use hearth_client::volumes::{plan_copies, plan_export, plan_force, plan_move, plan_remove};
 use hearth_client::{Client, Code, Plan as _, status};
 use test_boards::{Boards, Io};
 
@@ -144,8 +144,11 @@ fn a_move_can_be_repeated_or_cancelled_and_other_changes_wait_for_it() {
         plan_copies(client, request!("name": "data", "copies": 3)),
         Code::Busy,
     );
+    let early = plan_remove(client, request!("name": "data", "boards": ["beta"])).unwrap_err();
+    assert!(early.message.contains("is still moving"), "{early}");
     let cancel = plan_move(client, request!("guest": "db", "to": "beta")).unwrap();
-    cancel.execute(client).unwrap();
+    let answer = cancel.execute(client).unwrap().done;
+    assert!(answer.contains("move is cancelled"), "{answer}");
     rig.expect_copies_on(&[ALPHA, BETA]);
 }
 
