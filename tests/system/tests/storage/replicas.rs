@@ -120,7 +120,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
     let three = fs::read_to_string(&configuration).expect("it was written");
     let one = three
         .replace("min_copies = 2", "")
-        .replace("copies = 3", "");
+        .replace("copies = 3", "copies = 1");
     fs::write(&configuration, one).expect("it is written");
     let refused = cluster.run(&["apply", "--yes"]);
     let why = String::from_utf8_lossy(&refused.stderr);

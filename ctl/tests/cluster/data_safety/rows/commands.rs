@@ -25,9 +25,9 @@ pub const ROWS: &[Row] = &[
             Interrupted("guest create late.toml"),
             Run("guest create late.toml", "is created"),
             Refused("guest create late.toml", 3, "there is a guest copy already"),
-            Refused("apply --restart", 3, "guest copy gives it up; it is kept (4 MiB on alpha)"),
+            Refused("apply --restart", 3, "guest copy gives it up; it is kept (4 MiB on alpha and beta)"),
         ],
-        changes: &["alpha/store: 'seed', 4 MiB", "copy: runs, store"],
+        changes: &["alpha/store: 'seed', 4 MiB", "beta/store: 'seed', 4 MiB", "copy: runs, store"],
     },
     Row {
         title: "a guest is deleted",
