@@ -6,6 +6,7 @@
 
 mod apply;
 mod decode;
+mod marks;
 mod pool_tasks;
 mod state;
 
@@ -76,6 +77,8 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 has_failed: false,
                 was_resynced: false,
                 is_resyncing: false,
+                deferred_mark: None,
+                last_incomplete_mark: 0,
                 last_urgent: 0,
                 tail: Deque::new(),
                 has_tail: false,
@@ -239,7 +242,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
             1
         };
         let bytes = MAX_USED.saturating_sub(queue.used() + segments * SEGMENT);
-        let limit = match queue.free_entries().min(bytes / CHUNK) {
+        let limit = match self.replica.free_entries().min(bytes / CHUNK) {
             MAX_RING.. => u32::MAX,
             chunks => next.saturating_add(chunks as u32).max(OPENING_CHUNKS),
         };

@@ -39,7 +39,7 @@ impl ReplicaState {
         if has_pool && self.has_failed {
             self.queue.drop_updates();
         } else if has_pool {
-            let held_from = self.pending_resync_mark().unwrap_or(u64::MAX);
+            let held_from = self.pending_incomplete_mark().unwrap_or(u64::MAX);
             let is_ready = |it: &Entry<RequestKind>| it.number < held_from && is_complete(it);
             self.queue.submit_updates(board, is_ready, |_| false);
         }
@@ -91,19 +91,6 @@ impl ReplicaState {
             self.is_status_due = true;
             self.fail();
         }
-    }
-
-    /// The number of the entry that marks the disk as incomplete, until it is durable. No later update may overtake it.
-    #[inline]
-    fn pending_resync_mark(&self) -> Option<u64> {
-        if !self.is_resyncing {
-            return None;
-        }
-        let is_it = |it: &&Entry<RequestKind>| {
-            matches!(it.part, RequestKind::Mark { metadata, .. } if metadata.is_incomplete())
-                && !it.is_settled()
-        };
-        self.queue.iter().find(is_it).map(|it| it.number)
     }
 
     /// Makes the owner continue without this replica, and try another stream later.
@@ -173,10 +160,13 @@ impl ReplicaState {
                 true => board.report(run, Damage::Found),
                 false => entry.disk = DiskState::Waits,
             },
-            RequestKind::Mark { metadata, counts } => {
+            RequestKind::Mark {
+                metadata,
+                counts,
+                ends_resync,
+            } => {
                 self.status.marked = self.status.marked.saturating_add(counts.into());
-                // A replica has no identity during a resync, so getting one marks the end.
-                self.was_resynced |= self.metadata.name == 0 && metadata.name != 0;
+                self.was_resynced |= ends_resync;
                 self.metadata = metadata;
             }
             RequestKind::Compare { number: 0 } | RequestKind::Fetch { number: 0, .. } => {}

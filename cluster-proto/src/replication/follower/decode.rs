@@ -5,11 +5,11 @@ use crate::bulk::Ack;
 use crate::bulk::frame::Body;
 use crate::ids::Incarnation;
 use crate::replication::pool::{Dataset, WHOLE_VOLUME};
-use crate::replication::pool_messages::{POOL_RECORD_SPACE, PoolRecord, PoolStatus};
+use crate::replication::pool_messages::{POOL_RECORD_SPACE, PoolRecord, PoolStatus, ResumePoint};
 use crate::replication::queue::{Action, Entry, SectorRange};
 use crate::replication::record::{EXTENDED, HEAD, Record};
 use crate::replication::status::{Extension, FollowerHealth};
-use crate::replication::{Board, Damage, PEERS, Position, RING, ReplicaMetadata};
+use crate::replication::{Board, Damage, PEERS, Position, RING};
 use crate::wire::codec::{Malformed, whole};
 
 /// No chunk is taken while more of the ring buffer is in use. The rest is for the records that one chunk can release.
@@ -26,7 +26,7 @@ impl ReplicaState {
         } else {
             ack.beyond.trailing_ones() as usize
         };
-        if self.queue.free_entries() > released && self.queue.used() <= MAX_USED {
+        if self.free_entries() > released && self.queue.used() <= MAX_USED {
             return true;
         }
         let Body::Chunk { number, bytes } = *body else {
@@ -87,6 +87,7 @@ impl ReplicaState {
                     None if self.is_in_history && !self.is_resyncing => Action::Rewrite,
                     _ => Action::Write,
                 };
+                self.mark_incomplete()?;
                 self.push_action(run, run.bytes(), action, RequestKind::Write { received: 0 })?;
                 self.note_write(board, run, position);
                 (self.is_partial, self.next_position) = (true, position);
@@ -139,6 +140,7 @@ impl ReplicaState {
             }
             Record::Lost { run, checksum } => {
                 if board.pool().is_some() {
+                    self.mark_incomplete()?;
                     self.push_action(run, 0, Action::Lose { checksum }, RequestKind::Update)?;
                     board.report(run, Damage::Found);
                 } else {
@@ -153,29 +155,10 @@ impl ReplicaState {
                 }
                 Ok(())
             }
-            Record::Mark => {
-                let mut metadata: ReplicaMetadata = whole(payload)?;
-                if metadata.name == 0 {
-                    // A resync begins. None of its writes reaches the disk before this does.
-                    metadata.members = ReplicaMetadata::INCOMPLETE.members;
-                }
-                self.push(
-                    SectorRange::NONE,
-                    0,
-                    RequestKind::Mark {
-                        metadata,
-                        counts: true,
-                    },
-                )?;
-                if self.is_resyncing {
-                    self.tail.clear();
-                }
-                self.is_resyncing = metadata.name == 0;
-                self.tasks.answer.take_if(|_| !self.is_resyncing);
-                Ok(())
-            }
+            Record::Mark => self.on_mark(whole(payload)?, board.pool().is_some()),
             _ if board.pool().is_none() => Err(Malformed::Range),
             Record::Discard { run, position } => {
+                self.mark_incomplete()?;
                 self.push_action(run, 0, Action::Discard, RequestKind::Update)?;
                 self.note_write(board, run, position);
                 self.position = position.unwrap_or(self.position);
@@ -260,8 +243,17 @@ impl ReplicaState {
         };
         let is_resyncing = self.is_resyncing;
         match record {
-            PoolRecord::History { .. } => self.is_in_history = !is_resyncing,
-            PoolRecord::Reached { .. } => self.is_in_history = false,
+            PoolRecord::History { resume_point, .. } => {
+                // A lineage that describes only a part of the copy cannot show that the whole is an ancestor.
+                if resume_point != Some(ResumePoint::END) {
+                    self.mark_incomplete()?;
+                }
+                self.is_in_history = !is_resyncing;
+            }
+            PoolRecord::Reached { .. } => {
+                self.mark_incomplete()?;
+                self.is_in_history = false;
+            }
             PoolRecord::Flushed { .. } => {}
             PoolRecord::Snapshot { ref sizes, .. } => {
                 for (volume, size) in (0..).zip(sizes) {
@@ -291,6 +283,7 @@ impl ReplicaState {
                         first,
                         sectors,
                     };
+                    self.mark_incomplete()?;
                     self.push_action(run, 0, Action::Discard, RequestKind::Update)?;
                 }
                 self.tasks.ask(record, self.queue.next_number());
@@ -346,7 +339,7 @@ impl ReplicaState {
         Ok(())
     }
 
-    fn push(
+    pub(super) fn push(
         &mut self,
         run: SectorRange,
         bytes: usize,

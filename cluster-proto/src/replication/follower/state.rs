@@ -22,10 +22,11 @@ pub(super) enum RequestKind {
     },
     /// A comparison. In the ring buffer, the owner's digests follow the space for the sectors.
     Compare { number: u64 },
-    /// A metadata write. It `counts` towards the status only if it came by the current stream.
+    /// A metadata write. It `counts` towards the status only if it came by the current stream, and was not deferred.
     Mark {
         metadata: ReplicaMetadata,
         counts: bool,
+        ends_resync: bool,
     },
     /// A read of sectors that the owner needs for a repair. If it `has_version`, that follows the space for the sectors
     /// in the ring buffer.
@@ -56,6 +57,10 @@ pub(super) struct ReplicaState {
     pub was_resynced: bool,
     /// True between the metadata records that start and end a resync.
     pub is_resyncing: bool,
+    /// The metadata that the disk gets before this resync first changes the copy. See [`marks`](super::marks).
+    pub deferred_mark: Option<ReplicaMetadata>,
+    /// The number of the newest entry that marks the copy as incomplete.
+    pub last_incomplete_mark: u64,
     /// The number of the newest entry that the guest may be waiting for.
     pub last_urgent: u64,
     /// The most recent writes (see [`Tail`]), valid if `has_tail`. No owner has more writes in flight than this holds.
@@ -85,6 +90,10 @@ impl ReplicaState {
     pub(super) fn begin(&mut self) {
         // An interrupted resync may have removed ranges from the tail without repairing them.
         self.has_tail &= !self.is_resyncing;
+        // The copy keeps its replica ID, so it must not claim the position of a flush that came during the resync.
+        if self.deferred_mark.take().is_some() {
+            self.position = Position::UNKNOWN;
+        }
         (self.has_hello, self.is_resyncing, self.fetched) = (false, false, None);
         (self.extension, self.last_barrier_number, self.saving) = (None, 0, None);
         self.takes_only_prunes = false;

@@ -122,6 +122,29 @@ fn an_interrupted_resync_resumes() {
 }
 
 #[test]
+fn a_resync_marks_a_copy_as_incomplete_only_if_it_changes_it_and_before_it_does() {
+    for differs in [false, true] {
+        let mut cluster = written();
+        let old = cluster.its.card.clone();
+        if differs {
+            cluster.write(0..3, 2);
+        }
+        cluster.its.card = old.clone();
+        cluster.restart();
+        let mut was_incomplete = false;
+        cluster.until(|it| {
+            let card = &it.its.card;
+            let metadata = card.metadata.unwrap();
+            was_incomplete |= metadata.is_incomplete();
+            assert!(was_incomplete || card.volume.blocks == old.volume.blocks);
+            it.follower.was_resynced().then_some(())
+        });
+        assert_eq!(was_incomplete, differs);
+        cluster.assert_equal();
+    }
+}
+
+#[test]
 fn a_returning_copy_gets_new_snapshots_and_loses_only_deleted_ones() {
     let mut cluster = written();
     assert_eq!([1, 2].map(|id| cluster.snapshot(id)), [Ok(()); 2]);
