@@ -9,6 +9,8 @@ use serde_json::Value;
 
 use super::docker::{Docker, items, text};
 use super::files::Folder;
+use super::output::Output;
+use super::resources::Declarations;
 use super::store::{INSTALLED, Project};
 use super::{Engine, variables};
 use crate::storage::tree;
@@ -78,16 +80,9 @@ impl<D: Docker> Engine<D> {
                 keys["image"].as_str().map_or_else(built, String::from),
             )
         };
-        let volumes = config["volumes"]
-            .as_object()
-            .into_iter()
-            .flat_map(|it| it.values());
         let project = Project {
             writable: self.writable_mounts(&config),
-            external_volumes: volumes
-                .filter(|it| it["external"] == true)
-                .map(|it| text(&it["name"]))
-                .collect(),
+            declarations: Declarations::parse(&config),
             images: services
                 .filter(|it| it.1["scale"] != 0 && it.1["deploy"]["replicas"] != 0)
                 .map(image_of)
@@ -118,27 +113,33 @@ impl<D: Docker> Engine<D> {
         self.store.private(CANDIDATES).join(name)
     }
 
-    fn read_config(&self, folder: &Path, name: &str) -> io::Result<Value> {
+    /// Compose's model of the project in `folder`.
+    pub(super) fn config(
+        &self,
+        folder: &Path,
+        options: &[&str],
+        output: &Output,
+    ) -> io::Result<Value> {
         let mut json = String::new();
         let mut collect = |line: &str| {
             json += line;
             Ok(())
         };
-        let checked = self.docker.compose(
-            folder,
-            &["config", "--format=json"],
-            &self.output,
-            &mut collect,
-        );
-        checked.map_err(|error| {
+        let arguments = [&["config", "--format=json"], options].concat();
+        self.docker
+            .compose(folder, &arguments, output, &mut collect)?;
+        Ok(serde_json::from_str(&json)?)
+    }
+
+    fn read_config(&self, folder: &Path, name: &str) -> io::Result<Value> {
+        self.config(folder, &[], &self.output).map_err(|error| {
             let why = error
                 .to_string()
                 .replace(&format!("{}/", folder.display()), "");
             mistake(format!(
                 "Compose refuses the files of {name}, so nothing has changed:\n{why}"
             ))
-        })?;
-        Ok(serde_json::from_str(&json)?)
+        })
     }
 
     /// Finds what Compose would notice only after it has stopped something, or not at all.

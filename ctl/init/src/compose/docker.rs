@@ -13,6 +13,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
 use super::output::Output;
+use super::resources::Resource;
 use crate::support::{Context as _, uptime};
 
 pub const SOCKET: &str = "/run/docker.sock";
@@ -50,6 +51,8 @@ pub struct Container {
     pub mounts: Vec<PathBuf>,
     /// Those of them that it may write to.
     pub writable: Vec<PathBuf>,
+    /// The names of its networks.
+    pub networks: Vec<String>,
     /// Each like `8080:80/tcp`.
     pub ports: Vec<String>,
 }
@@ -79,6 +82,13 @@ pub struct Volume {
     pub is_anonymous: bool,
 }
 
+#[derive(Clone, Debug, PartialEq)]
+pub struct Network {
+    pub name: String,
+    /// The name that Compose has for the project that created it.
+    pub project: String,
+}
+
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub enum Run {
     /// It has never started.
@@ -105,8 +115,11 @@ pub trait Docker: Sync {
     fn rename(&self, id: &str, name: &str) -> io::Result<()>;
     fn set_restart_policy(&self, id: &str, policy: &RestartPolicy) -> io::Result<()>;
     fn volumes(&self) -> io::Result<Vec<Volume>>;
+    fn networks(&self) -> io::Result<Vec<Network>>;
     /// Fails with `ResourceBusy` if a container uses it.
-    fn remove_volume(&self, name: &str) -> io::Result<()>;
+    fn remove(&self, resource: &Resource) -> io::Result<()>;
+    /// Removes all containers of the project that Compose calls so, even one-off ones, and none of their volumes.
+    fn remove_containers(&self, project: &str) -> io::Result<()>;
     /// Runs Compose in `folder`, and gives `print` each line of its standard output.
     fn compose(
         &self,
@@ -196,8 +209,34 @@ impl Docker for Daemon {
         Ok(items(&listed["Volumes"]).map(Volume::parse).collect())
     }
 
-    fn remove_volume(&self, name: &str) -> io::Result<()> {
-        call("DELETE", &format!("/volumes/{}", escaped(name))).map(drop)
+    fn networks(&self) -> io::Result<Vec<Network>> {
+        let listed = call("GET", "/networks")?.unwrap_or_default();
+        let describe = |it: &Value| Network {
+            name: text(&it["Name"]),
+            project: text(&it["Labels"][PROJECT_LABEL]),
+        };
+        Ok(items(&listed).map(describe).collect())
+    }
+
+    fn remove(&self, resource: &Resource) -> io::Result<()> {
+        let path = match resource {
+            Resource::Volume(name) => format!("/volumes/{}", escaped(name)),
+            Resource::Network(name) => format!("/networks/{}", escaped(name)),
+        };
+        call("DELETE", &path).map(drop)
+    }
+
+    fn remove_containers(&self, project: &str) -> io::Result<()> {
+        let listed = call("GET", "/containers/json?all=1")?.unwrap_or_default();
+        for entry in items(&listed).filter(|it| it["Labels"][PROJECT_LABEL] == project) {
+            let path = format!("/containers/{}?force=1", text(&entry["Id"]));
+            match call("DELETE", &path) {
+                // Docker is removing it already.
+                Err(why) if why.kind() == io::ErrorKind::ResourceBusy => {}
+                result => drop(result?),
+            }
+        }
+        Ok(())
     }
 
     fn compose(
@@ -316,7 +355,12 @@ impl Container {
             },
         };
         let writable = items(&details["Mounts"]).filter(|it| it["RW"] == true);
+        let networks = details["NetworkSettings"]["Networks"].as_object();
         Self {
+            networks: networks
+                .into_iter()
+                .flat_map(|it| it.keys().cloned())
+                .collect(),
             id: text(&details["Id"]),
             name: text(&details["Name"]).trim_start_matches('/').into(),
             restart_policy,
@@ -393,7 +437,8 @@ fn call_with(method: &str, path: &str, argument: &str) -> io::Result<Option<Valu
         200..300 => Ok(Some(serde_json::from_slice(&json)?)),
         _ => {
             let kind = match status {
-                409 => io::ErrorKind::ResourceBusy,
+                // A network that is in use gets 403.
+                403 | 409 => io::ErrorKind::ResourceBusy,
                 _ => io::ErrorKind::Other,
             };
             let why = text(&serde_json::from_slice::<Value>(&json).unwrap_or_default()["message"]);

@@ -3,19 +3,16 @@
 //! Only a container knows which anonymous volumes are its own, so a project that is down keeps its containers. They are
 //! *parked*: stopped, without a restart policy, and under a name that no other project wants.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 
 use super::Engine;
-use super::docker::{Container, Docker, RestartPolicy, Volume};
+use super::docker::{Container, Docker, RestartPolicy};
 use super::store::{Project, RUNNING_OR_DOWN, Stage};
 use crate::storage::tree::{self, if_present};
 
 /// Records the project that is being taken down.
 const LEAVING: &str = "leaving";
-/// Records the anonymous volumes that a project's containers have ever had.
-const ANONYMOUS_VOLUMES: &str = "anonymous-volumes";
 const PARKED_PREFIX: &str = "hearth-down.";
 
 /// It holds all that parking takes from a container, so that no crash can lose that.
@@ -84,7 +81,7 @@ impl<D: Docker> Engine<D> {
             return Ok(());
         };
         match with_data {
-            true => self.delete_containers_and_volumes(&project)?,
+            true => self.delete_containers_and_resources(&project)?,
             false => self.park(&project)?,
         }
         self.store.advance(name, Stage::Pending, Stage::Current)?;
@@ -97,13 +94,20 @@ impl<D: Docker> Engine<D> {
     }
 
     /// Away from its files, Compose goes by the labels. So this works whatever has happened to those.
-    fn compose_by_labels(&self, project: &Project, arguments: &[&str]) -> io::Result<()> {
-        let arguments = [&["--project-name", &project.compose_name], arguments].concat();
+    fn stop(&self, project: &Project) -> io::Result<()> {
+        let arguments = ["--project-name", &project.compose_name, "stop"];
         self.compose(&self.store.private(""), &arguments)
     }
 
     fn park(&self, project: &Project) -> io::Result<()> {
-        self.compose_by_labels(project, &["stop"])?;
+        // A full disk must not keep a project running. An update pins it again before it moves a tag.
+        if let Err(why) = self.pin_images(project) {
+            self.output.say(&format!(
+                "warning: the images of {} cannot be recorded: {why}",
+                project.name
+            ));
+        }
+        self.stop(project)?;
         for container in self.containers_of(project)? {
             if before_parking(&container).is_none() {
                 self.docker
@@ -136,54 +140,23 @@ impl<D: Docker> Engine<D> {
         Ok(())
     }
 
-    fn delete_containers_and_volumes(&self, project: &Project) -> io::Result<()> {
-        let volumes = self.volumes_of(project)?;
+    /// Compose's `down` would go by the labels alone, and miss the anonymous volumes that a container has inherited.
+    fn delete_containers_and_resources(&self, project: &Project) -> io::Result<()> {
+        let resources = self.resources_of(project)?;
         // The record only matters after a crash, and a full disk must not keep a project from being deleted.
         let _ = self.record_anonymous_volumes(project);
-        // Compose's `--volumes` would delete a volume that has become external, and miss inherited anonymous ones.
-        self.compose_by_labels(project, &["down", "--remove-orphans"])?;
-        for Volume { name, .. } in &volumes {
-            match self.docker.remove_volume(name) {
-                Err(why) if why.kind() == io::ErrorKind::ResourceBusy => self
-                    .output
-                    .say(&format!("warning: the volume {name} is kept: {why}")),
-                result => result?,
-            }
-        }
-        Ok(())
+        self.stop(project)?;
+        self.docker.remove_containers(&project.compose_name)?;
+        resources.iter().try_for_each(|it| self.release(it))
     }
 
-    /// The volumes that a project owns, named or not.
-    fn volumes_of(&self, project: &Project) -> io::Result<Vec<Volume>> {
-        let recorded: BTreeSet<String> = self.store.record(&project.name, ANONYMOUS_VOLUMES)?;
-        let mounts = Vec::from_iter(
-            self.containers_of(project)?
-                .into_iter()
-                .flat_map(|it| it.mounts),
-        );
-        let is_own = |it: &Volume| match it.is_anonymous {
-            true => recorded.contains(&it.name) || mounts.contains(&it.folder),
-            false => it.project == project.compose_name,
-        };
-        let mut volumes = self.docker.volumes()?;
-        volumes.retain(|it| is_own(it) && !project.external_volumes.contains(&it.name));
-        Ok(volumes)
-    }
-
-    pub(super) fn record_anonymous_volumes(&self, project: &Project) -> io::Result<()> {
-        let anonymous = self
-            .volumes_of(project)?
-            .into_iter()
-            .filter(|it| it.is_anonymous);
-        let names = BTreeSet::from_iter(anonymous.map(|it| it.name));
-        self.store
-            .set_record(&project.name, ANONYMOUS_VOLUMES, &names)
-    }
-
-    /// The size of a project's folder and volumes, in bytes.
+    /// The size of a project's folder and of the volumes that would be deleted with it, in bytes.
     pub(super) fn measure(&self, name: &str) -> io::Result<u64> {
         let project = self.require(name, &RUNNING_OR_DOWN)?;
-        let volumes = self.volumes_of(&project)?.into_iter().map(|it| it.folder);
+        let resources = self.resources_of(&project)?.into_iter();
+        let volumes = resources
+            .filter(|it| it.kept_because.is_none())
+            .filter_map(|it| it.folder);
         let mut bytes = 0_u64;
         for folder in volumes.chain([self.store.folder(name)]) {
             tree::walk(&folder, |_, metadata| {

@@ -8,13 +8,14 @@ use std::{fs, io};
 
 use serde_json::{Value, json};
 
-use super::docker::{self, Container, Docker, RestartPolicy, Run, Volume};
+use super::docker::{self, Container, Docker, Network, RestartPolicy, Run, Volume};
 use super::output::Output;
+use super::resources::Resource;
 use crate::support::lock;
 
 /// A Docker whose Compose files are JSON. A service with `"fails": true` cannot start, and one whose image has the ID
 /// `bad` exits at once. Its `mounts` are read-only, its `writes` are not, and `"anonymous": true` gives it a volume.
-/// `named` lists the other volumes that it mounts.
+/// `named` lists the other volumes that it mounts, and `networks` its networks, both by their keys.
 #[derive(Clone, Default)]
 pub struct FakeDocker(pub Arc<Mutex<World>>);
 
@@ -27,6 +28,7 @@ pub struct World {
     /// Each with its definition.
     pub containers: Vec<(Container, Value)>,
     pub volumes: Vec<Volume>,
+    pub networks: Vec<Network>,
     pub created: u32,
     pub restarted: Vec<String>,
 }
@@ -44,19 +46,27 @@ fn volume(name: &str, labels: Value) -> Volume {
     )
 }
 
+/// Like Compose 2.26, this leaves out the volumes and networks that no service uses, and then replaces `$X` by `x`.
+fn resolve(mut config: Value) -> Value {
+    for (section, list) in [("volumes", "named"), ("networks", "networks")] {
+        let services = config["services"].as_object().unwrap().values();
+        let used = Vec::from_iter(
+            services
+                .flat_map(|it| docker::items(&it[list]))
+                .map(docker::text),
+        );
+        if let Some(entries) = config[section].as_object_mut() {
+            entries.retain(|key, _| used.contains(key));
+        }
+    }
+    serde_json::from_str(&config.to_string().replace("$X", "x")).unwrap()
+}
+
 impl World {
     fn is_in_use(&self, volume: &Volume) -> bool {
         self.containers
             .iter()
             .any(|it| it.0.mounts.contains(&volume.folder))
-    }
-
-    /// Away from its files, Compose takes all volumes with the project's label for the project's own.
-    fn down(&mut self, project: &str, with_volumes: bool) {
-        self.containers.retain(|it| it.0.project != project);
-        let mut volumes = self.volumes.clone();
-        volumes.retain(|it| !with_volumes || it.project != project || self.is_in_use(it));
-        self.volumes = volumes;
     }
 
     fn require_free(&self, name: &str) -> io::Result<()> {
@@ -106,6 +116,12 @@ impl World {
                 self.volumes.push(volume(&name, labels));
             }
         }
+        for (_, keys) in config["networks"].as_object().into_iter().flatten() {
+            let (name, project) = (docker::text(&keys["name"]), docker::text(&config["name"]));
+            if keys["external"] != true && self.networks.iter().all(|it| it.name != name) {
+                self.networks.push(Network { name, project });
+            }
+        }
         for (service, keys) in config["services"].as_object().unwrap() {
             let (project, image_id) = (
                 docker::text(&config["name"]),
@@ -142,10 +158,15 @@ impl World {
                         .collect(),
                     ..Container::default()
                 };
-                for name in docker::items(&keys["named"]) {
+                let name_of =
+                    |section: &str, key| docker::text(&config[section][docker::text(key)]["name"]);
+                for key in docker::items(&keys["named"]) {
                     container
                         .mounts
-                        .push(volume(&docker::text(name), Value::Null).folder);
+                        .push(volume(&name_of("volumes", key), Value::Null).folder);
+                }
+                for key in docker::items(&keys["networks"]) {
+                    container.networks.push(name_of("networks", key));
                 }
                 if keys["anonymous"] == true {
                     container
@@ -233,8 +254,27 @@ impl Docker for FakeDocker {
         Ok(lock(&self.0).volumes.clone())
     }
 
-    fn remove_volume(&self, name: &str) -> io::Result<()> {
+    fn networks(&self) -> io::Result<Vec<Network>> {
+        Ok(lock(&self.0).networks.clone())
+    }
+
+    fn remove_containers(&self, project: &str) -> io::Result<()> {
+        lock(&self.0)
+            .containers
+            .retain(|it| it.0.project != project);
+        Ok(())
+    }
+
+    fn remove(&self, resource: &Resource) -> io::Result<()> {
         let mut world = lock(&self.0);
+        let name = match resource {
+            Resource::Volume(name) => name.as_str(),
+            // A stopped container does not protect its networks.
+            Resource::Network(name) => {
+                world.networks.retain(|it| it.name != *name);
+                return Ok(());
+            }
+        };
         if world
             .volumes
             .iter()
@@ -263,8 +303,9 @@ impl Docker for FakeDocker {
             io::Result::Ok(config)
         };
         match arguments {
-            ["config", ..] => {
-                let mut config = read()?;
+            ["config", _, "--no-interpolate"] => print(&read()?.to_string())?,
+            ["config", _] => {
+                let mut config = resolve(read()?);
                 for keys in config["services"].as_object_mut().unwrap().values_mut() {
                     let bind =
                         |it| json!({"type": "bind", "source": folder.join(docker::text(it))});
@@ -287,9 +328,11 @@ impl Docker for FakeDocker {
                     }
                 }
             }
-            ["up", options @ ..] => {
-                world.up(folder, &read()?, !options.contains(&"--no-recreate"))?
-            }
+            ["up", options @ ..] => world.up(
+                folder,
+                &resolve(read()?),
+                !options.contains(&"--no-recreate"),
+            )?,
             ["restart", .., service] => world.restarted.push(service.to_string()),
             [_, project, "stop"] => {
                 for (container, _) in world
@@ -299,9 +342,6 @@ impl Docker for FakeDocker {
                 {
                     container.run = Run::Exited { has_failed: true };
                 }
-            }
-            [_, project, "down", options @ ..] => {
-                world.down(project, options.contains(&"--volumes"))
             }
             [_, _, "logs", ..] => {
                 print("\x1b[2Kthe password is correct-horse, and the limit 10000")?

@@ -3,7 +3,8 @@
 //! - `daemon` is the engine's entrypoint. It runs Docker, and keeps the projects started.
 //! - `orders` carries out what the tool asks.
 //! - Both use an [`Engine`], whose work is in `checks` and `changes` (new files, and what they cost), `projects`
-//!   (starting), `down`, `update`, `pins` (the images that an update has skipped) and `services` (their state).
+//!   (starting), `down`, `resources` (the volumes and networks that a project owns), `update`, `pins` (the images of a
+//!   project that is down) and `services` (their state).
 //! - `store` keeps the projects' records, `files` writes their folders, and `variables` finds their secrets.
 //! - `docker` talks to Docker and Compose, and `gate` keeps a container from starting without its share.
 
@@ -20,6 +21,7 @@ mod orders;
 mod output;
 mod pins;
 mod projects;
+mod resources;
 mod services;
 mod store;
 #[cfg(test)]

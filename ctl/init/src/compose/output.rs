@@ -9,17 +9,28 @@ use crate::support::lock;
 
 /// It masks line by line.
 #[derive(Default)]
-pub struct Output(Mutex<(BTreeSet<String>, Option<Masker>)>);
+pub struct Output {
+    secrets: Mutex<(BTreeSet<String>, Option<Masker>)>,
+    is_silent: bool,
+}
 
 impl Output {
+    /// One that reports nothing.
+    pub fn silent() -> Self {
+        Self {
+            is_silent: true,
+            ..Self::default()
+        }
+    }
+
     pub fn hide(&self, secrets: &[String]) {
-        let (known, masker) = &mut *lock(&self.0);
+        let (known, masker) = &mut *lock(&self.secrets);
         known.extend(secrets.iter().flat_map(|it| it.lines().map(String::from)));
         *masker = Some(Masker::new(known.iter()));
     }
 
     pub fn mask(&self, text: &str) -> String {
-        let Some(masker) = &lock(&self.0).1 else {
+        let Some(masker) = &lock(&self.secrets).1 else {
             return text.into();
         };
         // Without the line feed, a text that ends like the start of a secret would be masked.
@@ -30,6 +41,8 @@ impl Output {
 
     /// Reports progress. The reader may have gone, and the work goes on.
     pub fn say(&self, text: &str) {
-        let _ = writeln!(io::stderr(), "{}", self.mask(text));
+        if !self.is_silent {
+            let _ = writeln!(io::stderr(), "{}", self.mask(text));
+        }
     }
 }

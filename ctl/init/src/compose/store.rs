@@ -9,6 +9,7 @@ use hearth_init_protocol::project::{Bundle, Order};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::resources::Declarations;
 use crate::storage::tree::{self, if_present};
 use crate::support::{Context as _, replace_file};
 
@@ -51,9 +52,9 @@ pub struct Project {
     /// The paths in the guest that its services mount writable.
     #[serde(default)]
     pub writable: Vec<PathBuf>,
-    /// The names of the volumes that it uses and does not own.
+    /// The volumes and networks that its services use.
     #[serde(default)]
-    pub external_volumes: Vec<String>,
+    pub declarations: Declarations,
 }
 
 pub struct Store {

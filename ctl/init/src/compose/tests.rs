@@ -17,6 +17,7 @@ use super::*;
 use crate::support::lock;
 
 mod data;
+mod resources;
 
 struct Guest {
     folder: TempDir,

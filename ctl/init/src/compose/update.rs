@@ -106,18 +106,9 @@ impl<D: Docker> Engine<D> {
                 &[Stage::Staged, Stage::Pending, Stage::Current],
             )?;
         }
-        // A pull also moves the tag of a project that is down and spells it differently, such as `redis:latest`.
-        let mut down = Vec::new();
-        for name in self.store.names()? {
-            down.extend(self.store.first(&name, &[Stage::Down])?);
-        }
         let resolve_all = || {
             let mut ids = BTreeMap::new();
-            for reference in projects
-                .iter()
-                .chain(&down)
-                .flat_map(|it| it.images.values())
-            {
+            for reference in projects.iter().flat_map(|it| it.images.values()) {
                 ids.extend(
                     self.docker
                         .image_id(reference)?
@@ -209,9 +200,11 @@ impl<D: Docker> Engine<D> {
     /// Gives the projects their new images and files, which take effect as they are started. It can be repeated.
     pub(super) fn begin_trial(&self, update: &Update) -> io::Result<()> {
         self.return_tags()?;
+        for name in self.store.names()? {
+            self.update_pins(&name)?;
+        }
         self.move_tags(&update.new_images)?;
         for name in self.store.names()? {
-            self.update_pins(&name, &update.old_images, &update.new_images)?;
             self.store.set_outdated(&name, true)?;
             self.store.advance(&name, Stage::Staged, Stage::Pending)?;
         }

@@ -233,21 +233,27 @@ fn a_project_keeps_its_images_and_data_while_it_is_down() {
         fs::create_dir_all(folder.join("data")).unwrap();
         fs::write(folder.join("data/key"), "sent").unwrap();
         // The image has the VOLUME /data.
-        let services = |version: u8| {
+        registry.push_archive("redis:latest", &paths::material("containers/redis.tar"));
+        let image = format!("{}/redis", registry.host());
+        let write = |image: &str, mounts: &str, volumes: &str| {
             let text = format!(
-                "services:\n  cache:\n    image: {}/redis:7\n    restart: always\n    volumes: ['./data:/keys']\n    \
-                 environment: [VERSION={version}]\n",
-                registry.host()
+                "services:\n  cache:\n    image: {image}\n    restart: always\n    volumes: [{mounts}]\n\
+                 volumes: {{{volumes}}}\n"
             );
             fs::write(folder.join("compose.yaml"), text).unwrap();
         };
-        services(1);
+        write(
+            &image,
+            "'./data:/keys', 'kept:/kept', 'dropped:/dropped'",
+            "kept: {}, dropped: {}",
+        );
         cluster.create_compose_guest("notes", &[]);
         shell(cluster, "cache", "echo written >/data/note");
         let docker = |words: &str| hearth(cluster, &format!("guest exec apps -- docker {words}"));
 
         hearth(cluster, "compose apps down notes --yes");
-        registry.push("redis:7", &broken_image());
+        registry.push("redis:latest", &broken_image());
+        docker(&format!("pull --quiet {image}"));
         hearth(cluster, "guest reboot apps --wait --timeout 30m");
         let is_ready = || {
             cluster
@@ -269,13 +275,20 @@ fn a_project_keeps_its_images_and_data_while_it_is_down() {
             &["always"],
         );
 
-        // Docker itself would spare the volume once a new container has inherited it.
-        services(2);
+        // The tag is respelled, and a volume that the project has created becomes external and unused. Docker itself
+        // would spare the anonymous volume once a new container has inherited it.
+        hearth(cluster, "compose apps down notes --yes");
+        write(
+            &format!("{image}:latest"),
+            "'./data:/keys'",
+            "kept: {external: true, name: notes_kept}",
+        );
         hearth(cluster, "compose apps up notes --yes --timeout 30m");
         assert_eq!(shell(cluster, "cache", "cat /data/note"), "written");
         hearth(cluster, "compose apps down notes --yes");
         hearth(cluster, "compose apps down notes --volumes --yes");
-        for list in ["ps --all", "volume ls", "image ls"] {
+        assert_eq!(docker("volume ls --quiet").trim(), "notes_kept");
+        for list in ["ps --all", "network ls --filter=type=custom", "image ls"] {
             assert_eq!(docker(&format!("{list} --quiet")), "", "{list}");
         }
     });

@@ -214,35 +214,94 @@ fn a_project_that_is_down_keeps_its_image_however_it_spells_the_tag() {
 }
 
 #[test]
-fn deleting_a_project_keeps_volumes_that_are_external_or_in_use() {
-    let guest = Guest::new();
-    for is_external in [false, true] {
-        let compose = json!({
-            "services": {"db": {"image": "db", "named": ["data", "cache", "shared"]}},
-            "volumes": {
-                "data": {"name": "data", "external": is_external},
-                "cache": {"name": "cache"},
-                "shared": {"name": "shared"},
-            },
-        });
-        let bundle = Bundle {
-            files: files(&[("compose.yaml", &compose.to_string())]),
-            ..project(json!({}), &[])
-        };
-        guest.send(bundle).unwrap();
-    }
+fn a_project_keeps_its_image_when_it_respells_the_tag_and_takes_another_tag() {
+    let mut guest = Guest::new();
     guest
-        .send(named(
-            "other",
-            json!({"web": {"image": "web", "named": ["shared"]}}),
-        ))
+        .send(named("other", json!({"db": {"image": "db"}})))
         .unwrap();
-    guest.down(true).unwrap();
-    let left = guest.docker.volumes().unwrap();
-    assert_eq!(
-        Vec::from_iter(left.iter().map(|it| &it.name)),
-        ["data", "shared"]
-    );
+    guest.up(with_volume(), &[]).unwrap();
+    guest.down(false).unwrap();
+    guest.publish("db", "db-2");
+    guest.publish("db:2", "db-2");
+    guest.stage(Vec::new()).unwrap();
+    guest.boot(Some("one"));
+    guest.engine.forget_update().unwrap();
+    for (service, image, expected) in [
+        ("db", "docker.io/library/db:latest", "db-1"),
+        ("renamed", "db:latest", "db-1"),
+        ("renamed", "db:2", "db-2"),
+    ] {
+        guest.up(json!({service: {"image": image}}), &[]).unwrap();
+        assert_eq!(guest.running(), [expected, "db-2"], "{image}");
+        assert_eq!(guest.world(|it| it.tags["db"].clone()), "db-2");
+    }
+}
+
+/// What a `docker pull` or a build in the guest does.
+fn move_tag(guest: &Guest, id: &str) {
+    guest.world(|it| it.images.push(id.into()));
+    guest.docker.tag(id, "db").unwrap();
+}
+
+#[test]
+fn up_after_down_has_the_same_image_whatever_has_moved_the_tag() {
+    for is_moved_before_down in [false, true] {
+        let guest = Guest::new();
+        guest.up(with_volume(), &[]).unwrap();
+        if is_moved_before_down {
+            move_tag(&guest, "db-2");
+        }
+        guest.down(false).unwrap();
+        move_tag(&guest, "db-3");
+        guest.down(false).unwrap();
+        guest.up(with_volume(), &[]).unwrap();
+        assert_eq!(guest.running(), ["db-1"]);
+    }
+}
+
+#[test]
+fn a_tag_that_has_not_moved_is_followed_again_after_up() {
+    let guest = Guest::new();
+    guest.up(with_volume(), &[]).unwrap();
+    guest.down(false).unwrap();
+    guest.up(with_volume(), &[]).unwrap();
+    move_tag(&guest, "db-2");
+    guest.up(with_volume(), &[]).unwrap();
+    assert_eq!(guest.running(), ["db-2"]);
+}
+
+#[test]
+fn an_update_pins_a_project_that_was_taken_down_without_pins() {
+    let mut guest = Guest::new();
+    guest
+        .send(named("other", json!({"db": {"image": "db:latest"}})))
+        .unwrap();
+    guest.up(with_volume(), &[]).unwrap();
+    guest.down(false).unwrap();
+    guest.docker.remove_containers("shop").unwrap();
+    fs::remove_file(guest.engine.store.private("projects/shop/pins")).unwrap();
+    guest.publish("db", "db-2");
+    guest.stage(Vec::new()).unwrap();
+    guest.boot(Some("one"));
+    guest.boot(Some("one"));
+    guest.engine.forget_update().unwrap();
+    guest.up(with_volume(), &[]).unwrap();
+    assert_eq!(guest.running(), ["db-1", "db-2"]);
+}
+
+#[test]
+fn references_are_spelled_out_as_docker_does() {
+    for (reference, expected) in [
+        ("redis", "docker.io/library/redis:latest"),
+        ("library/redis:7", "docker.io/library/redis:7"),
+        ("docker.io/redis", "docker.io/library/redis:latest"),
+        ("index.docker.io/some/app", "docker.io/some/app:latest"),
+        ("localhost/redis", "localhost/redis:latest"),
+        ("nas:5000/redis", "nas:5000/redis:latest"),
+        ("ghcr.io/some/app:1.2", "ghcr.io/some/app:1.2"),
+    ] {
+        assert_eq!(pins::canonical(reference), expected);
+    }
 }
 
 #[test]
