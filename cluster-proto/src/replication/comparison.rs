@@ -65,7 +65,7 @@ impl Comparison {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ComparisonRequest {
     id: u64,
-    /// Differing blocks without a checksum are overwritten with the owner's.
+    /// Differing blocks are overwritten with the owner's even if no checksum shows which copy is right.
     repairs: bool,
 }
 
@@ -243,10 +243,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         let mut sent = compared.blocks & blocks & !own.lost;
         if let (Progress::InSync, Some(comparing)) = (stream.progress, &mut self.comparing) {
-            // A pool names all blocks if it cannot read one. Otherwise both versions pass their checksums, so one of
-            // the disks has lost a write, and nothing says which.
-            if stream.has_pool() && compared.blocks & blocks != blocks {
-                own.right = 0;
+            // If both versions pass their checksums, one of the disks has lost a write, and nothing says which.
+            if stream.has_pool() {
+                own.right &= compared.damaged;
             }
             comparing.count(stream.board, sent, self.setup.board, *own);
             sent &= match (self.membership.error, comparing.request.repairs) {

@@ -8,6 +8,7 @@ mod apply;
 mod decode;
 mod marks;
 mod pool_tasks;
+mod rereads;
 mod state;
 
 use heapless::Deque;

@@ -6,7 +6,7 @@ use super::pool_messages::PoolStatus;
 use super::queue::SectorRange;
 use super::{MAX_COMPARISONS, Position, ReplicaMetadata};
 use crate::bulk::frame::MAX_REPLY;
-use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, whole};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 
 choice! {
     /// Whether a follower can apply what it is sent.
@@ -23,22 +23,23 @@ choice! {
     }
 }
 
-record! {
-    /// The result of comparing one segment.
-    Differing {
-        /// The number of the comparison, or zero in an unused entry.
-        number: u64,
-        /// A bit for each block that differs.
-        blocks: u16,
-    }
+/// The result of comparing one segment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Differing {
+    /// The number of the comparison, or zero in an unused entry.
+    pub number: u64,
+    /// A bit for each block that differs.
+    pub blocks: u16,
+    /// Those of them that a pool cannot read, outside a resync. They follow the [`Extension`], unless no result of the
+    /// status has any.
+    pub damaged: u16,
 }
-
-impl Copy for Differing {}
 
 impl Differing {
     const NONE: Self = Self {
         number: 0,
         blocks: 0,
+        damaged: 0,
     };
 }
 
@@ -217,7 +218,11 @@ impl FollowerStatus {
             .and(self.flushed.put(&mut to))
             .and(self.marked.put(&mut to))
             .and(self.tail.put(&mut to))
-            .and(self.compared.iter().try_for_each(|it| it.put(&mut to)));
+            .and(
+                self.compared
+                    .iter()
+                    .try_for_each(|it| it.number.put(&mut to).and(it.blocks.put(&mut to))),
+            );
         debug_assert!(fits.is_ok(), "a word is as long");
         bytes
     }
@@ -230,7 +235,14 @@ impl FollowerStatus {
     ) -> &'r [u8] {
         let mut to = Writer::new(buffer);
         let fits = to.put(&self.to_bytes());
-        let fits = fits.and(extension.map_or(Ok(()), |it| it.put(&mut to)));
+        let mut fits = fits.and(extension.map_or(Ok(()), |it| it.put(&mut to)));
+        if extension.is_some() && self.compared.iter().any(|it| it.damaged != 0) {
+            fits = fits.and(
+                self.compared
+                    .iter()
+                    .try_for_each(|it| it.damaged.put(&mut to)),
+            );
+        }
         debug_assert!(fits.is_ok(), "an extension is short");
         let length = to.used();
         &buffer[..length]
@@ -244,8 +256,19 @@ impl FollowerStatus {
         let (status, rest) = bytes
             .split_at_checked(STATUS_BYTES)
             .ok_or(Malformed::Short)?;
-        let extension = (!rest.is_empty()).then(|| whole(rest));
-        Ok((Self::from_bytes(status)?, extension.transpose()?))
+        let mut status = Self::from_bytes(status)?;
+        if rest.is_empty() {
+            return Ok((status, None));
+        }
+        let mut from = Reader::new(rest);
+        let extension = Extension::get(&mut from)?;
+        if from.end().is_err() {
+            for compared in &mut status.compared {
+                compared.damaged = Wire::get(&mut from)?;
+            }
+        }
+        from.end()?;
+        Ok((status, Some(extension)))
     }
 
     /// Decodes a status without an extension.
@@ -263,7 +286,8 @@ impl FollowerStatus {
         status.marked = Wire::get(&mut from)?;
         status.tail = Wire::get(&mut from)?;
         for compared in &mut status.compared {
-            *compared = Wire::get(&mut from)?;
+            compared.number = Wire::get(&mut from)?;
+            compared.blocks = Wire::get(&mut from)?;
         }
         from.end()?;
         Ok(status)

@@ -5,6 +5,7 @@ use core::task::Poll;
 use heapless::Vec;
 
 use super::pool_tasks::Pruned;
+use super::rereads::Rereads;
 use super::state::{ReplicaState, RequestKind};
 use crate::bulk::frame::StreamKey;
 use crate::replication::block_version::BlockVersion;
@@ -25,6 +26,9 @@ impl ReplicaState {
         let operation = |entry: &Entry<RequestKind>| match entry.part {
             _ if has_pool && entry.action != Action::None => None,
             RequestKind::Write { .. } => is_complete(entry).then_some(Operation::Write),
+            RequestKind::Compare {
+                rereads: Some(_), ..
+            } => None,
             RequestKind::Compare { .. } | RequestKind::Fetch { .. } | RequestKind::Lost { .. } => {
                 Some(Operation::Read)
             }
@@ -45,6 +49,11 @@ impl ReplicaState {
         }
         if !has_pool || self.queue.has_reads() {
             self.queue.submit(board, operation, |_| false);
+        }
+        if has_pool && self.queue.has_reads() {
+            self.queue
+                .iter_mut()
+                .for_each(|it| Rereads::submit(it, board));
         }
         if is_background {
             set_background(board, false);
@@ -169,7 +178,7 @@ impl ReplicaState {
                 self.was_resynced |= ends_resync;
                 self.metadata = metadata;
             }
-            RequestKind::Compare { number: 0 } | RequestKind::Fetch { number: 0, .. } => {}
+            RequestKind::Compare { number: 0, .. } | RequestKind::Fetch { number: 0, .. } => {}
             RequestKind::Fetch {
                 number,
                 has_version,
@@ -187,26 +196,41 @@ impl ReplicaState {
                 let read = board.memory(at, if is_sent { run.bytes() } else { 0 });
                 self.fetched = Vec::from_slice(read).ok().map(|bytes| (number, bytes));
             }
-            RequestKind::Compare { number } => {
+            RequestKind::Compare {
+                number,
+                ref mut rereads,
+            } => {
+                match rereads {
+                    Some(rereads) => rereads.complete(succeeded),
+                    // A resync may overwrite the whole segment.
+                    None if succeeded || self.is_resyncing || board.pool().is_none() => {}
+                    None => *rereads = Some(Rereads::new(run.all_blocks())),
+                }
+                let Some(damaged) = rereads.map_or(Some(0), Rereads::damaged) else {
+                    entry.disk = DiskState::Waits;
+                    return;
+                };
                 // Unreadable blocks count as different, so that the owner rewrites them.
-                let differ = match succeeded {
-                    true => differing_blocks(board, key, run, at),
+                let differ = match succeeded || rereads.is_some() {
+                    true => differing_blocks(board, key, run, at) | damaged,
                     false => run.all_blocks(),
                 };
                 // Only bytes on which both copies agree get new checksums. The rest gets them when it is written.
                 if !accept(board, run, at, run.all_blocks() & !differ) {
+                    *rereads = None;
                     entry.disk = DiskState::Waits;
                     return;
                 }
                 if differ != 0 && succeeded {
-                    let damaged = damaged_blocks(board, run, at, succeeded).unwrap_or(0);
-                    each_block(damaged).for_each(|it| board.report(run.block(it), Damage::Found));
+                    let wrong = damaged_blocks(board, run, at, succeeded).unwrap_or(0);
+                    each_block(wrong).for_each(|it| board.report(run.block(it), Damage::Found));
                 }
                 // No more comparisons are in flight than results are kept, so the owner has seen the oldest one.
                 self.status.compared.rotate_right(1);
                 self.status.compared[0] = Differing {
                     number,
                     blocks: differ,
+                    damaged,
                 };
             }
         }

@@ -119,7 +119,11 @@ impl ReplicaState {
             }
             Record::Compare { number, run } => {
                 let bytes = run.bytes() + payload.len();
-                let at = self.push(run, bytes, RequestKind::Compare { number })?.at;
+                let request = RequestKind::Compare {
+                    number,
+                    rereads: None,
+                };
+                let at = self.push(run, bytes, request)?.at;
                 let digests = board.memory(at + run.bytes(), payload.len());
                 digests.copy_from_slice(payload);
                 if self.is_resyncing {

@@ -3,6 +3,7 @@
 use heapless::{Deque, Vec};
 
 use super::pool_tasks::PoolTasks;
+use super::rereads::Rereads;
 use crate::ids::{BoardId, Incarnation};
 use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::replication::pool_messages::{DamagedBlock, PoolStatus};
@@ -21,7 +22,10 @@ pub(super) enum RequestKind {
         barrier_number: Option<u32>,
     },
     /// A comparison. In the ring buffer, the owner's digests follow the space for the sectors.
-    Compare { number: u64 },
+    Compare {
+        number: u64,
+        rereads: Option<Rereads>,
+    },
     /// A metadata write. It `counts` towards the status only if it came by the current stream, and was not deferred.
     Mark {
         metadata: ReplicaMetadata,
@@ -115,7 +119,9 @@ impl ReplicaState {
                     number,
                     barrier_number,
                 } => (*number, *barrier_number) = (0, None),
-                RequestKind::Compare { number } | RequestKind::Fetch { number, .. } => *number = 0,
+                RequestKind::Compare { number, .. } | RequestKind::Fetch { number, .. } => {
+                    *number = 0
+                }
                 RequestKind::Mark { counts, .. } => *counts = false,
                 RequestKind::Write { .. } | RequestKind::Lost { .. } | RequestKind::Update => {}
             }

@@ -1,5 +1,6 @@
 //! Guests with replicated volumes, on pools, on extents, and on both.
 
+mod checks;
 mod disk_recovery;
 mod divergence;
 mod evacuation;

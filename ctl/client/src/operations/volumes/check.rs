@@ -259,7 +259,7 @@ impl Comparer {
         };
         let loss = |other: &String| {
             let text = format!(
-                "blocks on {other} that differ and have no checksum are overwritten with those on {}",
+                "blocks on {other} that differ are overwritten with those on {}, even if they pass their checksums",
                 report.board
             );
             Loss::new(LossKind::Replica, &report.guest, text)
