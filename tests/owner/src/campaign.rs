@@ -10,6 +10,7 @@ use std::{env, io, thread};
 use serde::Serialize;
 
 use crate::coverage::{Pairs, possible_pairs};
+use crate::folder::CONTAINER_RUNTIME;
 use crate::history::{Order, Report};
 use crate::oracle::Violation;
 
@@ -55,6 +56,10 @@ impl Launcher {
         for (name, _) in env::vars_os().filter(|it| it.0.to_str().is_some_and(is_users)) {
             command.env_remove(name);
         }
+        command.env(
+            "HEARTH_CONTAINER_RUNTIME",
+            root.path().join(CONTAINER_RUNTIME),
+        );
         let status = command.env("HOME", root.path()).status()?;
         let report = fs::read(root.path().join(crate::REPORT_FILE)).map_err(|_| {
             let (seed, log) = (order.seed, log.display());

@@ -1,13 +1,18 @@
 //! Which guests and boards exist, read from the boards' memory and not through the tool.
 
-use cluster_proto::ids::BoardSet;
-use cluster_proto::state::types::{Phase, SUCCESSOR_SUFFIX, VolumeKind, Wanted};
+use cluster_proto::ids::{BoardSet, Index};
+use cluster_proto::state::types::{
+    Digest, EventKind, Phase, Reason, SUCCESSOR_SUFFIX, VolumeKind, Wanted,
+};
 use test_boards::Drive;
 
 use crate::rack;
 
 /// Identifies a guest through renames: the address of its first NIC.
 pub type Mac = [u8; 6];
+
+/// In the name of a container's image volume, this precedes the first digits of the image's digest.
+const IMAGE_INFIX: &str = "-oci-";
 
 /// A guest that is no member of a group.
 #[derive(Clone, Debug)]
@@ -19,6 +24,14 @@ pub struct Guest {
     pub owner: Option<usize>,
     pub has_pending_changes: bool,
     pub is_container: bool,
+    /// The first digits of the digest of its container's image.
+    pub image: Option<String>,
+    /// The initrd that has a container's init.
+    pub init: Digest,
+    /// The log index at which it was last asked to shut down.
+    pub asked_at: Option<Index>,
+    /// The same for when it last did that.
+    pub shut_down_at: Option<Index>,
     pub nics: usize,
     /// The volumes that it writes to.
     pub volumes: Vec<Volume>,
@@ -51,6 +64,8 @@ impl Guest {
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     pub guests: Vec<Guest>,
+    /// The guests whose disks are all ephemeral, which `guests` leaves out.
+    pub ephemeral_guests: Vec<(String, Mac)>,
     pub groups: Vec<String>,
     pub services: Vec<String>,
     /// The cluster's boards, by their numbers in the rack.
@@ -69,14 +84,16 @@ impl Facts {
                     let entries = boards.iter().filter_map(|it| state.board(it));
                     Vec::from_iter(entries.map(|it| rack::board_number(&it.name)))
                 };
-                let mut guests = Vec::new();
+                let (mut guests, mut ephemeral_guests) = (Vec::new(), Vec::new());
                 for (id, _, guest) in state.guests() {
                     let is_hidden =
                         guest.spec.name.ends_with(SUCCESSOR_SUFFIX) || state.is_template(id);
                     let mut volumes = Vec::new();
                     let mut boards = BoardSet(0);
                     for (disk, volume) in (0..).zip(state.volumes_of(id)) {
-                        if volume.kind != VolumeKind::Ephemeral && !volume.name.contains("-oci-") {
+                        if volume.kind != VolumeKind::Ephemeral
+                            && !volume.name.contains(IMAGE_INFIX)
+                        {
                             boards = state.boards_of(volume);
                             volumes.push(Volume {
                                 name: volume.name.to_string(),
@@ -84,9 +101,22 @@ impl Facts {
                             });
                         }
                     }
-                    if is_hidden || state.group_of(id).is_some() || volumes.is_empty() {
+                    if is_hidden || state.group_of(id).is_some() {
                         continue;
                     }
+                    if volumes.is_empty() {
+                        ephemeral_guests.push((guest.spec.name.to_string(), guest.spec.mac));
+                        continue;
+                    }
+                    let image = state
+                        .volumes_of(id)
+                        .find_map(|it| it.name.rsplit_once(IMAGE_INFIX));
+                    let events = || state.events.iter().filter(|it| it.guest == Some(id));
+                    let requests = events().filter(|it| {
+                        matches!(it.what, EventKind::ShuttingDown | EventKind::Rebooting)
+                    });
+                    let shutdowns = events()
+                        .filter(|it| (it.what, it.reason) == (EventKind::Left, Reason::ShutDown));
                     let owner = (guest.phase == Phase::Running).then_some(guest.owner);
                     guests.push(Guest {
                         name: guest.spec.name.to_string(),
@@ -95,6 +125,10 @@ impl Facts {
                         owner: numbers(owner.into_iter().collect()).pop(),
                         has_pending_changes: state.successor(id).is_some(),
                         is_container: state.is_container(id),
+                        image: image.map(|it| it.1.to_owned()),
+                        init: guest.spec.initrd,
+                        asked_at: requests.map(|it| it.index).max(),
+                        shut_down_at: shutdowns.map(|it| it.index).max(),
                         nics: 1 + state.device_spec(id).map_or(0, |it| it.cards.len()),
                         volumes,
                         boards: numbers(boards),
@@ -103,6 +137,7 @@ impl Facts {
                 }
                 Self {
                     guests,
+                    ephemeral_guests,
                     groups: Vec::from_iter(state.groups().map(|it| it.1.spec.name.to_string())),
                     services: Vec::from_iter(state.services().map(|it| it.1.spec.name.to_string())),
                     boards: numbers(state.board_set()),
@@ -115,6 +150,11 @@ impl Facts {
 
     pub fn guest(&self, name: &str) -> Option<&Guest> {
         self.guests.iter().find(|it| it.name == name)
+    }
+
+    pub fn ephemeral_guest(&self, name: &str) -> Option<Mac> {
+        let found = self.ephemeral_guests.iter().find(|it| it.0 == name);
+        found.map(|it| it.1)
     }
 }
 

@@ -12,7 +12,10 @@ use crate::oracle::{IMAGE_STAMP, sector_with};
 
 /// A file that passes for the image that the rig's boards run.
 pub const BOARD_IMAGE: &str = "hearth.img";
+pub const APP_VERSIONS: [u8; 2] = [1, 2];
 const CONFIGURATION: &str = "cluster.toml";
+/// The folder beside the owner's with the kernel and the init that the tool gives containers.
+pub const CONTAINER_RUNTIME: &str = "container-runtime";
 /// The shortened `replace_after` of the file's guests, in seconds.
 pub const REPLACE_AFTER_S: u32 = 20;
 /// What the owner has kept elsewhere when the folder is lost.
@@ -51,6 +54,7 @@ impl Folder {
             losses: 0,
         };
         folder.enter();
+        folder.install_init("the first init");
         write_downloads();
         write(CONFIGURATION, FIRST_CONFIGURATION);
         if has_backups {
@@ -63,6 +67,14 @@ impl Folder {
             ));
         }
         folder
+    }
+
+    /// Gives the tool another init for containers, as a new release would.
+    pub fn install_init(&self, contents: &str) {
+        let runtime = self.root.join(CONTAINER_RUNTIME);
+        fs::create_dir_all(&runtime).expect("a new folder");
+        fs::write(runtime.join("Image"), DISK_KERNEL).expect("it is writable");
+        fs::write(runtime.join("initrd"), contents).expect("it is writable");
     }
 
     fn path(&self) -> PathBuf {
@@ -85,13 +97,23 @@ impl Folder {
     }
 }
 
+/// A version of the containers' image.
+pub fn app_image(version: u8) -> Image {
+    Image::tiny(&format!("v{version}"))
+}
+
+pub fn app_archive(version: u8) -> String {
+    format!("./app-{version}.tar")
+}
+
 /// Writes the files that an owner can download again.
 pub fn write_downloads() {
     write("disks", DISK_KERNEL);
     write("idle", "a kernel that idles");
     write("seed.img", sector_with(IMAGE_STAMP));
-    Image::tiny("v1").write_archive(Path::new("app-1.tar"));
-    Image::tiny("v2").write_archive(Path::new("app-2.tar"));
+    for version in APP_VERSIONS {
+        app_image(version).write_archive(Path::new(&app_archive(version)));
+    }
     fs::create_dir_all("shop").expect("the folder is writable");
     write("shop/compose.yaml", "services: {}");
     let mut image = vec![0; 128];
@@ -123,12 +145,13 @@ pub fn append(tables: &str) {
 pub fn guest_table(name: &str, source: Source, copies: usize, is_stopped: bool) -> String {
     let wanted = if is_stopped { "stopped" } else { "running" };
     let volume = format!("[[guest.disk]]\nvolume = \"{name}-data\"\nsize = 2");
+    let machine = "kernel = \"disks\"\nmemory = 16";
     let (keys, storage) = match source {
-        Source::Empty => ("memory = 16", volume),
-        Source::Image => ("memory = 16", volume + "\nimage = \"seed.img\""),
-        Source::Template => ("memory = 16", volume + "\ntemplate = \"base\""),
+        Source::Empty => (machine, volume),
+        Source::Image => (machine, volume + "\nimage = \"seed.img\""),
+        Source::Template => (machine, volume + "\ntemplate = \"base\""),
         Source::Container => (
-            "memory = 128\ninitrd = \"idle\"",
+            "memory = 128",
             // This costs no draw, and gives both kinds.
             format!(
                 "[guest.container]\nimage = \"./app-1.tar\"\nsize = \"32M\"{}",
@@ -145,7 +168,7 @@ pub fn guest_table(name: &str, source: Source, copies: usize, is_stopped: bool) 
         _ => format!("replace_after = {REPLACE_AFTER_S}\n"),
     };
     format!(
-        "\n[[guest]]\nname = \"{name}\"\nkernel = \"disks\"\nwanted = \"{wanted}\"\n{keys}\n[[guest.nic]]\n{storage}\n\
+        "\n[[guest]]\nname = \"{name}\"\nwanted = \"{wanted}\"\n{keys}\n[[guest.nic]]\n{storage}\n\
          copies = {copies}\n{rules}"
     )
 }

@@ -14,7 +14,7 @@ use crate::folder;
 use crate::oracle::{Rule, Violation};
 use crate::owner::{Outcome, Owner, Step, Stop};
 use crate::rack::{self, BOARD_NAMES, Mishap};
-use crate::steps::{self, EVENTS, Kind, events, guests};
+use crate::steps::{self, EVENTS, Kind, ephemeral, events, guests};
 use crate::terminal::list;
 
 /// One request in so many meets a mishap.
@@ -168,6 +168,9 @@ impl History {
         folder::remove("group", "pool");
         for guest in &facts.guests {
             guests::delete_with_volumes(owner, guest)?;
+        }
+        for (name, _) in &facts.ephemeral_guests {
+            ephemeral::delete(owner, name)?;
         }
         owner.apply(false, true)?;
         let listing = owner.terminal.ask("volume list").unwrap_or_default();

@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use test_boards::{Drive, Io};
 
-use crate::facts::{Facts, Guest};
+use crate::facts::{Facts, Guest, Volume};
 use crate::rack::{self, BOARD_NAMES};
 
 pub type Stamp = u64;
@@ -124,6 +124,13 @@ impl Oracle {
         self.contents.extend(contents.clone());
     }
 
+    /// The volumes of `copy` have what those of `original` have in `contents`.
+    pub fn expect_copy(&mut self, copy: &Guest, original: &Guest, contents: &Contents) {
+        let pairs = copy.volumes.iter().zip(&original.volumes);
+        let copied = pairs.map(|(to, from)| (to.name.clone(), contents[&from.name].clone()));
+        self.contents.extend(copied);
+    }
+
     /// These volumes may have their present contents or these.
     pub fn allow(&mut self, contents: &Contents) {
         for (volume, stamps) in contents {
@@ -202,12 +209,20 @@ impl Oracle {
 
     /// Has a guest read each of its volumes, and then write and flush a new stamp. Returns false if it gets stuck.
     pub fn exercise(&mut self, guest: &Guest, timeout: Duration) -> Result<bool, Violation> {
-        for volume in &guest.volumes {
+        self.exercise_disks(&guest.name, &guest.volumes, timeout)
+    }
+
+    /// The same for any disks of a guest.
+    pub fn exercise_disks(
+        &mut self,
+        guest: &str,
+        disks: &[Volume],
+        timeout: Duration,
+    ) -> Result<bool, Violation> {
+        for volume in disks {
             let request = |io| match ask(volume.drive, io, timeout) {
-                Some(Err(status)) => Rule::FlushedWritesAreKept.broken(format!(
-                    "{} got status {status} from {}",
-                    guest.name, volume.name
-                )),
+                Some(Err(status)) => Rule::FlushedWritesAreKept
+                    .broken(format!("{guest} got status {status} from {}", volume.name)),
                 answer => Ok(answer.and_then(Result::ok)),
             };
             let Some(sector) = request(Io::Read(0, SECTOR_BYTES))? else {
@@ -215,7 +230,7 @@ impl Oracle {
             };
             let (found, accepted) = (stamp_in(&sector), self.accepted(&volume.name));
             Rule::FlushedWritesAreKept.ensure(accepted.contains(&found), || {
-                let (guest, volume) = (&guest.name, &volume.name);
+                let volume = &volume.name;
                 format!("{guest} read {found} from {volume} instead of {accepted:?}")
             })?;
             self.last_stamp += 1;

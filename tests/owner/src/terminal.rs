@@ -113,9 +113,13 @@ impl Terminal {
 
 /// Runs a command. Unless that needs no cluster, the rack must have booted.
 pub fn run_parsed(matches: &clap::ArgMatches) -> Result<Value, Refusal> {
-    let answer = embedded::run(&Virtual, matches).map_err(|error| Refusal {
-        code: error.code,
-        message: error.message,
+    let answer = embedded::run(&Virtual, matches).map_err(|error| {
+        // A terminal shows the remedy for each mistake in a file too.
+        let remedies = error.problems.iter().map(|it| format!("; {}", it.help));
+        Refusal {
+            code: error.code,
+            message: error.message + &String::from_iter(remedies),
+        }
     })?;
     let json: Value = serde_json::from_str(&answer.json).expect("an answer is JSON");
     if !answer.has_failed {

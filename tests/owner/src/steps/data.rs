@@ -2,7 +2,7 @@
 
 use toml_edit::{Table, value};
 
-use super::guests::change_by_file;
+use super::guests::{MAX_GUESTS, change_by_file, expect_progress, expect_shutdown};
 use crate::facts::{Facts, Guest};
 use crate::folder;
 use crate::oracle::{Contents, Rule};
@@ -224,20 +224,22 @@ fn pick_kept(owner: &mut Owner, suits: fn(&str) -> bool) -> Outcome<(Guest, Stri
     Ok((guest, name.clone(), contents.clone()))
 }
 
-/// Runs a command that returns a guest to earlier `contents`.
-fn go_back(
+/// Runs a command that returns a guest to earlier `contents`, and returns whether it has succeeded.
+pub fn go_back(
     owner: &mut Owner,
     guest: &Guest,
     contents: &Contents,
     line: &str,
     is_possible: bool,
-) -> Outcome {
+) -> Outcome<bool> {
     owner.allow_reboot(guest);
     owner.oracle.allow(contents);
-    if owner.request(line, is_possible && !guest.has_pending_changes)? {
+    let has_gone_back = owner.request(line, is_possible && !guest.has_pending_changes)?;
+    if has_gone_back {
         owner.oracle.expect(contents);
+        expect_shutdown(owner, guest, false)?;
     }
-    Ok(())
+    Ok(has_gone_back)
 }
 
 fn is_snapshot(name: &str) -> bool {
@@ -261,7 +263,7 @@ pub fn delete_snapshot(owner: &mut Owner) -> Outcome {
 pub fn roll_back(owner: &mut Owner) -> Outcome {
     let (guest, name, contents) = pick_kept(owner, is_snapshot)?;
     let line = format!("guest rollback {} {name}", guest.name);
-    go_back(owner, &guest, &contents, &line, owner.can_carry(&guest))
+    go_back(owner, &guest, &contents, &line, owner.can_carry(&guest)).map(drop)
 }
 
 fn saved_file(guest: &Guest) -> String {
@@ -294,7 +296,7 @@ pub fn restore_saved(owner: &mut Owner) -> Outcome {
         saved_file(&guest)
     );
     // Its memory or its devices may have changed since.
-    go_back(owner, &guest, &contents, &line, false)
+    go_back(owner, &guest, &contents, &line, false).map(drop)
 }
 
 pub fn back_up(owner: &mut Owner) -> Outcome {
@@ -307,7 +309,39 @@ pub fn back_up(owner: &mut Owner) -> Outcome {
 pub fn restore_backup(owner: &mut Owner) -> Outcome {
     let (guest, _, contents) = pick_kept(owner, |it| it == BACKUP)?;
     let line = format!("backup restore {}", guest.name);
-    go_back(owner, &guest, &contents, &line, owner.fault.is_none())
+    go_back(owner, &guest, &contents, &line, owner.fault.is_none()).map(drop)
+}
+
+/// Restores a backup as a further guest. That has the original's secrets, so it may boot only with `--start`.
+pub fn restore_copy(owner: &mut Owner) -> Outcome {
+    require(Facts::read().guests.len() < MAX_GUESTS)?;
+    let (original, _, contents) = pick_kept(owner, |it| it == BACKUP)?;
+    // A board has memory for one.
+    require(!original.is_container)?;
+    let (name, starts) = (owner.new_name("copy"), owner.dice.bool());
+    let option = if starts { " --start" } else { "" };
+    let line = format!("backup restore {} --as {name}{option}", original.name);
+    let is_possible = owner.fault.is_none() && !original.has_pending_changes;
+    let is_restored = owner.request(&line, is_possible)?;
+    if is_restored {
+        owner.expect(&name, "is a guest of its own, and runs if asked to", |it| {
+            it.mac != original.mac && (it.is_wanted || !starts)
+        })?;
+    }
+    let Some(copy) = Facts::read().guest(&name).cloned() else {
+        return Ok(());
+    };
+    owner.oracle.expect_copy(&copy, &original, &contents);
+    if !starts {
+        owner.is_settled = false;
+        owner.settle()?;
+        owner.expect(&name, "has never booted", |it| {
+            !it.is_wanted && it.boots() == 0
+        })?;
+    } else if is_restored && is_possible && owner.is_calm() {
+        expect_progress(owner, &copy)?;
+    }
+    Ok(())
 }
 
 pub fn prune_backups(owner: &mut Owner) -> Outcome {

@@ -6,9 +6,8 @@ use crate::facts::{Facts, Guest};
 use crate::folder::{self, Source};
 use crate::oracle::{IMAGE_STAMP, Rule};
 use crate::owner::{Fault, IO_TIMEOUT, Outcome, Owner, START_TIMEOUT, require};
-use crate::rack;
 
-const MAX_GUESTS: usize = 4;
+pub const MAX_GUESTS: usize = 4;
 const MAX_VOLUMES: usize = 3;
 
 fn is_in_file(guest: &Guest) -> bool {
@@ -121,44 +120,6 @@ pub fn create_container(owner: &mut Owner) -> Outcome {
     NewGuest::draw(owner, Source::Container)?.add_to_file(owner)
 }
 
-pub fn update_container(owner: &mut Owner) -> Outcome {
-    let guest = owner.pick_guest(|it| it.is_container)?;
-    let version = owner.dice.u8(1..=2);
-    if folder::is_compose(&guest.name) {
-        use_project(owner, &guest)?;
-    }
-    let new_images_work = Some(version == 1);
-    rack::with(|it| it.boards.init.compose.new_images_work = new_images_work);
-    owner.allow_reboot(&guest);
-    let line = format!(
-        "guest update {} --container ./app-{version}.tar",
-        guest.name
-    );
-    let outcome = owner.request(&line, false);
-    // The fake engine does not forget a trial, as a real one does that has passed or gone back.
-    rack::with(|it| it.boards.init.compose.new_images_work = None);
-    outcome.map(drop)
-}
-
-fn use_project(owner: &mut Owner, guest: &Guest) -> Outcome {
-    let is_possible = guest.owner.is_some() && owner.fault.is_none();
-    for (verb, has_project) in [
-        ("up ./shop", true),
-        ("restart shop", true),
-        ("down shop", false),
-    ] {
-        if !owner.request(&format!("compose {} {verb}", guest.name), is_possible)? {
-            break;
-        }
-        let key = (guest.name.clone(), "shop".into());
-        let is_present = rack::with(|it| it.boards.init.compose.projects.contains_key(&key));
-        Rule::RequestsKeepTheirWord.ensure(is_present == has_project, || {
-            format!("`compose {verb}` had no effect")
-        })?;
-    }
-    Ok(())
-}
-
 pub fn start(owner: &mut Owner) -> Outcome {
     let guest = owner.pick_guest(|_| true)?;
     let (name, is_possible) = (&guest.name, owner.can_carry(&guest));
@@ -168,11 +129,32 @@ pub fn start(owner: &mut Owner) -> Outcome {
     Ok(())
 }
 
+/// Checks that a request which has ended `guest` has let it shut down first, or with `is_forced` has not.
+pub fn expect_shutdown(owner: &Owner, guest: &Guest, is_forced: bool) -> Outcome {
+    if guest.owner.is_none() || owner.fault.is_some() || !owner.is_calm() {
+        return Ok(());
+    }
+    let name = &guest.name;
+    if is_forced {
+        return owner.expect(name, "had its plug pulled at once", |it| {
+            it.asked_at <= guest.asked_at
+        });
+    }
+    owner.expect(name, "was asked to shut down", |it| {
+        it.asked_at > guest.asked_at
+    })?;
+    // The rig's other guests have no driver for their power button.
+    owner.expect(name, "has shut down", |it| {
+        !it.is_container || it.shut_down_at > guest.shut_down_at
+    })
+}
+
 /// Runs a command that ends a guest, which afterwards `runs` or not.
 fn end(owner: &mut Owner, command: &str, options: &str, runs: bool) -> Outcome {
     let guest = owner.pick_guest(|_| true)?;
     let name = &guest.name;
-    let is_possible = owner.can_carry(&guest) && (guest.owner.is_some() || options.is_empty());
+    let needs_running_guest = matches!(command, "shutdown" | "reboot");
+    let is_possible = owner.can_carry(&guest) && (guest.owner.is_some() || !needs_running_guest);
     owner.allow_reboot(&guest);
     if owner.request(
         &format!("guest {command} {name} {START_TIMEOUT}{options}"),
@@ -181,6 +163,7 @@ fn end(owner: &mut Owner, command: &str, options: &str, runs: bool) -> Outcome {
         owner.expect(name, "is as asked", |it| {
             it.is_wanted == runs && (runs || it.owner.is_none())
         })?;
+        expect_shutdown(owner, &guest, options == " --force")?;
     }
     Ok(())
 }
@@ -393,9 +376,7 @@ pub fn clone(owner: &mut Owner) -> Outcome {
     }
     if let Some(clone) = Facts::read().guest(&name) {
         let contents = owner.oracle.contents_of(&original);
-        let pairs = clone.volumes.iter().zip(&original.volumes);
-        let cloned = pairs.map(|(to, from)| (to.name.clone(), contents[&from.name].clone()));
-        owner.oracle.expect(&cloned.collect());
+        owner.oracle.expect_copy(clone, &original, &contents);
         if is_cloned && is_possible && owner.is_calm() {
             expect_progress(owner, clone)?;
         }

@@ -1,7 +1,9 @@
 //! The kinds of step that a history consists of. A new command needs a row here, or a test fails.
 
 mod boards;
+mod containers;
 mod data;
+pub mod ephemeral;
 pub mod events;
 pub mod guests;
 
@@ -39,9 +41,10 @@ pub const REQUESTS: &[Kind] = &[
     kind("apply+container", 2, guests::create_container),
     on_guest(
         "guest update+compose up+compose restart+compose down",
-        4,
-        guests::update_container,
+        2,
+        containers::update,
     ),
+    on_guest("apply+image", 2, containers::update_by_file),
     on_guest("guest start", 4, guests::start),
     on_guest("guest stop", 5, guests::stop),
     on_guest("guest restart", 2, guests::restart),
@@ -88,8 +91,11 @@ pub const REQUESTS: &[Kind] = &[
     on_guest("guest save", 3, data::save),
     on_guest("guest restore", 8, data::restore_saved),
     on_guest("backup run", 20, data::back_up),
-    on_guest("backup restore", 30, data::restore_backup),
-    kind("backup prune", 10, data::prune_backups),
+    on_guest("backup restore", 18, data::restore_backup),
+    on_guest("backup restore+as", 12, data::restore_copy),
+    kind("backup prune", 6, data::prune_backups),
+    kind("guest create+apply+ephemeral", 2, ephemeral::use_guest),
+    on_guest("guest update+init only", 2, containers::update_init),
     kind("board add", 40, boards::add),
     kind("board remove", 2, boards::remove),
     kind("drain+undrain", 2, boards::drain),
