@@ -110,7 +110,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.repairs.members_provided = Some(state.index);
         }
         let waiting = state.guests().filter_map(|(id, _, guest)| {
-            (guest.phase == Phase::Unowned && keeps_volumes(state, id, board)).then_some(id)
+            let has_copy = || keeps_volumes(state, id, board) || state.has_had_copy(id, board);
+            (guest.phase == Phase::Unowned && has_copy()).then_some(id)
         });
         let look_up = &mut |id| host.volume_readiness(state, id);
         let report = self.repairs.readiness.report(waiting.collect(), look_up);

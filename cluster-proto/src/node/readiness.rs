@@ -69,8 +69,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Whether `operation` would make a copy count that its board reports as incomplete. The cluster state does not
     /// know that, so this is checked before the operation enters the log.
     pub(super) fn chooses_incomplete_copy(&self, operation: &Operation) -> bool {
-        let (Operation::Force { guest, board } | Operation::LocalizeStopped { guest, board }) =
-            *operation
+        let (Operation::Force { guest, board }
+        | Operation::ForceFormer { guest, board, .. }
+        | Operation::LocalizeStopped { guest, board }) = *operation
         else {
             return false;
         };

@@ -150,6 +150,11 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             Operation::Limit { guest, limits } => self.set_cap_limits(*guest, *limits),
             Operation::Force { guest, board } => self.force_replica(*guest, *board),
+            Operation::ForceFormer {
+                guest,
+                board,
+                instead_of,
+            } => self.force_former_replica(*guest, *board, *instead_of),
             Operation::Relocate { guest, boards } => self.relocate(*guest, *boards),
             Operation::MoveReplica { guest, from, to } => self.move_replica(*guest, *from, *to),
             Operation::RebuildReplica {

@@ -506,6 +506,15 @@ tagged! {
             /// The board that volunteers.
             board: BoardId,
         },
+        /// Does what `Force` does with a copy that a move or a rebuild has dropped, which becomes a replica again.
+        72 => ForceFormer {
+            /// The guest.
+            guest: GuestId,
+            /// The board that has the former copy.
+            board: BoardId,
+            /// The board whose replica it replaces.
+            instead_of: BoardId,
+        },
         /// Asks a guest to shut down, and pulls its plug when the time has run out, or at once if it cannot react.
         /// Boards know it since version 10. It needs no more of the cluster state than `Shutdown` does, so its first
         /// use does not have to wait for a board that is off.
@@ -612,6 +621,7 @@ impl Operation {
             | Self::ProvideVolumes { .. }
             | Self::MoveReplica { .. }
             | Self::RebuildReplica { .. }
+            | Self::ForceFormer { .. }
             | Self::RecordVerification { .. } => VERSION_9,
             Self::SetStopTimeout { .. } => VERSION_10,
             _ => VERSION,

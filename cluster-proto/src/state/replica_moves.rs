@@ -4,6 +4,7 @@
 //! any other until the log entry after which all others are in sync. So no tool has to finish a move.
 //!
 //! There is no slot for a fourth replica. One of three is therefore dropped at once, and the other two stand in for it.
+//! Its volumes stay on its disk as a *former copy*, which an operator can force if those two are lost.
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -79,6 +80,45 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.additions[id.at()].vacated.set(lost, false);
         self.record_event(EventKind::Rebuilding, Reason::None, board, Some(id));
         Ok(id.0)
+    }
+
+    /// Whether `board` has given up its replica of a guest's volumes, and may have it back. Only its disk knows whether
+    /// that copy is still there.
+    #[must_use]
+    pub fn may_force_former(&self, id: GuestId, board: BoardId) -> bool {
+        let may_return = |set: &Replicas| {
+            !set.boards.has(board)
+                && self.may_host(id, board, set.first)
+                && self.has_replica_slot(board)
+        };
+        self.has_had_copy(id, board) && self.replicas(id).is_some_and(may_return)
+    }
+
+    /// Has a guest continue from the former copy on `board`. The replica on `instead_of` becomes a former copy.
+    ///
+    /// # Errors
+    /// `Running` for a guest with an owner, `NoBoard` if either board lacks such a copy.
+    pub(super) fn force_former_replica(
+        &mut self,
+        id: GuestId,
+        board: BoardId,
+        instead_of: BoardId,
+    ) -> Result<u16, Denied> {
+        if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
+            return Err(Denied::Running);
+        }
+        let set = &self.outfits[id.at()].replicas;
+        if !self.may_force_former(id, board) || !set.staying().has(instead_of) {
+            return Err(Denied::NoBoard);
+        }
+        self.interrupt_keeping(id);
+        self.note_vacated(id, BoardSet::of(instead_of), BoardSet::of(board));
+        let set = &mut self.outfits[id.at()].replicas;
+        set.boards = set.boards.without(instead_of) | BoardSet::of(board);
+        set.former.set(board, false);
+        set.declined.retain(|it| it.board != instead_of);
+        set.generation = set.generation.saturating_add(1);
+        self.force_replica(id, board)
     }
 
     fn begin_replica_move(

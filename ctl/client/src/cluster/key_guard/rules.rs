@@ -101,6 +101,7 @@ impl Policy<'_> {
             | Equip { guest, .. }
             | Limit { guest, .. }
             | Force { guest, .. }
+            | ForceFormer { guest, .. }
             | Relocate { guest, .. }
             | MoveReplica { guest, .. }
             | Protect { guest, .. }

@@ -32,6 +32,16 @@ pub(super) fn forceable_boards(view: &ClusterView, id: GuestId) -> BoardSet {
     boards.filter(|it| is_member(view, *it)).collect()
 }
 
+/// The online boards that still have a whole copy which a move or a rebuild has dropped.
+fn former_boards(view: &ClusterView, id: GuestId) -> BoardSet {
+    let is_usable = |board: &BoardId| {
+        view.state.may_force_former(id, *board)
+            && is_member(view, *board)
+            && view.volume_report(*board).of(id) == Readiness::Ready
+    };
+    view.state.board_set().iter().filter(is_usable).collect()
+}
+
 /// How to continue without the copies on `lost`, as a clause.
 pub(crate) fn without(view: &ClusterView, id: GuestId, lost: BoardSet) -> String {
     let (name, usable) = (view.guest_name(id), forceable_boards(view, id) - lost);
@@ -53,8 +63,24 @@ pub(super) fn choose_yourself(guest: &str) -> String {
     )
 }
 
-/// The clause for a guest without any complete copy.
+/// The clause for a guest without any complete replica.
 pub(crate) fn last_resort(view: &ClusterView, id: GuestId) -> String {
+    let (name, former) = (view.guest_name(id), former_boards(view, id));
+    let choice = match Vec::from_iter(former.iter())[..] {
+        [] => return restore_or_salvage(view, id),
+        [only] => format!(
+            "run `hearth volume force {name} --board {}`",
+            view.board_name(only)
+        ),
+        _ => choose_yourself(&name),
+    };
+    format!(
+        "use the former copy on {}, unless a backup is newer (`hearth backup list`): {choice}",
+        board_names(view, former)
+    )
+}
+
+fn restore_or_salvage(view: &ClusterView, id: GuestId) -> String {
     let restore = "restore a backup (`hearth backup list`)";
     let (incomplete, volumes) = (incomplete_boards(view, id), names_of(&view.state, id));
     let Some(board) = incomplete.iter().next() else {

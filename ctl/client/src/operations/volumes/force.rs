@@ -3,7 +3,7 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Tenure};
 use cluster_proto::replication::pool::DIVERGED_PREFIX;
 use cluster_proto::state::readiness::Readiness;
-use cluster_proto::state::types::{EventKind, Operation, Phase, Reason, Wanted};
+use cluster_proto::state::types::{EventKind, Operation, Phase, Reason, Replicas, Wanted};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -48,17 +48,34 @@ impl Request for ForceRequest {
             true => format!("roll {guest} back to the copy on {board}"),
             false => format!("{board} has all data of {guest}, as far as the cluster knows"),
         };
+        let dropped = forced.instead_of.map(|it| {
+            let old = forced.view.board_name(it);
+            format!("{board} has a copy of {guest} again, instead of {old}, whose volumes stay there unused")
+        });
+        let effects = Effects::steps([step].into_iter().chain(dropped));
         Ok((
-            Effects::step(step).losing_in(&forced.view, forced.losses.clone()),
+            effects.losing_in(&forced.view, forced.losses.clone()),
             forced,
         ))
     }
 
     fn run(&self, client: &mut Client, found: Forced, _: &Effects) -> Result<Done> {
         let Forced {
-            view, guest, board, ..
+            view,
+            guest,
+            board,
+            instead_of,
+            ..
         } = found;
-        submit(client, Operation::Force { guest, board })?;
+        let operation = match instead_of {
+            None => Operation::Force { guest, board },
+            Some(instead_of) => Operation::ForceFormer {
+                guest,
+                board,
+                instead_of,
+            },
+        };
+        submit(client, operation)?;
         Ok(Done::new(summary(&view, guest, board)))
     }
 }
@@ -67,6 +84,8 @@ pub(crate) struct Forced {
     view: ClusterView,
     guest: GuestId,
     board: BoardId,
+    /// The replica that makes way, if `board` has a former copy.
+    instead_of: Option<BoardId>,
     losses: Vec<Loss>,
 }
 
@@ -74,13 +93,26 @@ fn prepare(client: &mut Client, request: &ForceRequest) -> Result<Forced> {
     let board = client.board(&request.board)?;
     let view = client.view()?;
     let guest = view.guest_named(&request.guest)?;
-    let holders = replicas::require(&view, guest)?.boards;
+    let set = replicas::require(&view, guest)?;
+    let is_former = view.state.may_force_former(guest, board);
+    let instead_of = least_useful(&view, guest, set).filter(|_| is_former);
+    let holders = match instead_of {
+        Some(dropped) => set.boards.without(dropped) | BoardSet::of(board),
+        None => set.boards,
+    };
     if let Some(why) = obstacle(&view, guest, holders, board) {
         return Err(Code::Conflict.error(why));
     }
     let copies = copies(client, &view, guest, holders)?;
     if let Some(why) = unusable(&view, guest, board, &copies) {
         return Err(Code::Conflict.error(why));
+    }
+    // Another volume may have been given that name since, and an offline board cannot say.
+    if is_former && !matches!(state_on(&copies, board), CopyState::Replica(_)) {
+        return Err(Code::Conflict.error(format!(
+            "{} does not answer, or no longer has its former copy of {}: see `hearth volume list`",
+            request.board, request.guest
+        )));
     }
     let losses = losses(
         &view,
@@ -94,8 +126,23 @@ fn prepare(client: &mut Client, request: &ForceRequest) -> Result<Forced> {
         view,
         guest,
         board,
+        instead_of,
         losses,
     })
+}
+
+/// The replica that makes way for a former copy. Members of the in-sync set stay if they can, so that their newer
+/// writes are kept as a snapshot if their disks return.
+fn least_useful(view: &ClusterView, id: GuestId, set: &Replicas) -> Option<BoardId> {
+    let incomplete = fallback::incomplete_boards(view, id);
+    let worth = |it: &BoardId| {
+        (
+            !incomplete.has(*it),
+            set.members().has(*it),
+            view.is_heard(*it),
+        )
+    };
+    set.staying().iter().min_by_key(worth)
 }
 
 /// Says why a guest with replicas on `holders` cannot be forced to the one on `board`, and what to do.
@@ -205,7 +252,8 @@ fn losses(
     let mut losses = Vec::new();
     if !is_current {
         let left = events(EventKind::OutOfStep)
-            .filter(|it| it.board == Some(board))
+            // No event says when a former copy was dropped.
+            .filter(|it| it.board == Some(board) && !view.state.may_force_former(id, board))
             .last();
         let left = left.and_then(|event| happened_at(view, event.index));
         let left = left.map_or_else(String::new, |at| format!(", at {},", clock.format(at)));

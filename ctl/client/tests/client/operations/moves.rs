@@ -5,10 +5,10 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Denied, Operation, Outcome, Replicas, Wanted};
 use hearth_client::volumes::{plan_copies, plan_export, plan_force, plan_move, plan_remove};
-use hearth_client::{Client, Code, Plan as _, status};
+use hearth_client::{Client, Code, LossKind, Plan as _, status};
 use test_boards::{Boards, Io};
 
-use super::backups::boards::RealBoards;
+use super::backups::boards::{RealBoards, blank_disk};
 use super::rig::*;
 
 const DB_TABLE: &str = "\
@@ -19,6 +19,10 @@ kernel = 'disks'
 nic = [{}]
 disk = [{ image = 'rows.img', volume = 'data', size = 8, copies = 2, replace_after = 60 }]
 ";
+/// Enough boards for a fourth copy, and for a quorum without two of them.
+const FIVE_BOARDS: [&str; 5] = ["alpha", "beta", "gamma", "delta", "kappa"];
+const DELTA: usize = 3;
+const KAPPA: usize = 4;
 const PIECE: usize = 32 << 10;
 /// What the guest has written: enough for a resync to be interrupted.
 const DATA_BYTES: usize = 4 * MIB;
@@ -26,7 +30,23 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 /// A cluster whose guest `db` runs on alpha, and has its other copy on beta.
 fn start() -> Rig<RealBoards> {
-    let rig = Rig::real(DB_TABLE);
+    write_data(Rig::real(DB_TABLE))
+}
+
+/// The same on five boards, with a third copy on gamma.
+fn start_with_three_copies() -> Rig<RealBoards> {
+    let mut configuration =
+        String::from("cluster = { name = 'home', failover_timeout = '1500ms' }\n");
+    for (number, name) in (1..).zip(FIVE_BOARDS) {
+        configuration += &format!("[[board]]\nname = '{name}'\naddress = '10.7.0.{number}/24'\n");
+    }
+    configuration += &DB_TABLE.replace("copies = 2", "copies = 3");
+    let rig = write_data(Rig::real_from(&configuration, &FIVE_BOARDS));
+    rig.expect_copies_on(&[ALPHA, BETA, GAMMA]);
+    rig
+}
+
+fn write_data(rig: Rig<RealBoards>) -> Rig<RealBoards> {
     rig.connect();
     rig.want(DB, Wanted::Stopped);
     rig.want(DB, Wanted::Running);
@@ -54,18 +74,28 @@ fn troubles(client: &mut Client) -> String {
 impl Rig<RealBoards> {
     /// Turns alpha off once gamma has the beginning of the data.
     fn lose_sender(&self) {
+        self.lose_sender_to(GAMMA);
+    }
+
+    fn lose_sender_to(&self, receiver: usize) {
         self.boards(|it| {
             let deadline = it.now() + PATIENCE;
-            while it.size(GAMMA, "data").is_none() || it.read(GAMMA, "data", 1).unwrap() != b"d" {
+            while it.size(receiver, "data").is_none()
+                || it.read(receiver, "data", 1).unwrap() != b"d"
+            {
                 assert!(it.now() < deadline, "no resync begins");
-                let step = match set(it).boards.has(BoardId(GAMMA as u8)) {
+                let step = match set(it).boards.has(BoardId(receiver as u8)) {
                     true => Duration::from_millis(1),
                     false => Duration::from_millis(200),
                 };
                 it.sleep(step);
             }
             it.turn_off(ALPHA);
-            assert!(it.read(GAMMA, "data", DATA_BYTES).unwrap().ends_with(&[0]));
+            assert!(
+                it.read(receiver, "data", DATA_BYTES)
+                    .unwrap()
+                    .ends_with(&[0])
+            );
         });
     }
 
@@ -90,6 +120,43 @@ impl Rig<RealBoards> {
             for &board in boards {
                 assert!(it.read(board, "data", DATA_BYTES).unwrap() == [b'd'; DATA_BYTES]);
             }
+        });
+    }
+
+    /// Moves gamma's third copy to delta, and turns alpha and beta off before delta has all data.
+    fn with_only_a_former_copy() -> Self {
+        let rig = start_with_three_copies();
+        let client = &mut rig.client();
+        let request = request!("guest": "db", "from": "gamma", "to": "delta");
+        plan_move(client, request).unwrap().execute(client).unwrap();
+        rig.lose_sender_to(DELTA);
+        rig.power(BETA, false);
+        rig
+    }
+
+    /// Forces gamma's former copy as `status` advises, and checks that the guest has its data.
+    #[track_caller]
+    fn follow_advice_to_gamma(&self) {
+        self.boards(|it| it.sleep(Duration::from_secs(30)));
+        let client = &mut self.client();
+        let advice = troubles(client);
+        assert!(
+            advice.contains("`hearth volume force db --board gamma`"),
+            "{advice}"
+        );
+        let force = plan_force(client, request!("guest": "db", "board": "gamma")).unwrap();
+        assert!(force.steps.concat().contains("instead of delta"));
+        assert!(
+            force
+                .destroys
+                .iter()
+                .any(|it| it.kind == LossKind::Rollback)
+        );
+        force.execute(client).unwrap();
+        self.boards(|it| {
+            assert!(it.wait(PATIENCE, |it| it.owner("db") == Some(GAMMA)));
+            let last = (DATA_BYTES / 512 - 1) as u64;
+            assert_eq!(it.io("db", Io::Read(last, 512)), [b'd'; 512]);
         });
     }
 
@@ -222,4 +289,56 @@ fn an_incomplete_copy_is_exported_only_as_salvage() {
     );
     let exported = salvage.unwrap().execute(client).unwrap();
     assert!(exported.damage.is_some() && std::fs::read(&file).unwrap().starts_with(b"d"));
+}
+
+#[test]
+fn the_dropped_one_of_three_copies_is_advised_if_the_other_disks_are_lost() {
+    let rig = Rig::with_only_a_former_copy();
+    for board in [ALPHA, BETA] {
+        rig.boards(|it| it.replace_disk(board, blank_disk()));
+        rig.power(board, true);
+    }
+    rig.follow_advice_to_gamma();
+    rig.expect_copies_on(&[ALPHA, BETA, GAMMA]);
+}
+
+#[test]
+fn the_dropped_one_of_three_copies_is_advised_if_the_other_boards_stay_off() {
+    let rig = Rig::with_only_a_former_copy();
+    rig.follow_advice_to_gamma();
+    // The boards rebuild one copy at a time, each after `replace_after`.
+    rig.boards(|it| it.sleep(PATIENCE));
+    rig.expect_copies_on(&[GAMMA, DELTA, KAPPA]);
+}
+
+#[test]
+fn a_former_copy_that_was_removed_is_neither_advised_nor_forced() {
+    let rig = Rig::with_only_a_former_copy();
+    let client = &mut rig.client();
+    let removal = plan_remove(client, request!("name": "data", "boards": ["gamma"]));
+    removal.unwrap().execute(client).unwrap();
+    rig.boards(|it| it.sleep(Duration::from_secs(5)));
+    let advice = troubles(client);
+    assert!(
+        advice.contains("restore a backup") && !advice.contains("volume force"),
+        "{advice}"
+    );
+    for board in ["gamma", "kappa"] {
+        assert_fails(
+            plan_force(client, request!("guest": "db", "board": board)),
+            Code::Conflict,
+        );
+    }
+    let (guest, board, instead_of) = (DB, BoardId(KAPPA as u8), BoardId(DELTA as u8));
+    let outcome = client.propose(Operation::ForceFormer {
+        guest,
+        board,
+        instead_of,
+    });
+    assert_eq!(
+        outcome.unwrap(),
+        Outcome::Refused {
+            why: Denied::NoBoard
+        }
+    );
 }
