@@ -6,23 +6,8 @@ use toml_edit::{DocumentMut, Item};
 
 use crate::cluster::connection::template_name;
 use crate::operations::containers::pins::configured_names;
-use crate::operations::lock;
 use crate::operations::volumes::disks::{Disk, disks, hosts};
 use crate::{Client, ClusterView, Result};
-
-/// Does what [`update`] does to the client's `cluster.lock`, if there is one.
-pub fn record(client: &mut Client, view: &ClusterView, configuration: &str) -> Result<()> {
-    let path = client.config().path.clone();
-    let Some(before) = lock::read(&path)? else {
-        return Ok(());
-    };
-    let mut lock = before.clone();
-    update(client, view, configuration, &mut lock)?;
-    if lock != before {
-        lock.write(&path)?;
-    }
-    Ok(())
-}
 
 /// Pins the disks of the existing guests and groups that `configuration` names. One that the cluster lacks keeps its
 /// pin, since it may come back with its volumes.

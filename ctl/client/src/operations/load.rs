@@ -12,8 +12,8 @@ use hearth_pack::container::KnownContainer;
 use hearth_pack::{FullClusterState, GuestFiles, Lock};
 use toml_edit::{ArrayOfTables, DocumentMut, Table};
 
-use crate::operations::disk_pins;
 use crate::operations::firmware::pins;
+use crate::operations::{disk_pins, lock};
 use crate::plan::executor::refusal;
 use crate::{CancelToken, Client, ClusterView, Code, Error, Meter, Result};
 
@@ -23,17 +23,50 @@ const CLUSTER_TABLES: [&str; 3] = ["cluster", "board", "witness"];
 /// Reads the client's configuration file. Remarks on its images are left in the result, because an operation reads it
 /// for the plan and again for the execution, and should report them once.
 ///
-/// Guests keep the firmware, UUID and disks that they have in the cluster, unless the file names others.
+/// Guests keep the firmware, UUID and disks that they have in the cluster, unless the file names others. Those pins are
+/// only in the returned lock, so that a plan leaves `cluster.lock` alone. Its execution calls [`record_pins`].
 pub fn load_configuration(client: &mut Client) -> Result<(pack::Plan, Lock)> {
     let source = Source::read(&client.config().path)?;
+    let mut lock = Lock::read(&source.path)?.unwrap_or_default();
+    let was_missing = lock.boards.is_empty();
     let pinned = client.view().and_then(|view| {
-        pins::record(client, &view)?;
-        disk_pins::record(client, &view, &source.text)?;
+        update_pins(client, &view, &source, &mut lock)?;
+        if was_missing {
+            // If it has been rebuilt, it must not stay without its pins.
+            lock::store(&source.path, &lock)?;
+        }
         pins::fetch_named(client, &view, &source.text)
     });
     // The file's mistakes are reported even if no board answers.
-    let loaded = check_configuration(client, &source)?;
-    pinned.map(|()| loaded)
+    let plan = check_with_lock(client, &source, &lock)?;
+    pinned.map(|()| (plan, lock))
+}
+
+/// Writes the pins of [`load_configuration`] to `cluster.lock`, for whatever reads it without the cluster.
+pub fn record_pins(client: &mut Client) -> Result<()> {
+    let (source, view) = (Source::read(&client.config().path)?, client.view()?);
+    lock::edit(client, |client, lock| {
+        update_pins(client, &view, &source, lock)
+    })
+}
+
+fn update_pins(
+    client: &mut Client,
+    view: &ClusterView,
+    source: &Source,
+    lock: &mut Lock,
+) -> Result<()> {
+    pins::update(client, view, lock)?;
+    match lock.boards.is_empty() {
+        true => Ok(()),
+        false => disk_pins::update(client, view, &source.text, lock),
+    }
+}
+
+/// Reads a configuration with this lock instead of the one beside it.
+pub fn check_with_lock(client: &Client, source: &Source, lock: &Lock) -> Result<pack::Plan> {
+    let observer: Arc<dyn pack::Observer> = Collector::new(client);
+    Ok(pack::load_held(source, lock, &[], &observer)?)
 }
 
 /// Reads a text for the client's configuration file.
@@ -50,8 +83,7 @@ pub fn check_unstored(
 ) -> Result<pack::Plan> {
     let mut lock = Lock::read(&source.path)?.unwrap_or_default();
     disk_pins::update(client, view, &source.text, &mut lock)?;
-    let observer: Arc<dyn pack::Observer> = Collector::new(client);
-    Ok(pack::load_held(source, &lock, &[], &observer)?)
+    check_with_lock(client, source, &lock)
 }
 
 /// Reads a text for the client's configuration file with this lock. A file that is named after the digest of an image

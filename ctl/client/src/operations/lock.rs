@@ -7,6 +7,7 @@ use cluster_proto::ids::GuestId;
 use hearth_pack::{FullClusterState, Lock};
 
 use crate::cluster::standalone::find_guest;
+use crate::operations::load::record_pins;
 use crate::{Client, ClusterView, Code, Result};
 
 /// Reads the lock beside `configuration`, unless it is missing or empty.
@@ -27,7 +28,39 @@ pub fn rebuild_if_missing(client: &mut Client) -> Result<()> {
     }
     let view = client.view_without_lock()?;
     read_or_rebuild(client, &view)?;
-    client.reconnect()
+    client.reconnect()?;
+    record_pins(client)
+}
+
+/// Writes the lock, unless the file already has these contents.
+pub(crate) fn store(configuration: &Path, lock: &Lock) -> Result<()> {
+    if Lock::read(configuration)?.unwrap_or_default() != *lock {
+        lock.write(configuration)?;
+    }
+    Ok(())
+}
+
+/// Changes the client's lock file.
+pub(crate) fn edit(
+    client: &mut Client,
+    change: impl FnOnce(&mut Client, &mut Lock) -> Result<()>,
+) -> Result<()> {
+    let path = client.config().path.clone();
+    let before = Lock::read(&path)?.unwrap_or_default();
+    let mut lock = before.clone();
+    change(client, &mut lock)?;
+    if lock != before {
+        lock.write(&path)?;
+    }
+    Ok(())
+}
+
+/// Rebuilds a `lock` that is missing or empty, because it is about to get a pin.
+pub(crate) fn ensure(client: &Client, view: &ClusterView, lock: &mut Lock) -> Result<()> {
+    if lock.boards.is_empty() {
+        *lock = read_or_rebuild(client, view)?;
+    }
+    Ok(())
 }
 
 /// Reads the lock. If there is none, rebuilds it from `view` and writes it.

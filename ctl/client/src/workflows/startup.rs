@@ -9,7 +9,7 @@ use cluster_proto::state::types::{Digest, VolumeKind};
 use crate::cluster::wait::wait_asking;
 use crate::operations::boards::alerts::lost_disks;
 use crate::operations::guests::lost_images::is_held;
-use crate::operations::load::load_configuration;
+use crate::operations::load::{load_configuration, record_pins};
 use crate::operations::protection::obstacles;
 use crate::operations::volumes::provision::{
     Configured, Growth, Scope, create_missing, place_replicas, survey,
@@ -73,6 +73,7 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
 /// The configuration only supplies their images, since changing the guests is left to [`apply`](crate::apply).
 /// Returns true if a guest has to wait for a template.
 fn create_initial(client: &mut Client) -> Result<bool> {
+    record_pins(client)?;
     let (plan, _) = load_configuration(client)?;
     client.notes(plan.images.notes());
     let view = client.view()?;

@@ -124,6 +124,8 @@ fn guests_and_groups_keep_their_seeds_whatever_the_lock_knows() {
         // `hearth config pull` brings the lock that the earlier release has left in the cluster.
         fs::write(boards.path("cluster.lock"), released).unwrap();
         assert_nothing_to_apply(&boards);
+        assert_eq!(lock(&boards), released, "a dry run has changed the lock");
+        boards.says(0, &["apply"]);
         // Unlike `pack`, `apply` also learns from the cluster that no guest has a disk.
         assert_eq!(
             lock(&boards),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use hearth_common::source::Source;
+use hearth_pack::Lock;
 use toml_edit::DocumentMut;
 
 use super::definition::known;
@@ -11,8 +12,13 @@ use crate::operations::firmware::download::{fetch_available, unless_lost};
 use crate::operations::lock;
 use crate::{Client, ClusterView, Result};
 
-/// Pins the container guests and groups that the configuration names, and fetches what they boot.
+/// Does what [`update`] does to the client's `cluster.lock`.
 pub(crate) fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
+    lock::edit(client, |client, lock| update(client, view, lock))
+}
+
+/// Pins the container guests and groups that the configuration names, and fetches what they boot.
+pub(crate) fn update(client: &mut Client, view: &ClusterView, lock: &mut Lock) -> Result<()> {
     if !view.state.guests().any(|it| view.state.is_container(it.0)) {
         return Ok(());
     }
@@ -31,13 +37,10 @@ pub(crate) fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
     if found.is_empty() {
         return Ok(());
     }
-    let mut lock = lock::read_or_rebuild(client, view)?;
+    lock::ensure(client, view, lock)?;
     let mut pins = lock.containers();
     pins.extend(found);
-    if pins != lock.containers() {
-        lock.set_containers(&pins);
-        lock.write(&path)?;
-    }
+    lock.set_containers(&pins);
     Ok(())
 }
 

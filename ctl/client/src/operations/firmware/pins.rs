@@ -14,28 +14,27 @@ use crate::operations::guests::lost_images::is_held;
 use crate::operations::lock;
 use crate::{Client, ClusterView, Result};
 
-/// Records what the cluster has, so that a configuration which leaves it open asks for no change.
+/// Does what [`update`] does to the client's `cluster.lock`.
 pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
-    containers::pins::record(client, view)?;
-    let path = client.config().path.clone();
+    lock::edit(client, |client, lock| update(client, view, lock))
+}
+
+/// Pins what the cluster has, so that a configuration which leaves it open asks for no change.
+pub fn update(client: &mut Client, view: &ClusterView, lock: &mut Lock) -> Result<()> {
+    containers::pins::update(client, view, lock)?;
     fetch_available(client, view, all_digests(&view.state).map(|it| it.0))?;
     let pins = pins_of(&view.state);
     if pins.is_empty() {
         // The lock may still have the seed of the last such guest.
-        if let Some(before) = lock::read(&path)?.filter(|it| !it.machines.is_empty()) {
-            let mut lock = before.clone();
-            record_seeds(&mut lock, view);
-            if lock != before {
-                lock.write(&path)?;
-            }
+        if !lock.machines.is_empty() {
+            record_seeds(lock, view);
         }
         return Ok(());
     }
-    let mut lock = lock::read_or_rebuild(client, view)?;
-    let before = lock.clone();
+    lock::ensure(client, view, lock)?;
     // A removed guest keeps its pin, since it may come back with its volumes. But under a name that a rename has given,
     // the pin would pass to the next guest that is renamed to it.
-    for name in before
+    for name in lock
         .names
         .keys()
         .filter(|it| find_guest(&view.state, it).is_none())
@@ -49,10 +48,7 @@ pub fn record(client: &mut Client, view: &ClusterView) -> Result<()> {
         lock.pin(&guest.spec.name, &lock::addresses(&view.state, id));
     }
     lock.machines.extend(pins);
-    record_seeds(&mut lock, view);
-    if lock != before {
-        lock.write(&path)?;
-    }
+    record_seeds(lock, view);
     Ok(())
 }
 

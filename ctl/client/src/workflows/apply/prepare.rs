@@ -29,7 +29,8 @@ use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
 use crate::operations::containers;
 use crate::operations::groups::{member_losses, scaling_loss};
-use crate::operations::load::{check_configuration, load_configuration};
+use crate::operations::load::{check_with_lock, load_configuration};
+use crate::operations::lock;
 use crate::operations::policy;
 use crate::operations::templates;
 use crate::operations::volumes::disks::is_to_run;
@@ -54,9 +55,9 @@ pub struct Prepared<'a> {
     pub plan: pack::Plan,
     /// The state with which a cluster of this configuration would begin.
     wanted: Box<FullClusterState>,
-    /// The new contents of `cluster.lock`, if they differ. A refused plan must not reach the file: a board that was
-    /// left out by mistake would lose its number.
-    new_lock: Option<Lock>,
+    /// The new contents of `cluster.lock`. A refused plan must not reach the file: a board that was left out by
+    /// mistake would lose its number.
+    lock: Lock,
     /// The operations that `view` shows as done already. They change nothing that an operator would notice.
     homes: Vec<Operation>,
     changes: Vec<Change>,
@@ -77,12 +78,12 @@ impl<'a> Prepared<'a> {
         compared: &[Compared],
         spared: &[String],
     ) -> Result<Self> {
-        let (mut plan, mut old_lock) = load_configuration(client)?;
+        let (mut plan, mut lock) = load_configuration(client)?;
         let mut view = view_after_loading(client)?;
         kept_config::check_current(client, &view)?;
         let (updates, with_present_images) = updates::find(client, &view)?;
         if let Some(source) = with_present_images {
-            (plan, old_lock) = check_configuration(client, &source)?;
+            plan = check_with_lock(client, &source, &lock)?;
         }
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
         if replaced.is_none() && !plan.containers().is_empty() {
@@ -106,10 +107,7 @@ impl<'a> Prepared<'a> {
             managed::refuse_departed(&view, &guest.name)?;
         }
         // No board holds a longer lease than the cluster state promises.
-        let mut lock = Lock {
-            patience: Some(view.state.terms.promise_ms),
-            ..old_lock.clone()
-        };
+        lock.patience = Some(view.state.terms.promise_ms);
         plan.count(&mut lock)?;
         let (edition, applied) = (lock.edition, view.state.terms.edition);
         if edition < applied {
@@ -169,14 +167,13 @@ impl<'a> Prepared<'a> {
             // The update restarts the guest.
             line.at_next_start &= updates.iter().all(|it| it.name != line.name);
         }
-        let new_lock = (lock != old_lock).then_some(lock);
         let mut prepared = Self {
             request,
             replaced,
             view,
             plan,
             wanted,
-            new_lock,
+            lock,
             homes,
             changes,
             volumes,
@@ -271,9 +268,7 @@ impl<'a> Prepared<'a> {
     pub fn run(mut self, client: &mut Client) -> Result<Applied> {
         let path = client.config().path.clone();
         self.plan.keep_boot_images(&path)?;
-        if let Some(lock) = &self.new_lock {
-            lock.write(&path)?;
-        }
+        lock::store(&path, &self.lock)?;
         for operation in std::mem::take(&mut self.homes) {
             submit(client, operation)?;
         }

@@ -12,10 +12,10 @@ use toml_edit::{DocumentMut, TableLike};
 
 use super::container::ContainerTable;
 use super::request::{Edit, EditRequest, Settings};
-use crate::operations::containers::{definition, pins, templates};
+use crate::operations::containers::{definition, templates};
 use crate::operations::firmware::download::fetch_available;
 use crate::operations::guests::lost_images::is_held;
-use crate::operations::load::{check_known, document_of, load_configuration};
+use crate::operations::load::{check_known, document_of, load_configuration, record_pins};
 use crate::operations::replicas::boards_of;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disks, expected_boards, volume_name};
@@ -259,8 +259,7 @@ pub(crate) fn swap_group_image(
     client.uncancellable(|client| {
         // The file may have been edited while the boards got the template.
         configuration::write(&edited(client)?.0)?;
-        let view = client.view()?;
-        pins::record(client, &view)?;
+        record_pins(client)?;
         kept_config::keep(client);
         Ok(())
     })

@@ -24,7 +24,7 @@ use crate::cluster::connection::SUCCESSOR_SUFFIX;
 use crate::cluster::devices::view_with_devices;
 use crate::operations::containers;
 use crate::operations::firmware::pins;
-use crate::operations::load::{check_known, with_only_guest, without_lines};
+use crate::operations::load::{check_known, record_pins, with_only_guest, without_lines};
 use crate::operations::lock;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::apply::{GuestChanges, PlannedChange};
@@ -110,6 +110,9 @@ impl Request for EditRequest {
         } = prepared;
         let (old, new) = (before.name.as_str(), after.name.as_str());
         let lines = changes.lines(&client.view()?);
+        if file.is_some() {
+            record_pins(client)?;
+        }
         let lock = lock::read(&client.config().path)?.filter(|_| self.is_rename());
         // What lies outside the cluster comes first, since it can be put back.
         let change = |client: &mut Client| {

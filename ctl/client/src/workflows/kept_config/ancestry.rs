@@ -8,7 +8,7 @@ use super::{Kept, kept_digest};
 use crate::cluster::key_guard::server_guest;
 use crate::cluster::words::listed;
 use crate::operations::firmware::pins;
-use crate::operations::load::load_configuration;
+use crate::operations::load::{load_configuration, record_pins};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::workflows::in_cluster::require_remote;
 use crate::workflows::settings::lock_folder;
@@ -164,6 +164,7 @@ impl Request for Push {
             lock_folder(&client.config().path),
             is_shared(client, &view)?,
         );
+        record_pins(client)?;
         store(client, &view, unseen.filter(|_| is_shared), is_shared)?;
         Ok(Done::new(
             "the cluster keeps this configuration now; `hearth apply` makes the guests match it",

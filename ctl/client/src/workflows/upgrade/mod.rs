@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::ids::EncryptionId;
 use crate::cluster::words::missing_seed;
-use crate::operations::load::load_configuration;
+use crate::operations::load::{load_configuration, record_pins};
 use crate::operations::lock;
 use crate::operations::volumes::disks::optional_board;
 use crate::plan::executor::{self, refusal, stale_plan};
@@ -185,6 +185,8 @@ impl UpgradePlan {
         found: Outdated,
         accepted: &[Downtime],
     ) -> Result<Upgraded> {
+        // The host packs the boards from the files.
+        record_pins(client)?;
         let mut report = found.plan(&self.request, host).report;
         if report.complete {
             return Ok(report);
