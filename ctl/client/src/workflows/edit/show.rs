@@ -1,5 +1,7 @@
 //! A guest's settings, as a table and as values.
 
+use cluster_proto::ids::GuestId;
+use cluster_proto::manifest::Digest;
 use hearth_pack::MachineKeys;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,8 +13,9 @@ use super::table::{Device, GuestTable, wanted_name};
 use crate::cluster::devices::view_with_devices;
 use crate::cluster::key_guard::Use;
 use crate::operations::containers::ContainerSettings;
+use crate::operations::guests::lost_images::is_held;
 use crate::workflows::apply::pending_changes;
-use crate::{Client, Result};
+use crate::{Client, ClusterView, Result};
 
 /// A guest as it will be at its next start.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -115,7 +118,7 @@ pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
     };
     Ok(GuestSettings {
         guest: name.into(),
-        table: table.to_toml(),
+        table: explain_files(&table.to_toml(), &view, newest),
         pending: pending_changes(&view.state, guest),
         in_file: is_in_file(client, name)?,
         locked: obstacle(&view, guest),
@@ -130,4 +133,22 @@ pub fn show(client: &mut Client, name: &str) -> Result<GuestSettings> {
         nics: table.nics.iter().map(nic).collect(),
         container: table.known().map(Into::into),
     })
+}
+
+/// Adds a comment to each line that names a file, since the cluster does not know which files its images came from.
+fn explain_files(table: &str, view: &ClusterView, guest: GuestId) -> String {
+    let explained = |line: &str| {
+        let mut images = view.state.images_of(guest);
+        let image = images.find(|it| line.ends_with(&format!("/{}\"", Digest(**it))));
+        let comment = match image {
+            Some(it) if is_held(&view.state, it) => " # `hearth apply` fetches it from the cluster",
+            Some(_) => " # no board has it: name your own file",
+            None if line.starts_with("iso = \"") && line.ends_with(".iso\"") => {
+                " # no such file is needed while the volume exists"
+            }
+            None => "",
+        };
+        format!("{line}{comment}\n")
+    };
+    table.lines().map(explained).collect()
 }

@@ -304,8 +304,13 @@ fn the_table_of_a_guest_with_a_kernel_needs_none_of_its_files() {
     fs::remove_file(rig.path("other")).unwrap();
     edit(client, "late", json!({ "add_disk": { "size_mib": 1 } })).unwrap();
     restart(rig, client, "late");
-    rig.append(&show(client, "late").unwrap().table);
+    let table = show(client, "late").unwrap().table;
+    let kernel = table.lines().find_map(|it| it.strip_prefix("kernel = \""));
+    let (path, comment) = kernel.unwrap().split_once("\" # ").unwrap();
+    assert_eq!(comment, "`hearth apply` fetches it from the cluster");
+    rig.append(&table);
     assert_eq!(unapplied(client), [""; 0], "{}", text(rig));
+    assert!(rig.path(path).exists());
 }
 
 #[test]
