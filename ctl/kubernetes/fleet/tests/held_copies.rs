@@ -2,7 +2,7 @@
 
 use hearth_fleet::resources::{AnyObject, Intent, Kind};
 use hearth_fleet::site::Action;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::store::Store;
 use crate::world::{World, with_volume};
@@ -317,4 +317,41 @@ fn a_held_copy_waits_for_a_destination_whose_order_may_be_an_old_one() {
         "Unknown WaitingForSites: it may still be running at b",
         &["b"],
     );
+}
+
+fn two_replicas(regions: &[&str], adopt: bool) -> Value {
+    let regions = json!({ "key": "region", "operator": "In", "values": regions });
+    let selector = json!({ "matchExpressions": [regions] });
+    json!({ "siteSelector": selector, "replicas": 2, "adopt": adopt, "template": with_volume() })
+}
+
+#[test]
+fn a_held_replica_starts_only_by_choice_if_another_site_may_have_newer_data() {
+    for is_deleted in [true, false] {
+        let mut world = World::new(&[("a", "east"), ("b", "west"), ("c", "north")]);
+        world.apply("db", two_replicas(&["east", "north"], false));
+        world.expect("db", "True Running", &["a", "c"]);
+        let before = world.store.clone();
+        world.apply("db", two_replicas(&["west", "north"], false));
+        world.run_until("the start", |it| it.running("db") == ["b", "c"]);
+        world.stop_operator("a");
+        world.settle();
+        if !is_deleted {
+            world.cluster("b").fails = Some(|it| matches!(it, Action::Remove { .. }));
+        }
+        world.delete("db");
+        world.run_until("the shutdown", |it| it.running("db").is_empty());
+        (0..10).for_each(|_| world.second());
+        world.cluster("b").fails = None;
+
+        world.restore(before);
+        world.start_operator("a");
+        world.settle();
+        world.resume("db");
+        world.expect("db", "False Ambiguous: a, b and c each have", &[]);
+
+        world.apply("db", two_replicas(&["west", "north"], true));
+        world.expect("db", "True Running", &["b", "c"]);
+        assert_eq!(world.volumes(), ["a/db-data", "b/db-data", "c/db-data"]);
+    }
 }

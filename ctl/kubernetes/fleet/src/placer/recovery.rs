@@ -3,6 +3,9 @@
 //! The placer then only observes. It takes the guest over again if the manifest says what the sites have. Otherwise
 //! nobody can tell which of the two is out of date, and a person decides.
 
+use std::collections::BTreeSet;
+
+use super::choice::some_of;
 use super::plan::{Instance, Pass, Verdict};
 use crate::Write;
 use crate::resources::{
@@ -191,7 +194,7 @@ impl Pass<'_> {
     }
 
     /// Checks that one of the spare copies is the guest's newest, and that the guest runs nowhere else.
-    fn check_spare_copy_may_start(&mut self) -> Result<(), Verdict> {
+    fn check_spare_copy_may_start(&mut self, missing: usize) -> Result<(), Verdict> {
         self.check_all_have_reported()?;
         let others = Vec::from_iter(self.instances.iter().filter(|it| !it.state.is_lost()));
         // The order of a site that has not reported may be an old one, and a held guest may not have stopped yet.
@@ -219,6 +222,9 @@ impl Pass<'_> {
         let mut copies =
             self.homes(|it| self.has_its_data(it) || it.status().is_some_and(lists_it));
         copies.extend(spare.iter().copied().filter(|_| has_data));
+        if self.workload.replicas() != Some(1) && has_data {
+            return self.check_spare_replicas_may_start(copies, missing);
+        }
         // A lost site would carry the order out if it came back.
         let lost = self
             .instances
@@ -230,6 +236,42 @@ impl Pass<'_> {
         self.check_copies(&copies, &spare)
     }
 
+    /// Counts do not show which replica stems from which, so any other copy may be a newer version of a spare one. A
+    /// person chooses by `adopt` and the sites that the manifest selects. `copies` are sites with the guest's data.
+    fn check_spare_replicas_may_start(
+        &self,
+        copies: Vec<&str>,
+        missing: usize,
+    ) -> Result<(), Verdict> {
+        let has_data = |it: &&Instance<'_>| match it.intent() {
+            Intent::Observe => it.remembered().present,
+            intent => intent != Intent::Expect,
+        };
+        let mut copies = BTreeSet::from_iter(copies);
+        copies.extend(self.instances.iter().filter(has_data).map(|it| it.site));
+        let chosen = self
+            .instances
+            .iter()
+            .filter(|it| self.is_spare(it) && self.is_selected(it));
+        if copies.len() == 1 || self.workload.adopts() && chosen.count() <= missing {
+            return Ok(());
+        }
+        Err(Verdict {
+            reason: "Ambiguous",
+            message: format!(
+                "{} each have volumes or a guest of its name, and a stopped copy may be an old version of another. \
+                 Select only the sites whose copies are to run, and set `adopt: true`",
+                some_of(&Vec::from_iter(copies))
+            ),
+        })
+    }
+
+    /// True if the manifest says that only the copies at the sites that it selects may start.
+    fn chooses_copies(&self) -> bool {
+        let has_replicas = self.workload.replicas().is_some_and(|it| it > 1);
+        self.insists_on_site() || has_replicas && self.workload.adopts()
+    }
+
     /// Makes observed instances ordinary ones. The later stages then do what the manifest asks, one step at a time.
     fn resume(&mut self, observed: &[Instance<'_>]) {
         let (replicas, active) = (self.workload.replicas(), self.count_active());
@@ -239,7 +281,7 @@ impl Pass<'_> {
         if replicas.is_some()
             && missing > 0
             && !spare.is_empty()
-            && let Err(Verdict { reason, message }) = self.check_spare_copy_may_start()
+            && let Err(Verdict { reason, message }) = self.check_spare_copy_may_start(missing)
         {
             return self.conclude(reason, message);
         }
@@ -257,7 +299,7 @@ impl Pass<'_> {
         }
         let (mut needed, mut surplus): (Vec<_>, Vec<_>) = spare
             .into_iter()
-            .partition(|it| self.is_selected(it) || !self.insists_on_site());
+            .partition(|it| self.is_selected(it) || !self.chooses_copies());
         surplus.extend(needed.split_off(missing.min(needed.len())));
         for instance in &surplus {
             self.remove(instance, Removal::default());
