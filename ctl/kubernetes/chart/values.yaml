@@ -9,6 +9,10 @@
 #     lost: true        # its boards are off for good
 sites: {}
 
+# The names of the Secrets that guests name in `userDataSecretRef`. Each site's operator may read these in its own
+# namespace, and no others.
+userDataSecrets: []
+
 placer:
   # The image of `scripts/package server`, or one whose entry point is hearth-operator. Without one, the chart only
   # creates the placer's account, and you run `hearth-operator placer` wherever you like.

@@ -153,14 +153,18 @@ impl Cluster {
         })
     }
 
-    /// Begins a task.
-    pub fn start(&self, task: Task) -> oneshot::Receiver<Ended> {
+    /// Begins a task. Its thread calls `read_user_data` if the task names a Secret.
+    pub fn start(
+        &self,
+        task: Task,
+        read_user_data: impl FnOnce(&str) -> Result<String> + Send + 'static,
+    ) -> oneshot::Receiver<Ended> {
         let (cancel, remarks) = (CancelToken::default(), self.remarks.clone());
         *lock(&self.cancel) = cancel.clone();
         *lock(&remarks) = Remarks::default();
         self.worker.call(move |client, _| {
             client.observe(Arc::new(move |event| lock(&remarks).add(event)), cancel);
-            execute(client, &task)
+            execute(client, &task.with_user_data(read_user_data)?)
         })
     }
 

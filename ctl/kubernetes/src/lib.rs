@@ -14,6 +14,7 @@ mod election;
 pub mod placer;
 pub mod site;
 mod site_lease;
+mod user_data;
 mod watch;
 
 pub use api::{ApiServer, Error};

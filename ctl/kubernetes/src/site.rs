@@ -7,12 +7,14 @@ use hearth_client::{ConfigSource, Environment};
 use hearth_fleet::resources::{Kind, site_namespace};
 use hearth_fleet::site::SiteOperator;
 use hearth_fleet::{Now, Write};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot::Receiver;
 use tokio::time::{sleep, timeout};
 
 use crate::api::{ApiServer, Error, Written};
 use crate::cluster::{Cluster, Ended, Polled};
 use crate::election::{Candidate, Election, SITE_LEASE, Session};
+use crate::user_data;
 use crate::watch::{Change, Watches};
 
 /// The pause between two polls while the cluster is about to change, and otherwise.
@@ -146,7 +148,10 @@ impl Runner<'_> {
         if let Some(task) = self.operator.start_task(now) {
             let generation = task.order.generation;
             tracing::info!("{}, generation {generation}: {}", task.subject, task.action);
-            self.task = Some(self.cluster.start(task));
+            let (api, namespace) = (self.api.clone(), self.namespace.to_string());
+            let runtime = Handle::current();
+            let read = move |name: &str| runtime.block_on(user_data::read(&api, &namespace, name));
+            self.task = Some(self.cluster.start(task, read));
             schedule.progress_at = now.elapsed + PROGRESS_INTERVAL;
         } else if self.operator.is_task_obsolete() {
             self.cluster.cancel();

@@ -88,6 +88,16 @@ fn a_guest_from_a_disk_image_is_the_same_machine_at_its_new_site() {
     let first = LabSite::start(&mut fleet, "narvik", &paths::image(), None);
     let second = LabSite::start(&mut fleet, "tromso", &paths::image(), Some(&first));
     let (narvik, tromso) = (&first.cluster, &second.cluster);
+    fleet.values["userDataSecrets"] = json!(["till"]);
+    fleet.api.install(&fleet.values);
+    for site in ["narvik", "tromso"] {
+        fleet.apply(&json!({
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "metadata": { "name": "till", "namespace": format!("hearth-site-{site}") },
+            "stringData": { "userdata": "#cloud-config\ntimezone: Europe/Oslo\n" },
+        }));
+    }
     let _placer = fleet.start_placer(&[]);
     let image = fleet
         .images
@@ -95,7 +105,7 @@ fn a_guest_from_a_disk_image_is_the_same_machine_at_its_new_site() {
     let template = json!({
         "memory": "256Mi",
         "kernel": null,
-        "cloud": { "userData": "#cloud-config\ntimezone: Europe/Oslo\n" },
+        "cloud": { "userDataSecretRef": { "name": "till" } },
         "nics": [{ "address": "10.7.0.21/24" }],
         "disks": [{ "name": "root", "image": image, "size": "64Mi", "copies": 2 }],
     });
@@ -126,6 +136,10 @@ fn a_guest_from_a_disk_image_is_the_same_machine_at_its_new_site() {
         "kept"
     );
     shell.run(tromso, "grep -q Europe/Oslo /dev/vdb");
+    let objects = fleet
+        .api
+        .kubectl("get hearth,events --all-namespaces --output=yaml");
+    assert!(!objects.contains("Europe/Oslo"), "{objects}");
     fleet
         .api
         .kubectl("wait placement till --namespace=hearth-site-narvik --for=delete --timeout=5m");

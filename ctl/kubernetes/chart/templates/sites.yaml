@@ -56,6 +56,12 @@ rules:
   - apiGroups: [""]
     resources: [events]
     verbs: [create]
+  {{- with $.Values.userDataSecrets }}
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: {{ toJson . }}
+    verbs: [get]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

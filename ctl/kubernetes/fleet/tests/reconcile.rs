@@ -1,9 +1,10 @@
 //! The site's function alone, in cases that no placer leads to by itself.
 
+use hearth_client::Code;
 use hearth_client::ids::{GuestState, ManagerId};
 use hearth_client::managed::{ObservedGuest, PlacementStage, SitePlacement, SiteReport};
 use hearth_fleet::resources::{AnyObject, Kind};
-use hearth_fleet::site::{Decision, reconcile};
+use hearth_fleet::site::{Action, Decision, reconcile};
 use serde_json::{Value, json};
 
 use crate::world::with_volume;
@@ -137,4 +138,32 @@ fn the_clean_up_after_a_move_spares_a_guest_that_has_run_since() {
     let decide = |stage| decide_on(&placement, Some((Kubernetes, Stopped)), Some((4, stage)));
     assert_eq!(decide(Held), "removing it, Leaving");
     assert!(decide(Active).contains("it has run here since"));
+}
+
+#[test]
+fn a_task_gets_its_user_data_from_the_secret_or_fails() {
+    let mut guest = with_volume();
+    guest["cloud"] = json!({ "userDataSecretRef": { "name": "till" } });
+    for intent in ["Run", "Expect", "Receive"] {
+        let placement = json!({
+            "metadata": { "name": "db" },
+            "spec": { "generation": 5, "intent": intent, "revision": 7, "guest": guest },
+            "status": {},
+        });
+        let placement = serde_json::from_value(placement).unwrap();
+        let Decision::Do(task) = reconcile(&placement, &SiteReport::default()) else {
+            panic!("{intent} needs a step");
+        };
+        let missing = task
+            .clone()
+            .with_user_data(|_| Err(Code::NotFound.error("gone")));
+        assert_eq!(missing.unwrap_err().code, Code::NotFound);
+
+        let task = task.with_user_data(|name| Ok(format!("data of {name}")));
+        let (Action::Apply { template, .. } | Action::Check(template, _)) = task.unwrap().action
+        else {
+            panic!("{intent} needs the template");
+        };
+        assert_eq!(json!(template.cloud), json!({ "userData": "data of till" }));
+    }
 }

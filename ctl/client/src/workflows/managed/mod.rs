@@ -34,6 +34,6 @@ pub use report::{
 pub use service::{apply_service, remove_service};
 pub use template::{
     CloudInit, DiskTemplate, GuestTemplate, Image, Mebibytes, NicTemplate, PortTemplate,
-    PowerOffPolicy, Protect, RunState, ServiceTemplate, VirtioBus,
+    PowerOffPolicy, Protect, RunState, SecretReference, ServiceTemplate, VirtioBus,
 };
 pub use transfer::{BackupReference, back_up, check_restore, restore};

@@ -182,6 +182,12 @@ fn disk_table(client: &Client, guest: &str, disk: &DiskTemplate) -> Result<Table
 }
 
 fn cloud_table(cloud: &CloudInit, user_data: Option<&Path>) -> Result<Table> {
+    if let Some(secret) = &cloud.user_data_secret_ref {
+        return Err(Code::InvalidRequest.error(format!(
+            "the user data in Secret {} has not been read",
+            secret.name
+        )));
+    }
     let mut keys = cloud.ssh_keys.iter();
     if let Some(index) = keys.position(|it| !cloud::is_inline_key(it)) {
         return Err(Code::InvalidRequest.error(format!(

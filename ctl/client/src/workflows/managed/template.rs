@@ -19,6 +19,8 @@ use crate::operations::services::PortProtocol;
 const NAME_PATTERN: &str = "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$";
 const MAX_URL_BYTES: usize = 2_048;
 const MAX_USER_DATA_BYTES: usize = 64 << 10;
+const SECRET_NAME_PATTERN: &str = "^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$";
+const MAX_SECRET_NAME_BYTES: usize = 253;
 const MAX_CLOUD_ENTRIES: usize = 64;
 const MAX_VLAN: u16 = 4_094;
 /// The units of a size, each 1,024 times the one before.
@@ -149,10 +151,21 @@ pub struct CloudInit {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = MAX_CLOUD_ENTRIES))]
     pub packages: Vec<String>,
-    /// Instead of keys and packages: user data, which is used as it is.
+    /// Instead of keys and packages: user data, which is used as it is. Whoever may read the manifest can read it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = MAX_USER_DATA_BYTES))]
     pub user_data: Option<String>,
+    /// Instead of userData: a Secret in each site's namespace, whose key userdata has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user_data_secret_ref: Option<SecretReference>,
+}
+
+/// Names a Secret.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct SecretReference {
+    /// Its name, which must be among the chart's userDataSecrets.
+    #[schemars(length(max = MAX_SECRET_NAME_BYTES), regex(pattern = SECRET_NAME_PATTERN))]
+    pub name: String,
 }
 
 /// A NIC. An empty one gets its address from the site's DHCP server.

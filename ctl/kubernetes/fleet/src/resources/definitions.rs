@@ -22,7 +22,7 @@ type Rule = (&'static str, &'static str, &'static str);
 
 const TEMPLATE: &str = "/properties/template";
 const DISK: &str = "/properties/template/properties/disks/items";
-const GUEST_RULES: [Rule; 17] = [
+const GUEST_RULES: [Rule; 18] = [
     (
         "",
         "has(self.site) || has(self.siteSelector) || (has(self.everySite) && self.everySite)",
@@ -110,6 +110,11 @@ const GUEST_RULES: [Rule; 17] = [
         "/properties/template/properties/cloud",
         "!has(self.userData) || !(has(self.sshKeys) || has(self.packages))",
         "userData is used as it is, so put the keys and packages into it",
+    ),
+    (
+        "/properties/template/properties/cloud",
+        "!has(self.userDataSecretRef) || !(has(self.userData) || has(self.sshKeys) || has(self.packages))",
+        "the Secret has all the user data, so put userData, keys and packages into it",
     ),
 ];
 

@@ -5,6 +5,23 @@ use hearth_client::{Client, Code, Result};
 
 use super::{Action, Task};
 
+impl Task {
+    /// Replaces the template's reference to a Secret by the user data that `read` finds under that name. Only this
+    /// task has it, so it reaches no placement or status.
+    ///
+    /// # Errors
+    /// Those of `read`.
+    pub fn with_user_data(mut self, read: impl FnOnce(&str) -> Result<String>) -> Result<Self> {
+        if let Action::Apply { template, .. } | Action::Check(template, _) = &mut self.action
+            && let Some(cloud) = &mut template.cloud
+            && let Some(secret) = cloud.user_data_secret_ref.take()
+        {
+            cloud.user_data = Some(read(&secret.name)?);
+        }
+        Ok(self)
+    }
+}
+
 /// Records a task's order, and does what it says. Returns the backup if it has made one. It blocks until then.
 ///
 /// # Errors
