@@ -8,7 +8,7 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Phase, Reason};
+use super::records::{Denied, Phase, Reason, Volume};
 use super::replicas::Replicas;
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::{MIN_REPLICAS, REPLICAS};
@@ -91,7 +91,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 && self.may_host(id, board, set.first)
                 && self.has_replica_slot(board)
         };
-        self.has_had_copy(id, board) && self.replicas(id).is_some_and(may_return)
+        // Another guest may have been given a volume of the same name there since.
+        let is_taken = |it: &Volume| {
+            it.guest != id
+                && self.has_own_volumes(it.guest)
+                && self.boards_of(it).has(board)
+                && self.replicated(id).any(|own| own.name == it.name)
+        };
+        self.has_had_copy(id, board)
+            && self.replicas(id).is_some_and(may_return)
+            && !self.volumes.iter().flatten().any(is_taken)
     }
 
     /// Has a guest continue from the former copy on `board`. The replica on `instead_of` becomes a former copy.
