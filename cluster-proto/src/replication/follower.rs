@@ -79,7 +79,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 was_resynced: false,
                 is_resyncing: false,
                 deferred_mark: None,
-                last_incomplete_mark: 0,
+                last_boundary: 0,
                 last_urgent: 0,
                 tail: Deque::new(),
                 has_tail: false,

@@ -64,7 +64,7 @@ pub(super) struct History {
     /// It only records how far a resync has come, and is forgotten first.
     pub is_resume_point: bool,
     pub participants: Participants,
-    /// No write of a guest and no resync lies between this copy's previous history and this one.
+    /// No write, of a guest or of a resync, lies between this copy's previous history and this one.
     pub continues: bool,
     /// No write beyond the reach was ever acknowledged.
     pub is_final: bool,

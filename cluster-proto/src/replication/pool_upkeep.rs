@@ -152,6 +152,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         };
         let action = Action::Record {
             is_resyncing: false,
+            is_unchanged: false,
         };
         let entry = self
             .queue

@@ -128,6 +128,8 @@ pub(super) enum Action {
     /// Its data is a [`PoolRecord`](super::pool_messages::PoolRecord), which this replica got while it `is_resyncing`.
     Record {
         is_resyncing: bool,
+        /// That resync has not changed the copy.
+        is_unchanged: bool,
     },
 }
 

@@ -77,9 +77,12 @@ impl<T> RequestQueue<T> {
                 }
                 Poll::Ready(_) => board.pool()?.update(tag, Update::Lose(run)),
             },
-            Action::Record { is_resyncing } => {
+            Action::Record {
+                is_resyncing,
+                is_unchanged,
+            } => {
                 let record = PoolRecord::read(board.memory(at, POOL_RECORD_BYTES))?;
-                self.start_record(board.pool()?, tag, &record, is_resyncing)
+                self.start_record(board.pool()?, tag, &record, is_resyncing, is_unchanged)
             }
             Action::Lose { .. } | Action::None => false,
         };
@@ -97,6 +100,7 @@ impl<T> RequestQueue<T> {
         tag: Tag,
         record: &PoolRecord,
         is_resyncing: bool,
+        is_unchanged: bool,
     ) -> bool {
         match *record {
             PoolRecord::Snapshot {
@@ -114,7 +118,8 @@ impl<T> RequestQueue<T> {
             // A new base has to exceed the stamps of all earlier updates.
             _ if self.updates.in_flight > 0 => false,
             _ => {
-                let Some(stamps) = begin_history(pool, tag, record, is_resyncing) else {
+                let Some(stamps) = begin_history(pool, tag, record, is_resyncing, is_unchanged)
+                else {
                     return false;
                 };
                 self.updates.stamps = Some(stamps);
@@ -168,6 +173,7 @@ fn begin_history(
     tag: Tag,
     record: &PoolRecord,
     is_resyncing: bool,
+    is_unchanged: bool,
 ) -> Option<Stamps> {
     let mut lineages = [None; MAX_GUEST_VOLUMES];
     let mut stamps = Stamps {
@@ -202,8 +208,10 @@ fn begin_history(
                 let mut history = History::new(volume_history_id(id, volume), limit);
                 history.is_resume_point = resume_point.is_some();
                 history.participants = unfinished.map_or(participants, |_| 0);
-                history.continues =
-                    !is_resyncing && !new.may_have_outside_writes(state.stamp, is_owner_alone);
+                // A returning copy may have been alone, whatever its new owner is.
+                let was_alone = is_owner_alone || is_resyncing;
+                history.continues = (!is_resyncing || is_unchanged)
+                    && !new.may_have_outside_writes(state.stamp, was_alone);
                 if volume == 0 && !is_resyncing && participants.count_ones() > 1 {
                     history.flush_limit = 0;
                 }

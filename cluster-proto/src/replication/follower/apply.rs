@@ -43,7 +43,7 @@ impl ReplicaState {
         if has_pool && self.has_failed {
             self.queue.drop_updates();
         } else if has_pool {
-            let held_from = self.pending_incomplete_mark().unwrap_or(u64::MAX);
+            let held_from = self.pending_boundary().unwrap_or(u64::MAX);
             let is_ready = |it: &Entry<RequestKind>| it.number < held_from && is_complete(it);
             self.queue.submit_updates(board, is_ready, |_| false);
         }

@@ -303,7 +303,10 @@ impl ReplicaState {
                 return Ok(());
             }
         }
-        let action = Action::Record { is_resyncing };
+        let action = Action::Record {
+            is_resyncing,
+            is_unchanged: self.deferred_mark.is_some(),
+        };
         let entry = self.push_action(
             SectorRange::NONE,
             POOL_RECORD_SPACE,

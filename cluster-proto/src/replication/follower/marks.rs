@@ -50,18 +50,24 @@ impl ReplicaState {
         self.queue.free_entries().saturating_sub(reserved)
     }
 
-    /// The number of the first entry that marks the disk as incomplete, until it is durable. No later update may
-    /// overtake it, even if its stream or its resync has ended meanwhile.
+    /// The number of the first entry that marks the copy as incomplete or ends a resync, until it is durable. No later
+    /// update may overtake it, even if its stream has ended meanwhile.
     #[inline]
-    pub(super) fn pending_incomplete_mark(&self) -> Option<u64> {
-        if self.last_incomplete_mark < self.queue.oldest() {
+    pub(super) fn pending_boundary(&self) -> Option<u64> {
+        if self.last_boundary < self.queue.oldest() {
             return None;
         }
-        let is_pending = |it: &&Entry<RequestKind>| {
-            matches!(it.part, RequestKind::Mark { metadata, .. } if metadata.is_incomplete())
-                && !it.is_settled()
-        };
+        let is_pending = |it: &&Entry<RequestKind>| is_boundary(&it.part) && !it.is_settled();
         self.queue.iter().find(is_pending).map(|it| it.number)
+    }
+
+    /// The metadata that a new stream is told. Changes that are still queued make the copy incomplete already.
+    pub(super) fn reported_metadata(&self) -> ReplicaMetadata {
+        let newest = self.queue.get(self.last_boundary);
+        match newest.filter(|_| !self.has_failed).map(|it| it.part) {
+            Some(RequestKind::Mark { metadata, .. }) if metadata.is_incomplete() => metadata,
+            _ => self.metadata,
+        }
     }
 
     #[cold]
@@ -77,9 +83,13 @@ impl ReplicaState {
             ends_resync,
         };
         let number = self.push(SectorRange::NONE, 0, request)?.number;
-        if metadata.is_incomplete() {
-            self.last_incomplete_mark = number;
+        if is_boundary(&request) {
+            self.last_boundary = number;
         }
         Ok(())
     }
+}
+
+fn is_boundary(request: &RequestKind) -> bool {
+    matches!(request, RequestKind::Mark { metadata, ends_resync, .. } if *ends_resync || metadata.is_incomplete())
 }

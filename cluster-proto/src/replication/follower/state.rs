@@ -63,8 +63,8 @@ pub(super) struct ReplicaState {
     pub is_resyncing: bool,
     /// The metadata that the disk gets before this resync first changes the copy. See [`marks`](super::marks).
     pub deferred_mark: Option<ReplicaMetadata>,
-    /// The number of the newest entry that marks the copy as incomplete.
-    pub last_incomplete_mark: u64,
+    /// The number of the newest entry that marks the copy as incomplete, or ends a resync.
+    pub last_boundary: u64,
     /// The number of the newest entry that the guest may be waiting for.
     pub last_urgent: u64,
     /// The most recent writes (see [`Tail`]), valid if `has_tail`. No owner has more writes in flight than this holds.
@@ -130,7 +130,7 @@ impl ReplicaState {
             true => FollowerHealth::DiskFailed,
             false => FollowerHealth::Ready,
         };
-        self.status = FollowerStatus::new(standing, self.position, self.metadata);
+        self.status = FollowerStatus::new(standing, self.position, self.reported_metadata());
         self.report_tail();
         self.is_status_due = true;
     }

@@ -145,6 +145,19 @@ fn a_resync_marks_a_copy_as_incomplete_only_if_it_changes_it_and_before_it_does(
 }
 
 #[test]
+fn an_equal_copy_has_not_diverged_if_only_it_records_the_end_of_its_resync() {
+    let mut cluster = written();
+    cluster.restart();
+    let before = cluster.its.card.volume.state.lineage;
+    let owners = cluster.own.card.volume.clone();
+    cluster.until(|it| (it.its.card.volume.state.lineage != before).then_some(()));
+    cluster.own.card.volume = owners;
+    cluster.restart();
+    cluster.resync();
+    assert_eq!(snapshot_ids(&cluster.its.card), []);
+}
+
+#[test]
 fn a_returning_copy_gets_new_snapshots_and_loses_only_deleted_ones() {
     let mut cluster = written();
     assert_eq!([1, 2].map(|id| cluster.snapshot(id)), [Ok(()); 2]);
