@@ -86,10 +86,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if let Some(Reply::Description { stamp, lineage, .. }) = resync.reply.take() {
             let newest = lineage.histories(stamp).next().unwrap_or_default();
             let (id, limit) = *flush_limit.get_or_insert((newest.id, newest.flush_limit));
+            // A volume that lacks a history although the first has one was never resynced with it.
+            let is_added = id != 0 && newest.id == 0;
             let copy = VolumeCopy {
                 lineage,
                 stamp,
-                was_alone: metadata.was_alone(stream.board),
+                was_alone: metadata.was_alone(stream.board) || is_added,
                 flush_limit: Some((volume_history_id(id, volume), limit)),
             };
             let pool = board.pool()?;

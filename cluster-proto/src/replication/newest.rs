@@ -35,11 +35,20 @@ impl ReplicaMetadata {
         self.name == 0 && (self.members.has(INCOMPLETE_FLAG) || is_from_old_resync)
     }
 
-    /// Whether a resync may overwrite the copy unexamined: it has never been in sync, or was examined before its
+    /// Whether a resync may overwrite the copy unexamined: it was created for one, or was examined before its
     /// unfinished resync. One whose volumes come from different replicas has no name either, but has members.
     #[must_use]
     pub fn is_disposable(&self) -> bool {
-        self.name == 0 && [BoardSet(0), BoardSet::ALL].contains(&self.members)
+        self.is_incomplete() && [BoardSet(0), BoardSet::ALL].contains(&self.members)
+    }
+
+    /// The metadata of this copy together with a volume that has data, and has never been a replica.
+    #[must_use]
+    pub fn with_unreplicated_data(mut self) -> Self {
+        if self.is_disposable() {
+            self.members = BoardSet::of(INCOMPLETE_FLAG);
+        }
+        self
     }
 
     /// The metadata of this copy together with an incomplete volume of that `generation`. The whole is incomplete, but
@@ -49,16 +58,17 @@ impl ReplicaMetadata {
         Self {
             name: 0,
             generation: self.generation.max(generation),
-            members: match self.is_disposable() {
+            members: match self.is_disposable() || self == Self::NONE {
                 true => Self::INCOMPLETE.members,
                 false => self.members | BoardSet::of(INCOMPLETE_FLAG),
             },
         }
     }
 
-    /// Whether `board` was the only member of the in-sync set.
+    /// Whether `board` was the only member of the in-sync set, or its copy has never been in one.
     pub(super) fn was_alone(&self, board: BoardId) -> bool {
-        self.members.without(INCOMPLETE_FLAG) == BoardSet::of(board)
+        let members = self.members.without(INCOMPLETE_FLAG);
+        members == BoardSet::of(board) || members.is_empty() && self.name == 0
     }
 }
 

@@ -1,6 +1,7 @@
 //! The offline commands on a disk with a pool.
 
 use cluster_proto::replication::ReplicaMetadata;
+use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::tombstones::Tombstones;
 use el2_hyp::volume::metadata::PAYLOAD_BYTES;
 use el2_hyp::volume::table::UNIT_SECTORS;
@@ -8,7 +9,7 @@ use el2_hyp::volume::{Label, SECTOR_BYTES};
 use hearth_client::{Code, Result, WithCode as _};
 use hearth_pack::disk::Disk;
 use hearth_pack::{DiskFormat, DiskImage, Size, secret};
-use storage::dataset_info::{self, IMPORT_POSITION, Metadata, Role};
+use storage::dataset_info::{self, Metadata, Role};
 use storage::label::PoolLabel;
 use storage::{BLOCK_BYTES, DatasetId, DatasetInfo, Kind, MAX_POOL_BYTES, OpenMode, Update};
 
@@ -59,6 +60,10 @@ fn report(open: &PoolDisk<'_>, name: &Label, volume: &DatasetInfo<'_>) -> Volume
 /// A [`Metadata::id`] for contents that no other volume is known to have.
 fn new_contents_id() -> Result<u64> {
     Ok(secret::random_number().code(Code::Failed)? | 1)
+}
+
+fn set_lineage(metadata: &mut Metadata, lineage: &Lineage) {
+    metadata.replication[Lineage::OFFSET..][..Lineage::BYTES].copy_from_slice(&lineage.to_bytes());
 }
 
 /// Deletes what an interrupted creation of that volume has left.
@@ -114,8 +119,10 @@ pub fn create(disk: &Disk, label: &PoolLabel, new: &NewVolume<'_>) -> Result<Don
     if let Some(image) = &mut image {
         metadata.id = new_contents_id()?;
         // If the deletion fails too, the first error says more.
-        open.fill(id, image, IMPORT_POSITION)
+        let lineage = open
+            .fill(id, image)
             .inspect_err(|_| _ = delete_incomplete(open, name))?;
+        set_lineage(&mut metadata, &lineage);
     }
     let complete = Role::Volume(name.as_str()).properties(kind, blocks, &metadata);
     open.call(|pool, _| pool.update(id, complete.clone()))?;
@@ -188,13 +195,15 @@ pub fn import(
         ))
     })?;
     // If the deletion fails too, the first error says more.
-    open.fill(new, &mut image, IMPORT_POSITION)
+    let lineage = open
+        .fill(new, &mut image)
         .inspect_err(|_| _ = delete_incomplete(open, name))?;
     open.settle()?;
     detach_siblings(open, name)?;
-    // The new contents are no replica and have no history. Tombstones belong to the name, as snapshots do.
+    // The new contents are no replica, and share no history with the old. Tombstones belong to the name, as snapshots do.
     metadata.id = new_contents_id()?;
     metadata.replication[..Tombstones::OFFSET].fill(0);
+    set_lineage(&mut metadata, &lineage);
     let exchange = [
         Update {
             id: old,

@@ -3,10 +3,13 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
 
+use cluster_proto::replication::lineage::Lineage;
 use el2_hyp::volume::SECTOR_BYTES;
+use hearth_client::volumes::ContentId;
 use hearth_client::{Code, Error, Result};
 use hearth_pack::disk::{Disk, PoolDevice};
 use hearth_pack::{DiskFormat, DiskImage, print_notes};
+use storage::dataset_info::IMPORT_POSITION;
 use storage::label::PoolLabel;
 use storage::requests::{Client, OnFailure, Requests, Sectors};
 use storage::{BLOCK_BYTES, CHUNK_BYTES, Changed, DatasetId, Extent, OpenMode, Pool, Queue, Read};
@@ -136,11 +139,17 @@ impl<'a> PoolDisk<'a> {
         result.map_err(|it| self.explain(it))
     }
 
-    /// Copies an image to an empty volume. Its zeros take no space.
-    pub fn fill(&mut self, volume: DatasetId, image: &mut DiskImage, position: u64) -> Result<()> {
+    /// Copies an image to an empty volume. Its zeros take no space. Returns the volume's lineage, which proves to a
+    /// resync that copies of the same image are equal.
+    pub fn fill(&mut self, volume: DatasetId, image: &mut DiskImage) -> Result<Lineage> {
+        let mut id = ContentId::default();
         for_each_data_chunk(image, "writing", |offset, data| {
-            self.write(volume, offset, data, position)
-        })
+            id.add(offset, data);
+            self.write(volume, offset, data, IMPORT_POSITION)
+        })?;
+        let blocks = self.call(|pool, _| Ok(pool.get(volume)?.properties.blocks))?;
+        let bytes = u64::from(blocks) * BLOCK_BYTES as u64;
+        Ok(Lineage::seeded(id.finish(bytes), IMPORT_POSITION))
     }
 
     /// Returns the offsets of a dataset's damaged blocks. What it shares with those checked before is not read again.

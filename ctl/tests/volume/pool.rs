@@ -1,5 +1,6 @@
 //! The offline commands on a pool, and the conversion to one.
 
+use cluster_proto::replication::lineage::Lineage;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use serde_json::json;
 use storage::Snapshot;
@@ -177,6 +178,25 @@ fn a_snapshot_outlives_an_import_and_is_not_removed_unasked() {
     );
     folder.done("remove disk.img data --yes");
     assert_eq!(folder.done("check disk.img")["volumes"], json!([]));
+}
+
+#[test]
+fn volumes_with_the_same_image_share_a_lineage_so_that_a_resync_keeps_neither() {
+    let folder = Folder::new("pool");
+    folder.put("new.raw", b"new");
+    let version = |volume: &str| {
+        let path = folder.0.path().join("disk.img");
+        let disk = Disk::open(&path, Access::Write, VolumeRegion::Found).unwrap();
+        let label = disk.pool_label().unwrap();
+        let pool = label.open(&mut disk.device(), checksum).unwrap();
+        let found = pool.find(volume).unwrap();
+        Lineage::read(&found.metadata().replication[Lineage::OFFSET..]).version(found.position)
+    };
+    folder.done("create disk.img other --size 4M --from new.raw");
+    assert_ne!(version("data"), version("other"));
+    folder.done("import disk.img data new.raw --yes");
+    assert_eq!(version("data"), version("other"));
+    assert_ne!(version("data"), 0);
 }
 
 #[test]

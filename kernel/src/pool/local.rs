@@ -3,7 +3,6 @@
 //! A request is cut into parts at the boundaries of chunks. One that finds the pool full gives its buffers back and is
 //! *parked*. The device's other requests pass it, as virtio allows, so the guest can still read and discard.
 
-use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::Tag;
@@ -58,7 +57,7 @@ pub struct LocalVolume {
     pub has_failed: bool,
     /// Marks its writes as outside any replicated stream, in case it has been a replica or becomes one.
     position: u64,
-    /// It is a replica, and its lineage does not say yet that it has local writes, which a resync must not destroy.
+    /// Its lineage does not say yet that it has local writes, which a resync must not destroy.
     must_note_write: bool,
     requests: [Request; IN_FLIGHT],
     /// The requests with parts that have not been submitted, oldest first.
@@ -77,6 +76,9 @@ impl LocalVolume {
         client: Client,
         buffers: GuestBuffers,
     ) -> Self {
+        let lineage = Lineage::read(&dataset.metadata().replication[Lineage::OFFSET..]);
+        let mut written = lineage;
+        written.note_local_write();
         Self {
             address,
             name,
@@ -87,10 +89,8 @@ impl LocalVolume {
             announced_sectors: 0,
             is_detached: false,
             has_failed: false,
-            position: Lineage::read(&dataset.metadata().replication[Lineage::OFFSET..])
-                .outside_stamp(dataset.position),
-            must_note_write: ReplicaMetadata::read(&dataset.metadata().replication)
-                .is_some_and(|it| it.name != 0),
+            position: lineage.outside_stamp(dataset.position),
+            must_note_write: written != lineage,
             requests: Default::default(),
             backlog: heapless::Deque::new(),
             busy: 0,

@@ -156,11 +156,16 @@ impl<A: PoolAccess> PoolStore<A> {
             .iter()
             .map(|name| queue.pool().find(name))
             .collect::<Option<Vec<_>>>()?;
-        let metadata = newest_metadata(
+        let mut metadata = newest_metadata(
             datasets
                 .iter()
                 .filter_map(|it| pool_metadata(&it.metadata().replication)),
         );
+        if (datasets.iter())
+            .any(|it| it.position > 0 && pool_metadata(&it.metadata().replication).is_none())
+        {
+            metadata = metadata.with_unreplicated_data();
+        }
         let intents = WriteIntents::for_pool(datasets.iter().map(catalog::intent_record));
         let volumes: Vec<_> = datasets
             .iter()

@@ -133,7 +133,7 @@ pub fn newest_metadata(volumes: impl Iterator<Item = ReplicaMetadata>) -> Replic
         if it.is_incomplete() {
             incomplete_generation = incomplete_generation.max(Some(it.generation));
         }
-        !(it.is_incomplete() && it.is_disposable())
+        !it.is_disposable()
     });
     let metadata = with_data.reduce(newest).unwrap_or(ReplicaMetadata::NONE);
     incomplete_generation.map_or(metadata, |it| metadata.with_incomplete_volume(it))

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cluster_proto::replication::lineage::Lineage;
 use kernel::pool::PoolGuard;
 use kernel::testing::disk_program::{Drive, Io, MAX_BYTES};
-use storage::dataset_info::{Metadata, Role};
+use storage::dataset_info::{IMPORT_POSITION, Metadata, Role};
 use storage::requests::{Busy, Client, OnFailure, Requests, Sectors};
 use storage::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, Kind, Pool, Usage};
 
@@ -94,7 +95,8 @@ impl Boards {
         Ok(bytes)
     }
 
-    /// Gives a board a volume of `mib` MiB that is not thin, and begins with up to one chunk of `bytes`.
+    /// Gives a board a volume of `mib` MiB that is not thin, and begins with up to one chunk of `bytes`. Like an
+    /// import, it has a lineage that names its contents.
     pub fn put(&mut self, board: usize, name: &str, bytes: &[u8], mib: u32) {
         let blocks = mib * ((1 << 20) / BLOCK_BYTES as u32);
         let properties = Role::Volume(name).properties(Kind::Reserved, blocks, &Metadata::NEW);
@@ -102,6 +104,15 @@ impl Boards {
             pool.create(properties.clone(), None).map(drop)
         });
         self.overwrite(board, name, bytes);
+        let mut metadata = Metadata::NEW;
+        let lineage =
+            Lineage::seeded(test_kit::imported_id(bytes, mib), IMPORT_POSITION).to_bytes();
+        metadata.replication[Lineage::OFFSET..][..Lineage::BYTES].copy_from_slice(&lineage);
+        let (id, metadata) = (
+            self.queue(board).pool().find(name).expect("it exists").id,
+            metadata.encode(),
+        );
+        self.edit(board, move |pool| pool.set_metadata(id, &metadata));
     }
 
     /// The size of a dataset in bytes, if the board has it.

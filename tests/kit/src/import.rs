@@ -8,8 +8,20 @@ use cluster_proto::node::FrameKey;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{ImportTarget, JobRequest, JobTask};
 use cluster_proto::service::volume_stream::{Decoder, Record, content_id, stream_of};
+use sha2::{Digest as _, Sha256};
 
 use crate::disk::{Disk, MIB, Snapshot, Volume};
+
+/// The ID that an import gives to a volume of `mib` MiB that begins with up to one chunk of `start`, and is otherwise
+/// zeros.
+#[must_use]
+pub fn imported_id(start: &[u8], mib: u32) -> u64 {
+    let mut chunk = start.to_vec();
+    chunk.resize(CHUNK, 0);
+    let first = Sha256::digest([&[0; 32][..], &0_u64.to_le_bytes(), &chunk].concat());
+    let bytes = u64::from(mib) << 20;
+    content_id(&Sha256::digest([&first[..], &bytes.to_le_bytes()].concat()).into())
+}
 
 /// An import that a board has accepted.
 pub(crate) struct Import {

@@ -49,6 +49,7 @@ pub use cluster::Cluster;
 pub use compose::FakeCompose;
 pub use disk::{Disk, Pool, Snapshot, Volume};
 pub use images::truncated_qcow2;
+pub use import::imported_id;
 pub use init::{CommandResult, FakeCommand, FakeContainer, FakeInit};
 pub use jobs::DiskJobs;
 pub use network::{Datagram, Network, board_endpoint};

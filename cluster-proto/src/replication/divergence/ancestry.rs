@@ -14,7 +14,7 @@ pub(super) struct VolumeCopy {
     pub lineage: Lineage,
     /// Its highest stamp.
     pub stamp: u64,
-    /// It was the only member of the in-sync set.
+    /// It was the only member of the in-sync set, or no replica at all.
     pub was_alone: bool,
     /// A history's identity in this volume, and its flush limit.
     pub flush_limit: Option<(u64, u32)>,
@@ -23,10 +23,14 @@ pub(super) struct VolumeCopy {
 impl VolumeCopy {
     /// Whether the source `accounts_for` every write of this copy that a flush may have covered.
     pub fn is_ancestor(&self, mut accounts_for: impl FnMut(u64, u32) -> bool) -> bool {
+        // Nothing has ever been written to it.
+        if self.stamp == 0 {
+            return true;
+        }
         let mut histories = self.lineage.histories(self.stamp);
         // An owner starts a history before the guest writes, but in release 0.3.0 only one with a follower did.
         let Some(mut newest) = histories.next() else {
-            return !self.was_alone || self.stamp == 0;
+            return !self.was_alone;
         };
         if (self.lineage).may_have_outside_writes(self.stamp, self.was_alone) {
             return false;
@@ -148,7 +152,8 @@ mod tests {
         assert!(at(1, 5).write(2, 0).is_ancestor_of(&source, true));
         assert!(!at(1, 6).is_ancestor_of(&source, false));
         assert!(!at(1, 5).write(2, 1).is_ancestor_of(&source, false));
-        assert!(!at(2, 0).is_ancestor_of(&source, false));
+        assert!(!at(3, 1).write(2, 0).is_ancestor_of(&source, false));
+        assert!(at(2, 0).is_ancestor_of(&source, false), "it is empty");
     }
 
     #[test]

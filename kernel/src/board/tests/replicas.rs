@@ -13,6 +13,7 @@ mod reclaiming;
 mod recovery;
 mod slow_disks;
 mod stalls;
+mod unreplicated;
 mod versions;
 
 use std::cell::Cell;

@@ -54,6 +54,7 @@ pub use download::ChangedRange;
 pub use export::{ExportRequest, Exported, plan_export};
 pub use force::{ForceRequest, plan_force};
 pub use grow::{GrowRequest, Grown, plan_grow};
+pub use import::ContentId;
 pub use inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
 pub use list::{VolumeList, list, list_exact, list_of_guest};
 pub use relocate::{MoveRequest, plan_move};

@@ -22,7 +22,7 @@ use crate::operations::guests::stopping::{self, Stop};
 use crate::operations::replicas::view_when_verified;
 use crate::operations::volumes::drop_replica::DroppedReplica;
 use crate::operations::volumes::provision::{
-    ChosenBoards, Growth, Provision, grow_to_size, record_provided,
+    ChosenBoards, Growth, Provision, grow_to_size, record_provided, replace_overwritten,
 };
 use crate::operations::volumes::relocate::NewReplica;
 use crate::workflows::create::entry::{GuestEntry, Purpose};
@@ -49,8 +49,9 @@ pub struct Executor<'a> {
 }
 
 impl Executor<'_> {
-    /// Grows the volumes that are too small, and then makes all changes.
+    /// Replaces the volumes that are in the way, grows those that are too small, and then makes all changes.
     pub fn run(&mut self) -> Result<()> {
+        replace_overwritten(self.client, &self.volumes.overwritten)?;
         self.volumes
             .small
             .iter()

@@ -154,6 +154,17 @@ pub const ROWS: &[Row] = &[
         changes: &["alpha/store: 'letters', 4 MiB"],
     },
     Row {
+        title: "a second copy of a stopped guest's volume",
+        covers: "guest.disk.copies",
+        steps: &[
+            Run("guest stop files --wait", "stopped"),
+            Edit("copies = 1", "copies = 2"),
+            Asks("apply --restart", 0, "another copy on alpha"),
+            Await("alpha/store: 'letters', 4 MiB"),
+        ],
+        changes: &["alpha/store: 'letters', 4 MiB", "files: stopped, address 2, store"],
+    },
+    Row {
         title: "a third copy comes and goes",
         covers: "guest.disk.copies",
         steps: &[

@@ -24,7 +24,7 @@ use crate::cluster::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Error, Meter, Result};
 pub use patch::{Change, Changes, Patch};
 use reader::ImageReader;
-pub use reader::{summarize, thin_bytes};
+pub use reader::{ContentId, summarize, thin_bytes};
 use streams::{Outcome, Records};
 
 /// How often an import is started before the command gives up.

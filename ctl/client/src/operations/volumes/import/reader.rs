@@ -13,6 +13,31 @@ use crate::{Client, Code, Result};
 /// The chunks of data between two resume points: 16 MiB. At each, the board waits for its writes in flight.
 const RESUME_CHUNKS: u32 = 256;
 
+fn chain(digest: &Digest, offset: u64, data: &[u8]) -> Digest {
+    Sha256::new()
+        .chain_update(digest)
+        .chain_update(offset.to_le_bytes())
+        .chain_update(data)
+        .finalize()
+        .into()
+}
+
+/// Computes the ID that a board gives to imported contents, for a volume that is written without a board.
+#[derive(Default)]
+pub struct ContentId(Digest);
+
+impl ContentId {
+    /// Adds the next chunk that is not all zeros.
+    pub fn add(&mut self, offset: u64, chunk: &[u8]) {
+        self.0 = chain(&self.0, offset, chunk);
+    }
+
+    /// The ID of a volume of this size, which is whole MiB.
+    pub fn finish(&self, bytes: u64) -> u64 {
+        volume_stream::content_id(&chain(&self.0, bytes, &[]))
+    }
+}
+
 pub struct ImageReader<'a> {
     image: &'a mut DiskImage,
     /// How far it has read. The digest chains the offset and the bytes of every chunk that is not all zeros.
@@ -52,23 +77,18 @@ impl<'a> ImageReader<'a> {
         self.point.offset += CHUNK as u64;
         let has_data = !is_zero(&self.data);
         if has_data {
-            self.point.digest = self.chain(offset, &self.data);
+            self.point.digest = chain(&self.point.digest, offset, &self.data);
         }
         Ok(has_data)
     }
 
     /// It covers the image as a board stores it, padded to whole MiB, so a copy from a board has the same.
     fn final_digest(&self) -> Digest {
-        self.chain(self.length().next_multiple_of(1 << 20), &[])
-    }
-
-    fn chain(&self, offset: u64, data: &[u8]) -> Digest {
-        Sha256::new()
-            .chain_update(self.point.digest)
-            .chain_update(offset.to_le_bytes())
-            .chain_update(data)
-            .finalize()
-            .into()
+        chain(
+            &self.point.digest,
+            self.length().next_multiple_of(1 << 20),
+            &[],
+        )
     }
 }
 

@@ -14,7 +14,7 @@ use crate::operations::replicas::board_names;
 use crate::operations::volumes::create::{
     Contents, VolumeSpec, create_volume, retry_waiting_guests,
 };
-use crate::operations::volumes::disks::{VolumeCopy, mib};
+use crate::operations::volumes::disks::{VolumeCopy, VolumeInfo, disk, mib};
 use crate::operations::volumes::grow::grow_online;
 use crate::operations::volumes::job::{Job, Task, run_when_released};
 use crate::operations::volumes::read::{fill_temporary, to_temporary};
@@ -88,6 +88,47 @@ impl Missing {
             Origin::Owner => format!("volume {name}: another copy on {boards}"),
         }
     }
+}
+
+/// An unused volume in a pool, whose name a further copy of a guest's volume takes.
+pub struct Overwritten {
+    pub(super) name: Label,
+    pub(super) board: BoardId,
+    /// The size and kind of the guest's volume.
+    pub(super) bytes: u64,
+    pub(super) is_thin: bool,
+}
+
+/// Replaces the volumes with empty copies, once the operator has accepted their loss. A resync would keep their data as
+/// a snapshot, which would pass for the guest's.
+pub fn replace_overwritten(client: &mut Client, volumes: &[Overwritten]) -> Result<()> {
+    for Overwritten {
+        name,
+        board,
+        bytes,
+        is_thin,
+    } in volumes
+    {
+        let view = client.view()?;
+        let found = disk(client, &view, *board)?;
+        // An earlier part of the same command may have replaced it already.
+        if !found.is_some_and(|it| it.volume(name).is_some_and(has_unused_data)) {
+            continue;
+        }
+        Job::new(name, 0, Task::Remove).run(client, &view, &[*board])?;
+        let spec = VolumeSpec {
+            name: name.clone(),
+            bytes: *bytes,
+            is_thin: *is_thin,
+            contents: Contents::Replica,
+        };
+        create_volume(client, spec, &[*board])?;
+    }
+    Ok(())
+}
+
+pub(super) fn has_unused_data(volume: &VolumeInfo) -> bool {
+    !volume.used && volume.used_bytes.is_some_and(|it| it > 0)
 }
 
 /// The boards for replicas that their guest has not used yet.

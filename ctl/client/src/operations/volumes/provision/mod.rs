@@ -26,7 +26,9 @@ use survey::Survey;
 use types::volume_of;
 
 pub use absent_boards::record_provided;
-pub use missing::{Growth, Missing, create_missing, grow_to_size, place_replicas};
+pub use missing::{
+    Growth, Missing, create_missing, grow_to_size, place_replicas, replace_overwritten,
+};
 pub use other_disks::refuse_unused_pools;
 pub use types::{Absent, ChosenBoards, Compared, Configured, Provision, Scope, UnboundGuests};
 

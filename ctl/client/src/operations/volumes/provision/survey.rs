@@ -5,7 +5,7 @@ use cluster_proto::state::types::{Manager, Volume, VolumeKind};
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 
-use super::missing::{Missing, Origin};
+use super::missing::{Missing, Origin, Overwritten, has_unused_data};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
 use crate::cluster::connection::{SUCCESSOR_SUFFIX, successor_name};
 use crate::cluster::words::listed;
@@ -140,6 +140,8 @@ impl Survey<'_> {
                     let loss = self.loss(LossKind::Volume, name, BoardSet::of(board), &text);
                     self.refuse_foreign_snapshots(name, board, boards)?;
                     self.destroy(loss.on(&holder), volume.id);
+                    let overwritten = self.overwritten(name, board, present.board);
+                    self.found.overwritten.extend(overwritten);
                 }
                 return Ok(all);
             }
@@ -161,6 +163,19 @@ impl Survey<'_> {
             _ => {}
         }
         Ok(boards)
+    }
+
+    /// The volume on `board` that has to be removed before it becomes a copy of that on `source`. A resync deals with a
+    /// former copy of the same volume, and with one that a guest has yet to give up.
+    fn overwritten(&self, name: &Label, board: BoardId, source: BoardId) -> Option<Overwritten> {
+        let (existing, original) = (self.copy_on(board, name)?, self.copy_on(source, name)?);
+        let may_be_former_copy = existing.replica != 0 && original.replica != 0;
+        (has_unused_data(existing) && !may_be_former_copy).then(|| Overwritten {
+            name: name.clone(),
+            board,
+            bytes: original.bytes,
+            is_thin: original.thin,
+        })
     }
 
     /// A resync from `current` would leave the snapshots of the volume on `board`, and they would pass for the guest's.
@@ -253,8 +268,12 @@ impl Survey<'_> {
         };
         let holder = holders.iter().find(has_data);
         // Until its next start the guest may write to the volume that it has, so a copy made now would be outdated.
+        // Between pools, a resync could not prove that such a copy is an ancestor, and would keep it as a snapshot.
+        let has_keeper = state.is_version_9() && state.disks.pools.covers(boards);
         let gains_copies = present.is_some_and(|it| {
-            it.kind == VolumeKind::Local && holders.has(it.board) && is_to_run(self.view, it.guest)
+            it.kind == VolumeKind::Local
+                && holders.has(it.board)
+                && (has_keeper || is_to_run(self.view, it.guest))
         });
         let origin = match holder {
             // The boards create and resync the missing copies.

@@ -9,7 +9,7 @@ use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
 use toml_edit::DocumentMut;
 
-use super::missing::{Growth, Missing, Origin, Placement};
+use super::missing::{Growth, Missing, Origin, Overwritten, Placement};
 use crate::plan::loss::Loss;
 
 /// A volume as the configuration has it.
@@ -151,6 +151,8 @@ pub enum Scope {
 pub struct Provision {
     /// Volumes to create.
     pub new: Vec<Missing>,
+    /// Unused volumes that are among the `losses`, since further copies take their place.
+    pub overwritten: Vec<Overwritten>,
     /// The boards that lack a template which a group needs, by template.
     pub templates: BTreeMap<String, BoardSet>,
     /// The boards for the volumes of guests that are new, or that get their first replicas, by guest.
