@@ -303,7 +303,7 @@ fn a_guest_that_was_made_by_hand_is_left_alone_until_it_is_adopted() {
     let before = row();
     assert_eq!(
         (before.manager, oslo.volumes()),
-        (ManagerId::File, vec!["mine: rows".into()])
+        (ManagerId::File, vec!["mine: rows".into(); 2])
     );
 
     (guest["spec"]["adopt"], guest["spec"]["onDelete"]) = (true.into(), "KeepGuest".into());

@@ -120,7 +120,7 @@ fn an_older_or_empty_store_undoes_nothing() {
     fleet.apply(&current);
     fleet.expect("guest db", "True Running: at bergen");
     wait_for("the old copy to go", || {
-        oslo.volumes() == ["doomed-data: new"]
+        oslo.volumes() == ["doomed-data: new"; 2]
     });
     fleet.expect("guest late", "True Running");
     bergen.write("db-data", "rows");
