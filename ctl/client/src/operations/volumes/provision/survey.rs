@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{Manager, Volume, VolumeKind};
+use cluster_proto::wire::frame::VERSION_9;
 use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 
@@ -269,7 +270,8 @@ impl Survey<'_> {
         let holder = holders.iter().find(has_data);
         // Until its next start the guest may write to the volume that it has, so a copy made now would be outdated.
         // Between pools, a resync could not prove that such a copy is an ancestor, and would keep it as a snapshot.
-        let has_keeper = state.is_version_9() && state.disks.pools.covers(boards);
+        let has_pool = |board| self.disk(board).is_some_and(Disk::has_pool);
+        let has_keeper = self.view.can_use(VERSION_9) && boards.iter().all(has_pool);
         let gains_copies = present.is_some_and(|it| {
             it.kind == VolumeKind::Local
                 && holders.has(it.board)
