@@ -7,11 +7,11 @@ use std::time::SystemTime;
 
 use hearth_client::events::EventRecord;
 use hearth_client::key_guard::Authority;
-use hearth_client::managed::{BackupReference, Observer, SiteReport};
+use hearth_client::managed::{BackupReference, Observer, SitePlacement, SiteReport};
 use hearth_client::{
     CancelToken, Client, ClusterConfig, Code, ConfigSource, Environment, Progress, Result, lock,
 };
-use hearth_fleet::site::{Task, execute};
+use hearth_fleet::site::{Task, execute, record_marker};
 use tokio::sync::oneshot;
 
 /// The client library keeps several cluster states on its stack. Only what is used takes memory.
@@ -145,9 +145,12 @@ impl Cluster {
         })
     }
 
-    /// Begins a poll. See [`Observer::poll`].
-    pub fn poll(&self, thorough: bool) -> oneshot::Receiver<Polled> {
+    /// Begins a poll. See [`Observer::poll`]. It first records the session's marker, which must not wait for a task.
+    pub fn poll(&self, thorough: bool, marker: Option<SitePlacement>) -> oneshot::Receiver<Polled> {
         self.poller.call(move |client, observer| {
+            if let Some(marker) = marker {
+                record_marker(client, marker)?;
+            }
             let observer = observer.get_or_insert_with(|| Observer::new(client));
             observer.poll(client, thorough)
         })

@@ -200,7 +200,8 @@ impl Runner<'_> {
             if thorough {
                 schedule.thorough_poll_at = now.elapsed + THOROUGH_POLL_INTERVAL;
             }
-            *poll = Some((self.operator.round(), self.cluster.poll(thorough)));
+            let polled = self.cluster.poll(thorough, self.operator.marker());
+            *poll = Some((self.operator.round(), polled));
         }
         match poll {
             Some(_) => interval,

@@ -1,7 +1,8 @@
 //! The two controllers, against models of the API server and of the sites.
 //!
-//! `store`, `cluster` and `world` are the models. `placing`, `moving`, `move_counts`, `outages` and `held_copies`
-//! follow one story each, `reconcile` asks the site's function alone, and `histories` draws faults from seeds.
+//! `store`, `cluster` and `world` are the models. `placing`, `moving`, `move_counts`, `outages`, `held_copies` and
+//! `timelines` follow one story each, `reconcile` asks the site's function alone, and `histories` draws faults from
+//! seeds.
 
 mod cluster;
 mod definitions;
@@ -14,4 +15,5 @@ mod outages;
 mod placing;
 mod reconcile;
 mod store;
+mod timelines;
 mod world;

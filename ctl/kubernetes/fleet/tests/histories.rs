@@ -1,4 +1,4 @@
-//! Seeded histories in which manifests change, watches lag, controllers die and the store is rolled back.
+//! Seeded histories in which manifests change, watches lag, controllers die and any copy of the store returns.
 
 use fastrand::Rng;
 use hearth_fleet::resources::Kind;
@@ -115,8 +115,7 @@ fn history(seed: u64, faults: Faults) {
             // A site that is silent while the store is restored could hide a guest: see the reference.
             19 if restores => {
                 SITES.iter().for_each(|it| world.start_operator(it));
-                world.restore(copies.swap_remove(rng.usize(..copies.len())));
-                copies = vec![world.store.clone()];
+                world.restore(copies[rng.usize(..copies.len())].clone());
                 world.second();
                 world.second();
             }

@@ -1,5 +1,6 @@
 //! Sites and backups record how often a guest has moved, and a copy with a lower count does not start.
 
+use hearth_client::managed::SitePlacement;
 use hearth_fleet::site::Action;
 use serde_json::{Value, json};
 
@@ -200,12 +201,22 @@ fn an_upgrade_gives_a_guest_no_order_until_it_moves() {
     put(&mut world, json!({ "site": "a" }));
     empty_store(&mut world);
     put(&mut world, json!({ "site": "a" }));
-    let before = world.cluster("a").state.clone();
+    // The only other record is the marker, which each session replaces.
+    let state_of_db = |world: &mut World| {
+        let cluster = world.cluster("a");
+        let order = cluster.state.placements.get(SitePlacement::guest_key("db"));
+        (
+            cluster.state.guests.clone(),
+            order.copied(),
+            cluster.moves("db"),
+        )
+    };
+    let before = state_of_db(&mut world);
     world.cluster("a").is_version_7 = false;
     world.start_operator("a");
     world.restart_placer();
     world.settle();
-    assert_eq!(world.cluster("a").state, before);
+    assert_eq!(state_of_db(&mut world), before);
     put(&mut world, json!({ "site": "b" }));
     assert_eq!(counts(&mut world), [1, 2, 0]);
 }

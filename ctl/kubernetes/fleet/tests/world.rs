@@ -350,7 +350,12 @@ impl World {
                     }
                 }
             }
-            1 => core.observed(core.round(), Some(site.cluster.report())),
+            1 => {
+                if let Some(marker) = core.marker() {
+                    site.cluster.claim(&marker, 0).unwrap();
+                }
+                core.observed(core.round(), Some(site.cluster.report()));
+            }
             2 => match task.take() {
                 None => *task = core.start_task(now).map(|it| (it, false)),
                 Some((it, true)) => core.finish_task(site.cluster.act(&it, &mut self.outside), now),

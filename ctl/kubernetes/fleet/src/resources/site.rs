@@ -61,6 +61,11 @@ pub struct SiteStatus {
     pub generation: u32,
     /// The session of the operator that has written this. Its Lease has the same for as long as this is current.
     pub session: String,
+    /// The markers of the latest sessions. If the cluster has another, this API server has missed a session.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub markers: Vec<u32>,
+    /// Orders with lower generations are refused unless they are completed, since they may be from before a restore.
+    pub void_below: u32,
 }
 
 impl SiteStatus {

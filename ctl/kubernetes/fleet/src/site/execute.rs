@@ -22,6 +22,18 @@ impl Task {
     }
 }
 
+/// Records the result of [`SiteOperator::marker`](super::SiteOperator::marker). The next report shows whether another
+/// session was faster.
+///
+/// # Errors
+/// The cluster cannot record it.
+pub fn record_marker(client: &mut Client, marker: SitePlacement) -> Result<()> {
+    match managed::claim(client, marker) {
+        Err(error) if error.code == Code::StalePlan => Ok(()),
+        result => result,
+    }
+}
+
 /// Records a task's order, and does what it says. Returns the backup if it has made one. It blocks until then.
 ///
 /// # Errors

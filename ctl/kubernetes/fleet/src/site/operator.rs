@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use hearth_client::events::EventRecord;
 use hearth_client::ids::GuestState;
-use hearth_client::managed::{BackupReference, PlacementStage, SiteReport, Subject};
+use hearth_client::managed::{BackupReference, PlacementStage, SitePlacement, SiteReport, Subject};
 use hearth_client::{Code, Error};
 
 use super::events::EventFilter;
+use super::timeline::Timeline;
 use super::{Action, Decision, Task, events, reconcile, status};
 use crate::resources::{
     AnyObject, Condition, ConditionStatus, Intent, Kind, Placement, PlacementStatus, Problem,
@@ -38,6 +39,7 @@ const MAX_MESSAGE_BYTES: usize = 2_048;
 pub struct SiteOperator {
     name: String,
     session: String,
+    timeline: Timeline,
     site: Option<Site>,
     placements: BTreeMap<Subject, Tracked>,
     report: Option<SiteReport>,
@@ -50,6 +52,8 @@ pub struct SiteOperator {
     report_round: u64,
     /// When the site's status was last written, and the newest departure that it covered.
     site_written: Option<(Duration, Option<u32>)>,
+    /// When the session's marker may be announced again.
+    announce_at: Duration,
     event_filter: EventFilter,
     events: VecDeque<Event>,
 }
@@ -96,9 +100,12 @@ impl Tracked {
         });
     }
 
-    fn refresh(&mut self, subject: &Subject, report: &SiteReport) {
+    fn refresh(&mut self, subject: &Subject, report: &SiteReport, timeline: &Timeline) {
         status::describe(&mut self.object.status, subject, report);
-        self.decision = reconcile(&self.object, report);
+        self.decision = match timeline.is_void(&self.object) {
+            true => Decision::Superseded,
+            false => reconcile(&self.object, report),
+        };
         match &self.decision {
             Decision::Blocked(why) => self.set_problem(Code::Conflict, why.clone()),
             Decision::Superseded => {
@@ -140,6 +147,7 @@ impl SiteOperator {
         Self {
             name: name.into(),
             session: session.into(),
+            timeline: Timeline::new(session),
             site: None,
             placements: BTreeMap::new(),
             report: None,
@@ -148,6 +156,7 @@ impl SiteOperator {
             round: 0,
             report_round: 0,
             site_written: None,
+            announce_at: Duration::ZERO,
             event_filter: EventFilter::default(),
             events: VecDeque::new(),
         }
@@ -219,9 +228,24 @@ impl SiteOperator {
         let is_news = report.is_some() || round != self.report_round;
         (self.outage, self.report_round) = (None, round);
         self.report = report.or(self.report.take());
-        if is_news {
+        if is_news || !self.timeline.is_marked() {
+            self.compare_timelines();
             self.refresh(None);
         }
+    }
+
+    fn compare_timelines(&mut self) {
+        if let (Some(site), Some(report)) = (&self.site, &self.report) {
+            let generations = self.placements.values().map(|it| it.object.spec.generation);
+            self.timeline.compare(&site.status, report, generations);
+        }
+    }
+
+    /// What the next poll must first pass to [`record_marker`](super::record_marker). No task starts, and the site does
+    /// not report, until a poll has found it.
+    pub fn marker(&self) -> Option<SitePlacement> {
+        let stored = &self.site.as_ref()?.status;
+        self.timeline.record(stored, self.report.as_ref()?)
     }
 
     /// Takes in a poll that has failed. Returns true if the one before did not fail in the same way.
@@ -244,7 +268,7 @@ impl SiteOperator {
                 .is_some_and(|it| it.task.subject == *subject);
             let is_current = tracked.round <= self.report_round && !is_running;
             if is_current && only.is_none_or(|it| it == subject) {
-                tracked.refresh(subject, report);
+                tracked.refresh(subject, report, &self.timeline);
             }
         }
     }
@@ -252,12 +276,14 @@ impl SiteOperator {
     /// True if the cluster is expected to change in a moment, so that it is worth polling often.
     pub fn is_busy(&self) -> bool {
         let is_changing = |it: &Tracked| it.differs_since.is_some();
-        self.report_round != self.round || self.placements.values().any(is_changing)
+        self.report_round != self.round
+            || self.placements.values().any(is_changing)
+            || self.outage.is_none() && self.marker().is_some()
     }
 
     /// The task to run now, unless one is running. Placements take turns, so one that keeps failing holds up no other.
     pub fn start_task(&mut self, now: Now) -> Option<Task> {
-        if self.running.is_some() || self.outage.is_some() {
+        if self.running.is_some() || self.outage.is_some() || !self.timeline.is_marked() {
             return None;
         }
         let due = self.placements.values_mut();
@@ -276,7 +302,8 @@ impl SiteOperator {
         let running = self.running.as_ref()?;
         let tracked = self.placements.get_mut(&running.task.subject)?;
         let order = (&tracked.object.metadata.uid, tracked.object.spec.generation);
-        (order == (&running.uid, running.task.order.generation)).then_some(tracked)
+        let is_same = order == (&running.uid, running.task.order.generation);
+        (is_same && !self.timeline.is_void(&tracked.object)).then_some(tracked)
     }
 
     /// True if a task is running whose order has been replaced or withdrawn, so that it should be cancelled.
@@ -308,7 +335,8 @@ impl SiteOperator {
 
     /// Takes in the result of the running task.
     pub fn finish_task(&mut self, result: Result<Option<BackupReference>, Error>, now: Now) {
-        let is_wanted = self.running_placement().is_some();
+        // In another timeline, the task's generation may stand for a different order.
+        let is_wanted = self.timeline.is_compared() && self.running_placement().is_some();
         let Some(Running { task, .. }) = self.running.take() else {
             return;
         };
@@ -366,7 +394,8 @@ impl SiteOperator {
     /// What is to be written now. The caller passes each object that the API server returns to [`Self::put`].
     pub fn writes(&mut self, now: Now) -> Vec<Write> {
         let site = self
-            .site_update(now)
+            .announcement(now)
+            .or_else(|| self.site_update(now))
             .map(|it| AnyObject::Site(Box::new(it)));
         let mut writes = Vec::from_iter(site.map(Write::Status));
         for tracked in self.placements.values_mut() {
@@ -385,6 +414,19 @@ impl SiteOperator {
         }
         writes.extend(self.events.drain(..).map(Write::Event));
         writes
+    }
+
+    fn announcement(&mut self, now: Now) -> Option<Site> {
+        let (site, report) = (self.site.as_ref()?, self.report.as_ref()?);
+        let status = self.timeline.announcement(&site.status, report)?;
+        if status == site.status || now.elapsed < self.announce_at {
+            return None;
+        }
+        self.announce_at = now.elapsed + FIRST_RETRY;
+        Some(Site {
+            status,
+            ..site.clone()
+        })
     }
 
     fn site_update(&mut self, now: Now) -> Option<Site> {
@@ -434,15 +476,18 @@ impl SiteOperator {
         }
         // Until then the site's orders have not all been compared with a report that has their effects.
         let is_compared = self.site_written.is_some() || self.report_round == self.round;
-        let report = self.report.as_ref().filter(|_| is_compared)?;
+        let may_report = is_compared && self.timeline.is_marked();
+        let report = self.report.as_ref().filter(|_| may_report)?;
         let unclaimed = status::managed(report).filter(|it| !self.placements.contains_key(it));
         let superseded = self.placements.iter();
         let superseded = superseded.filter(|it| it.1.decision == Decision::Superseded);
         let unknown: BTreeSet<_> = unclaimed.chain(superseded.map(|it| it.0.clone())).collect();
-        Some(SiteStatus {
+        let mut status = SiteStatus {
             remembered: status::remembered(report, unknown.into_iter()),
             session: self.session.clone(),
             ..status::site_status(report, stored, now)
-        })
+        };
+        self.timeline.describe(&mut status);
+        Some(status)
     }
 }

@@ -253,8 +253,8 @@ impl Context<'_> {
         }
     }
 
-    /// True if the order cleans up after a move, and the guest is not held. Generations do not catch that when a store
-    /// is restored that is newer than one which was restored before.
+    /// True if the order cleans up after a move, and the guest is not held. Only a store of an abandoned timeline
+    /// gives such an order, and that goes unnoticed if it was abandoned before the cluster had a marker.
     fn mistakes_it_for_a_copy(&self) -> bool {
         let removal = self.placement.spec.removal.as_ref();
         let recorded = self.site.placements.get(self.order.key);

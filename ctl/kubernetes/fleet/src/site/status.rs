@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hearth_client::ids::{BoardState, ManagerId};
 use hearth_client::managed::{PlacementStage, SiteReport, Subject};
 
+use super::timeline::marker_key;
 use crate::Now;
 use crate::resources::{
     Condition, ConditionStatus, PlacementStatus, READY, Remembered, SiteGuest, SiteStatus,
@@ -82,7 +83,9 @@ pub fn site_status(report: &SiteReport, earlier: &SiteStatus, now: Now) -> SiteS
         let (manager, board) = (guest.manager, guest.report.board.clone());
         (name.clone(), SiteGuest { manager, board })
     });
-    let generations = report.placements.records.iter().map(|it| it.generation);
+    let records = report.placements.records.iter();
+    let orders = records.filter(|it| it.key != marker_key());
+    let generations = orders.map(|it| it.generation);
     let moves = report.placements.move_counts();
     let unused_volumes = report.unused_volumes.iter().take(MAX_UNUSED_VOLUMES);
     SiteStatus {
