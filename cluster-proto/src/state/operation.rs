@@ -506,7 +506,7 @@ tagged! {
             /// The board that volunteers.
             board: BoardId,
         },
-        /// Does what `Force` does with a copy that a move or a rebuild has dropped, which becomes a replica again.
+        /// Does what `Force` does with a copy that a move has dropped, which becomes a replica again.
         72 => ForceFormer {
             /// The guest.
             guest: GuestId,

@@ -82,8 +82,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(id.0)
     }
 
-    /// Whether `board` has given up its replica of a guest's volumes, and may have it back. Only its disk knows whether
-    /// that copy is still there.
+    /// Whether `board` has given up its replica of a guest's volumes in a move, and may have it back. Only its disk
+    /// knows whether that copy is still there.
     #[must_use]
     pub fn may_force_former(&self, id: GuestId, board: BoardId) -> bool {
         let may_return = |set: &Replicas| {
@@ -91,15 +91,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 && self.may_host(id, board, set.first)
                 && self.has_replica_slot(board)
         };
-        // Another guest may have been given a volume of the same name there since.
+        // Another guest may have had a volume of the same name there since.
         let is_taken = |it: &Volume| {
             it.guest != id
                 && self.has_own_volumes(it.guest)
-                && self.boards_of(it).has(board)
+                && (self.boards_of(it).has(board) || self.has_had_copy(it.guest, board))
                 && self.replicated(id).any(|own| own.name == it.name)
         };
-        self.has_had_copy(id, board)
-            && self.replicas(id).is_some_and(may_return)
+        // Only `vacated` forgets a board on which a deleted guest has left such a volume.
+        self.replicas(id).is_some_and(may_return)
+            && self.additions[id.at()].vacated.has(board)
             && !self.volumes.iter().flatten().any(is_taken)
     }
 
