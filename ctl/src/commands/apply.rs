@@ -14,7 +14,8 @@ use super::{Output, Target};
 const ABOUT: &str = "\
 Shows what differs, asks, and changes it: the failover timeout, boards and witnesses that are new or removed, and \
 guests that are new, removed, renamed (`was = \"NAME\"`) or configured differently. A change that needs a restart \
-takes effect when the guest next starts, for whatever reason; with --restart now, one guest after another.
+takes effect when the guest next starts, for whatever reason; with --restart now, one guest after another. A \
+container with another image is updated at once.
 
 Services and groups' sizes change at once. A group's other keys count for new members; --restart replaces the old \
 ones, one at a time, and continues only when the new one is healthy.

@@ -37,7 +37,7 @@ pub fn long_help() -> String {
 /// The options of a change that may need a restart.
 #[derive(Args)]
 struct Common {
-    /// Restart the guest now if the change needs that. A container or one with firmware gets time to shut down.
+    /// Restart the guest now if the change needs that. It gets time to shut down.
     #[arg(long)]
     restart: bool,
     /// Do not ask before that restart.

@@ -18,7 +18,7 @@ function remedy({ action, subject }) {
   const remedies = {
     start: [`Start ${subject}`, mayAct, ["POST", `${guest}/start`]],
     wake: [`Wake ${subject}`, mayAct, ["POST", `${guest}/wake`]],
-    restart: [`Force restart ${subject}`, mayAct, ["POST", `${guest}/restart`]],
+    restart: [`Restart ${subject}`, mayAct, ["POST", `${guest}/restart`]],
     cancel_migration: [`Keep ${subject} here`, mayAct, ["DELETE", `${guest}/migration`]],
     back_up: [`Back up ${subject}`, mayAct, ["POST", `${guest}/backups`]],
     try_restore: [`Try a restore of ${subject}`, mayAct, ["POST", `${guest}/backups/trial`]],

@@ -313,7 +313,7 @@ struct Check {
     /// read; its path must contain a dot or a slash.
     #[arg(value_name = "NAME|DISK")]
     name: PathBuf,
-    /// Also overwrite differing blocks that have no checksum, with those on the board that runs the guest.
+    /// Also overwrite differing blocks of which no checksum shows the right one, with those on the guest's board.
     #[arg(long, visible_alias = "mend")]
     repair: bool,
     #[command(flatten)]

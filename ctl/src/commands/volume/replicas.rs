@@ -18,7 +18,7 @@ All volumes of a guest have the same number of copies.
 
 The command waits until a new copy is in sync. Ctrl-C removes an unfinished second copy again.
 
-Set the same number in its configuration afterwards (copies = 2), or `hearth apply` will change it back.";
+If its configuration has `copies`, set the same number there, or `hearth apply` will change it back.";
 
 const MOVE_ABOUT: &str = "\
 Moves one copy of a guest's replicated volumes to another board, whether or not the guest runs: because the copy's board is \
@@ -26,17 +26,18 @@ gone for good, or because the guest is to migrate there. The old copy stays in u
 one of three is dropped at once. The boards finish the move by themselves, and --wait waits for that. --to with the \
 old board cancels it.
 
-Afterwards `hearth volume remove` frees the old copy's space.";
+The old board removes its copy afterwards. If it keeps it, `hearth volume list` shows that, and `hearth volume \
+remove` frees the space.";
 
 const FORCE_ABOUT: &str = "\
 A guest with replicated volumes starts only on a board that has all of its data, and waits for one if necessary. If \
 that board is gone for good, this lets the guest continue from the copy on BOARD, whatever others may have. A copy \
 whose resync has not finished is refused.
 
-What was written since BOARD was last in sync is lost, also on the other boards: they are resynced from BOARD when \
-they are back. The guest must not run: `hearth guest stop` stops it.";
+What was written since BOARD was last in sync is missing then. The other boards are resynced from BOARD when they are \
+back, and keep newer data as a snapshot. The guest must not run: `hearth guest stop` stops it.";
 
-/// Change how many boards keep the volumes of a running guest.
+/// Change how many boards keep a guest's volumes.
 #[derive(clap::Args)]
 #[command(after_long_help = format!("{COPIES_ABOUT}\n\n{EXIT_CODES}"))]
 pub struct Copies {

@@ -27,7 +27,7 @@ use crate::{Client, ClusterView, Code, Result, Wait};
 pub struct CheckRequest {
     /// The volume's name.
     pub name: String,
-    /// Also overwrite differing blocks that have no checksum, with those on the guest's board.
+    /// Also overwrite differing blocks of which no checksum shows the right one, with those on the guest's board.
     #[serde(default)]
     pub repair: bool,
     /// How long to wait for the result. The board logs it in any case.

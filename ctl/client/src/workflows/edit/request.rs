@@ -22,7 +22,7 @@ pub struct EditRequest {
     pub guest: String,
     /// What changes.
     pub edit: Edit,
-    /// Restart the guest now if the change needs that. One with firmware gets time to shut down.
+    /// Restart the guest now if the change needs that. It gets time to shut down.
     #[serde(default)]
     pub restart: bool,
 }

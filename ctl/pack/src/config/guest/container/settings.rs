@@ -171,7 +171,7 @@ fn read_kept_secrets(
             }
             None => Err(
                 "the value of a secret is not known: give the guest an `env_file` instead, or have `hearth \
-                         apply --dry-run` fetch it from the running guest",
+                         apply` fetch it from the running guest",
             ),
         };
         Some((
