@@ -19,10 +19,10 @@ impl<D: Docker> Engine<D> {
         if !folder.exists() {
             return Ok(FileChanges::default());
         }
-        let mut old = self.installed_files(&bundle.name)?;
+        let mut old = self.written_files(&bundle.name)?;
         if bundle.is_partial {
             let earlier = Bundle {
-                files: old.clone(),
+                files: self.installed_files(&bundle.name)?,
                 ..Bundle::default()
             };
             bundle.files = earlier

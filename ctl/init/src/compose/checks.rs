@@ -48,9 +48,13 @@ impl<D: Docker> Engine<D> {
     /// Has Compose check a project in a folder of its own, and pulls the images that are missing.
     pub(super) fn prepare(&self, mut bundle: Bundle) -> io::Result<(Project, Bundle)> {
         let name = bundle.name.clone();
-        let old = self.installed_files(&name)?;
+        let old = self.written_files(&name)?;
         if std::mem::take(&mut bundle.is_partial) {
-            bundle.files = old.clone().into_iter().chain(bundle.files).collect();
+            bundle.files = self
+                .installed_files(&name)?
+                .into_iter()
+                .chain(bundle.files)
+                .collect();
             bundle.check().map_err(io::Error::other)?;
         }
         let mut candidate = Bundle {
@@ -113,10 +117,11 @@ impl<D: Docker> Engine<D> {
         self.store.private(CANDIDATES).join(name)
     }
 
-    /// Compose's model of the project in `folder`.
+    /// Compose's model of the project in `folder`. The `global_options` go before the subcommand.
     pub(super) fn config(
         &self,
         folder: &Path,
+        global_options: &[&str],
         options: &[&str],
         output: &Output,
     ) -> io::Result<Value> {
@@ -125,21 +130,22 @@ impl<D: Docker> Engine<D> {
             json += line;
             Ok(())
         };
-        let arguments = [&["config", "--format=json"], options].concat();
+        let arguments = [global_options, &["config", "--format=json"], options].concat();
         self.docker
             .compose(folder, &arguments, output, &mut collect)?;
         Ok(serde_json::from_str(&json)?)
     }
 
     fn read_config(&self, folder: &Path, name: &str) -> io::Result<Value> {
-        self.config(folder, &[], &self.output).map_err(|error| {
-            let why = error
-                .to_string()
-                .replace(&format!("{}/", folder.display()), "");
-            mistake(format!(
-                "Compose refuses the files of {name}, so nothing has changed:\n{why}"
-            ))
-        })
+        self.config(folder, &[], &[], &self.output)
+            .map_err(|error| {
+                let why = error
+                    .to_string()
+                    .replace(&format!("{}/", folder.display()), "");
+                mistake(format!(
+                    "Compose refuses the files of {name}, so nothing has changed:\n{why}"
+                ))
+            })
     }
 
     /// Finds what Compose would notice only after it has stopped something, or not at all.

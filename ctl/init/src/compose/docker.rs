@@ -42,6 +42,10 @@ pub struct Container {
     /// The name that Compose has for its project.
     pub project: String,
     pub service: String,
+    /// The services that it depends on.
+    pub dependencies: Vec<String>,
+    /// The reference that it was created from.
+    pub image: String,
     pub image_id: String,
     pub run: Run,
     pub health: Option<Health>,
@@ -112,6 +116,8 @@ pub trait Docker: Sync {
     fn tag(&self, id: &str, reference: &str) -> io::Result<()>;
     /// Removes a tag, or an image by its ID. That fails if a container uses it.
     fn remove_image(&self, name: &str) -> io::Result<()>;
+    /// Stops a container within its own grace period. One that is stopped or gone is no error.
+    fn stop(&self, id: &str) -> io::Result<()>;
     fn rename(&self, id: &str, name: &str) -> io::Result<()>;
     fn set_restart_policy(&self, id: &str, policy: &RestartPolicy) -> io::Result<()>;
     fn volumes(&self) -> io::Result<Vec<Volume>>;
@@ -184,6 +190,10 @@ impl Docker for Daemon {
 
     fn remove_image(&self, name: &str) -> io::Result<()> {
         call("DELETE", &format!("/images/{}", escaped(name))).map(drop)
+    }
+
+    fn stop(&self, id: &str) -> io::Result<()> {
+        call("POST", &format!("/containers/{id}/stop")).map(drop)
     }
 
     fn rename(&self, id: &str, name: &str) -> io::Result<()> {
@@ -367,6 +377,12 @@ impl Container {
             writable: writable.map(|it| text(&it["Source"]).into()).collect(),
             project: text(&labels[PROJECT_LABEL]),
             service: text(&labels["com.docker.compose.service"]),
+            // Each entry is like `db:service_started:false`.
+            dependencies: text(&labels["com.docker.compose.depends_on"])
+                .split_terminator(',')
+                .map(|it| it.split_once(':').map_or(it, |it| it.0).into())
+                .collect(),
+            image: text(&details["Config"]["Image"]),
             image_id: text(&details["Image"]),
             run,
             health: serde_json::from_value(state["Health"]["Status"].clone()).ok(),
@@ -433,6 +449,8 @@ fn call_with(method: &str, path: &str, argument: &str) -> io::Result<Option<Valu
     body.read_to_end(&mut json)?;
     match status {
         404 => Ok(None),
+        // It is in the requested state already.
+        304 => Ok(Some(Value::Null)),
         200..300 if json.is_empty() => Ok(Some(Value::Null)),
         200..300 => Ok(Some(serde_json::from_slice(&json)?)),
         _ => {

@@ -3,11 +3,10 @@
 //! Only a container knows which anonymous volumes are its own, so a project that is down keeps its containers. They are
 //! *parked*: stopped, without a restart policy, and under a name that no other project wants.
 
-use std::fs;
-use std::io;
+use std::{fs, io, thread};
 
 use super::Engine;
-use super::docker::{Container, Docker, RestartPolicy};
+use super::docker::{Container, Docker, RestartPolicy, Run};
 use super::store::{Project, RUNNING_OR_DOWN, Stage};
 use crate::storage::tree::{self, if_present};
 
@@ -84,7 +83,7 @@ impl<D: Docker> Engine<D> {
             true => self.delete_containers_and_resources(&project)?,
             false => self.park(&project)?,
         }
-        self.store.advance(name, Stage::Pending, Stage::Current)?;
+        self.store.abandon_pending(name)?;
         self.store.advance(name, Stage::Current, Stage::Down)?;
         if_present(fs::remove_file(self.outcome_file(name)))?;
         match with_data {
@@ -93,10 +92,43 @@ impl<D: Docker> Engine<D> {
         }
     }
 
-    /// Away from its files, Compose goes by the labels. So this works whatever has happened to those.
+    /// Stops each container before those that it depends on.
+    ///
+    /// Compose's `stop` needs either intact files, or a container for every dependency.
     fn stop(&self, project: &Project) -> io::Result<()> {
-        let arguments = ["--project-name", &project.compose_name, "stop"];
-        self.compose(&self.store.private(""), &arguments)
+        let mut remaining = self.containers_of(project)?;
+        while !remaining.is_empty() {
+            let needed = Vec::from_iter(remaining.iter().flat_map(|it| it.dependencies.clone()));
+            let mut batch =
+                Vec::from_iter(remaining.extract_if(.., |it| !needed.contains(&it.service)));
+            // Containers from different versions of the files can form a cycle.
+            if batch.is_empty() {
+                batch.append(&mut remaining);
+            }
+            self.stop_together(&batch)?;
+        }
+        Ok(())
+    }
+
+    /// Their grace periods run at the same time.
+    fn stop_together(&self, containers: &[Container]) -> io::Result<()> {
+        for container in containers
+            .iter()
+            .filter(|it| matches!(it.run, Run::Running(_)))
+        {
+            self.output.say(&format!("stopping {}", container.name));
+        }
+        let docker = &self.docker;
+        thread::scope(|scope| {
+            let stops = Vec::from_iter(
+                containers
+                    .iter()
+                    .map(|it| scope.spawn(move || docker.stop(&it.id))),
+            );
+            stops
+                .into_iter()
+                .try_for_each(|it| it.join().expect("stopping does not panic"))
+        })
     }
 
     fn park(&self, project: &Project) -> io::Result<()> {

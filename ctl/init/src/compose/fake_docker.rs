@@ -15,7 +15,8 @@ use crate::support::lock;
 
 /// A Docker whose Compose files are JSON. A service with `"fails": true` cannot start, and one whose image has the ID
 /// `bad` exits at once. Its `mounts` are read-only, its `writes` are not, and `"anonymous": true` gives it a volume.
-/// `named` lists the other volumes that it mounts, and `networks` its networks, both by their keys.
+/// `named` lists the other volumes that it mounts, and `networks` its networks, both by their keys. A service with
+/// `profiles` is inactive, and one with `"scale": 0` has no container.
 #[derive(Clone, Default)]
 pub struct FakeDocker(pub Arc<Mutex<World>>);
 
@@ -31,6 +32,8 @@ pub struct World {
     pub networks: Vec<Network>,
     pub created: u32,
     pub restarted: Vec<String>,
+    /// The services whose containers were stopped, in that order.
+    pub stopped: Vec<String>,
 }
 
 /// Docker has one tag for all spellings of a reference.
@@ -46,15 +49,17 @@ fn volume(name: &str, labels: Value) -> Volume {
     )
 }
 
-/// Like Compose 2.26, this leaves out the volumes and networks that no service uses, and then replaces `$X` by `x`.
-fn resolve(mut config: Value) -> Value {
-    for (section, list) in [("volumes", "named"), ("networks", "networks")] {
+/// Like Compose 2.26, this leaves out the volumes and networks that no active service uses. It replaces `$X` by `x`.
+fn resolve(mut config: Value, has_all_profiles: bool) -> Value {
+    let services = config["services"].as_object_mut().unwrap();
+    services.retain(|_, keys| has_all_profiles || keys["profiles"].is_null());
+    for section in ["volumes", "networks"] {
         let services = config["services"].as_object().unwrap().values();
-        let used = Vec::from_iter(
-            services
-                .flat_map(|it| docker::items(&it[list]))
-                .map(docker::text),
-        );
+        let uses = services.flat_map(|it| {
+            docker::items(&it[section])
+                .chain(docker::items(&it["named"]).filter(|_| section == "volumes"))
+        });
+        let used = Vec::from_iter(uses.map(|it| docker::text(it.get("source").unwrap_or(it))));
         if let Some(entries) = config[section].as_object_mut() {
             entries.retain(|key, _| used.contains(key));
         }
@@ -123,6 +128,9 @@ impl World {
             }
         }
         for (service, keys) in config["services"].as_object().unwrap() {
+            if keys["scale"] == 0 {
+                continue;
+            }
             let (project, image_id) = (
                 docker::text(&config["name"]),
                 self.tags[tag_of(keys["image"].as_str().unwrap())].clone(),
@@ -152,6 +160,10 @@ impl World {
                         .collect(),
                     project: project.clone(),
                     service: service.clone(),
+                    dependencies: docker::items(&keys["depends_on"])
+                        .map(docker::text)
+                        .collect(),
+                    image: docker::text(&keys["image"]),
                     image_id,
                     mounts: docker::items(&keys["mounts"])
                         .map(|it| folder.join(docker::text(it)))
@@ -238,6 +250,15 @@ impl Docker for FakeDocker {
         Ok(())
     }
 
+    fn stop(&self, id: &str) -> io::Result<()> {
+        let mut world = lock(&self.0);
+        let container = world.container(id);
+        container.run = Run::Exited { has_failed: true };
+        let service = container.service.clone();
+        world.stopped.push(service);
+        Ok(())
+    }
+
     fn rename(&self, id: &str, name: &str) -> io::Result<()> {
         let mut world = lock(&self.0);
         world.require_free(name)?;
@@ -303,9 +324,20 @@ impl Docker for FakeDocker {
             io::Result::Ok(config)
         };
         match arguments {
-            ["config", _, "--no-interpolate"] => print(&read()?.to_string())?,
+            ["config", _, "--no-interpolate"] => {
+                let config = read()?;
+                let mut volumes = config["volumes"].as_object().into_iter().flatten();
+                if volumes.any(|it| it.1["external"].is_string()) {
+                    return Err(io::Error::other("external must be a boolean or mapping"));
+                }
+                print(&config.to_string())?;
+            }
+            ["--profile=*", "config", _] => print(&resolve(read()?, true).to_string())?,
+            ["--project-directory=.", "--file", path, "config", _] => {
+                print(&resolve(serde_json::from_slice(&fs::read(path)?)?, false).to_string())?;
+            }
             ["config", _] => {
-                let mut config = resolve(read()?);
+                let mut config = resolve(read()?, false);
                 for keys in config["services"].as_object_mut().unwrap().values_mut() {
                     let bind =
                         |it| json!({"type": "bind", "source": folder.join(docker::text(it))});
@@ -330,19 +362,10 @@ impl Docker for FakeDocker {
             }
             ["up", options @ ..] => world.up(
                 folder,
-                &resolve(read()?),
+                &resolve(read()?, false),
                 !options.contains(&"--no-recreate"),
             )?,
             ["restart", .., service] => world.restarted.push(service.to_string()),
-            [_, project, "stop"] => {
-                for (container, _) in world
-                    .containers
-                    .iter_mut()
-                    .filter(|it| it.0.project == *project)
-                {
-                    container.run = Run::Exited { has_failed: true };
-                }
-            }
             [_, _, "logs", ..] => {
                 print("\x1b[2Kthe password is correct-horse, and the limit 10000")?
             }

@@ -16,7 +16,7 @@ use crate::support::Context as _;
 
 /// The first user of a Linux machine. Compose files are written for a folder that this user owns.
 const OWNER: u32 = 1000;
-const TEMPORARY_NAME: &str = ".hearth-new";
+pub const TEMPORARY_NAME: &str = ".hearth-new";
 const FOLDER_MODE: u32 = 0o755;
 const READ_FLAGS: OFlags = OFlags::NOFOLLOW
     .union(OFlags::NONBLOCK)
@@ -64,6 +64,13 @@ impl Folder {
             }
         }
         Ok(kept)
+    }
+
+    /// Whether `path` is a file with the contents of `entry`.
+    pub fn has_file(&self, path: &str, entry: &Entry) -> io::Result<bool> {
+        Ok(
+            matches!(self.read(path)?, Found::File(present) if entry.contents.as_ref() == Some(&present)),
+        )
     }
 
     /// Returns `new`'s files with the contents that they would have after [`Self::install`].

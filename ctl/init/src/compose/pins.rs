@@ -54,13 +54,15 @@ impl<D: Docker> Engine<D> {
             true => Vec::new(),
             false => self.containers_of(project)?,
         };
+        // After a failed `up`, the containers have the earlier files' references, to which the user may return.
+        let references = project
+            .images
+            .values()
+            .chain(containers.iter().map(|it| &it.image));
         // A reference with a digest cannot move.
-        for reference in project.images.values().filter(|it| !it.contains('@')) {
+        for reference in references.filter(|it| !it.contains('@')) {
             let tag = canonical(reference);
-            let users = containers.iter().filter(|it| {
-                let image = project.images.get(&it.service);
-                image.is_some_and(|it| canonical(it) == tag)
-            });
+            let users = containers.iter().filter(|it| canonical(&it.image) == tag);
             let mut ids = BTreeSet::from_iter(users.map(|it| it.image_id.clone()));
             let id = match (ids.len(), pins.remove(reference)) {
                 (1, _) => ids.pop_first(),

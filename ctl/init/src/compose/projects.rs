@@ -86,6 +86,28 @@ impl<D: Docker> Engine<D> {
             .files)
     }
 
+    /// The installed files, but with the earlier entry, or none, for each that a failed `up` has not written.
+    pub(super) fn written_files(&self, name: &str) -> io::Result<Files> {
+        let installed = self.installed_files(name)?;
+        if !self.store.is_half_written(name) {
+            return Ok(installed);
+        }
+        let mut earlier = self
+            .store
+            .bundle(name, &[Stage::Superseded])?
+            .unwrap_or_default()
+            .files;
+        let (folder, mut written) = (Folder::create(&self.store.folder(name))?, Files::new());
+        for (path, entry) in installed {
+            let entry = match folder.has_file(&path, &entry)? {
+                true => Some(entry),
+                false => earlier.remove(&path),
+            };
+            written.extend(entry.map(|it| (path, it)));
+        }
+        Ok(written)
+    }
+
     pub(super) fn containers_of(&self, project: &Project) -> io::Result<Vec<Container>> {
         let mut containers = self.docker.containers()?;
         containers.retain(|it| it.project == project.compose_name);
@@ -99,7 +121,7 @@ impl<D: Docker> Engine<D> {
         else {
             return Ok(());
         };
-        let (mut old, folder) = (self.installed_files(name)?, self.store.folder(name));
+        let (mut old, folder) = (self.written_files(name)?, self.store.folder(name));
         let left = self.leave_data_to_app(&mut old, &bundle)?;
         if let Some(first) = left.first() {
             self.output.say(&format!(
@@ -129,8 +151,7 @@ impl<D: Docker> Engine<D> {
         let result = self.recreate(&project, &changed);
         // A shutdown has interrupted it otherwise, and the next boot goes on.
         if result.is_ok() || self.docker.is_running() {
-            self.store.advance(name, Stage::Pending, Stage::Current)?;
-            self.store.remove(name, Stage::Down)?;
+            self.store.complete_pending(name)?;
         }
         self.record_outcome(name, result)
     }

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::{fmt, io};
+use std::{fmt, fs, io, process};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::Engine;
 use super::docker::{Container, Docker, text};
@@ -17,13 +17,22 @@ use super::store::{Project, RUNNING_OR_DOWN};
 
 /// Records what a project owns without its label: its anonymous volumes, and what deleted projects have left to it.
 const ADOPTED: &str = "adopted";
-const IN_DOUBT: &str =
-    "Compose cannot tell whether it is external. If it is not, `docker` in the guest can delete it";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Resource {
     Volume(String),
     Network(String),
+}
+
+impl Resource {
+    /// How to delete it once its project is gone.
+    fn removal_advice(&self) -> String {
+        let (kind, name) = match self {
+            Self::Volume(name) => ("volume", name),
+            Self::Network(name) => ("network", name),
+        };
+        format!("If nothing needs it, run `hearth guest exec GUEST -- docker {kind} rm {name}`")
+    }
 }
 
 impl fmt::Display for Resource {
@@ -67,6 +76,15 @@ impl Declarations {
     }
 }
 
+/// What Compose can tell about a project's declarations.
+struct Reading {
+    declared: Declarations,
+    /// All that it declares external is known, even what no service uses.
+    knows_external: bool,
+    /// All that its services can use is known, in any profile.
+    knows_used: bool,
+}
+
 /// A top-level key of a Compose file, and the kind of resource that it declares.
 type Section = (&'static str, fn(String) -> Resource);
 const SECTIONS: [Section; 2] = [
@@ -76,6 +94,24 @@ const SECTIONS: [Section; 2] = [
 
 fn entries(map: &Value) -> impl Iterator<Item = (&String, &Value)> {
     map.as_object().into_iter().flatten()
+}
+
+/// A Compose file with one service that uses all volumes and networks of `config`, so that Compose resolves them.
+fn probe_file(compose_name: &str, config: &Value) -> Value {
+    let mount = |(key, _): (&String, _)| json!({"type": "volume", "source": key, "target": format!("/{key}")});
+    let service = json!({
+        "image": "probe",
+        "volumes": Vec::from_iter(entries(&config["volumes"]).map(mount)),
+        "networks": Vec::from_iter(entries(&config["networks"]).map(|it| it.0)),
+    });
+    let mut file = json!({"name": compose_name, "services": {"probe": service}});
+    for (section, _) in SECTIONS {
+        for (key, keys) in entries(&config[section]) {
+            file[section][key] =
+                json!({"name": keys["name"], "external": keys["external"] == true});
+        }
+    }
+    file
 }
 
 /// A resource that a project has created or adopted.
@@ -115,7 +151,12 @@ impl<D: Docker> Engine<D> {
     /// What a project owns, and what of that must be kept when it is deleted.
     pub(super) fn resources_of(&self, project: &Project) -> io::Result<Vec<Owned>> {
         let mut owned = self.created_or_adopted(project)?;
-        let (declared, is_complete) = self.declarations(project);
+        let Reading {
+            declared,
+            knows_external,
+            ..
+        } = self.read_declarations(project);
+        let mut unreadable = None;
         for it in &mut owned {
             if declared.external.contains(&it.resource) {
                 it.keep("it is external".into());
@@ -125,7 +166,15 @@ impl<D: Docker> Engine<D> {
             let Some(other) = self.store.first(name, &RUNNING_OR_DOWN)? else {
                 continue;
             };
-            let (declared, adopted) = (self.declarations(&other).0, self.adopted(name)?);
+            let Reading {
+                declared,
+                knows_used,
+                ..
+            } = self.read_declarations(&other);
+            let adopted = self.adopted(name)?;
+            if !knows_used {
+                unreadable = Some(other.name);
+            }
             for it in &mut owned {
                 if declared.contains(&it.resource) || adopted.contains(&it.resource) {
                     it.keep(format!("{name} uses it"));
@@ -143,8 +192,18 @@ impl<D: Docker> Engine<D> {
                 it.keep(format!("{} uses it", user.project));
             }
             let is_known = declared.own.contains(&it.resource) || anonymous.contains(&it.resource);
-            if !is_complete && !is_known {
-                it.keep(IN_DOUBT.into());
+            let advice = it.resource.removal_advice();
+            if !knows_external && !is_known {
+                it.keep(format!(
+                    "Compose cannot tell whether it is external. {advice}"
+                ));
+            }
+            let is_named_volume =
+                matches!(it.resource, Resource::Volume(_)) && !anonymous.contains(&it.resource);
+            if let Some(other) = unreadable.as_ref().filter(|_| is_named_volume) {
+                it.keep(format!(
+                    "Compose cannot read the files of {other}, which may use it. {advice}"
+                ));
             }
             if declared.external.contains(&it.resource) {
                 it.heirs.clear();
@@ -169,25 +228,61 @@ impl<D: Docker> Engine<D> {
         Ok(owned.map(|it| it.1).collect())
     }
 
-    /// What a project declared when it was sent, and what its files declare now. The flag says that nothing is missing.
-    fn declarations(&self, project: &Project) -> (Declarations, bool) {
+    /// What a project declared when it was sent, and what its files declare now.
+    fn read_declarations(&self, project: &Project) -> Reading {
         let folder = self.store.folder(&project.name);
-        let read = |options| self.config(&folder, options, &Output::silent()).ok();
-        // Compose 2.26 leaves out what no service uses, unless it is told to leave variables as they are.
-        let (resolved, literal) = (read(&[]), read(&["--no-interpolate"]));
-        let mut is_complete = literal.is_some();
-        let (resolved, literal) = (resolved.unwrap_or_default(), literal.unwrap_or_default());
-        for (section, _) in SECTIONS {
-            is_complete &= !entries(&literal[section]).any(|(key, keys)| {
-                keys["external"] == true
-                    && text(&keys["name"]).contains('$')
-                    && resolved[section][key].is_null()
-            });
+        let read = |global_options, options| {
+            self.config(&folder, global_options, options, &Output::silent())
+                .ok()
+        };
+        // Compose 2.26 leaves out what no active service uses, unless it is told to leave variables as they are.
+        let (all_profiles, literal) = (
+            read(&["--profile=*"], &[]),
+            read(&[], &["--no-interpolate"]),
+        );
+        let (mut knows_used, mut knows_external) = (all_profiles.is_some(), literal.is_some());
+        let resolved = all_profiles.or_else(|| read(&[], &[])).unwrap_or_default();
+        let mut declared = project.declarations.clone();
+        declared.add(&resolved);
+        if let Some(literal) = literal {
+            declared.add(&literal);
+            let mut unresolved = Value::Null;
+            for (section, _) in SECTIONS {
+                for (key, keys) in entries(&literal[section]) {
+                    if text(&keys["name"]).contains('$') && resolved[section][key].is_null() {
+                        // The probe lacks the variables of included files, so it can only add to what is kept.
+                        knows_external &= keys["external"] != true;
+                        unresolved[section][key] = keys.clone();
+                    }
+                }
+            }
+            knows_used = unresolved.is_null()
+                || self
+                    .probe(project, &unresolved)
+                    .map(|it| declared.add(&it))
+                    .is_ok();
         }
-        let mut declarations = project.declarations.clone();
-        declarations.add(&resolved);
-        declarations.add(&literal);
-        (declarations, is_complete)
+        Reading {
+            declared,
+            knows_external,
+            knows_used,
+        }
+    }
+
+    /// Has Compose resolve the names in `config` with a project's variables.
+    fn probe(&self, project: &Project, config: &Value) -> io::Result<Value> {
+        // A plan gets here without the engine's lock.
+        let path = self.shared.join(format!("probe-{}.json", process::id()));
+        fs::write(&path, probe_file(&project.compose_name, config).to_string())?;
+        let options = ["--project-directory=.", "--file", &path.to_string_lossy()];
+        let resolved = self.config(
+            &self.store.folder(&project.name),
+            &options,
+            &[],
+            &Output::silent(),
+        );
+        fs::remove_file(&path)?;
+        resolved
     }
 
     fn adopted(&self, name: &str) -> io::Result<BTreeSet<Resource>> {

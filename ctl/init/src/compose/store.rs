@@ -16,6 +16,7 @@ use crate::support::{Context as _, replace_file};
 const RECORDS: &str = ".hearth/projects";
 const SUMMARY_FILE: &str = "summary";
 const OUTDATED_FILE: &str = "outdated";
+const HALF_WRITTEN_FILE: &str = "half-written";
 const BUNDLE_FILE: &str = "bundle";
 
 /// How far a version of a project has come. A project has at most one version in each.
@@ -29,6 +30,8 @@ pub enum Stage {
     Current,
     /// Its files are written, and it was taken down.
     Down,
+    /// The version that is down was still pending, so some files may be this earlier one's.
+    Superseded,
 }
 
 /// The stages of a project that should run, the newest version first.
@@ -157,6 +160,30 @@ impl Store {
             self.flush()?;
         }
         Ok(())
+    }
+
+    /// Makes a pending version the current one, although its files may be half written. It can be repeated.
+    pub fn abandon_pending(&self, name: &str) -> io::Result<()> {
+        if self.has(name, Stage::Pending) {
+            // A full disk must not keep a project from being taken down.
+            let _ = File::create(self.records(name).join(HALF_WRITTEN_FILE));
+            self.advance(name, Stage::Down, Stage::Superseded)?;
+            self.advance(name, Stage::Current, Stage::Superseded)?;
+        }
+        self.advance(name, Stage::Pending, Stage::Current)
+    }
+
+    /// Whether the installed version was abandoned while it was pending.
+    pub fn is_half_written(&self, name: &str) -> bool {
+        self.records(name).join(HALF_WRITTEN_FILE).exists()
+    }
+
+    /// Makes a pending version the current one, once all of its files are written.
+    pub fn complete_pending(&self, name: &str) -> io::Result<()> {
+        self.advance(name, Stage::Pending, Stage::Current)?;
+        self.remove(name, Stage::Down)?;
+        tree::remove(&self.records(name).join(HALF_WRITTEN_FILE))?;
+        self.remove(name, Stage::Superseded)
     }
 
     pub fn remove(&self, name: &str, stage: Stage) -> io::Result<()> {

@@ -378,3 +378,75 @@ fn a_container_whose_default_name_was_taken_runs_and_gets_it_back_later() {
     guest.up(services, &[]).unwrap();
     assert_eq!(guest.docker.containers().unwrap()[0], before[0]);
 }
+
+#[test]
+fn a_project_stops_in_order_although_a_dependency_has_no_container() {
+    for with_data in [false, true] {
+        let guest = Guest::new();
+        let services = json!({
+            "cache": {"image": "db", "scale": 0},
+            "db": {"image": "db"},
+            "proxy": {"image": "web", "depends_on": ["web"]},
+            "web": {"image": "web", "depends_on": ["cache", "db"]},
+        });
+        guest.up(services, &[]).unwrap();
+        guest.down(with_data).unwrap();
+        assert_eq!(guest.world(|it| it.stopped.clone()), ["proxy", "web", "db"]);
+        assert_eq!(guest.path("").exists(), !with_data);
+    }
+}
+
+#[test]
+fn containers_that_depend_on_each_other_are_stopped() {
+    let guest = Guest::new();
+    let services = json!({"db": {"image": "db", "depends_on": ["web"]}, "web": {"image": "web", "depends_on": ["db"]}});
+    guest.up(services, &[]).unwrap();
+    guest.down(false).unwrap();
+    assert!(guest.running().is_empty());
+}
+
+#[test]
+fn a_container_tells_its_image_reference_and_its_dependencies() {
+    for (label, expected) in [
+        ("", &[][..]),
+        (
+            "db:service_healthy:false,cache:service_started:true",
+            &["db", "cache"],
+        ),
+    ] {
+        let config = json!({"Image": "web:2", "Labels": {"com.docker.compose.depends_on": label}});
+        let container = Container::parse(&json!({"Config": config}), |_| None);
+        assert_eq!(container.dependencies, expected);
+        assert_eq!(container.image, "web:2");
+    }
+}
+
+#[test]
+fn up_has_the_image_and_files_that_it_names_after_a_failed_up_was_taken_down() {
+    // The writing fails either at the Compose file or after it.
+    for (blocked, version) in [("", 2), ("site", 2), ("", 1), ("site", 1)] {
+        let guest = Guest::new();
+        let up = |version: u8| {
+            let services = json!({"db": {"image": format!("db:{version}")}});
+            guest.up(services, &[("site/version", &version.to_string())])
+        };
+        guest.publish("db:1", "db-1");
+        guest.publish("db:2", "db-2");
+        up(1).unwrap();
+        guest.down(false).unwrap();
+        let obstacle = guest
+            .path(blocked)
+            .join(crate::compose::files::TEMPORARY_NAME);
+        fs::create_dir(&obstacle).unwrap();
+        up(2).unwrap_err();
+        guest.down(false).unwrap();
+        fs::remove_dir(obstacle).unwrap();
+        guest.world(|it| it.images.push("moved".into()));
+        guest.docker.tag("moved", "db:1").unwrap();
+        up(version).unwrap();
+        assert_eq!(guest.running(), [format!("db-{version}")], "{blocked}");
+        let written = fs::read_to_string(guest.path("site/version")).unwrap();
+        assert_eq!(written, version.to_string());
+        assert!(!guest.engine.store.is_half_written("shop"));
+    }
+}

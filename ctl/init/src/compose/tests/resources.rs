@@ -9,6 +9,10 @@ fn send(guest: &Guest, name: &str, entries: &Value, used: &[&str]) {
         "volumes": entries,
         "networks": entries,
     });
+    send_file(guest, name, &compose);
+}
+
+fn send_file(guest: &Guest, name: &str, compose: &Value) {
     let bundle = Bundle {
         name: name.into(),
         files: files(&[("compose.yaml", &compose.to_string())]),
@@ -134,4 +138,62 @@ fn the_plan_measures_only_the_volumes_that_are_deleted() {
     let bytes = fs::metadata(guest.path("compose.yaml")).unwrap().len() + 3;
     let measured = guest.obey(Order::Measure("shop".into())).unwrap().1;
     assert_eq!(measured, format!("{bytes}\n"));
+}
+
+#[test]
+fn a_name_with_a_variable_in_another_project_keeps_only_what_it_stands_for() {
+    for (used, is_external) in [
+        (&["data"][..], true),
+        (&["data"], false),
+        (&[], true),
+        (&[], false),
+    ] {
+        let guest = guest_with_resources();
+        let entries = json!({"data": {"name": "$X", "external": is_external}});
+        let backup = json!({"image": "db", "profiles": ["tools"], "named": used, "networks": used});
+        let compose =
+            json!({"services": {"backup": backup}, "volumes": entries, "networks": entries});
+        send_file(&guest, "other", &compose);
+        down(&guest, "shop", true);
+        assert_left(&guest, &["x"]);
+    }
+}
+
+#[test]
+fn another_project_that_compose_reads_only_with_its_variables_keeps_only_what_it_can_use() {
+    let guest = guest_with_resources();
+    let compose = json!({
+        "services": {"backup": {"image": "db", "profiles": ["tools"], "named": ["data"], "networks": ["data"]}},
+        "volumes": {"data": {"name": "$X", "external": "$EXTERNAL"}},
+        "networks": {"data": {"name": "$X", "external": true}},
+    });
+    send_file(&guest, "other", &compose);
+    down(&guest, "shop", true);
+    assert_left(&guest, &["x"]);
+}
+
+#[test]
+fn named_volumes_are_kept_while_the_files_of_another_project_are_broken() {
+    let guest = Guest::new();
+    let compose = json!({
+        "services": {"db": {"image": "db", "anonymous": true, "named": ["x"], "networks": ["x"]}},
+        "volumes": {"x": {"name": "x"}},
+        "networks": {"x": {"name": "x"}},
+    });
+    send_file(&guest, "shop", &compose);
+    send(&guest, "other", &json!({}), &[]);
+    fs::write(guest.engine.store.folder("other").join("compose.yaml"), "{").unwrap();
+    let shop = guest.engine.require("shop", &store::RUNNING).unwrap();
+    let owned = guest.engine.resources_of(&shop).unwrap().into_iter();
+    assert_eq!(
+        Vec::from_iter(owned.filter_map(|it| it.kept_because)),
+        [
+            "Compose cannot read the files of other, which may use it. If nothing needs it, run `hearth guest exec \
+          GUEST -- docker volume rm x`"
+        ]
+    );
+    down(&guest, "shop", true);
+    let volumes = guest.docker.volumes().unwrap().into_iter();
+    assert_eq!(Vec::from_iter(volumes.map(|it| it.name)), ["x"]);
+    assert!(guest.docker.networks().unwrap().is_empty());
 }
