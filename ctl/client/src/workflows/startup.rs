@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardSet, GuestId};
+use cluster_proto::ids::{BoardSet, GuestId, GuestSet};
 use cluster_proto::state::types::{Digest, VolumeKind};
 
 use crate::cluster::wait::wait_asking;
 use crate::operations::boards::alerts::lost_disks;
 use crate::operations::guests::lost_images::is_held;
+use crate::operations::guests::stopping;
 use crate::operations::load::{load_configuration, record_pins};
 use crate::operations::protection::obstacles;
 use crate::operations::volumes::provision::{
@@ -25,7 +26,7 @@ const TEMPLATE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits until all boards have joined, all wanted guests run and all services are healthy. Volumes that guests have
 /// never had are created on the way, and lost images are uploaded. The timeout applies before and after that,
-/// separately. In the end, Compose guests get the projects that they lack.
+/// separately. In the end, containers' timeouts are recorded, and Compose guests get the projects that they lack.
 ///
 /// # Errors
 /// The configuration cannot be read, or a volume cannot be created.
@@ -52,7 +53,9 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
     let limit = (has_volumes && create_initial(client)?).then_some(TEMPLATE_TIMEOUT);
     let timeout = timeout.into_iter().chain(limit).min();
     let mut tried = BTreeSet::new();
+    let mut containers = GuestSet::EMPTY;
     let waited = wait_asking(client, timeout, &mut |client, view| {
+        containers = stopping::containers(&view.state);
         let lost = lost(view);
         if lost.is_subset(&tried) {
             return Ok(pending_startup(&cluster, view));
@@ -61,6 +64,9 @@ pub fn wait_until_up(client: &mut Client, timeout: Option<Duration>) -> Result<W
         upload_lost(client)?;
         Ok(vec!["waiting for the guests' images".into()])
     })?;
+    if !client.is_cancelled() {
+        stopping::record_timeouts(client, containers);
+    }
     if waited == Waited::Complete && has_volumes {
         // Changed files are left to `apply`.
         let left = configured::send(client, true, &configured::Selection::Missing)?;

@@ -180,7 +180,10 @@ pub(crate) fn start_drain(
     downtime: Option<u16>,
 ) -> Result<()> {
     let_share_cores(client, board)?;
-    stopping::record_timeouts_on(client, board)?;
+    let state = client.view()?.state;
+    let leaving =
+        stopping::containers(&state).filter(|it| state.owned_by(board).any(|owned| owned.0 == it));
+    stopping::record_timeouts(client, leaving);
     let drain = Operation::Drain {
         board,
         on: true,

@@ -5,13 +5,13 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, GuestId, Index};
+use cluster_proto::ids::{GuestId, GuestSet, Index};
 use cluster_proto::limits::{SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
 use cluster_proto::state::types::{
     Denied, EventKind, Operation, Outcome, PowerOffAction, Reason, ShutdownMode, Wanted,
 };
 use cluster_proto::wire::frame::{SERVICES_SINCE, VERSION_10};
-use hearth_pack::{FullClusterState, GuestFiles};
+use hearth_pack::FullClusterState;
 
 use super::lifecycle::{RUN_TIMEOUT, is_stopped};
 use crate::cluster::submit::{accepted, submit};
@@ -145,8 +145,7 @@ pub(crate) fn timeout_s(client: &mut Client, view: &ClusterView, guest: GuestId)
 }
 
 fn configured_timeout_s(client: &mut Client, view: &ClusterView, guest: GuestId) -> u16 {
-    // A container from a boot package or an earlier release has nothing recorded. One whose settings cannot be read
-    // must still be stoppable.
+    // A container whose settings cannot be read must still be stoppable.
     let settings = settings_of(client, view, guest).ok().flatten();
     allowance_s(settings.and_then(|it| it.stop_timeout_ms))
 }
@@ -158,42 +157,31 @@ fn allowance_s(stop_timeout_ms: Option<u64>) -> u16 {
         .clamp(SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S)
 }
 
-/// Tells the cluster the timeout of a guest that was just created from `files`, for the stops that it begins by itself.
-pub(crate) fn record_timeout(client: &mut Client, guest: GuestId, files: &GuestFiles) {
-    let timeout_s = allowance_s(files.container().and_then(|it| it.stop_timeout_ms));
-    if timeout_s > SHUTDOWN_GRACE_S {
-        set_timeout(client, guest, timeout_s);
+/// Tells the cluster the timeouts of these guests, which it needs for the stops that it begins by itself.
+pub(crate) fn record_timeouts(client: &mut Client, guests: GuestSet) {
+    if guests.is_empty() {
+        return;
     }
-}
-
-/// The same for a clone or a restored guest, whose settings only the boards have.
-pub(crate) fn record_timeout_of_copy(client: &mut Client, guest: GuestId) {
+    // Whatever the caller does next reports a cluster that does not answer.
     let Ok(view) = client.view() else { return };
-    let timeout_s = configured_timeout_s(client, &view, guest);
-    if timeout_s > SHUTDOWN_GRACE_S {
-        set_timeout(client, guest, timeout_s);
-    }
-}
-
-/// The same for the guests of a board that is about to be drained.
-pub(crate) fn record_timeouts_on(client: &mut Client, board: BoardId) -> Result<()> {
-    let view = client.view()?;
-    for (guest, ..) in view.state.owned_by(board) {
-        let timeout_s = timeout_s(client, &view, guest);
-        if timeout_s > view.state.stop_timeout_s(guest) {
-            set_timeout(client, guest, timeout_s);
+    for guest in guests.iter() {
+        let timeout_s = configured_timeout_s(client, &view, guest);
+        if timeout_s > view.state.stop_timeout_s(guest)
+            && let Err(why) = submit(client, Operation::SetStopTimeout { guest, timeout_s })
+        {
+            client.note(format!(
+                "a drain, group or check gives {} only {} to shut down: {why}",
+                view.guest_name(guest),
+                duration_text(view.state.stop_timeout_s(guest))
+            ));
         }
     }
-    Ok(())
 }
 
-fn set_timeout(client: &mut Client, guest: GuestId, timeout_s: u16) {
-    if let Err(why) = submit(client, Operation::SetStopTimeout { guest, timeout_s }) {
-        client.note(format!(
-            "a drain, group or check gives the container only {} to shut down: {why}",
-            duration_text(SHUTDOWN_GRACE_S)
-        ));
-    }
+/// The guests that can have a timeout of their own, including groups' templates and pending changes.
+pub(crate) fn containers(state: &FullClusterState) -> GuestSet {
+    let guests = state.guests().map(|it| it.0);
+    guests.filter(|it| state.is_container(*it)).collect()
 }
 
 /// How a shutdown has ended, by the cluster's events.

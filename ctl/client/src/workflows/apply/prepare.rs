@@ -29,6 +29,7 @@ use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
 use crate::operations::containers;
 use crate::operations::groups::{member_losses, scaling_loss};
+use crate::operations::guests::stopping;
 use crate::operations::load::{check_with_lock, load_configuration};
 use crate::operations::lock;
 use crate::operations::policy;
@@ -271,6 +272,10 @@ impl<'a> Prepared<'a> {
         lock::store(&path, &self.lock)?;
         for operation in std::mem::take(&mut self.homes) {
             submit(client, operation)?;
+        }
+        if self.view.leader.is_some() {
+            // A boot package has no timeouts, and the steps below may make a group stop its members.
+            stopping::record_timeouts(client, stopping::containers(&self.view.state));
         }
         if self.report.changes.is_empty() {
             require_leader(&self.view)?;

@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::state::types::{
     GuestSpec, Manager, Operation, Phase, PowerOffAction, ReplicaRules, Wanted,
 };
@@ -183,7 +183,9 @@ impl Executor<'_> {
         };
         upload_images(self.client, &view, &entry.spec()?, &files.all())?;
         let guest = entry.submit(&mut |it| submit(self.client, it), purpose)?;
-        stopping::record_timeout(self.client, guest, &files);
+        if files.container().is_some() {
+            stopping::record_timeouts(self.client, GuestSet::of(guest));
+        }
         Ok(guest)
     }
 
@@ -376,7 +378,8 @@ impl Executor<'_> {
     }
 
     fn dismiss(&mut self, board: BoardId, name: &str) -> Result<()> {
-        stopping::record_timeouts_on(self.client, board)?;
+        let containers = stopping::containers(&self.client.view()?.state);
+        stopping::record_timeouts(self.client, containers);
         self.submit(Operation::Drain {
             board,
             on: true,

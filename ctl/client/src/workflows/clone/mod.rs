@@ -10,6 +10,7 @@ mod volumes;
 
 use std::net::Ipv4Addr;
 
+use cluster_proto::ids::GuestSet;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::share::Share;
@@ -21,7 +22,7 @@ use crate::cluster::key_guard::Use;
 use crate::cluster::submit::{rehearse, submit};
 use crate::operations::containers::definition::settings_of;
 use crate::operations::guest_agent::FreezeOutcome;
-use crate::operations::guests::stopping::record_timeout_of_copy;
+use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::provision::ChosenBoards;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
@@ -111,7 +112,7 @@ impl Request for CloneRequest {
                 volumes.remove(client, &original);
             }
         })?;
-        record_timeout_of_copy(client, guest);
+        record_timeouts(client, GuestSet::of(guest));
         for ip in definition.ips.iter().skip(self.addresses.len()) {
             client.note(format!("nothing in the cluster has {ip}; if another machine does, choose one with --address"));
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::state::types::{GuestPolicy, Manager, Operation};
 use hearth_common::source::Source;
 use hearth_pack::container::KnownContainer;
@@ -26,7 +26,7 @@ use crate::cluster::words::listed;
 use crate::operations::containers;
 use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_durable;
-use crate::operations::guests::stopping::record_timeout;
+use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::load::{check_known, load_guest};
 use crate::operations::policy::{DefaultDelay, Policy};
 use crate::operations::replicas::board_names;
@@ -325,7 +325,9 @@ impl Prepared {
         };
         client.uncancellable(|client| {
             let guest = entry.submit(&mut |it| submit(client, it), Purpose::Stopped)?;
-            record_timeout(client, guest, files);
+            if files.container().is_some() {
+                record_timeouts(client, GuestSet::of(guest));
+            }
             Ok(guest)
         })
     }

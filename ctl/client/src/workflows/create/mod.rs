@@ -16,7 +16,7 @@ pub(crate) mod images;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use cluster_proto::ids::GuestId;
+use cluster_proto::ids::{GuestId, GuestSet};
 use cluster_proto::manifest::Guest;
 use cluster_proto::state::types::{GuestPolicy, Phase};
 use hearth_common::source::Source;
@@ -30,7 +30,7 @@ use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::containers;
 use crate::operations::guests::lifecycle::wait_running;
-use crate::operations::guests::stopping::record_timeout;
+use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::load::load_guest;
 use crate::operations::policy::{self, DefaultDelay};
 use crate::operations::volumes::provision::{
@@ -152,7 +152,9 @@ impl Request for CreateGuestRequest {
         };
         upload_images(client, &view, &entry.spec()?, &files.all())?;
         let guest = entry.submit(&mut |it| submit(client, it), purpose)?;
-        record_timeout(client, guest, &files);
+        if files.container().is_some() {
+            record_timeouts(client, GuestSet::of(guest));
+        }
         let done = format!("guest {name} is created (number {guest})");
         Created::after_waiting(client, done, guest, starts, self.wait)
     }

@@ -12,7 +12,7 @@ use super::transfer::{Displaced, Imported, Transfer};
 use super::{resume, stop};
 use crate::cluster::submit::{rehearse, submit};
 use crate::cluster::words::listed;
-use crate::operations::guests::stopping::record_timeout_of_copy;
+use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::lock;
 use crate::operations::policy::require_support;
 use crate::operations::volumes::disks::{disk_of, is_to_run, name_list};
@@ -209,7 +209,7 @@ impl NewGuest {
         let guest = self
             .blueprint
             .submit(&mut |it| submit(client, it), Purpose::Stopped)?;
-        record_timeout_of_copy(client, guest);
+        record_timeouts(client, GuestSet::of(guest));
         Ok(guest)
     }
 

@@ -1,5 +1,6 @@
 //! Brings back all guests, groups and services that a cluster lacks. It can be interrupted and repeated.
 
+use cluster_proto::ids::GuestSet;
 use cluster_proto::service::jobs::Origin;
 use cluster_proto::state::types::{Backends, GroupSpec, Manager, Operation, ServiceSpec, Template};
 use hearth_pack::FullClusterState;
@@ -14,7 +15,7 @@ use super::{GuestRestore, Restored, templates};
 use crate::cluster::connection::require_services;
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
-use crate::operations::guests::stopping::record_timeout_of_copy;
+use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::{Disk, disk_of};
 use crate::plan::executor::{Effects, Request, authorize, impl_plan};
@@ -354,7 +355,7 @@ impl SiteBackups {
         client.notes(&blueprint.changes);
         upload(client, stored, blueprint.name())?;
         let guest = blueprint.submit(&mut |it| submit(client, it), Purpose::Template)?;
-        record_timeout_of_copy(client, guest);
+        record_timeouts(client, GuestSet::of(guest));
         let spec = GroupSpec {
             manager: Manager::Command,
             ..group.spec.clone()

@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use cluster_proto::state::types::Operation;
 use hearth_client::clone::plan_clone;
 use hearth_client::guests::lifecycle::wait_for_stop;
 use hearth_client::snapshots::plan_rollback;
+use hearth_client::submit::submit;
 use hearth_client::{Client, Plan as _, Wait, events, groups};
+use test_images::Image;
 use test_kit::PowerButton;
 
 use crate::operations::container_definitions::{create, new_container};
+use crate::operations::container_streams::{MACHINE, start_with};
 use crate::operations::rig::*;
 use crate::operations::snapshots::take;
 
@@ -75,6 +79,33 @@ fn a_group_lets_a_surplus_member_shut_down() {
     shrink.unwrap().execute(client).unwrap();
     rig.settle();
     assert_eq!(count_shutdowns(client, "web-"), 1);
+}
+
+#[test]
+fn apply_and_the_start_of_a_cluster_record_the_timeouts_that_it_lacks() {
+    let machine = MACHINE.replace("size = 32", "size = 32, stop_timeout = '10m'");
+    let (rig, client) = &mut start_with(&format!("[[guest]]\n{machine}"), &Image::tiny("v1"));
+    let guest = client.view().unwrap().guest_named("app").unwrap();
+    let recorded = |client: &mut Client| client.view().unwrap().state.stop_timeout_s(guest);
+    assert_eq!(recorded(client), 660);
+
+    for is_start in [false, true] {
+        // This is how a container from a boot package begins.
+        submit(
+            client,
+            Operation::SetStopTimeout {
+                guest,
+                timeout_s: 0,
+            },
+        )
+        .unwrap();
+        assert_eq!(recorded(client), 120);
+        match is_start {
+            true => drop(rig.connect()),
+            false => assert!(apply(client, false).unwrap().changes.is_empty()),
+        }
+        assert_eq!(recorded(client), 660);
+    }
 }
 
 #[test]
