@@ -43,7 +43,7 @@ A lab is one process that needs no privileges and leaves nothing behind, however
 #[derive(Subcommand)]
 enum LabCommand {
     Up(Box<up::Arguments>),
-    /// End the lab and its boards.
+    /// End the lab at once, like a power cut; `hearth down` shuts its guests down first.
     Down,
     /// Show labs: their boards, forwards and captures.
     List,

@@ -123,7 +123,29 @@ pub fn boards(lab: &str) -> Result<Vec<String>, String> {
     packages(lab).map(|(_, names)| names)
 }
 
-/// Ends a lab.
+/// What a lab runs.
+#[derive(Clone, Debug)]
+pub struct Contents {
+    /// The configuration of its cluster, if it has packed its boards from one.
+    pub cluster: Option<PathBuf>,
+    /// False if all its boards and witnesses have ended.
+    pub is_on: bool,
+}
+
+/// Asks a lab what it runs.
+///
+/// # Errors
+/// It is not up.
+pub fn contents(lab: &str) -> Result<Contents, String> {
+    let state: protocol::LabState = client::get(lab, protocol::Request::List)?;
+    let mut conditions = state.boards.iter().map(|it| &it.condition);
+    Ok(Contents {
+        is_on: conditions.any(|it| !matches!(it, protocol::Condition::Ended(_))),
+        cluster: state.cluster,
+    })
+}
+
+/// Ends a lab at once, like a power cut.
 ///
 /// # Errors
 /// If it is not up.

@@ -213,6 +213,8 @@ pub struct Plan {
     pub has_gateway: bool,
     /// The files that it was made from.
     pub configurations: Vec<PathBuf>,
+    /// The configuration of its cluster, as an absolute path.
+    pub cluster: Option<PathBuf>,
     /// Addresses at which a time server answers boards ([`super::station::time`]).
     pub time: Vec<Ipv4Addr>,
     /// QEMU.

@@ -303,6 +303,11 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
             .chain(&cluster)
             .cloned()
             .collect(),
+        cluster: cluster
+            .as_deref()
+            .map(crate::absolute)
+            .transpose()
+            .map_err(trouble)?,
         guests: making.guests,
         forwards: lab.forward.clone(),
         line: Line {

@@ -15,6 +15,7 @@ mod confirm;
 mod console;
 pub mod container;
 mod create;
+pub mod down;
 mod edit;
 pub mod events;
 mod execute;

@@ -1,4 +1,4 @@
-//! `hearth up` and `down`: a whole cluster on this machine, boards under QEMU and witnesses beside them.
+//! `hearth up`: a whole cluster on this machine, boards under QEMU and witnesses beside them.
 
 use std::fmt;
 use std::net::{SocketAddr, SocketAddrV4};
@@ -52,14 +52,6 @@ pub struct Up {
     wait: WaitOptions,
     #[command(flatten)]
     lab: lab::UpArguments,
-}
-
-/// End the lab that `up` started, and its witnesses.
-#[derive(clap::Args)]
-#[command(after_long_help = EXIT_CODES)]
-pub struct Down {
-    #[command(flatten)]
-    target: Target,
 }
 
 /// Starts a cluster, and waits until it is well.
@@ -329,20 +321,4 @@ impl Render for Started {
         writeln!(f, "  hearth lab kill{lab} {board}")?;
         writeln!(f, "  hearth lab restart{lab} {board}")
     }
-}
-
-/// Ends a lab.
-pub fn down(arguments: &Down) -> Result<Output> {
-    let target = &arguments.target;
-    let named = match &target.lab {
-        Some(name) => Some(name.clone()),
-        None => target
-            .lab_of(&target.config()?.outline)
-            .code(Code::InvalidRequest)?,
-    };
-    let name = named.ok_or_else(|| {
-        Code::NotFound.error("no lab with these boards is up; `hearth lab list` shows all")
-    })?;
-    lab::down(&name).code(Code::Failed)?;
-    Ok(Output::message(format!("lab {name} is down")))
 }

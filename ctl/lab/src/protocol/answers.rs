@@ -99,6 +99,8 @@ pub struct LabState {
     pub pid: u32,
     /// Where its logs are.
     pub folder: PathBuf,
+    /// The configuration of its cluster, if it has packed its boards from one.
+    pub cluster: Option<PathBuf>,
     /// What its dice began with.
     pub seed: u64,
     /// How fast its time may go.

@@ -55,7 +55,7 @@ pub fn check_name(name: &str) -> Result<(), String> {
 /// The error for a new lab whose name another one has.
 pub fn name_taken(name: &str) -> String {
     format!(
-        "lab {name} is up already: `hearth lab down --name {name}` ends it, `--name` gives another name"
+        "lab {name} is up already: `hearth down --lab {name}` ends it, `--name` gives another name"
     )
 }
 

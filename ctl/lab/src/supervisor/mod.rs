@@ -395,6 +395,7 @@ impl<'r> Supervisor<'r> {
             lab: self.plan.name.clone(),
             pid: std::process::id(),
             folder: self.plan.folder.clone(),
+            cluster: self.plan.cluster.clone(),
             seed: self.plan.seed,
             pace: self.clock.pace(),
             speed: self.clock.speed(),

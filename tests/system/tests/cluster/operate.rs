@@ -72,7 +72,7 @@ fn a_guest_comes_and_goes_while_boards_run() {
     let by_digits = operator.good(&["lab", "send", "--hex", "10.7.0.11:7007", "32"]);
     assert!(by_digits.contains(" 2 2"), "{by_digits}");
 
-    operator.good(&["down"]);
+    operator.good(&["down", "--force"]);
     let gone = operator.run(&["status"]);
     assert!(!gone.status.success(), "a cluster that is down answers");
     saw!(

@@ -49,7 +49,7 @@ fn a_single_board_keeps_a_guest_by_command_when_its_file_changes() {
         "--wait",
     ]);
     cluster.sleep(Duration::from_secs(3));
-    cluster.good(&["down"]);
+    cluster.good(&["down", "--force"]);
 
     up(cluster, &[0], &guest("mail", "web")).unwrap();
     let list = cluster.good(&["guest", "list"]);
@@ -64,13 +64,13 @@ fn a_board_whose_removal_was_refused_can_be_put_back() {
     let cluster = &cluster("resume_three");
     let db = guest("db", "answer") + "disk = [{ volume = 'data', size = 4, copies = 2 }]\n";
     up(cluster, &[0, 1, 2], &db).unwrap();
-    cluster.good(&["down"]);
+    cluster.good(&["down", "--force"]);
     let refusal = up(cluster, &[1, 2], &db).unwrap_err();
     assert!(
         refusal.contains("alpha still has the volume data"),
         "{refusal}"
     );
-    cluster.good(&["down"]);
+    cluster.good(&["down", "--force"]);
 
     up(cluster, &[0, 1, 2], &db).unwrap();
     cluster.wait_for_line("alpha", "this board remembers what it promised");

@@ -192,7 +192,7 @@ impl Place {
             .env("HEARTH_LAB", &lab)
             .env("REGISTRY", registry.host())
             .output();
-        let down = run(&["down", "--lab", &lab]);
+        let down = run(&["down", "--force", "--lab", &lab]);
         let said = good(up);
         assert!(said.contains("is up in lab"), "{said}");
         assert!(

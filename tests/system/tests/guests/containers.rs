@@ -357,6 +357,45 @@ fn a_container_has_its_files_and_reports_a_full_volume_a_killed_process_and_its_
 }
 
 #[test]
+fn a_container_keeps_its_closed_files_when_its_lab_goes_down_and_up() {
+    let cluster = &start("container_down", 384);
+    let image = paths::material("containers/s6.tar");
+    let options = "--memory 128M --size 32M --volume /data --entrypoint sleep --stop-timeout 0";
+    hearth(
+        cluster,
+        &format!(
+            "guest create app --container {} {options} -- 1d",
+            image.display()
+        ),
+    );
+    shell(
+        cluster,
+        "app",
+        "echo first >/data/old; sync; echo second >/data/old; echo photo >/data/new",
+    );
+    let said = exits(cluster, 0, "down");
+    assert!(
+        said.contains("is down") && !said.contains("pulled:") && !said.contains("cleanly"),
+        "{said}"
+    );
+
+    cluster.bring_up();
+    let files = shell(cluster, "app", "cat /data/old /data/new");
+    assert_eq!(
+        Vec::from_iter(files.split_whitespace()),
+        ["second", "photo"]
+    );
+
+    for board in &BOARDS[1..] {
+        cluster.good(&["lab", "kill", board]);
+    }
+    assert_has(
+        &exits(cluster, 0, "down"),
+        &["is down", "all plugs were pulled"],
+    );
+}
+
+#[test]
 fn a_group_of_s6_containers_is_rolled_to_a_new_image() {
     let registry = Registry::start();
     let image = registry.push_archive("s6:1", &paths::material("containers/s6.tar"));

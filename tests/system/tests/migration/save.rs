@@ -402,7 +402,7 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     cluster.good(&up);
     cluster.wait_for_line("alpha", "[former] COUNT 5");
     cluster.good(&["guest", "save", "former", "--to", FILE]);
-    cluster.good(&["down"]);
+    cluster.good(&["down", "--force"]);
     for file in [
         "cluster.key",
         "cluster.lock",

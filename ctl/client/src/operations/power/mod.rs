@@ -2,9 +2,10 @@
 //!
 //! The cluster does the work after one command, so the outcome does not depend on the client
 //! (`docs/internals/shutdown.md`). `preview` says what would happen, `watch` follows it, and `order` has the start
-//! order that it reverses.
+//! order that it reverses. `power_cut` serves a caller that is about to switch the boards off itself.
 
 pub(crate) mod order;
+mod power_cut;
 pub(crate) mod preview;
 mod watch;
 
@@ -25,6 +26,7 @@ use crate::operations::guests::lost_images::pools_without_room;
 use crate::operations::guests::stopping;
 use crate::plan::executor::{Effects, Request, impl_plan};
 use crate::{Client, ClusterView, Code, Done, Planned, Result, Wait};
+pub use power_cut::{Readiness, prepare_power_cut};
 use watch::Watch;
 
 /// What a wait allows for flushing and halting, beyond the guests' time.

@@ -5,7 +5,9 @@ use std::time::Duration;
 use cluster_proto::ids::GuestSet;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
-use hearth_client::power::{cancel_shutdown, plan_shutdown, status_line};
+use hearth_client::power::{
+    Readiness, cancel_shutdown, plan_shutdown, prepare_power_cut, status_line,
+};
 use hearth_client::{Client, Code, Plan as _, why};
 use test_kit::PowerButton;
 
@@ -112,6 +114,58 @@ fn a_cluster_that_loses_power_half_way_is_not_reported_as_shut_down() {
         (done.complete, done.code),
         (Some(false), Some(Code::Timeout))
     );
+}
+
+#[test]
+fn a_power_cut_is_prepared_by_a_shutdown_that_leaves_the_guests_wanted() {
+    let (rig, mut client) = start(PowerButton::Ignored);
+    rig.cancel_at("db shuts down after web");
+    assert_eq!(prepare_power_cut(&mut client), Readiness::Cancelled);
+    let mut client = rig.client();
+    let state = client.view().unwrap().state;
+    assert!(state.is_shutting_down() && state.guests().all(|it| it.2.wanted == Wanted::Running));
+
+    rig.fake.cluster.lock().script.power_button = PowerButton::Obeyed;
+    assert_eq!(
+        prepare_power_cut(&mut client),
+        Readiness::ShutDown(Vec::new())
+    );
+    assert_eq!(halted(&rig), 3);
+}
+
+#[test]
+fn a_power_cut_waits_for_no_guest_without_a_volume() {
+    let (rig, mut client) = start(PowerButton::Ignored);
+    for name in ["db", "files"] {
+        rig.want(
+            client.view().unwrap().guest_named(name).unwrap(),
+            Wanted::Stopped,
+        );
+    }
+    rig.settle();
+    let before = rig.fake.cluster.now();
+    assert_eq!(prepare_power_cut(&mut client), Readiness::NothingToLose);
+    assert!(rig.fake.cluster.now() < before + Duration::from_secs(1));
+    let view = client.view().unwrap();
+    assert!(view.is_owned(view.guest_named("web").unwrap()) && !view.state.is_shutting_down());
+}
+
+#[test]
+fn a_power_cut_does_not_wait_for_a_cluster_that_cannot_shut_down() {
+    let (rig, mut client) = start(PowerButton::Obeyed);
+    for (boards, why) in [
+        (&[BETA, GAMMA][..], "the cluster has no leader"),
+        (&[ALPHA], "no board answers"),
+    ] {
+        boards.iter().for_each(|it| rig.power(*it, false));
+        rig.fake.cluster.sleep(Duration::from_secs(10));
+        let before = rig.fake.cluster.now();
+        assert_eq!(
+            prepare_power_cut(&mut client),
+            Readiness::NotShutDown(why.into())
+        );
+        assert!(rig.fake.cluster.now() < before + Duration::from_secs(10));
+    }
 }
 
 #[test]
