@@ -3,7 +3,7 @@
 use super::{CopyState, Effect, Node, Sink};
 use crate::ids::{Epoch, GuestId, Index, Micros, Span};
 use crate::limits::{BUTTON_REPEAT, REPORT_GAP};
-use crate::state::types::{Observation, ShutdownMode};
+use crate::state::types::{Observation, Shutdown, ShutdownMode};
 use crate::wire::auth::Authenticator;
 
 /// The timers of one shutdown. A new owner starts them again, so a guest never gets less than its timeout.
@@ -94,9 +94,12 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Ends the wait of a stop for a guest that will not react. One that has heard the first press keeps its time,
     /// since a guest may disable its button while it shuts down.
     pub(super) fn on_press_unheard(&mut self, guest: GuestId, epoch: Epoch, is_dead: bool) {
-        let mode = self.cluster_state.shutdown(guest).map(|it| it.mode);
+        let state = &self.cluster_state;
+        // The shutdown of the whole cluster stops its guests, although stored entries give it the mode `Force`.
+        let is_stop = |it: Shutdown| it.mode == ShutdownMode::Stop || state.is_shutting_down();
+        let is_stopping = state.forced_shutdown(guest).is_some_and(is_stop);
         let is_first = self.shutdown_timer(guest).is_some_and(|it| it.presses == 1);
-        if mode == Some(ShutdownMode::Stop) && (is_dead || is_first) {
+        if is_stopping && (is_dead || is_first) {
             self.on_button_missing(guest, epoch);
         }
     }

@@ -77,6 +77,18 @@ fn the_answer_names_pulled_plugs_and_absent_boards() {
 }
 
 #[test]
+fn a_shutdown_waits_for_no_guest_that_cannot_react() {
+    for button in [PowerButton::Disabled, PowerButton::Dead] {
+        let (rig, mut client) = start(button);
+        let request = request!("force_after_s": 3_600, "wait": { "seconds": 60 });
+        let plan = plan_shutdown(&mut client, request).unwrap();
+        let report = plan.execute(&mut client).unwrap();
+        assert_eq!((report.done.complete, halted(&rig)), (Some(true), 3));
+        assert_eq!(report.unclean.len(), 2);
+    }
+}
+
+#[test]
 fn an_interrupted_client_leaves_a_shutdown_that_finishes_or_can_be_cancelled() {
     for cancels in [false, true] {
         let (rig, mut client) = start(PowerButton::Ignored);
