@@ -20,7 +20,7 @@ It may have another name by now, or be in a new cluster: it then takes the Ether
 with, and cluster.lock keeps them.
 
 Its volumes are rolled back too, since old memory on newer disks destroys a file system. The command asks first, and \
-keeps their current contents as other volumes.
+keeps their current contents as a snapshot.
 
 The whole file is checked before anything is sent, and again by the board. Nothing runs until the board has all of \
 it; after a failure or Ctrl-C the guest stays stopped, and its volumes are put back. A file can be restored any \

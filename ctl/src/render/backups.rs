@@ -88,6 +88,17 @@ impl Render for BackedUp {
         for (name, error) in &self.failed {
             writeln!(f, "the backup of {name} has FAILED: {error}")?;
         }
+        for it in &self.left_out {
+            let owner = it
+                .guest
+                .as_ref()
+                .map_or("without a guest".into(), |it| format!("of {it}"));
+            writeln!(
+                f,
+                "volume {} {owner} is not backed up: `hearth volume export` copies it",
+                it.volume
+            )?;
+        }
         match self.guests.is_empty() && self.failed.is_empty() {
             true => writeln!(f, "there is no guest to back up"),
             false => Ok(()),

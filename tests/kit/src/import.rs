@@ -1,4 +1,4 @@
-//! Receives a template or a volume for a fake pool as a stream.
+//! Receives a template, a volume or a patch for a fake pool as a stream.
 
 use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamSecret};
 use cluster_proto::bulk::{Chunk, MAX_RING, Receiver};
@@ -6,7 +6,7 @@ use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{Era, Micros};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::jobs::{ImportTarget, JobRequest, JobTask};
+use cluster_proto::service::jobs::{ImportTarget, JobRequest, JobTask, NewSnapshot};
 use cluster_proto::service::volume_stream::{Decoder, Record, content_id, stream_of};
 use sha2::{Digest as _, Sha256};
 
@@ -28,6 +28,9 @@ pub(crate) struct Import {
     pub job: u64,
     name: String,
     target: ImportTarget,
+    /// For a patch of the volume `name`: its base until that is read, and the snapshot that it becomes.
+    base: Option<u64>,
+    snapshot: Option<NewSnapshot>,
     bytes: Vec<u8>,
     receiver: Receiver<Vec<Chunk>>,
     decoder: Decoder<Vec<u8>>,
@@ -36,17 +39,32 @@ pub(crate) struct Import {
 impl Import {
     /// Returns `None` if the request is for another task.
     pub fn new(request: &JobRequest) -> Option<Self> {
-        let JobTask::Import {
-            name, mib, target, ..
-        } = &request.task
-        else {
-            return None;
+        let (name, mib, target, base, snapshot) = match request.task.clone() {
+            JobTask::Import {
+                name, mib, target, ..
+            } => (name, mib, target, None, None),
+            JobTask::Patch {
+                volume,
+                mib,
+                base,
+                snapshot: snapshot @ Some(_),
+                ..
+            } => (
+                volume,
+                mib,
+                ImportTarget::Volume { is_thin: true },
+                Some(base),
+                snapshot,
+            ),
+            _ => return None,
         };
         Some(Self {
             job: request.id,
             name: name.to_string(),
-            target: *target,
-            bytes: vec![0; *mib as usize * MIB],
+            target,
+            base,
+            snapshot,
+            bytes: vec![0; mib as usize * MIB],
             receiver: Receiver::new(vec![Chunk::EMPTY; MAX_RING], Micros(0)),
             decoder: Decoder::new(vec![0; CHUNK]),
         })
@@ -61,6 +79,11 @@ impl Import {
         disk: &mut Disk,
     ) -> Option<Vec<u8>> {
         let key = StreamSecret::new(&key.key, key.cluster).stream(Era::BLANK, stream_of(self.job));
+        if let Some(id) = self.base.take() {
+            let mut snapshots = disk.volumes[&self.name].snapshots.iter();
+            let base = &snapshots.find(|it| it.id == id).expect("a base").bytes;
+            self.bytes[..base.len()].copy_from_slice(base);
+        }
         let mut plaintext = Plaintext::new();
         self.receiver
             .on_frame(
@@ -74,6 +97,11 @@ impl Import {
                 Record::Data { chunk } => {
                     self.bytes[chunk as usize * CHUNK..][..CHUNK].copy_from_slice(data)
                 }
+                Record::Changed {
+                    first,
+                    count,
+                    is_zero: true,
+                } => self.bytes[first as usize * CHUNK..][..count as usize * CHUNK].fill(0),
                 Record::End { digest } => self.finish(content_id(&digest), disk),
                 _ => {}
             }
@@ -93,8 +121,17 @@ impl Import {
 
     fn finish(&mut self, id: u64, disk: &mut Disk) {
         let (name, bytes) = (self.name.clone(), std::mem::take(&mut self.bytes));
-        match self.target {
-            ImportTarget::Volume { is_thin } => {
+        match (self.target, &self.snapshot) {
+            (_, Some(new)) => {
+                let volume = disk.volumes.get_mut(&name).expect("a volume");
+                volume.snapshots.push(Snapshot {
+                    name: new.name.to_string(),
+                    id: new.id,
+                    time: new.time,
+                    bytes,
+                });
+            }
+            (ImportTarget::Volume { is_thin }, None) => {
                 _ = disk.volumes.insert(
                     name,
                     Volume {
@@ -104,18 +141,17 @@ impl Import {
                     },
                 )
             }
-            ImportTarget::Template { time } => {
-                disk.pool
-                    .as_mut()
-                    .expect("a pool")
-                    .templates
-                    .push(Snapshot {
-                        name,
-                        id,
-                        time,
-                        bytes,
-                    })
-            }
+            (ImportTarget::Template { time }, None) => disk
+                .pool
+                .as_mut()
+                .expect("a pool")
+                .templates
+                .push(Snapshot {
+                    name,
+                    id,
+                    time,
+                    bytes,
+                }),
         }
         disk.finished.insert(self.job);
     }

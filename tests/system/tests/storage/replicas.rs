@@ -234,7 +234,7 @@ fn a_copy_in_trouble_costs_no_write() {
 }
 
 /// Its memory and its volume are of one moment, so its file system stays sound.
-fn goes_back_to_its_file(writer: &Writer) {
+fn goes_back_to_its_file(writer: &Writer, format: Format) {
     let cluster = &writer.cluster;
     writer.bears(|it| drop(it.good(&["guest", "save", GUEST, "--force"])));
     let restore = ["guest", "restore", GUEST, "--from", "db.hearth", "--force"];
@@ -246,17 +246,21 @@ fn goes_back_to_its_file(writer: &Writer) {
     writer.bears(|it| drop(it.good(&[&restore[..], &["--yes"]].concat())));
     let listed = cluster.good(&["volume", "list"]);
     let has = |name| listed.contains(name);
-    assert!(
-        has("data-before-1") && !has("saving") && !has("restoring"),
-        "{listed}"
-    );
+    assert!(!has("saving") && !has("restoring"), "{listed}");
+    let kept = match format {
+        Format::Pool => cluster
+            .good(&["guest", "snapshot", GUEST, "--list"])
+            .contains("before-restore-1"),
+        Format::Extents => has("data-before-1"),
+    };
+    assert!(kept, "{listed}");
     fs::remove_file(cluster.folder().join("db.hearth")).expect("it was made");
 }
 
 #[test]
 fn a_guest_is_saved_from_its_pools_and_restored_to_them() {
     let writer = writer("replicas_saved_pool", "", Format::Pool);
-    goes_back_to_its_file(&writer);
+    goes_back_to_its_file(&writer, Format::Pool);
     writer.settles();
     let [owner, _] = first_two(&writer.cluster);
     writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
@@ -267,7 +271,7 @@ fn a_guest_is_saved_from_its_pools_and_restored_to_them() {
 #[test]
 fn a_guest_is_saved_with_its_copies_and_they_grow() {
     let writer = writer("replicas_saved", "", Format::Extents);
-    goes_back_to_its_file(&writer);
+    goes_back_to_its_file(&writer, Format::Extents);
     writer.settles();
     let [owner, _] = first_two(&writer.cluster);
     writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
@@ -320,7 +324,7 @@ fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
         let said = cluster.good(&["apply", "--dry-run"]);
         assert!(said.contains("matches its configuration"), "{said}");
     }
-    goes_back_to_its_file(&writer);
+    goes_back_to_its_file(&writer, Format::of_run());
     let owner = cluster.owner(GUEST);
     writer.bears(|it| drop(it.good(&["volume", "copies", "data", "2"])));
     writer.outlives(|it| _ = it.loses_power(&[owner], seed()));

@@ -6,7 +6,7 @@
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::replication::pool::UNPROVEN_PREFIX;
-use cluster_proto::service::jobs::{JobTask, ReplicaRank};
+use cluster_proto::service::jobs::{JobTask, NewSnapshot, ReplicaRank};
 use cluster_proto::state::types::{Operation, PowerOffAction, Wanted};
 use el2_hyp::volume::Label;
 use hearth_pack::Size;
@@ -92,6 +92,26 @@ pub(crate) fn roll_back_stopped(
         return Err(Code::StalePlan.error(format!("{guest} was started meanwhile: try again")));
     }
     rollback.run(client).map(drop)
+}
+
+/// Rolls the volumes on `board` back to the snapshot `id` in one step. That copy must have been forced.
+pub(crate) fn roll_back_copy(
+    client: &mut Client,
+    guest: &GuestVolumes,
+    board: BoardId,
+    id: u64,
+    keep: &NewSnapshot,
+) -> Result<()> {
+    let set = guest.view.state.replicas(guest.guest);
+    let generation = set.map_or(0, |it| it.generation);
+    let task = JobTask::Rollback {
+        volumes: guest.wire_names(),
+        id,
+        keep: keep.clone(),
+        rank: ReplicaRank { board, generation },
+    };
+    check_not_started(client, guest)?;
+    change_catalogs(client, &guest.view, BoardSet::of(board), &task)
 }
 
 /// Describes what a rollback to the snapshot `id` does not undo.
@@ -312,16 +332,8 @@ impl Rollback {
         } = &self.guest;
         let (primary, kept) = (self.current.primary, &self.keep_as);
         let keep = new_snapshot(client, kept)?;
-        let generation = view.state.replicas(*guest).map_or(0, |it| it.generation);
-        let roll_back = |client: &mut Client, board: BoardId| {
-            let task = JobTask::Rollback {
-                volumes: self.guest.wire_names(),
-                id: self.snapshot.id,
-                keep: keep.clone(),
-                rank: ReplicaRank { board, generation },
-            };
-            check_not_started(client, &self.guest)?;
-            change_catalogs(client, view, BoardSet::of(board), &task)
+        let roll_back = |client: &mut Client, board| {
+            roll_back_copy(client, &self.guest, board, self.snapshot.id, &keep)
         };
         client.step(format!(
             "rolling {name} back; its present state becomes snapshot {kept}"

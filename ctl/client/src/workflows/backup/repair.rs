@@ -129,7 +129,8 @@ impl Request for RepairPlan {
             client.step(format!("repairing {}", damage.restic.config.location));
             damage.remove()?;
         }
-        let (BackedUp { guests, failed }, _exclusive) = self.back_up_again(client, exclusive)?;
+        let (BackedUp { guests, failed, .. }, _exclusive) =
+            self.back_up_again(client, exclusive)?;
         let problems = failed
             .iter()
             .map(|(name, why)| format!("the new backup of {name}: {why}"));
@@ -178,8 +179,15 @@ impl RepairPlan {
     ) -> Result<(BackedUp, Exclusive)> {
         let targets = renewed_guests(client)?;
         if targets.is_empty() {
-            let (guests, failed) = Default::default();
-            return Ok((BackedUp { guests, failed }, exclusive));
+            let (guests, failed, left_out) = Default::default();
+            return Ok((
+                BackedUp {
+                    guests,
+                    failed,
+                    left_out,
+                },
+                exclusive,
+            ));
         }
         // What restic does not find is a wrong file in a snapshot, which later ones would inherit.
         let is_unexplained = self.damage.is_empty() && record::knows_of_damage(&client.view()?);

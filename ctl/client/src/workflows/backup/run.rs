@@ -6,6 +6,7 @@ use hearth_pack::backup::RepositoryConfig;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::left_out::{self, LeftOutVolume};
 use super::repository::{GuestBackup, Repository};
 use super::schedule::is_backed_up;
 use super::schedule::is_scheduled;
@@ -41,6 +42,9 @@ pub struct BackedUp {
     pub guests: Vec<GuestBackup>,
     /// The errors of the others, by name. The site's configuration goes by "the site".
     pub failed: BTreeMap<String, Error>,
+    /// The volumes that belong to none of these guests. They are listed only if no guest was named.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left_out: Vec<LeftOutVolume>,
 }
 
 /// Plans backups.
@@ -68,7 +72,13 @@ impl Request for BackupRequest {
     fn run(&self, client: &mut Client, targets: Self::Found, _: &Effects) -> Result<BackedUp> {
         let exclusive = exclude_others_as(client, Some(Contender::RequestedBackup))?;
         let is_full = |guest: Option<&str>| guest.is_some() && self.full;
-        back_up(client, exclusive, targets, &is_full, Occasion::Requested).map(|it| it.0)
+        let names = Vec::from_iter(targets.iter().map(|it| it.0.clone()));
+        let left_out = match self.guests.is_empty() {
+            true => left_out::find(client, &names)?,
+            false => Vec::new(),
+        };
+        let (answer, _) = back_up(client, exclusive, targets, &is_full, Occasion::Requested)?;
+        Ok(BackedUp { left_out, ..answer })
     }
 }
 
@@ -207,7 +217,14 @@ pub(super) fn back_up(
     {
         failed.insert(SITE.into(), error);
     }
-    Ok((BackedUp { guests, failed }, exclusive))
+    Ok((
+        BackedUp {
+            guests,
+            failed,
+            left_out: Vec::new(),
+        },
+        exclusive,
+    ))
 }
 
 /// The guests to back up, with their repositories.

@@ -7,6 +7,7 @@
 mod identity;
 mod machine;
 mod matching;
+mod pool;
 mod start;
 mod stream;
 mod volumes;
@@ -94,7 +95,7 @@ pub struct Restored {
     pub epoch: u64,
     /// The size of its memory and device state in the file.
     pub bytes: u64,
-    /// The volumes that hold what the guest's own held before.
+    /// What keeps the former contents of its volumes: `snapshot NAME`, or on extents the names of volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<String>,
     /// How long the restore took once the guest was stopped.

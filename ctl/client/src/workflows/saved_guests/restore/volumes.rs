@@ -1,14 +1,18 @@
-//! Rolls a guest's volumes back to those in a file, and keeps the current ones under other names.
+//! Rolls a guest's volumes back to those in a file, and keeps their current contents.
+//!
+//! A [pool](super::pool) does that in one step. Extents get whole volumes beside the guest's, and exchange them.
 
 use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::Verdict;
 use cluster_proto::state::types::Operation;
+use cluster_proto::wire::frame::VERSION_9;
 use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
 
 use super::matching::{class, verdicts};
+use super::pool::{PoolRestore, PoolVolume};
 use crate::cluster::submit::submit;
 use crate::operations::replicas::{names_of, verdict_text};
 use crate::operations::volumes::cleanup::clean_up;
@@ -25,6 +29,9 @@ pub struct VolumeRestore {
     guest: GuestId,
     /// The guest resumes on this board too.
     pub board: BoardId,
+    /// The volumes that its pool has.
+    pool: Option<PoolRestore>,
+    /// The others.
     volumes: Vec<RestoredVolume>,
 }
 
@@ -80,7 +87,8 @@ impl VolumeRestore {
         };
         check_current_data(client, view, guest, board)?;
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
-        let (mut volumes, mut needed) = (Vec::new(), 0);
+        let (mut volumes, mut in_pool, mut needed) = (Vec::new(), Vec::new(), 0);
+        let can_patch = disk.has_pool() && view.supports(board, VERSION_9);
         // Long names are cut, so two volumes could otherwise get the same one.
         let mut taken = names_of(&view.state, guest);
         let size_of = |name: &Label, stored: &StoredVolume| {
@@ -110,18 +118,30 @@ impl VolumeRestore {
             } else {
                 bytes
             };
-            volumes.push(RestoredVolume {
-                name,
-                stored,
-                bytes,
-                is_thin,
-                current,
-            });
+            match current {
+                Some(it) if can_patch => in_pool.push(PoolVolume {
+                    name,
+                    present_bytes: it.bytes,
+                    stored,
+                    staged_as: it.staged_as,
+                }),
+                current => volumes.push(RestoredVolume {
+                    name,
+                    stored,
+                    bytes,
+                    is_thin,
+                    current,
+                }),
+            }
         }
         disk.check_space(needed, "beside the guest's current volumes, which are kept")?;
+        let pool = (!in_pool.is_empty())
+            .then(|| PoolRestore::check(client, guest, board, in_pool))
+            .transpose()?;
         Ok(Some(Self {
             guest,
             board,
+            pool,
             volumes,
         }))
     }
@@ -134,7 +154,7 @@ impl VolumeRestore {
 
     pub fn losses(&self, view: &ClusterView) -> Vec<Loss> {
         let (guest, board) = (view.guest_name(self.guest), view.board_name(self.board));
-        let mut losses = Vec::new();
+        let mut losses = Vec::from_iter(self.pool.iter().map(|it| it.loss(view)));
         for (name, CurrentVolume { bytes, kept_as, .. }) in self.replaced() {
             let text = format!(
                 "volume {name} is rolled back to when the guest was saved; what it holds now \
@@ -147,13 +167,36 @@ impl VolumeRestore {
         losses
     }
 
-    /// The names that the current volumes have afterwards.
+    /// What keeps the current contents afterwards.
     pub fn kept(&self) -> Vec<String> {
-        self.replaced().map(|it| it.1.kept_as.to_string()).collect()
+        let snapshot = self
+            .pool
+            .iter()
+            .map(|it| format!("snapshot {}", it.keep_as));
+        snapshot
+            .chain(self.replaced().map(|it| it.1.kept_as.to_string()))
+            .collect()
     }
 
-    /// Restores the volumes of the stopped guest from `path`. None of its own changes before all have arrived.
+    /// Restores the volumes of the stopped guest from `path`.
     pub fn run(&self, client: &mut Client, view: &ClusterView, path: &Path) -> Result<()> {
+        let Some(pool) = &self.pool else {
+            return self.import(client, view, path);
+        };
+        pool.run(client, path)?;
+        if self.volumes.is_empty() {
+            return Ok(());
+        }
+        // Missing volumes come last, so that they never stand beside old ones.
+        self.import(client, view, path).inspect_err(|_| {
+            if let Err(why) = pool.undo(client) {
+                client.note(format!("the other volumes stay restored: {why}"));
+            }
+        })
+    }
+
+    /// Imports whole volumes. None of the guest's own changes before all have arrived.
+    fn import(&self, client: &mut Client, view: &ClusterView, path: &Path) -> Result<()> {
         let (guest, board) = (self.guest, self.board);
         let mut created = Vec::new();
         let filled = self.volumes.iter().try_for_each(|volume| {
@@ -193,6 +236,9 @@ impl VolumeRestore {
 
     /// Reverses [`run`](Self::run) for a guest that is stopped and has not run since.
     pub fn undo(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
+        if let Some(pool) = &self.pool {
+            return pool.undo(client);
+        }
         let (guest, board) = (self.guest, self.board);
         // A keeper may have begun to copy the restored volumes to the other boards.
         if view.state.replicas(guest).is_some() {
@@ -291,6 +337,7 @@ mod tests {
         let restore = VolumeRestore {
             guest: GuestId(0),
             board: BoardId(0),
+            pool: None,
             volumes: volumes.into(),
         };
         let client = &mut fake.connect();

@@ -177,3 +177,16 @@ fn a_guest_that_has_never_run_is_backed_up_while_its_first_copy_is_away() {
     site.back_up("db");
     site.shell("restic dump --tag guest=db latest / | grep -qa rows");
 }
+
+#[test]
+fn a_backup_of_the_site_names_the_volumes_that_it_leaves_out() {
+    let group = "[[group]]\nname = 'web'\nsize = 1\nmemory = 16\nkernel = 'disks'\n\
+                 disk = [{ volume = 'root', template = 'base' }]\n";
+    let site = &mut Site::with("", group);
+    site.rig.boards(|it| it.put(GAMMA, "spare", b"kept", 1));
+    let left_out = stored(site.run(&[])).left_out;
+    let guests = Vec::from_iter(left_out.iter().map(|it| it.guest.as_deref()));
+    assert_eq!(guests, [None, Some("web-1")], "{left_out:?}");
+    assert!(left_out[0].volume == "spare" && left_out[1].volume.starts_with("web-1-root"));
+    assert_eq!(stored(site.run(&["db"])).left_out, []);
+}
