@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::sync::Mutex;
 
-use crate::log::mask::Masker;
+use crate::log::mask::{MIN_SECRET_BYTES, Masker};
 use crate::support::lock;
 
 /// It masks line by line.
@@ -25,7 +25,13 @@ impl Output {
 
     pub fn hide(&self, secrets: &[String]) {
         let (known, masker) = &mut *lock(&self.secrets);
-        known.extend(secrets.iter().flat_map(|it| it.lines().map(String::from)));
+        for secret in secrets {
+            // A short line of a longer secret, such as a brace, gives nothing away.
+            let lines = secret
+                .lines()
+                .filter(|it| it.len() >= MIN_SECRET_BYTES || *it == secret.trim_end());
+            known.extend(lines.map(String::from));
+        }
         *masker = Some(Masker::new(known.iter()));
     }
 

@@ -2,7 +2,7 @@
 
 use hearth_init_protocol::project::{COMPOSE_FILES, Files};
 
-use crate::log::mask::{is_secret, is_secret_name};
+use crate::log::mask::{MIN_SECRET_BYTES, is_secret, is_secret_name};
 
 /// The name and text of the Compose file.
 pub fn compose_file(files: &Files) -> Option<(&'static str, String)> {
@@ -33,7 +33,7 @@ pub fn secrets(files: &Files) -> Vec<String> {
     let with_parts = |(_, value): (String, String)| {
         let parts = value
             .split(['$', '{', '}'])
-            .filter(|it| *it != value && !public.contains(it));
+            .filter(|it| it.len() >= MIN_SECRET_BYTES && *it != value && !public.contains(it));
         Vec::from_iter(parts.map(String::from).chain([value.clone()]))
     };
     secrets.flat_map(with_parts).collect()

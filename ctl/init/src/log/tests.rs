@@ -84,8 +84,8 @@ fn tail_counts_lines_while_a_save_is_blocked() {
 }
 
 #[test]
-fn overlapping_and_cut_secrets_are_masked_and_short_ones_are_not() {
-    let mut masker = Masker::new(["hunter2", "er2go", "yes", ""]);
+fn overlapping_and_cut_secrets_are_masked() {
+    let mut masker = Masker::new(["hunter2", "er2go", ""]);
     assert_eq!(
         masker.mask_text(b"yes hunter2go hunting hunte"),
         "yes *** hunting ***"
@@ -95,11 +95,29 @@ fn overlapping_and_cut_secrets_are_masked_and_short_ones_are_not() {
 }
 
 #[test]
-fn switches_and_plain_numbers_are_no_secrets() {
+fn a_short_secret_is_masked_where_it_stands_alone() {
+    let masker = Masker::new(["471", "abc", "abcdef"]);
+    assert_eq!(
+        masker.mask_text(b"471 pin=471, 14710 4711 app:abc@db abcx ab abc"),
+        "*** pin=***, 14710 4711 app:***@db abcx ab ***"
+    );
+}
+
+#[test]
+fn switches_and_named_settings_are_no_secrets() {
     for (name, value, expected) in [
         ("MAX_CLIENTS", "10000", false),
         ("USE_PASSWORD", "True", false),
         ("DB_PASSWORD", "10000", true),
+        ("DOOR_CODE", "4711", true),
+        ("HTTP_PORT", "8080", false),
+        ("PUID", "1000", false),
+        ("SIM_PIN", "471", true),
+        ("db_password", "abc", true),
+        ("DB", "horse", true),
+        ("USE_TOKEN", "1", false),
+        ("PASSWORD_MIN_LENGTH", "8", false),
+        ("WORKERS", "4", false),
         ("CHAT_ID", "123456789", true),
         ("DATABASE_URL", "postgres://app:hunter2@db", true),
     ] {
@@ -108,6 +126,19 @@ fn switches_and_plain_numbers_are_no_secrets() {
 }
 
 proptest! {
+    #[test]
+    fn no_short_secret_stands_alone_after_any_division(
+        secrets in vec("[ab]{1,5}", 1..4),
+        chunks in vec("[ab ]{0,5}", 0..9),
+    ) {
+        let mut masker = Masker::new(&secrets);
+        let whole = masker.mask_text(chunks.concat().as_bytes());
+        let mut output: Vec<_> = chunks.iter().flat_map(|it| masker.push(it.as_bytes())).collect();
+        output.extend(masker.finish());
+        prop_assert_eq!(output, whole.as_bytes());
+        prop_assert!(!whole.split(' ').any(|word| secrets.iter().any(|it| it == word)));
+    }
+
     #[test]
     fn no_secret_survives_any_division(secrets in vec("[ab]{4,7}", 1..4), chunks in vec("[ab]{0,9}", 0..9)) {
         let mut masker = Masker::new(&secrets);
