@@ -6,7 +6,7 @@ use tar::EntryType;
 
 use super::error::{Result, check_count, check_size, damaged};
 use super::limits::{MAX_NAME_BYTES, MAX_XATTR_BYTES, MAX_XATTRS};
-use super::path;
+use super::{acl, path};
 use crate::formats::image_store::ImageError;
 use crate::formats::tar_reader::{Member, parse_number};
 
@@ -32,6 +32,8 @@ pub struct Inode {
     /// Seconds since 1970.
     pub mtime: u32,
     pub xattrs: Box<[Xattr]>,
+    /// It had an access control list, which is dropped.
+    pub had_acl: bool,
 }
 
 pub enum Kind {
@@ -60,6 +62,7 @@ impl Inode {
             gid: 0,
             mtime: 0,
             xattrs: Box::default(),
+            had_acl: false,
         }
     }
 
@@ -84,11 +87,12 @@ impl Inode {
         };
         Ok(Self {
             kind: Kind::of(member, number)?,
-            mode: header.mode().unwrap_or(0) & PERMISSION_BITS,
+            mode: acl::restrict(member, header.mode().unwrap_or(0) & PERMISSION_BITS),
             uid: id("uid", header.uid().unwrap_or(0))?,
             gid: id("gid", header.gid().unwrap_or(0))?,
             mtime: mtime.unwrap_or(0).try_into().unwrap_or(u32::MAX),
             xattrs: xattrs(member)?,
+            had_acl: acl::is_present(member),
         })
     }
 

@@ -35,6 +35,22 @@ impl MergedImage {
             tree.apply(layer, member)
         })?;
         let (inodes, paths) = tree.into_paths(ROOT_FOLDER);
+        let mut with_acl = paths.iter().filter(|it| inodes[it.0].had_acl);
+        if let Some((_, path)) = with_acl.next() {
+            let path = path
+                .strip_prefix(ROOT_FOLDER.as_bytes())
+                .unwrap_or(path)
+                .escape_ascii();
+            let others = match with_acl.count() {
+                0 => String::new(),
+                count => format!(" and {count} more"),
+            };
+            task.observer.note(&format!(
+                "{} has access control lists on {path}{others}, which are dropped. Nobody gains access to those \
+                 files, but a user may lose it",
+                task.name
+            ));
+        }
         Ok(Self {
             config,
             layers,

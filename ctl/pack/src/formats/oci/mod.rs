@@ -7,6 +7,7 @@
 //! `documents`. `blob` verifies and reads its layers, `tree` applies them to each other, `merge` writes the result as a
 //! tar stream, and `squashfs` converts that. All of it is a stranger's input, within `limits`.
 
+mod acl;
 mod blob;
 mod digest;
 mod documents;

@@ -1,5 +1,6 @@
 //! Tests of container images. Every registry that they name is one that they have started on loopback.
 
+mod acls;
 mod files;
 mod front;
 mod layers;
