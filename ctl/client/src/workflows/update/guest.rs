@@ -211,6 +211,16 @@ impl GuestUpdate {
                 self.request.timeout().as_secs()
             )),
         }
+        if self.should_run && !self.request.back {
+            let clients = if self.has_projects {
+                "clients of a tunnel"
+            } else {
+                "its clients"
+            };
+            steps.push(format!(
+                "going back also undoes what {clients} have written during the trial, and keeps that as snapshot {FAILED}"
+            ));
+        }
         if self.has_shares {
             steps.push("what is written to its shares on a NAS does not go back".into());
         }

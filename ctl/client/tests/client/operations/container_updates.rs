@@ -102,6 +102,7 @@ fn updates_keep_one_way_back_which_needs_no_registry() {
         &Image::tiny("v1").digest(),
         "pre-update-",
         "within 300 s",
+        "during the trial, and keeps that as snapshot failed-update",
         "3 MiB, such as /root/notes (2 MiB)",
     ] {
         assert!(shown.contains(part), "{shown}");
@@ -347,6 +348,20 @@ fn an_exit_a_timeout_and_cancelling_go_back_with_the_data() {
         );
         assert_runs(rig, client, "v1", "good");
         assert_eq!(snapshot_names(client), ["failed-update"]);
+        let kept = rig.boards(|it| {
+            let mut datasets = (ALPHA..=GAMMA)
+                .flat_map(|board| {
+                    it.datasets(board)
+                        .into_iter()
+                        .map(move |name| (board, name))
+                })
+                .collect::<Vec<_>>();
+            datasets.retain(|it| it.1.ends_with("@failed-update"));
+            datasets
+                .iter()
+                .any(|(board, name)| it.read(*board, name, 4).unwrap() == b"ruin")
+        });
+        assert!(kept, "what was written during the trial is lost");
     }
 }
 
