@@ -218,7 +218,8 @@ impl GuestUpdate {
                 "its clients"
             };
             steps.push(format!(
-                "going back also undoes what {clients} have written during the trial, and keeps that as snapshot {FAILED}"
+                "going back also undoes what {clients} have written during the trial, and keeps that as snapshot \
+                 {FAILED}"
             ));
         }
         if self.has_shares {
