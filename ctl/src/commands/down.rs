@@ -80,9 +80,14 @@ fn shut_down(target: &Target, name: &str) -> Result<Readiness> {
     // A lab can be named from any folder, which may have no configuration or that of another cluster.
     let mut files = contents.cluster.iter().chain([&target.cluster]);
     let Some(cluster) = files.find(|it| it.exists()) else {
-        return Ok(Readiness::NotShutDown(
-            "the cluster's configuration was not found".into(),
-        ));
+        return match &contents.cluster {
+            Some(path) => Err(Code::NotFound.error(format!(
+                "lab {name} stays up, since its configuration {} is gone. Name it with --cluster; {}",
+                path.display(),
+                force_advice(name)
+            ))),
+            None => Ok(Readiness::NotShutDown("the lab has no configuration".into())),
+        };
     };
     let target = Target {
         cluster: cluster.clone(),

@@ -46,6 +46,26 @@ pub struct CurrentCopies {
     pub unproven: BoardSet,
 }
 
+/// The volumes that a guest's snapshots cover: all that persist, except read-only ones that another guest has too.
+pub fn own_volumes(view: &ClusterView, guest: GuestId) -> Vec<Label> {
+    let all = view.state.volumes.iter().flatten();
+    let is_shared = |volume: &Volume| {
+        let is_others =
+            |it: &&Volume| it.guest != guest && Some(it.guest) != view.state.successor(guest);
+        let mut others = view.state.volumes.iter().flatten().filter(is_others);
+        others.any(|it| {
+            it.kind == VolumeKind::Local && it.name == volume.name && it.board == volume.board
+        })
+    };
+    all.filter(|it| {
+        it.guest == guest
+            && it.kind != VolumeKind::Ephemeral
+            && !(is_read_only(&view.state, it) && is_shared(it))
+    })
+    .filter_map(|it| Label::new(&it.name))
+    .collect()
+}
+
 impl GuestVolumes {
     pub fn query(client: &mut Client, name: &str) -> Result<Self> {
         let mut view = client.view()?;
@@ -58,23 +78,7 @@ impl GuestVolumes {
         if is_doubtful && awaits_keeper(&view, guest) {
             view = view_when_verified(client, guest)?;
         }
-        let all = view.state.volumes.iter().flatten();
-        let is_shared = |volume: &Volume| {
-            let is_others =
-                |it: &&Volume| it.guest != guest && Some(it.guest) != view.state.successor(guest);
-            let mut others = view.state.volumes.iter().flatten().filter(is_others);
-            others.any(|it| {
-                it.kind == VolumeKind::Local && it.name == volume.name && it.board == volume.board
-            })
-        };
-        let volumes: Vec<_> = all
-            .filter(|it| {
-                it.guest == guest
-                    && it.kind != VolumeKind::Ephemeral
-                    && !(is_read_only(&view.state, it) && is_shared(it))
-            })
-            .filter_map(|it| Label::new(&it.name))
-            .collect();
+        let volumes = own_volumes(&view, guest);
         let boards = boards_of(&view.state, guest);
         let disks = match volumes.is_empty() {
             true => Vec::new(),

@@ -15,6 +15,7 @@ use super::matching::{class, verdicts};
 use super::pool::{PoolRestore, PoolVolume};
 use crate::cluster::submit::submit;
 use crate::operations::replicas::{names_of, verdict_text};
+use crate::operations::snapshots::copies::own_volumes;
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{CopyState, copy_state, disk, mib, no_disk};
 use crate::operations::volumes::import::summarize;
@@ -89,6 +90,8 @@ impl VolumeRestore {
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
         let (mut volumes, mut in_pool, mut needed) = (Vec::new(), Vec::new(), 0);
         let can_patch = disk.has_pool() && view.supports(board, VERSION_9);
+        // A guest's snapshots leave out a volume that it shares, so no command could delete one there.
+        let unshared = own_volumes(view, guest);
         // Long names are cut, so two volumes could otherwise get the same one.
         let mut taken = names_of(&view.state, guest);
         let size_of = |name: &Label, stored: &StoredVolume| {
@@ -119,7 +122,7 @@ impl VolumeRestore {
                 bytes
             };
             match current {
-                Some(it) if can_patch => in_pool.push(PoolVolume {
+                Some(it) if can_patch && unshared.contains(&name) => in_pool.push(PoolVolume {
                     name,
                     present_bytes: it.bytes,
                     stored,
@@ -187,7 +190,7 @@ impl VolumeRestore {
         if self.volumes.is_empty() {
             return Ok(());
         }
-        // Missing volumes come last, so that they never stand beside old ones.
+        // Missing and shared volumes come last, so that they never stand beside old ones.
         self.import(client, view, path).inspect_err(|_| {
             if let Err(why) = pool.undo(client) {
                 client.note(format!("the other volumes stay restored: {why}"));
@@ -236,12 +239,11 @@ impl VolumeRestore {
 
     /// Reverses [`run`](Self::run) for a guest that is stopped and has not run since.
     pub fn undo(&self, client: &mut Client, view: &ClusterView) -> Result<()> {
-        if let Some(pool) = &self.pool {
-            return pool.undo(client);
-        }
         let (guest, board) = (self.guest, self.board);
-        // A keeper may have begun to copy the restored volumes to the other boards.
-        if view.state.replicas(guest).is_some() {
+        if let Some(pool) = &self.pool {
+            pool.undo(client)?;
+        } else if view.state.replicas(guest).is_some() {
+            // A keeper may have begun to copy the restored volumes to the other boards.
             client.uncancellable(|client| submit(client, Operation::Force { guest, board }))?;
         }
         for (name, current) in self.replaced() {

@@ -28,7 +28,6 @@ use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{disks, mib};
 use crate::operations::volumes::import::{Change, Changes, Patch};
 use crate::operations::volumes::job::new_job_id;
-use crate::operations::volumes::task::wire_name;
 use crate::operations::volumes::volume_name;
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::workflows::backup::snapshot::RESTORE_PREFIX;
@@ -127,18 +126,6 @@ impl PoolRestore {
     /// Makes the file's contents a snapshot of each volume, and returns its ID.
     fn stage(&self, client: &mut Client, guest: &GuestVolumes, path: &Path) -> Result<u64> {
         let board = BoardSet::of(self.board);
-        // A rollback keeps a volume's size.
-        for volume in self
-            .volumes
-            .iter()
-            .filter(|it| it.present_bytes < it.stored.bytes)
-        {
-            let task = JobTask::Grow {
-                name: wire_name(&volume.name),
-                mib: mib(volume.stored.bytes)?,
-            };
-            change_catalogs(client, &guest.view, board, &task)?;
-        }
         let base_name = temporary_name(guest, "base");
         let base = new_snapshot(client, &base_name)?;
         let task = JobTask::Snapshot {
@@ -220,7 +207,7 @@ fn discard_temporary(client: &mut Client, guest: &GuestVolumes) -> Result<()> {
     Ok(())
 }
 
-/// Lists exactly these volumes, which may include a read-only one that other guests have too.
+/// Lists exactly these volumes. The guest may have others, which the board lacks.
 fn query(client: &mut Client, guest: GuestId, volumes: &[PoolVolume]) -> Result<GuestVolumes> {
     let view = client.view()?;
     let boards = boards_of(&view.state, guest);
