@@ -22,6 +22,10 @@ fn start(test: &str, boards: &'static [&'static str]) -> Cluster {
     let lab = "smp = 1\nmemory = 1400\ndisk_size = '8G'\ncache = 'unsafe'\ngateway = true\n";
     let package = Package::default().on(boards).in_lab(lab);
     let cluster = Cluster::new(test, &package);
+    // A single board would otherwise be standalone, and answer no tool.
+    let text = package.configuration();
+    let text = text.replace("[cluster]\n", "[cluster]\nstandalone = false\n");
+    fs::write(cluster.folder().join("cluster.toml"), text).unwrap();
     cluster.use_gateway();
     cluster.bring_up();
     cluster

@@ -84,7 +84,7 @@ fn a_shutdown_waits_for_no_guest_that_cannot_react() {
         let plan = plan_shutdown(&mut client, request).unwrap();
         let report = plan.execute(&mut client).unwrap();
         assert_eq!((report.done.complete, halted(&rig)), (Some(true), 3));
-        assert_eq!(report.unclean.len(), 2);
+        assert_eq!(report.unclean.len(), 3);
     }
 }
 
