@@ -58,25 +58,61 @@ fn what_was_acknowledged_outlives_whatever_happens() {
     );
 }
 
+/// The seed's plan with a failover delay and further fences.
+fn with_fences(seed: u64) -> Plan {
+    let (mut plan, mut dice) = (design(seed), Dice::new(!seed));
+    // Two copies do not survive a failing disk together with a lost board.
+    plan.strikes.retain(|it| !matches!(it.1, Strike::Fail(..)));
+    for _ in 0..8 {
+        let fence = (
+            dice.below(50_000),
+            Strike::Fence(dice.pick(plan.copies.into())),
+        );
+        plan.strikes
+            .insert(dice.pick(plan.strikes.len() + 1), fence);
+    }
+    // The boards must know of the delay before the first fence.
+    let delay = [(1, Strike::DelayFailover), (300_000, Strike::Loss(0))];
+    plan.strikes.splice(..0, delay);
+    plan
+}
+
+#[test]
+fn a_rolled_back_copy_wins_after_a_reform_although_its_disk_names_a_dropped_member() {
+    const SEED: u64 = 951_705_746;
+    run(SEED, &with_fences(SEED), None)
+        .1
+        .expect("the guest starts");
+    for seed in 1..=3 {
+        let plan = Plan {
+            copies: 3,
+            formats: Formats::Pools,
+            idle_ratio: 16,
+            strikes: vec![
+                (100_000, Strike::Snapshot),
+                (200_000, Strike::Stall(true)),
+                (1, Strike::Restart),
+                // No owner is left to tell the other disks.
+                (500_000, Strike::Resize(1)),
+                (1, Strike::Rollback),
+                (500_000, Strike::Reform),
+            ],
+        };
+        let (stats, result) = run(seed, &plan, None);
+        result.expect("the guest starts");
+        assert!(
+            stats
+                .never_seen(&["resized", "rolled_back", "reform"])
+                .is_empty()
+        );
+    }
+}
+
 #[test]
 fn a_guest_that_resumes_on_its_fenced_board_loses_no_request() {
     let (mut stats, first) = (Stats::default(), seed());
     for seed in first..first + campaign(20, 1_000) {
-        let (mut plan, mut dice) = (design(seed), Dice::new(!seed));
-        // Two copies do not survive a failing disk together with a lost board.
-        plan.strikes.retain(|it| !matches!(it.1, Strike::Fail(..)));
-        for _ in 0..8 {
-            let fence = (
-                dice.below(50_000),
-                Strike::Fence(dice.pick(plan.copies.into())),
-            );
-            plan.strikes
-                .insert(dice.pick(plan.strikes.len() + 1), fence);
-        }
-        // The boards must know of the delay before the first fence.
-        let delay = [(1, Strike::DelayFailover), (300_000, Strike::Loss(0))];
-        plan.strikes.splice(..0, delay);
-        let (run, failure) = run_plan(seed, plan);
+        let (run, failure) = run_plan(seed, with_fences(seed));
         assert!(failure.is_none(), "{failure:#?}");
         stats.add(&run);
     }

@@ -5,6 +5,7 @@
 
 use core::ops::Range;
 
+use cluster_proto::ids::BoardSet;
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::tombstones::Tombstones;
@@ -69,13 +70,14 @@ pub fn replaced(volume: Option<&DatasetInfo<'_>>, contents: &Metadata) -> Metada
 /// For a rollback. The volume stays the replica that it was, and its lineage shows a resync what differs.
 ///
 /// Its generation grows, so that it outranks the copies that are not rolled back even if the cluster state is lost.
+/// It has been forced, so it is the only member: a reform must not make it wait for a copy that was dropped since.
 pub fn rolled_back(volume: &DatasetInfo<'_>, snapshot: &Metadata, rank: ReplicaRank) -> Metadata {
     let mut metadata = volume.metadata();
     if let Some(mut replica) =
         ReplicaMetadata::read(&metadata.replication).filter(|it| it.name != 0)
     {
         replica.generation = replica.generation.max(rank.generation).saturating_add(1);
-        replica.members.set(rank.board, true);
+        replica.members = BoardSet::of(rank.board);
         metadata.replication[..ReplicaMetadata::BYTES].copy_from_slice(&replica.to_bytes());
     }
     metadata.replication[LINEAGE].copy_from_slice(&lineage_with(volume, snapshot));
