@@ -4,6 +4,7 @@
 //! otherwise. `roles` switches between them, and `changes` takes an operator's requests.
 
 mod changes;
+mod dismissal;
 mod keeping;
 mod roles;
 
@@ -26,6 +27,7 @@ use super::requests::{Chunks, GuestRequest, Requests};
 use super::store::{Outcome, Store, StoreCompletion, StoreRequest};
 use super::view::ClusterView;
 use changes::LastChange;
+use dismissal::Dismissal;
 use keeping::Keeping;
 
 /// The chunks that each end of a stream buffers, for retransmission and reordering.
@@ -82,6 +84,7 @@ pub struct ReplicaGroup<S> {
     /// The view belongs to a newer era than the current role.
     has_era_changed: bool,
     is_retired: bool,
+    dismissal: Option<Dismissal>,
     /// A write to the disk has failed, so the replica is incomplete until it is resynced.
     has_disk_failed: bool,
     /// It had failed before the guest started or arrived here.
@@ -126,6 +129,7 @@ impl<S: Store> ReplicaGroup<S> {
             has_reported_overruling: false,
             has_era_changed: false,
             is_retired: false,
+            dismissal: None,
             has_disk_failed: false,
             began_failed: false,
             has_lost_requests: false,
@@ -319,6 +323,7 @@ impl<S: Store> ReplicaGroup<S> {
             && self.store.acquire_ring()
         {
             follower.enqueue(&mut self.store, &body);
+            self.dismissal = self.dismissal.and(Some(Dismissal::Heard));
         }
     }
 
@@ -329,6 +334,9 @@ impl<S: Store> ReplicaGroup<S> {
             .collect(&mut |slot, offset, bytes| self.requests.deliver(slot, offset, bytes, host));
         while let Some(completion) = self.store.next_completion() {
             self.complete(completion, host);
+        }
+        if self.is_dismissed() {
+            self.poll_dismissal(now);
         }
         self.update_role(now, host);
         if self.is_out_of_service() {
@@ -505,7 +513,7 @@ impl<S: Store> ReplicaGroup<S> {
                 follower.answer(send);
             }
         }
-        if !self.is_idle() {
+        if !self.is_idle() || self.is_dismissed() {
             return now.after(POLL_INTERVAL);
         }
         if self.must_stop_following() {

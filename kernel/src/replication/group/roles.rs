@@ -31,7 +31,7 @@ impl<S: Store> ReplicaGroup<S> {
             self.epoch = view.epoch;
         }
         self.follow_keeper(&view);
-        self.view = Some(view);
+        (self.view, self.dismissal) = (Some(view), None);
     }
 
     /// Prepares for the requests of a guest that is on this board now. Returns false if there is no memory.
@@ -53,7 +53,7 @@ impl<S: Store> ReplicaGroup<S> {
 
     /// Winds the group down, because the cluster state no longer has this replica.
     pub fn retire(&mut self) {
-        self.is_retired = true;
+        (self.is_retired, self.dismissal) = (true, None);
     }
 
     /// Retires the group unless a guest uses it, and returns true if it is retired. A group whose disk has failed

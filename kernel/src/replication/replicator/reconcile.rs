@@ -478,9 +478,10 @@ fn update_group<D: DiskDriver>(
             replica.endpoints.clear();
             replica.conversion = Some(Conversion::RecordingSoleCopy);
         }
+        (None, _) if is_same => replica.group.dismiss(local.era, state.epoch(id)),
         (None, _) => replica.group.retire(),
     }
-    has_all_endpoints && !replica.group.is_retired()
+    has_all_endpoints && !replica.group.is_retired() && !replica.group.is_dismissed()
 }
 
 /// The names of a guest's replicated volumes.

@@ -421,7 +421,7 @@ impl Node {
         };
         match ClusterView::new(state, &local, GUEST) {
             Some(view) => self.wake_group().set_view(view),
-            None => self.wake_group().retire(),
+            None => self.wake_group().dismiss(local.era, state.epoch(GUEST)),
         }
         if self.group().is_named_keeper() {
             self.wake_group().begin_keeping(true);

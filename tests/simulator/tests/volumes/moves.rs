@@ -2,7 +2,7 @@
 
 use simulator::dice::Dice;
 use simulator::stats::Stats;
-use simulator::volumes::{Formats, Plan, Strike, Strikes, run_plan};
+use simulator::volumes::{Formats, Plan, Strike, Strikes, run, run_plan};
 
 use crate::sample::{campaign, seed};
 
@@ -36,6 +36,26 @@ fn the_guest_runs_from_the_old_copy_if_the_sender_dies_during_a_move() {
         ]
     });
     assert_eq!(stats.never_seen(&["replica_moved"]), [""; 0]);
+}
+
+#[test]
+fn a_board_that_learns_late_of_its_copys_removal_keeps_following_after_a_move_to_it() {
+    const SEED: u64 = 951_705_649;
+    let plan = Plan {
+        copies: 3,
+        formats: Formats::Pools,
+        idle_ratio: 15,
+        strikes: vec![
+            (0, Strike::Resize(2)),
+            (0, Strike::MoveReplica(1)),
+            (0, Strike::AwaitResync(2)),
+            (2_679, Strike::Kill(0)),
+            (0, Strike::ExpectWrites),
+        ],
+    };
+    run(SEED, &plan, None)
+        .1
+        .expect("the new copy stays in sync");
 }
 
 #[test]
