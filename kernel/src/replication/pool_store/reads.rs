@@ -88,6 +88,10 @@ impl<A: PoolAccess> PoolStore<A> {
     #[cold]
     fn repair_in_place(&mut self, sectors: Sectors, at: usize) -> storage::Result<()> {
         let (mut queue, ring) = self.access.lock();
+        // A running checkpoint may have copied the bad bytes, and a full pool could not relocate the block then.
+        if queue.pool().is_applying() && !catalog::Headroom::of(queue.pool()).is_ample() {
+            return Err(Error::Busy);
+        }
         let (block, data) = (
             (sectors.first / BLOCK_SECTORS) as u32,
             &ring[at..][..sectors.count as usize * SECTOR],
@@ -189,7 +193,7 @@ impl<A: PoolAccess> PoolStore<A> {
                 at,
             } = self.ring_transfers[index];
             // A checkpoint may have copied the bad bytes, and a read would not see that until it has committed. A full
-            // pool leaves that case to the next scrub.
+            // pool has waited for that checkpoint instead.
             let must_relocate = match step {
                 Step::RepairingVolume => {
                     let (queue, _) = self.access.lock();
