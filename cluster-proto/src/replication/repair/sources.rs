@@ -70,8 +70,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         Poll::Ready(())
     }
 
-    /// A replica that is being resynced has sent a block whose version it cannot prove. Unless the checksum refutes
-    /// those bytes they may be the only good copy, so the replica takes a snapshot before it is overwritten.
+    /// A replica that is being resynced has sent a block whose version it cannot prove. Those bytes may be the only
+    /// good copy, so the replica takes a snapshot before it is overwritten. The checksum cannot refute them: they may
+    /// come from a later write, which this disk has lost in a power cut.
     fn keep_unproven_block(
         &mut self,
         repair: &Repair,
@@ -82,9 +83,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(theirs) = self.fetch.as_mut().map(Fetch::bytes) else {
             return Poll::Ready(());
         };
-        let may_be_good = if repair.snapshot.is_some() || is_void(board, &block) {
-            // No checksum is at hand, but a hole is not worth keeping.
-            theirs.iter().any(|it| *it != 0)
+        let has_data = theirs.iter().any(|it| *it != 0);
+        // Zeros are worth keeping only if the checksum asks for them.
+        let may_be_good = if has_data || repair.snapshot.is_some() || is_void(board, &block) {
+            has_data
         } else {
             board.memory(at, block.bytes()).swap_with_slice(theirs);
             let verified = verify(board, block, at);
