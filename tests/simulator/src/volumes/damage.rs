@@ -7,6 +7,7 @@ use cluster_proto::replication::queue::SectorRange;
 
 use super::checksums::{BLOCK_SECTORS, BlockId, blocks_of};
 pub use super::disk::Decay;
+use super::disk::Disk as _;
 use super::node::Node;
 use super::world::{GUEST, World};
 use crate::violation::{Violation, violation};
@@ -76,6 +77,14 @@ impl World {
     pub(super) fn note_power_cut(&mut self, at: usize) {
         if self.expects_repair {
             let mut blocks = Vec::from_iter(self.guest.unflushed());
+            // The only pool may fall back to a damaged version that the extents have overwritten. They cannot prove
+            // their own version, which may be torn, or keep it in a snapshot.
+            let mut pools = self.boards.iter_mut().filter_map(Node::pool);
+            if let (Some(pool), None) = (pools.next(), pools.next())
+                && pool.drive().has_decayed
+            {
+                self.beyond_repair.extend(&blocks);
+            }
             blocks.extend(
                 self.boards[at]
                     .pool()

@@ -339,6 +339,45 @@ fn a_damaged_block_that_is_partly_written_without_its_good_copy_stays_an_error()
     assert!(failure.is_none(), "{failure:#?}");
 }
 
+/// In this seed's plan the guest overwrites unreadable blocks of its board's pool, and all boards lose their power.
+const OVERWRITTEN_DAMAGE: u64 = 951_705_806;
+
+fn overwritten_damage_on_pools() -> Plan {
+    Plan {
+        formats: Formats::Pools,
+        ..plan(OVERWRITTEN_DAMAGE, damage_and_outage)
+    }
+}
+
+#[test]
+fn a_damaged_block_whose_overwrite_is_torn_on_extents_stays_an_error() {
+    let plan = plan(OVERWRITTEN_DAMAGE, damage_and_outage);
+    let failure = run_plan(OVERWRITTEN_DAMAGE, plan).1;
+    assert!(failure.is_none(), "{failure:#?}");
+}
+
+#[test]
+fn an_unflushed_version_of_a_damaged_block_is_kept_when_its_copy_returns_late() {
+    let mut plan = overwritten_damage_on_pools();
+    let boot = plan
+        .strikes
+        .iter()
+        .position(|it| matches!(it.1, Strike::Boot(1)));
+    plan.strikes.truncate(boot.expect("all boards boot"));
+    plan.strikes.push((15_000_000, Strike::Boot(1)));
+    let failure = run_plan(964, plan).1;
+    assert!(failure.is_none(), "{failure:#?}");
+}
+
+#[test]
+fn a_checkpoint_does_not_undo_a_repair_on_a_pool_with_little_space() {
+    // The damaged copy is the owner's, and then a follower's.
+    for seed in [70, 134] {
+        let failure = run_plan(seed, overwritten_damage_on_pools()).1;
+        assert!(failure.is_none(), "{failure:#?}");
+    }
+}
+
 #[test]
 fn damage_of_the_only_copy_is_an_error_on_every_later_copy() {
     holds(damage_of_the_only_copy);
