@@ -59,12 +59,15 @@ impl World {
     /// The guest writes `range`. If that changes a part of a damaged block while the other copies are out of sync, no
     /// disk has the whole block any more: the owner lacks the old sectors, and the others the new ones.
     pub(super) fn note_partial_write(&mut self, range: SectorRange) {
+        let first = range.first as usize;
+        let edges = [first, first + range.sectors as usize].into_iter();
+        let inner = edges.filter(|it| it % BLOCK_SECTORS != 0);
+        let blocks = inner.map(|it| (usize::from(range.volume), it / BLOCK_SECTORS));
         if self.expects_repair && self.newest().in_sync(GUEST).len() < 2 {
-            let first = range.first as usize;
-            let edges = [first, first + range.sectors as usize].into_iter();
-            let inner = edges.filter(|it| it % BLOCK_SECTORS != 0);
-            self.beyond_repair
-                .extend(inner.map(|it| (usize::from(range.volume), it / BLOCK_SECTORS)));
+            self.beyond_repair.extend(blocks);
+        } else if self.is_only_pool_damaged() {
+            // The pool has no checksum for the result, so extents can repair it only while they stay in sync.
+            self.unprovable.extend(blocks);
         }
         let is_on_damaged_disk =
             (self.owner()).is_some_and(|at| self.boards[at].disk().drive().has_decayed);
@@ -79,11 +82,9 @@ impl World {
             let mut blocks = Vec::from_iter(self.guest.unflushed());
             // The only pool may fall back to a damaged version that the extents have overwritten. They cannot prove
             // their own version, which may be torn, or keep it in a snapshot.
-            let mut pools = self.boards.iter_mut().filter_map(Node::pool);
-            if let (Some(pool), None) = (pools.next(), pools.next())
-                && pool.drive().has_decayed
-            {
+            if self.is_only_pool_damaged() {
                 self.beyond_repair.extend(&blocks);
+                self.beyond_repair.extend(&self.unprovable);
             }
             blocks.extend(
                 self.boards[at]
@@ -93,6 +94,11 @@ impl World {
             );
             self.note_unshared_writes(blocks);
         }
+    }
+
+    fn is_only_pool_damaged(&mut self) -> bool {
+        let mut pools = self.boards.iter_mut().filter_map(Node::pool);
+        pools.next().is_some_and(|it| it.drive().has_decayed) && pools.next().is_none()
     }
 
     /// Another copy may lack writes to these blocks. Pools record a write by chunk, so that copy cannot prove that it

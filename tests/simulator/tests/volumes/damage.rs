@@ -350,10 +350,12 @@ fn overwritten_damage_on_pools() -> Plan {
 }
 
 #[test]
-fn a_damaged_block_whose_overwrite_is_torn_on_extents_stays_an_error() {
-    let plan = plan(OVERWRITTEN_DAMAGE, damage_and_outage);
-    let failure = run_plan(OVERWRITTEN_DAMAGE, plan).1;
-    assert!(failure.is_none(), "{failure:#?}");
+fn a_damaged_block_whose_overwrite_extents_cannot_prove_stays_an_error() {
+    // The overwrite is torn with the first seed, and partial with the others.
+    for seed in [OVERWRITTEN_DAMAGE, 92, 154] {
+        let failure = run_plan(seed, plan(OVERWRITTEN_DAMAGE, damage_and_outage)).1;
+        assert!(failure.is_none(), "{failure:#?}");
+    }
 }
 
 #[test]
