@@ -200,7 +200,7 @@ pub fn import(
         .inspect_err(|_| _ = delete_incomplete(open, name))?;
     open.settle()?;
     detach_siblings(open, name)?;
-    // The new contents are no replica, and share no history with the old. Tombstones belong to the name, as snapshots do.
+    // The new contents are no replica, and share no history with the old. Tombstones stay with the name.
     metadata.id = new_contents_id()?;
     metadata.replication[..Tombstones::OFFSET].fill(0);
     set_lineage(&mut metadata, &lineage);

@@ -67,8 +67,8 @@ fn long_absence(dice: &mut Dice, copies: usize) -> Strikes {
     let mut strikes = vec![
         (BUSY / 8, Strike::Snapshot),
         (BUSY / 4, Strike::Kill(absent)),
-        // If that was the owner, a follower may be ahead of the next one. Only an owner that has not restarted can prove
-        // that those writes were never acknowledged, so it gets the time to resync that follower.
+        // If that was the owner, a follower may be ahead of the next one. Only an owner that has not restarted can
+        // prove that those writes were never acknowledged, so it gets the time to resync that follower.
         (1, Strike::Idle(true)),
         (RECOVERY, Strike::Idle(false)),
     ];
