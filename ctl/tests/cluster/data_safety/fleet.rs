@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use storage::dataset_info::Role;
 use test_boards::{DISK_KERNEL, FakeDisk};
@@ -203,6 +203,20 @@ impl Fleet {
         let names = real.boards.with(move |it| it.datasets(board));
         let mut roles = names.iter().map(|it| Role::parse(it));
         roles.any(|it| matches!(it, Some(Role::IncompleteVolume(_))))
+    }
+
+    /// Waits until `lacks` has nothing to complain about. A busy machine slows real boards, so their clock counts.
+    pub fn eventually(&self, lacks: impl Fn() -> Option<String>) {
+        let begun = Instant::now();
+        let now = || match self {
+            Self::Real(real, _) => real.boards.with(|it| it.now()),
+            Self::Scripted(_) => begun.elapsed(),
+        };
+        let deadline = now() + crate::boards::TIMEOUT;
+        while let Some(complaint) = lacks() {
+            assert!(now() < deadline, "{complaint}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
     }
 
     pub fn state(&self) -> Box<test_kit::FullState> {

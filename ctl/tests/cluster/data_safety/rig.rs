@@ -6,7 +6,6 @@ use std::fs;
 use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 use cluster_proto::state::types::{Class, Manager, Phase, Service, VolumeKind, Wanted};
 use el2_hyp::record::header::{Header, VERSIONS};
@@ -17,7 +16,7 @@ use nix::unistd::Pid;
 use super::fleet::{Fleet, volume_with};
 use super::{Row, Step};
 use crate::NAMES;
-use crate::boards::{TIMEOUT, command};
+use crate::boards::command;
 
 /// The cluster from which every row starts. `db.hearth` is a saved `db` of another cluster.
 pub const CLUSTER: &str = "\
@@ -69,7 +68,7 @@ pub fn run(row: &Row) {
     let before = rig.inventory();
     row.steps.iter().for_each(|step| rig.take(step));
     let expected: BTreeSet<_> = row.changes.iter().map(ToString::to_string).collect();
-    eventually(|| {
+    rig.fleet.eventually(|| {
         let found = differences(&before, &rig.inventory());
         (found != expected).then(|| format!("expected {expected:#?}, found {found:#?}"))
     });
@@ -82,15 +81,6 @@ fn differences(before: &BTreeSet<String>, after: &BTreeSet<String>) -> BTreeSet<
     let gone = before.iter().map(key).filter(|it| !keys.contains(it));
     let gone = gone.map(|key| format!("{key}: gone"));
     after.difference(before).cloned().chain(gone).collect()
-}
-
-/// Waits until `lacks` has nothing to complain about.
-fn eventually(lacks: impl Fn() -> Option<String>) {
-    let begun = Instant::now();
-    while let Some(complaint) = lacks() {
-        assert!(begun.elapsed() < TIMEOUT, "{complaint}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Writes the files that the configuration and the rows name, and returns the class of the board that saved `db`.
@@ -155,7 +145,7 @@ impl Rig {
     }
 
     fn wait_until_well(&self) {
-        eventually(|| {
+        self.fleet.eventually(|| {
             let output = self.command("status --check").output().unwrap();
             (!output.status.success()).then(|| text(&output))
         });
@@ -292,7 +282,9 @@ impl Rig {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let child = child.spawn().unwrap();
-        eventually(|| (!NAMES.iter().any(is_filling)).then(|| format!("{line} fills no volume")));
+        self.fleet.eventually(|| {
+            (!NAMES.iter().any(is_filling)).then(|| format!("{line} fills no volume"))
+        });
         kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).unwrap();
         check(line, &child.wait_with_output().unwrap(), 3, "cancelled");
         self.fleet.stall(false);
@@ -300,7 +292,7 @@ impl Rig {
 
     fn power(&self, board: &str, on: bool) {
         self.fleet.power(board, on);
-        eventually(|| {
+        self.fleet.eventually(|| {
             let state = self.fleet.state();
             let is_in = state
                 .boards()
@@ -335,7 +327,7 @@ impl Rig {
             Step::Off(board) => self.power(board, false),
             Step::On(board) => self.power(board, true),
             Step::Idle => fleet.script().idle(),
-            Step::Await(entry) => eventually(|| {
+            Step::Await(entry) => self.fleet.eventually(|| {
                 let all = self.inventory();
                 (!all.contains(entry)).then(|| format!("no {entry:?} in {all:#?}"))
             }),
