@@ -91,12 +91,10 @@ fn a_guest_from_a_disk_image_is_the_same_machine_at_its_new_site() {
     fleet.values["userDataSecrets"] = json!(["till"]);
     fleet.api.install(&fleet.values);
     for site in ["narvik", "tromso"] {
-        fleet.apply(&json!({
-            "apiVersion": "v1",
-            "kind": "Secret",
-            "metadata": { "name": "till", "namespace": format!("hearth-site-{site}") },
-            "stringData": { "userdata": "#cloud-config\ntimezone: Europe/Oslo\n" },
-        }));
+        let namespace = format!("--namespace=hearth-site-{site}");
+        let data = "--from-literal=userdata=#cloud-config\ntimezone: Europe/Oslo\n";
+        let create = ["create", "secret", "generic", "till", data, &namespace];
+        fleet.api.try_kubectl(&create, "").unwrap();
     }
     let _placer = fleet.start_placer(&[]);
     let image = fleet
@@ -152,16 +150,17 @@ fn a_site_of_the_last_release_gets_its_guest_once_it_is_upgraded() {
     let mut fleet = Fleet::new("release", &[]);
     let alta = LabSite::start(&mut fleet, "alta", &release_image("d9584c5"), None);
     let _placer = fleet.start_placer(&[]);
-    fleet.expect(&site("alta"), "True Well");
+    // These boards cannot record the operator's marker, without which it reports nothing about them.
+    fleet.expect(
+        &site("alta"),
+        "Unknown NoAnswer: *an earlier release*run `hearth upgrade` first",
+    );
     let kernel = fleet
         .images
         .add("web", &fs::read(paths::bare_metal("web")).unwrap());
     let template = json!({ "memory": "32Mi", "kernel": kernel, "commandLine": "ip=10.7.0.11/24", "nics": [{}] });
     fleet.apply(&fleet.guest("web", &json!({ "site": "alta" }), &template));
-    fleet.expect(
-        "guest web",
-        "False Failed: at alta: *an earlier release*run `hearth upgrade` first",
-    );
+    fleet.expect("guest web", "False *alta");
 
     alta.cluster
         .good(&["upgrade", "--yes", &path_option("image", &paths::image())]);
