@@ -32,7 +32,7 @@ pub(super) fn forceable_boards(view: &ClusterView, id: GuestId) -> BoardSet {
     boards.filter(|it| is_member(view, *it)).collect()
 }
 
-/// The online boards that still have a whole copy which a move or a rebuild has dropped.
+/// The online boards that still have a whole copy which a move has dropped.
 fn former_boards(view: &ClusterView, id: GuestId) -> BoardSet {
     let is_usable = |board: &BoardId| {
         view.state.may_force_former(id, *board)
