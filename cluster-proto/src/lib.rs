@@ -39,7 +39,6 @@ pub mod bulk;
 mod checksum;
 pub mod client;
 pub mod contention;
-mod deprecated;
 pub mod detector;
 pub mod encryption;
 pub mod guest_from_manifest;
@@ -64,4 +63,3 @@ pub mod timing;
 mod values;
 pub mod wire;
 
-pub use crate::deprecated::in_root::*;

@@ -12,7 +12,6 @@ use core::time::Duration;
 use crate::ids::{Micros, Span};
 use crate::service::time::is_time;
 
-pub use crate::deprecated::in_ntp::*;
 
 /// A server's UDP port.
 pub const PORT: u16 = 123;

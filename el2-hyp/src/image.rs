@@ -21,7 +21,6 @@ use core::fmt;
 
 use crate::machine::RAM_BASE;
 
-pub use crate::deprecated::in_image::*;
 
 /// How much of a kernel's start is looked at, bytes.
 pub const HEAD_BYTES: usize = 64;

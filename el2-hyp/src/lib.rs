@@ -33,7 +33,6 @@ pub mod balancer;
 pub mod checkpoint;
 pub mod clock;
 pub mod debug;
-mod deprecated;
 pub mod device;
 pub mod errata;
 pub mod exit;

@@ -28,7 +28,6 @@ extern crate alloc;
 pub mod bcm2835;
 pub mod cache;
 pub mod clock;
-mod deprecated;
 pub mod device;
 pub mod disk;
 pub mod dma;

@@ -1,4 +1,4 @@
-// The rules for the page, the scripts that drive it, and tests/api. Patterns start at the project's root.
+// The rules for the page and the scripts that drive it. Patterns start at the project's root.
 import js from "@eslint/js";
 import globals from "globals";
 
@@ -15,5 +15,5 @@ export default [
       "prefer-const": "error",
     },
   },
-  { files: ["tests/page/**", "tests/api/**"], languageOptions: { globals: globals.node } },
+  { files: ["tests/page/**"], languageOptions: { globals: globals.node } },
 ];

@@ -28,7 +28,6 @@ use super::{Ack, CHUNK, ReceiverStatus};
 use crate::ids::{BoardId, Epoch, Era, GuestId, Incarnation, MigrationId};
 use crate::wire::auth::{IncarnationKey, TAG, migration_key, tag};
 
-pub use crate::deprecated::in_bulk_frame::*;
 
 /// The version of the format.
 const VERSION: u8 = 3;

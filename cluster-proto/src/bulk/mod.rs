@@ -48,7 +48,6 @@ pub use sender::{Sender, SenderStats, Sent};
 use crate::ids::{Micros, Span};
 use frame::Fragment;
 
-pub use crate::deprecated::in_bulk::*;
 
 /// The largest chunk, in bytes. Its frame fills an Ethernet packet.
 pub const CHUNK: usize = 1_424;

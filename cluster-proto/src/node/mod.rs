@@ -113,7 +113,6 @@ use start_order::StartOrder;
 use state::{BootstrapState, Forwarding, IncomingSnapshot, Peer, VoteTally};
 use sweep::{PlacementPass, Sweep};
 
-pub use crate::deprecated::in_node::*;
 
 /// The state machine of one board, with capacity for `B` boards, `G` guests, `D` volumes and `L` log entries.
 #[derive(Clone, Hash)]

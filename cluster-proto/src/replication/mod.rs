@@ -85,7 +85,6 @@ use intents::WriteIntents;
 use queue::SectorRange;
 pub use resync::ResyncStats;
 
-pub use crate::deprecated::in_replication::*;
 
 /// The most followers that an owner can have.
 pub const PEERS: usize = REPLICAS - 1;

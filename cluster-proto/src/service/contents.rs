@@ -6,7 +6,6 @@
 
 use crate::wire::codec::record;
 
-pub use crate::deprecated::in_service_contents::*;
 
 /// Bytes of a chunk.
 pub const CHUNK: usize = 64 << 10;

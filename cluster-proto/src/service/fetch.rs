@@ -9,7 +9,6 @@ use super::{PIECE, ServiceMessage, WINDOW, piece_range, pieces};
 use crate::ids::{Micros, Span};
 use crate::state::types::Digest;
 
-pub use crate::deprecated::in_service_fetch::*;
 
 /// The missing pieces of a window are requested again after this much silence.
 const RETRY: Span = Span::millis(60);

@@ -62,7 +62,6 @@ use seal::Seal;
 use time::TimeOfDay;
 use volumes::VolumeState;
 
-pub use crate::deprecated::in_service::*;
 
 /// Bytes of an image in one piece; the last of an image may be shorter.
 pub const PIECE: usize = 1_280;

@@ -15,7 +15,6 @@
 //! ```
 
 mod clock;
-mod deprecated;
 pub mod instant;
 mod pace;
 mod page;
@@ -28,4 +27,3 @@ pub use clock::{Clock, Served};
 pub use instant::{Instant, Reader};
 pub use pace::Pace;
 
-pub use crate::deprecated::in_root::*;

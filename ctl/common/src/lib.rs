@@ -11,7 +11,6 @@
 //! The default feature `cli` adds what only a command line needs: `interrupt` (Ctrl-C), `progress` (bars), `process`
 //! (background processes), most of [`terminal`] (raw mode), and all printing.
 
-mod deprecated;
 #[cfg(feature = "cli")]
 pub mod interrupt;
 pub mod plural;

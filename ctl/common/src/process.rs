@@ -9,7 +9,6 @@ use std::process::{Command, Stdio};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub use crate::deprecated::in_process::*;
 
 /// Runs a subcommand that calls [`read_request`]. Returns its start report, which is empty if it has ended early.
 ///

@@ -4,7 +4,6 @@ use std::path::Path;
 
 use crate::report::Failure;
 
-pub use crate::deprecated::in_whole::*;
 
 /// Guards against overwriting a file by mistake.
 ///

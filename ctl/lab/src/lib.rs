@@ -31,7 +31,6 @@ mod client;
 mod commands;
 mod configuration;
 mod datagrams;
-mod deprecated;
 mod dhcp;
 mod disks;
 pub mod drill;
@@ -74,7 +73,6 @@ pub use switch::faults::duration;
 pub use tunnel::{Tunnel, address_of};
 pub use up::{Arguments as UpArguments, check_free};
 
-pub use crate::deprecated::in_root::*;
 
 /// What has happened to a lab, from this number on.
 ///

@@ -14,7 +14,6 @@
 
 mod board_disk;
 mod config;
-mod deprecated;
 mod formats;
 #[cfg(feature = "cli")]
 mod help;
@@ -77,4 +76,3 @@ pub use progress::Observer;
 #[cfg(feature = "cli")]
 pub use terminal::{one_guest, print_notes, run, whole};
 
-pub use crate::deprecated::in_root::*;

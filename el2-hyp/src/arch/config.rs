@@ -2,8 +2,6 @@
 
 use crate::errata::auxiliary::{Outcome, Workaround};
 
-#[cfg(target_os = "none")]
-pub use crate::deprecated::in_arch_config::*;
 
 /// HCR_EL2.VM: stage 2 is on.
 pub(super) const VM: u64 = 1 << 0;

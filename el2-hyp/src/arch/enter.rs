@@ -4,8 +4,6 @@ use super::regs;
 use crate::exit;
 use crate::inject::{MODE_AARCH32, STEP};
 
-#[cfg(target_os = "none")]
-pub use crate::deprecated::in_arch_enter::*;
 
 #[cfg(target_os = "none")]
 core::arch::global_asm!(include_str!("enter.S"));

@@ -4,7 +4,6 @@
 use crate::addr::Ipa;
 use crate::errata::rules::has_left_error;
 
-pub use crate::deprecated::in_arch_regs::*;
 
 macro_rules! registers {
     ($($field:ident = $name:literal, $reset:expr, $doc:literal;)*) => {

@@ -1,7 +1,5 @@
 //! The interval between the starts of two checkpoints. All times are in microseconds.
 
-#[cfg(target_os = "none")]
-pub use crate::deprecated::in_checkpoint_cadence::*;
 
 /// The shortest interval.
 pub const MIN_GAP: u64 = 5_000;

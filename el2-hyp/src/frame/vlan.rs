@@ -8,7 +8,6 @@ use heapless::Vec;
 use super::layers::{MAX_TAGS, TAG};
 use super::{Frame, Layers, MAX_WIRE, Offload};
 
-pub use crate::deprecated::in_frame_vlan::*;
 
 /// Where the first tag is: behind both addresses.
 const AT: usize = 12;

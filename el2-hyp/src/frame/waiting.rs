@@ -3,7 +3,6 @@
 use super::{Finished, Frame, MAX_WIRE};
 use crate::port_id::PortId;
 
-pub use crate::deprecated::in_frame_waiting::*;
 
 /// Bytes before a frame: a number, its length, and a port.
 const HEAD: usize = 12;

@@ -8,7 +8,6 @@ use heapless::Vec;
 use super::{Frame, HEAD, Layers, Mac, Network, Transport};
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 
-pub use crate::deprecated::in_frame_wake::*;
 
 /// IP addresses that are known of one card, at most.
 pub const MAX_ADDRESSES: usize = 16;

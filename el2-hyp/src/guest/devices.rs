@@ -32,8 +32,6 @@ use crate::vgic::{Intid, VcpuId, VcpuMask};
 
 pub use crate::guest::nic::Nic;
 
-#[cfg(target_os = "none")]
-pub use crate::deprecated::in_guest_devices::*;
 
 /// How many requests or frames are served before the core checks for other work.
 pub const STEP: u32 = 64;

@@ -60,8 +60,6 @@ pub use liveness::WatchdogStatus;
 pub use run::Leave;
 pub use sampling::CodeSeen;
 
-#[cfg(target_os = "none")]
-pub use crate::deprecated::in_guest::*;
 
 /// Why a guest stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

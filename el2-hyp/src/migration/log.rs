@@ -6,8 +6,6 @@ use super::{Migratable, tlb};
 use crate::lock::Yield;
 use crate::stage2::dirty::Progress;
 
-#[cfg(target_os = "none")]
-pub use crate::deprecated::in_migration_log::*;
 
 /// The board has no memory for the page tables that dirty logging needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

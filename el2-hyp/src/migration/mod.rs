@@ -31,8 +31,6 @@ use crate::record::images::Digest;
 use crate::stage2::{Logged, Tables};
 use crate::switch::{PortId, Stations};
 
-#[cfg(target_os = "none")]
-pub use crate::deprecated::in_migration::*;
 
 /// The digests of a guest's images: the kernel's, the initial RAM disk's, and each disk's.
 pub type Images = Vec<Digest, { 2 + VIRTIO_SLOTS as usize }>;

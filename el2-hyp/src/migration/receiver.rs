@@ -15,8 +15,6 @@ use crate::record::intake::{Error, Event, GuestState, RecordReader, Taken};
 use crate::record::units::{Content, Units};
 use crate::record::{Malformed, header};
 
-#[cfg(target_os = "none")]
-pub use crate::deprecated::in_migration_receiver::*;
 
 /// Why a record cannot be restored.
 pub enum ReceiveError {

@@ -34,4 +34,3 @@ pub mod vcpu;
 pub use codec::{Decoder, Encoder, Malformed, NoRoom};
 pub use section::{Kind, MAX_SECTION, Section, SectionError, Writer};
 
-pub use crate::deprecated::in_record::*;

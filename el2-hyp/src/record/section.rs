@@ -15,7 +15,6 @@ use core::fmt;
 use super::checksum::checksum;
 use super::codec::{Decoder, Encoder, NoRoom};
 
-pub use crate::deprecated::in_record_section::*;
 
 /// Bytes before a payload.
 pub const HEAD_BYTES: usize = 16;

@@ -70,7 +70,6 @@ pub use uplink::{Sending, Uplink, Wire};
 
 use port::{IN_VLAN, NOBODY, Port};
 
-pub use crate::deprecated::in_switch::*;
 
 /// What guests may not send.
 #[derive(Clone, Debug, Default)]

@@ -25,7 +25,6 @@ use core::fmt;
 
 use heapless::String;
 
-pub use crate::deprecated::in_volume::*;
 pub use extents::{checksums, metadata, snapshot, table, verify};
 
 /// Bytes of a sector, the unit in which disks and virtio count, whatever the medium's own is.

@@ -11,7 +11,6 @@
 use super::partition::{self, FirstSector, entries, extent, kind};
 use super::{Extent, Sector};
 
-pub use crate::deprecated::in_volume_slots::*;
 
 /// A file system that loaders read: FAT32, found by sector numbers.
 pub const BOOT_TYPE: u8 = 0x0c;

@@ -26,7 +26,6 @@ use core::task::Poll;
 pub use crate::virtio::Interrupts;
 use crate::virtio::queue;
 
-pub use crate::deprecated::in_disk::*;
 
 /// The size of a sector in bytes.
 pub const SECTOR_BYTES: u64 = 512;

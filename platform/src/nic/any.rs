@@ -6,7 +6,6 @@ use super::{
 };
 use crate::device::BoardHost;
 
-pub use crate::deprecated::in_nic_any::*;
 
 /// A part of a card of one kind, or of the other.
 pub enum Either<V, G> {

@@ -12,7 +12,6 @@ use crate::virtio::queue::{Access, Fault, Head, Queue, Rings};
 use crate::virtio::{self, Device, Kind, OpenError, Registers, feature, register};
 
 pub use super::TRANSMIT_SLOTS;
-pub use crate::deprecated::in_nic_virtio::*;
 
 /// Frames that may wait to be looked at.
 pub const RECEIVE_SLOTS: usize = 256;

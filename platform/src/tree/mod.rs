@@ -53,7 +53,6 @@ use error::cut;
 use led::Led;
 use node::{Node, Nodes};
 
-pub use crate::deprecated::in_tree::*;
 
 /// Most memory regions kept.
 pub const MAX_MEMORY: usize = 32;

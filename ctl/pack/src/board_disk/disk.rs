@@ -20,7 +20,6 @@ use takeover::checksum;
 use crate::formats::content::{START_BYTES, not_raw};
 use crate::{DiskFormat, Size, secret};
 
-pub use crate::deprecated::in_disk::*;
 
 /// What is to be done with a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
