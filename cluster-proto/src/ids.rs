@@ -6,7 +6,6 @@ pub use guest_set::GuestSet;
 
 use core::fmt;
 
-
 macro_rules! quantity {
     ($(#[$doc:meta])* $name:ident($inner:ty)) => {
         $(#[$doc])*

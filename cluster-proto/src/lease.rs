@@ -12,7 +12,6 @@ use crate::limits::VOTER_SLOTS;
 use crate::state::membership::reached_by_majority;
 use crate::state::types::Membership;
 
-
 /// How long a promise must last on the voter's clock to outlast `lease`, even if the voter's clock is fast and the
 /// lease holder's is slow, each by `drift_ppm` parts per million.
 #[must_use]

@@ -62,4 +62,3 @@ pub mod state;
 pub mod timing;
 mod values;
 pub mod wire;
-

@@ -7,7 +7,6 @@ use crate::values::devices::{
     MAX_DISKS, MAX_GUEST_DISKS, MAX_GUEST_VOLUMES, MAX_NIC_RULES, MAX_NICS, Serial,
 };
 
-
 /// Boards that the largest supported cluster may have (board numbers are below this).
 pub const BOARDS_MAX: usize = 64;
 /// Boards of a cluster, by default.

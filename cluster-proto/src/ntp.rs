@@ -12,7 +12,6 @@ use core::time::Duration;
 use crate::ids::{Micros, Span};
 use crate::service::time::is_time;
 
-
 /// A server's UDP port.
 pub const PORT: u16 = 123;
 /// Bytes of a request, and of a reply without extensions.

@@ -8,7 +8,6 @@ use crate::ids::{BoardId, GuestId, GuestSet};
 use crate::state::ClusterState;
 use crate::state::records::{Guest, Share};
 
-
 /// What a guest may want of its board's cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {

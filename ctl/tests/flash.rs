@@ -5,9 +5,9 @@ use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use el2_hyp::volume::partition::GROWTH_MARK;
-use el2_hyp::volume::slots::{BootChoice, BootSlots};
-use el2_hyp::volume::table::{Copies, Table};
+use disk_layout::partition::GROWTH_MARK;
+use disk_layout::slots::{BootChoice, BootSlots};
+use hearth_convert::extents::table::{Copies, Table};
 use serde_json::Value;
 
 /// A folder with a cluster of two boards and a witness, an image for boards, and files in place of the Raspberry Pi's

@@ -15,10 +15,10 @@ use std::path::Path;
 use std::process::{Command, Output};
 
 use cluster_proto::replication::ReplicaMetadata;
-use el2_hyp::volume::Label;
-use el2_hyp::volume::metadata::{MetadataTable, PAYLOAD_BYTES, REGION_BYTES, START};
-use el2_hyp::volume::table::{Copies, Table};
+use hearth_convert::extents::metadata::{MetadataTable, PAYLOAD_BYTES, REGION_BYTES, START};
+use hearth_convert::extents::table::{Copies, Table};
 use serde_json::Value;
+use storage::VolumeName;
 
 const MIB: u64 = 1 << 20;
 
@@ -203,7 +203,7 @@ fn a_board_finds_the_volume() {
         disk.read_exact_at(bytes, start.0 * 512).unwrap();
     }
     let table = Table::read(&copies, disk.metadata().unwrap().len() / 512).unwrap();
-    let volume = table.find(&Label::new("data").unwrap()).unwrap();
+    let volume = table.find(&VolumeName::new("data").unwrap()).unwrap();
     let mut bytes = vec![0; MIB as usize];
     disk.read_exact_at(&mut bytes, volume.extent().first().0 * 512)
         .unwrap();
@@ -257,7 +257,7 @@ fn an_import_ends_what_all_volumes_of_a_replica_are() {
         let mut says = [0; PAYLOAD_BYTES];
         says[..ReplicaMetadata::BYTES].copy_from_slice(&mark.to_bytes());
         let (sector, bytes) = marks
-            .write(&Label::new(name).unwrap(), &says, |_| true)
+            .write(&VolumeName::new(name).unwrap(), &says, |_| true)
             .unwrap();
         let disk = OpenOptions::new().write(true).open(&path).unwrap();
         disk.write_all_at(&bytes, sector.0 * 512).unwrap();
@@ -271,7 +271,7 @@ fn an_import_ends_what_all_volumes_of_a_replica_are() {
         place
     });
     let marks = MetadataTable::read([&places[0], &places[1]]);
-    let is_marked = |name| marks.find(&Label::new(name).unwrap()).is_some();
+    let is_marked = |name| marks.find(&VolumeName::new(name).unwrap()).is_some();
     assert_eq!(
         ["data", "log", "other"].map(is_marked),
         [false, false, true]

@@ -21,7 +21,6 @@ use core::fmt;
 
 use crate::machine::RAM_BASE;
 
-
 /// How much of a kernel's start is looked at, bytes.
 pub const HEAD_BYTES: usize = 64;
 /// Where a flat binary goes: QEMU's place for one, a multiple of 64 KiB.

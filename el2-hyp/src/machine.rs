@@ -4,7 +4,6 @@
 //! numbers are given as the device tree counts them, from 0 within their kind;
 //! [`Intid::shared`](crate::vgic::Intid::shared) makes them the GIC's.
 
-
 /// The contract's version: a guest keeps the one that it was started with, wherever it goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u16)]

@@ -7,11 +7,11 @@
 use cluster_proto::service::datasets::{ConvertObstacle, DiskReport};
 use cluster_proto::service::jobs::JobError;
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::table::Table;
 use el2_hyp::volume::{SECTOR_BYTES, Sector};
+use hearth_convert::extents::table::Table;
+use hearth_convert::extents::{Plan, Request, VolumeUses};
 use platform::disk::{Flush, Operation};
 use storage::label::tail_offset;
-use takeover::{Plan, Request, VolumeUses};
 
 use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult, fits_in_memory};
 
@@ -106,7 +106,7 @@ pub fn describe(disk: &BoardDisk<impl DiskDriver>, report: &mut DiskReport) {
             .conversion_has_failed()
             .then_some(ConvertObstacle::Failed);
         report.convert_obstacle = check(disk, &table).err().or(failure);
-        report.convert_needs_bytes = takeover::needed_bytes(&table, partition);
+        report.convert_needs_bytes = hearth_convert::extents::needed_bytes(&table, partition);
     }
 }
 

@@ -20,7 +20,7 @@ use cluster_proto::node::Journal;
 use cluster_proto::service::damage::Subject;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::Sector;
-use el2_hyp::volume::table::JOURNAL_SECTORS;
+use hearth_convert::extents::table::JOURNAL_SECTORS;
 use platform::disk::{Flush, Operation, SubmitError};
 
 use crate::disk::{

@@ -1,4 +1,4 @@
-//! Leaves the log in a [file on the SD card](el2_hyp::volume::log_file) when nobody could fetch it over the network.
+//! Leaves the log in a [file on the SD card](disk_layout::log_file) when nobody could fetch it over the network.
 //!
 //! The file has two parts, and a boot writes at most one of them, once:
 //! - The report on the last crash comes first. The boot after the crash writes it with blocking I/O, before it starts
@@ -17,8 +17,8 @@ use alloc::vec;
 use core::sync::atomic::Ordering;
 
 use cluster_proto::service::log::{LOG_BYTES, PREVIOUS_BOOT};
+use disk_layout::log_file::{self, MAX_READ_BYTES, NAME, Progress, Search};
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::log_file::{self, MAX_READ_BYTES, NAME, Progress, Search};
 use el2_hyp::volume::{SECTOR_BYTES, Sector};
 use platform::disk::{Flush, Operation};
 use platform::dma::PAGE_BYTES;

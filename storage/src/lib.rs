@@ -47,6 +47,7 @@ mod store;
 mod superblock;
 pub mod takeover;
 mod unused;
+mod volume_name;
 
 pub use async_io::{AsyncDevice, MAX_OPENING_BYTES};
 pub use catalog::{
@@ -65,3 +66,4 @@ pub use pool::{
 };
 pub use pool::{Backlog, DiskIdentity, Forecast};
 pub use record::Lsn;
+pub use volume_name::VolumeName;

@@ -145,7 +145,6 @@ macro_rules! node_and_out {
 }
 use node_and_out;
 
-
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Agent<A, B, G, D, L>
 {

@@ -30,7 +30,6 @@ use crate::shares::{keeps_promises, share_of};
 use crate::state::ClusterState;
 use crate::state::types::{Board, Guest, Overload, Phase, Wanted};
 
-
 /// A board is short of cores when more than this part of their time is used, in thousandths, and a guest
 /// [waits](WAITS).
 pub const BUSY: u16 = 850;

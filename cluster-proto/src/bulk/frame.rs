@@ -28,7 +28,6 @@ use super::{Ack, CHUNK, ReceiverStatus};
 use crate::ids::{BoardId, Epoch, Era, GuestId, Incarnation, MigrationId};
 use crate::wire::auth::{IncarnationKey, TAG, migration_key, tag};
 
-
 /// The version of the format.
 const VERSION: u8 = 3;
 /// The version byte of an [encrypted](crate::encryption) frame.

@@ -48,7 +48,6 @@ pub use sender::{Sender, SenderStats, Sent};
 use crate::ids::{Micros, Span};
 use frame::Fragment;
 
-
 /// The largest chunk, in bytes. Its frame fills an Ethernet packet.
 pub const CHUNK: usize = 1_424;
 /// The bytes that the IPv4 header, the UDP header and the frame add to a chunk.

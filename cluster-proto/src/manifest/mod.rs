@@ -41,7 +41,6 @@ pub use extension::{Group, Workload};
 pub use nic::{Nic, addresses_of, rules_of};
 pub use policies::Policies;
 
-
 /// Most boards in a cluster, witnesses among them.
 pub const MAX_BOARDS: usize = 16;
 /// Most guests in a cluster.

@@ -113,7 +113,6 @@ use start_order::StartOrder;
 use state::{BootstrapState, Forwarding, IncomingSnapshot, Peer, VoteTally};
 use sweep::{PlacementPass, Sweep};
 
-
 /// The state machine of one board, with capacity for `B` boards, `G` guests, `D` volumes and `L` log entries.
 #[derive(Clone, Hash)]
 pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usize> {

@@ -34,7 +34,6 @@ pub(crate) use spread::crowding;
 pub use spread::{is_more_crowded, less_crowded_board, unwanted_neighbours};
 pub use standbys::{choose_standby, displaces_standby, free_mib_as_standby, is_overfull};
 
-
 /// The first protocol version in which a guest may migrate to a board with fewer cores than it has vCPUs.
 pub const SHARED_SINCE: u8 = 6;
 /// The first protocol version in which all boards count the memory of images.

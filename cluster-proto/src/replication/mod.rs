@@ -85,7 +85,6 @@ use intents::WriteIntents;
 use queue::SectorRange;
 pub use resync::ResyncStats;
 
-
 /// The most followers that an owner can have.
 pub const PEERS: usize = REPLICAS - 1;
 /// The largest single write or comparison, in bytes.

@@ -31,7 +31,6 @@ use crate::state::types::{Replica, SetChange};
 pub use super::members::{ClusterView, PeerBoard, PeerBoards};
 pub use super::membership::OwnerError;
 
-
 /// Sends a frame to a board, under the key of the stream to that board.
 pub type Send<'a> = dyn FnMut(BoardId, &StreamKey, &Body<'_>) + 'a;
 

@@ -6,7 +6,6 @@
 
 use crate::wire::codec::record;
 
-
 /// Bytes of a chunk.
 pub const CHUNK: usize = 64 << 10;
 /// Bytes of a piece.

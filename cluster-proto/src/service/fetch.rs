@@ -9,7 +9,6 @@ use super::{PIECE, ServiceMessage, WINDOW, piece_range, pieces};
 use crate::ids::{Micros, Span};
 use crate::state::types::Digest;
 
-
 /// The missing pieces of a window are requested again after this much silence.
 const RETRY: Span = Span::millis(60);
 /// A source that sends nothing for this long is given up.

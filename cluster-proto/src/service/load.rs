@@ -12,7 +12,6 @@ use crate::ids::{GuestId, Span};
 use crate::limits::BOARD_GUESTS;
 use crate::wire::codec::record;
 
-
 /// A board looks so often how busy it is, and tells its leader.
 pub const PERIOD: Span = Span::millis(3_000);
 /// Who has said nothing for so long is not known to be busy or idle.

@@ -62,7 +62,6 @@ use seal::Seal;
 use time::TimeOfDay;
 use volumes::VolumeState;
 
-
 /// Bytes of an image in one piece; the last of an image may be shorter.
 pub const PIECE: usize = 1_280;
 /// Pieces that are asked for at once: few enough that a heartbeat that they overtake is still inside of a session's

@@ -10,7 +10,6 @@ use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
-
 /// Volumes in one service message, at most.
 pub const VOLUMES_AT_ONCE: usize = 12;
 /// Bytes of the longest name, encoded.

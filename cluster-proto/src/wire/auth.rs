@@ -12,7 +12,6 @@ use siphasher::sip128::{Hasher128, SipHasher24};
 
 use crate::ids::{Era, GuestId, Incarnation, MigrationId};
 
-
 /// Bytes of a tag.
 pub const TAG: usize = 16;
 

@@ -4,7 +4,6 @@ use crate::ids::{BoardId, Incarnation};
 use crate::limits::{BOARDS_MAX, MAX_FRAME};
 use crate::wire::auth::TAG;
 
-
 /// The first bytes of every frame.
 pub const MAGIC: [u8; 2] = *b"He";
 /// The first bytes of an [encrypted](crate::encryption) one.

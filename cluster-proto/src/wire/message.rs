@@ -12,7 +12,6 @@ use crate::state::types::{
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record, tagged};
 pub use crate::wire::frame::KIND_SERVICE_MESSAGE;
 
-
 record! {
     /// The challenge and response that open a session.
     Hello {

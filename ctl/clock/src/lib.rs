@@ -26,4 +26,3 @@ mod threads;
 pub use clock::{Clock, Served};
 pub use instant::{Instant, Reader};
 pub use pace::Pace;
-

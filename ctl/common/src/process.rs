@@ -9,7 +9,6 @@ use std::process::{Command, Stdio};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-
 /// Runs a subcommand that calls [`read_request`]. Returns its start report, which is empty if it has ended early.
 ///
 /// # Errors

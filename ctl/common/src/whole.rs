@@ -4,7 +4,6 @@ use std::path::Path;
 
 use crate::report::Failure;
 
-
 /// Guards against overwriting a file by mistake.
 ///
 /// # Errors

@@ -73,7 +73,6 @@ pub use switch::faults::duration;
 pub use tunnel::{Tunnel, address_of};
 pub use up::{Arguments as UpArguments, check_free};
 
-
 /// What has happened to a lab, from this number on.
 ///
 /// # Errors

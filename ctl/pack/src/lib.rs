@@ -75,4 +75,3 @@ pub use package::packed::Packed;
 pub use progress::Observer;
 #[cfg(feature = "cli")]
 pub use terminal::{one_guest, print_notes, run, whole};
-

@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use el2_hyp::volume::Label;
 use hearth_client::templates::{self, AddTemplateRequest, DeleteTemplateRequest};
 use hearth_client::volumes::volume_name;
 use hearth_client::{Planned, Result};
 use hearth_common::report::EXIT_CODES;
+use storage::VolumeName;
 
 use super::execute::{confirm_and_run, run_plan};
 use super::image_options::ImageOptions;
@@ -30,7 +30,7 @@ enum Command {
     Add {
         /// The template's name: up to 63 lower-case letters, digits and hyphens.
         #[arg(value_parser = volume_name)]
-        name: Label,
+        name: VolumeName,
         /// The disk image's file or URL. Without it, the template is copied from a board that has it.
         file: Option<PathBuf>,
         #[command(flatten)]
@@ -50,7 +50,7 @@ enum Command {
     Delete {
         /// The template.
         #[arg(value_parser = volume_name)]
-        name: Label,
+        name: VolumeName,
         /// Do not ask.
         #[arg(long)]
         yes: bool,

@@ -1,12 +1,12 @@
 //! `hearth guest snapshot` and `hearth guest rollback`.
 
-use el2_hyp::volume::Label;
 use hearth_client::snapshots::{
     self, DeleteSnapshotRequest, RollbackRequest, TakeSnapshotRequest, plan_delete, plan_rollback,
 };
 use hearth_client::volumes::volume_name;
 use hearth_client::{Planned, Result};
 use hearth_common::report::EXIT_CODES;
+use storage::VolumeName;
 
 use super::execute::{confirm_and_run, run_plan};
 use super::{Output, Target};
@@ -24,7 +24,7 @@ pub struct Snapshot {
     guest: String,
     /// The snapshot's name: up to 63 lower-case letters, digits and hyphens.
     #[arg(value_parser = volume_name, required_unless_present = "list")]
-    name: Option<Label>,
+    name: Option<VolumeName>,
     /// List the snapshots, with the boards that have each.
     #[arg(long, conflicts_with_all = ["name", "delete"])]
     list: bool,
@@ -44,7 +44,7 @@ pub struct Snapshot {
 impl Snapshot {
     pub fn run(&self) -> Result<Output> {
         let guest = self.guest.clone();
-        let Some(snapshot) = self.name.as_ref().map(Label::to_string) else {
+        let Some(snapshot) = self.name.as_ref().map(VolumeName::to_string) else {
             return self.target.query(|client| snapshots::list(client, &guest));
         };
         self.target.change(|client| {
@@ -73,10 +73,10 @@ pub struct Rollback {
     guest: String,
     /// The snapshot.
     #[arg(value_parser = volume_name)]
-    name: Label,
+    name: VolumeName,
     /// The name of the snapshot that keeps the present state; otherwise before-rollback-1, -2 and so on.
     #[arg(long, value_name = "NAME", value_parser = volume_name)]
-    keep_as: Option<Label>,
+    keep_as: Option<VolumeName>,
     /// Leave the guest stopped afterwards.
     #[arg(long)]
     stopped: bool,
@@ -94,7 +94,7 @@ impl Rollback {
         let request = RollbackRequest {
             guest: self.guest.clone(),
             snapshot: self.name.to_string(),
-            keep_as: self.keep_as.as_ref().map(Label::to_string),
+            keep_as: self.keep_as.as_ref().map(VolumeName::to_string),
             stopped: self.stopped,
         };
         self.target.change(|client| {

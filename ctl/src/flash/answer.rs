@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use el2_hyp::volume::slots::CHOICE_BYTES;
+use disk_layout::slots::CHOICE_BYTES;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use hearth_pack::{Packed, Size};
 use serde::Serialize;

@@ -6,10 +6,10 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use el2_hyp::volume::partition::GROWTH_MARK;
-use el2_hyp::volume::slots::{BootChoice, CHOICE_BYTES};
-use el2_hyp::volume::table::{DATA_START, Table};
+use disk_layout::partition::GROWTH_MARK;
+use disk_layout::slots::{BootChoice, CHOICE_BYTES};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
+use hearth_convert::extents::table::{DATA_START, Table};
 use hearth_pack::DiskFormat;
 use storage::label::PoolLabel;
 
@@ -147,7 +147,7 @@ fn init_volumes(image: &File, extent: Extent, format: DiskFormat) -> io::Result<
         DiskFormat::Pool => {
             let label = PoolLabel::blank(bytes, start).ok_or_else(no_space)?;
             // A blank label at the end could outlive its pool's on a partition that is enlarged.
-            let [_tail, at_start @ ..] = label.copies(bytes, takeover::checksum);
+            let [_tail, at_start @ ..] = label.copies(bytes, disk_layout::checksum);
             for (offset, copy) in at_start {
                 image.write_all_at(&copy, start + offset)?;
             }

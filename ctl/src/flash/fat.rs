@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt as _;
 
-use el2_hyp::volume::{Extent, SECTOR_BYTES, log_file};
+use disk_layout::log_file;
+use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use fatfs::{
     Date, DateTime, FatType, FileSystem, FormatVolumeOptions, FsOptions, Time, TimeProvider,
 };
@@ -193,7 +194,7 @@ impl Seek for FileRange<'_> {
 
 #[cfg(test)]
 mod tests {
-    use el2_hyp::volume::log_file::{Progress, Search};
+    use disk_layout::log_file::{Progress, Search};
 
     use super::super::layout::Layout;
     use super::*;

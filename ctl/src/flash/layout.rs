@@ -1,9 +1,9 @@
 //! Where on a card everything is.
 
-use el2_hyp::volume::partition::{self, FirstSector, PARTITION_TYPE};
-use el2_hyp::volume::slots::{BOOT_TYPE, BootSlots};
-use el2_hyp::volume::table::{MIN_DISK_SECTORS, UNIT_SECTORS};
+use disk_layout::partition::{self, FirstSector, PARTITION_TYPE};
+use disk_layout::slots::{BOOT_TYPE, BootSlots};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use hearth_convert::extents::table::{MIN_DISK_SECTORS, UNIT_SECTORS};
 
 /// Everything begins and ends on a multiple of this: cards erase in blocks of 4 MiB and less.
 const ALIGN: u64 = 4 << 20;

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use el2_hyp::volume::table::{Table, Volume};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
+use hearth_convert::extents::table::{Table, Volume};
 use hearth_pack::disk::Disk;
 use hearth_pack::{DiskFormat, Size};
 use serde::Serialize;
@@ -135,9 +135,9 @@ pub fn size_of_dataset(dataset: &DatasetInfo<'_>) -> u64 {
 /// The damaged copies of a pool's label. A disk that has become larger has none at its new end, which is no damage.
 pub fn bad_labels(disk: &Disk, label: &PoolLabel) -> usize {
     let device = &mut disk.device();
-    match label.lacks_only_new_tail(device, takeover::checksum) {
+    match label.lacks_only_new_tail(device, disk_layout::checksum) {
         true => 0,
-        false => label.bad_copies(device, takeover::checksum),
+        false => label.bad_copies(device, disk_layout::checksum),
     }
 }
 

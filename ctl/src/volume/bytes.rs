@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
-use el2_hyp::volume::checksums::BLOCK_BYTES;
-use el2_hyp::volume::{Extent, Label, SECTOR_BYTES};
+use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use hearth_client::{Code, Error};
 use hearth_common::private::PartialFile;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
+use hearth_convert::extents::checksums::BLOCK_BYTES;
 use hearth_pack::DiskImage;
 use hearth_pack::disk::Disk;
+use storage::VolumeName;
 use storage::requests::MAX_TRANSFER_BYTES;
 
 /// How much is copied at a time.
@@ -121,7 +122,7 @@ pub fn check(contents: &mut dyn Contents) -> Result<Vec<u64>, Error> {
 /// Returns the offsets of the blocks that are damaged.
 pub fn export(
     contents: &mut dyn Contents,
-    name: &Label,
+    name: &VolumeName,
     on_damage: OnDamage,
     path: &Path,
 ) -> Result<Vec<u64>, Error> {

@@ -3,13 +3,13 @@
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 
+use disk_layout::{DiskGrowth, checksum};
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error, Result, WithCode as _};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use hearth_pack::{DiskFormat, Size, secret};
 use storage::OpenMode;
 use storage::label::PoolLabel;
-use takeover::{DiskGrowth, checksum};
 
 use super::answer::Done;
 use super::inputs::open_disk;

@@ -2,16 +2,16 @@
 
 use std::path::Path;
 
-use el2_hyp::volume::Label;
 use hearth_client::{Code, Error, Result};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use hearth_pack::{DiskImage, ImageSource, ImageStore, Size, print_notes};
+use storage::VolumeName;
 
 use crate::render::progress::terminal_environment;
 
 /// A volume that is to be created.
 pub struct NewVolume<'a> {
-    pub name: &'a Label,
+    pub name: &'a VolumeName,
     /// In bytes; otherwise the image's size.
     pub size: Option<u64>,
     pub image: Option<ImageSource>,
@@ -49,7 +49,7 @@ impl NewVolume<'_> {
 }
 
 /// Opens an image that must fit a volume of `bytes` bytes.
-pub fn open_image_for(source: &ImageSource, name: &Label, bytes: u64) -> Result<DiskImage> {
+pub fn open_image_for(source: &ImageSource, name: &VolumeName, bytes: u64) -> Result<DiskImage> {
     let image = open_image(source, Some(bytes))?;
     if image.length() > bytes {
         let (image, size) = (Size(image.length()), Size(bytes));
@@ -60,7 +60,7 @@ pub fn open_image_for(source: &ImageSource, name: &Label, bytes: u64) -> Result<
     Ok(image)
 }
 
-pub fn name_taken(path: &Path, name: &Label) -> Error {
+pub fn name_taken(path: &Path, name: &VolumeName) -> Error {
     let disk = path.display();
     Code::AlreadyExists.error(format!(
         "{disk} has a volume {name} already; choose another name, or remove it with `hearth volume remove {disk} {name}`"
@@ -68,7 +68,7 @@ pub fn name_taken(path: &Path, name: &Label) -> Error {
 }
 
 /// The error for a missing volume on a disk that has those called `names`.
-pub fn no_volume(path: &Path, name: &Label, names: &[&str]) -> Error {
+pub fn no_volume(path: &Path, name: &VolumeName, names: &[&str]) -> Error {
     let disk = path.display();
     Code::NotFound.error(match names.is_empty() {
         true => format!("{disk} has no volume {name}; it has none at all"),

@@ -15,10 +15,10 @@ mod prepare;
 
 use std::path::Path;
 
-use el2_hyp::volume::Label;
 use hearth_client::{Code, Error, Result};
 use hearth_common::whole::refuse_existing;
 use hearth_pack::disk::Access;
+use storage::VolumeName;
 
 pub use answer::Done;
 pub use growth::PoolGrowth;
@@ -50,7 +50,7 @@ pub fn repair_table(path: &Path) -> Result<Done> {
 /// On a pool, `accepts` is shown what would be lost. Returns `None` if it declines.
 pub fn remove(
     path: &Path,
-    name: &Label,
+    name: &VolumeName,
     accepts: impl FnOnce(&[String]) -> Result<bool>,
 ) -> Result<Option<Done>> {
     let disk = open_disk(path, Access::Write)?;
@@ -63,7 +63,7 @@ pub fn remove(
 /// Asks as [`remove`] does.
 pub fn import(
     path: &Path,
-    name: &Label,
+    name: &VolumeName,
     image: &hearth_pack::ImageSource,
     accepts: impl FnOnce(&[String]) -> Result<bool>,
 ) -> Result<Option<Done>> {
@@ -74,7 +74,7 @@ pub fn import(
     }
 }
 
-pub fn export(path: &Path, name: &Label, options: &ExportOptions<'_>) -> Result<Done> {
+pub fn export(path: &Path, name: &VolumeName, options: &ExportOptions<'_>) -> Result<Done> {
     let disk = open_disk(path, Access::Read)?;
     refuse_existing(options.file, options.overwrite)
         .map_err(|it| Error::from(it).with_code(Code::AlreadyExists))?;

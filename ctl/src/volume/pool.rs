@@ -3,12 +3,13 @@
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::tombstones::Tombstones;
-use el2_hyp::volume::metadata::PAYLOAD_BYTES;
-use el2_hyp::volume::table::UNIT_SECTORS;
-use el2_hyp::volume::{Label, SECTOR_BYTES};
+use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Result, WithCode as _};
+use hearth_convert::extents::metadata::PAYLOAD_BYTES;
+use hearth_convert::extents::table::UNIT_SECTORS;
 use hearth_pack::disk::Disk;
 use hearth_pack::{DiskFormat, DiskImage, Size, secret};
+use storage::VolumeName;
 use storage::dataset_info::{self, Metadata, Role};
 use storage::label::PoolLabel;
 use storage::{BLOCK_BYTES, DatasetId, DatasetInfo, Kind, MAX_POOL_BYTES, OpenMode, Update};
@@ -41,7 +42,7 @@ pub fn repair(disk: &Disk, label: &PoolLabel) -> Result<Done> {
     Ok(Done::List(list))
 }
 
-fn find<'a>(open: &'a PoolDisk<'_>, name: &Label) -> Result<DatasetInfo<'a>> {
+fn find<'a>(open: &'a PoolDisk<'_>, name: &VolumeName) -> Result<DatasetInfo<'a>> {
     open.pool().find(name.as_str()).ok_or_else(|| {
         let volumes = open
             .pool()
@@ -52,7 +53,7 @@ fn find<'a>(open: &'a PoolDisk<'_>, name: &Label) -> Result<DatasetInfo<'a>> {
     })
 }
 
-fn report(open: &PoolDisk<'_>, name: &Label, volume: &DatasetInfo<'_>) -> VolumeReport {
+fn report(open: &PoolDisk<'_>, name: &VolumeName, volume: &DatasetInfo<'_>) -> VolumeReport {
     let info = VolumeInfo::of_dataset(open.pool(), name.as_str(), volume);
     VolumeReport::new(open.disk.path(), info)
 }
@@ -67,7 +68,7 @@ fn set_lineage(metadata: &mut Metadata, lineage: &Lineage) {
 }
 
 /// Deletes what an interrupted creation of that volume has left.
-fn delete_incomplete(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
+fn delete_incomplete(open: &mut PoolDisk<'_>, name: &VolumeName) -> Result<()> {
     if let Some(id) =
         dataset_info::find(open.pool(), Role::IncompleteVolume(name.as_str())).map(|it| it.id)
     {
@@ -79,7 +80,7 @@ fn delete_incomplete(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
 /// Creates an empty volume under a name that no guest can use. Returns `None` if its reservation does not fit.
 fn create_incomplete(
     open: &mut PoolDisk<'_>,
-    name: &Label,
+    name: &VolumeName,
     kind: Kind,
     blocks: u32,
 ) -> Result<Option<DatasetId>> {
@@ -133,7 +134,7 @@ pub fn create(disk: &Disk, label: &PoolLabel, new: &NewVolume<'_>) -> Result<Don
 pub fn remove(
     disk: &Disk,
     label: &PoolLabel,
-    name: &Label,
+    name: &VolumeName,
     accepts: impl FnOnce(&[String]) -> Result<bool>,
 ) -> Result<Option<Done>> {
     let open = &mut PoolDisk::open_to_write(disk, label)?;
@@ -163,7 +164,7 @@ pub fn remove(
 pub fn import(
     disk: &Disk,
     label: &PoolLabel,
-    name: &Label,
+    name: &VolumeName,
     image: &hearth_pack::ImageSource,
     accepts: impl FnOnce(&[String]) -> Result<bool>,
 ) -> Result<Option<Done>> {
@@ -234,7 +235,7 @@ fn thin_bytes(image: &mut DiskImage) -> Result<u64> {
 }
 
 /// Erases the replica metadata of the other volumes of a volume's replica, which are useless without its old contents.
-fn detach_siblings(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
+fn detach_siblings(open: &mut PoolDisk<'_>, name: &VolumeName) -> Result<()> {
     let replica = |it: &DatasetInfo<'_>| {
         ReplicaMetadata::read(&it.metadata().replication)
             .map(|it| it.name)
@@ -258,7 +259,7 @@ fn detach_siblings(open: &mut PoolDisk<'_>, name: &Label) -> Result<()> {
 
 fn find_snapshot<'a>(
     open: &'a PoolDisk<'_>,
-    volume: &Label,
+    volume: &VolumeName,
     wanted: &str,
 ) -> Result<DatasetInfo<'a>> {
     let is_wanted = |it: &DatasetInfo<'_>| matches!(it.role(), Some(Role::Snapshot { name, .. }) if name == wanted);
@@ -275,7 +276,7 @@ fn find_snapshot<'a>(
 pub fn export(
     disk: &Disk,
     label: &PoolLabel,
-    name: &Label,
+    name: &VolumeName,
     options: &ExportOptions<'_>,
 ) -> Result<Done> {
     if label.is_blank() {

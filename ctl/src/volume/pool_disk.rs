@@ -4,6 +4,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
 
 use cluster_proto::replication::lineage::Lineage;
+use disk_layout::checksum;
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::volumes::ContentId;
 use hearth_client::{Code, Error, Result};
@@ -13,7 +14,6 @@ use storage::dataset_info::IMPORT_POSITION;
 use storage::label::PoolLabel;
 use storage::requests::{Client, OnFailure, Requests, Sectors};
 use storage::{BLOCK_BYTES, CHUNK_BYTES, Changed, DatasetId, Extent, OpenMode, Pool, Queue, Read};
-use takeover::checksum;
 
 use super::bytes::{self, Contents, for_each_data_chunk, read_salvaging};
 

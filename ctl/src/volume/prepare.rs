@@ -3,13 +3,13 @@
 use std::path::Path;
 
 use el2_hyp::volume::SECTOR_BYTES;
-use el2_hyp::volume::table::Table;
 use hearth_client::volumes::convert::{IRREVERSIBLE, obstacle_code, obstacle_reason};
 use hearth_client::{Code, Result, WithCode as _};
 use hearth_common::progress::Bar;
+use hearth_convert::extents::table::Table;
+use hearth_convert::extents::{Plan, VolumeUses};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use hearth_pack::{DiskFormat, Size, secret};
-use takeover::{Plan, VolumeUses};
 
 use super::answer::{Done, VolumeList};
 use super::bytes::{self, length};
@@ -114,7 +114,7 @@ impl Conversion {
 
     fn takeover(&self) -> Result<Plan<'_>> {
         Plan::new(&self.table, self.disk.region()).map_err(|obstacle| {
-            let needed = takeover::needed_bytes(&self.table, self.disk.region());
+            let needed = hearth_convert::extents::needed_bytes(&self.table, self.disk.region());
             let why = obstacle_reason(obstacle, needed);
             obstacle_code(obstacle).error(format!(
                 "{} cannot be converted: {why}. Nothing was changed",
@@ -127,7 +127,10 @@ impl Conversion {
     /// updating those, and a pool would withhold such blocks from the guest.
     pub fn steps(&self) -> Result<Vec<String>> {
         let disk = self.disk.path().display();
-        let needed = Size(takeover::needed_bytes(&self.table, self.disk.region()));
+        let needed = Size(hearth_convert::extents::needed_bytes(
+            &self.table,
+            self.disk.region(),
+        ));
         let mut steps = vec![format!(
             "{disk} gets a pool, which takes up to {needed} of its free space; its volumes stay in place"
         )];

@@ -5,11 +5,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use el2_hyp::device::virtio::block::disk::Operation;
-use el2_hyp::volume::Label;
-use el2_hyp::volume::checksums::{BLOCK_BYTES, Checksums, area};
-use el2_hyp::volume::table::{COPY_START, Copies, Table};
-use el2_hyp::volume::verify::stamp;
+use hearth_convert::extents::checksums::{BLOCK_BYTES, Checksums, area};
+use hearth_convert::extents::table::{COPY_START, Copies, Table};
+use hearth_convert::extents::verify::stamp;
 use serde_json::{Value, json};
+use storage::VolumeName;
 
 use super::{MIB, done, hearth, pattern, ready, refused};
 
@@ -82,7 +82,9 @@ fn a_table_that_may_lack_an_earlier_releases_change_is_not_used_unasked() {
     let folder = ready();
     let disk = open(folder.path());
     let mut table = table(&disk);
-    table.create(Label::new("data").unwrap(), 1, false).unwrap();
+    table
+        .create(VolumeName::new("data").unwrap(), 1, false)
+        .unwrap();
     let newer = table.commit();
     disk.write_all_at(&newer.bytes[..], newer.start.0 * 512)
         .unwrap();

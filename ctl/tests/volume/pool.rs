@@ -1,12 +1,12 @@
 //! The offline commands on a pool, and the conversion to one.
 
 use cluster_proto::replication::lineage::Lineage;
+use disk_layout::checksum;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use serde_json::json;
 use storage::Snapshot;
 use storage::dataset_info::{Metadata, Role};
 use storage::requests::Requests;
-use takeover::checksum;
 
 use super::*;
 

@@ -2,7 +2,6 @@
 
 use crate::errata::auxiliary::{Outcome, Workaround};
 
-
 /// HCR_EL2.VM: stage 2 is on.
 pub(super) const VM: u64 = 1 << 0;
 /// HCR_EL2.SWIO: a cache invalidate by set/way also cleans, so that no guest can drop another's data.

@@ -4,7 +4,6 @@ use super::regs;
 use crate::exit;
 use crate::inject::{MODE_AARCH32, STEP};
 
-
 #[cfg(target_os = "none")]
 core::arch::global_asm!(include_str!("enter.S"));
 

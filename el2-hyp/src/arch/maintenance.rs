@@ -7,7 +7,6 @@ use crate::arch::regs::{SCTLR_EL1_M, TCR_EL1_NO_WALKS};
 use crate::errata::{Cure, needs};
 use crate::stage2::{Fault, Invalidate};
 
-
 /// Waits until every table write before it is seen by every core's walker.
 pub fn publish_tables() {
     // SAFETY: a barrier.

@@ -4,7 +4,6 @@
 use crate::addr::Ipa;
 use crate::errata::rules::has_left_error;
 
-
 macro_rules! registers {
     ($($field:ident = $name:literal, $reset:expr, $doc:literal;)*) => {
         /// EL1's and EL0's system registers.

@@ -1,6 +1,5 @@
 //! The interval between the starts of two checkpoints. All times are in microseconds.
 
-
 /// The shortest interval.
 pub const MIN_GAP: u64 = 5_000;
 /// The longest interval for a guest whose output is held.

@@ -19,7 +19,6 @@ use crate::record::intake::GuestState;
 use crate::record::section::{HEAD_BYTES, peek_head};
 use crate::record::{Kind, MAX_SECTION};
 
-
 /// Why bytes could not be staged. Earlier complete checkpoints remain valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StageError {

@@ -9,7 +9,6 @@ use core::fmt;
 
 use super::{CORTEX_A57, CORTEX_A72, part_of_arm};
 
-
 /// A way in which a core's speculation tells of memory.
 #[derive(Debug)]
 pub struct Leak {

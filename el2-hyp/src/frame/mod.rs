@@ -35,7 +35,6 @@ pub use offload::{AcceptedOffloads, Malformed, Offload, VirtioNetHeader};
 pub use segment::Finished;
 pub use vlan::Vlan;
 
-
 /// Bytes of a frame that are copied to be looked at. All headers that the switch has to understand end within them.
 pub const HEAD: usize = 128;
 /// The largest network packet on the wire, and between guests.

@@ -6,7 +6,6 @@
 
 use super::{HEAD, Layers, MAX_PARTS, MAX_WIRE, MTU, Network, Transport};
 
-
 /// Flags: the checksum from `csum_start` is to be filled in; and, to the guest only, it was found right.
 const NEEDS_CSUM: u8 = 1;
 /// Kinds of segmentation.

@@ -8,7 +8,6 @@ use heapless::Vec;
 use super::layers::{MAX_TAGS, TAG};
 use super::{Frame, Layers, MAX_WIRE, Offload};
 
-
 /// Where the first tag is: behind both addresses.
 const AT: usize = 12;
 /// EtherTypes of the tags: a VLAN's, and a provider's, which may stand around one.

@@ -3,7 +3,6 @@
 use super::{Finished, Frame, MAX_WIRE};
 use crate::port_id::PortId;
 
-
 /// Bytes before a frame: a number, its length, and a port.
 const HEAD: usize = 12;
 /// Bytes that a frame takes, at most.

@@ -8,7 +8,6 @@ use heapless::Vec;
 use super::{Frame, HEAD, Layers, Mac, Network, Transport};
 use crate::record::codec::{Decoder, Encoder, Malformed, require};
 
-
 /// IP addresses that are known of one card, at most.
 pub const MAX_ADDRESSES: usize = 16;
 /// Bytes of a frame that are looked at: enough for a Wake-on-LAN packet with a password by UDP over IPv6, and two tags.

@@ -32,7 +32,6 @@ use crate::vgic::{Intid, VcpuId, VcpuMask};
 
 pub use crate::guest::nic::Nic;
 
-
 /// How many requests or frames are served before the core checks for other work.
 pub const STEP: u32 = 64;
 

@@ -60,7 +60,6 @@ pub use liveness::WatchdogStatus;
 pub use run::Leave;
 pub use sampling::CodeSeen;
 
-
 /// Why a guest stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stop {

@@ -6,7 +6,6 @@ use super::{Migratable, tlb};
 use crate::lock::Yield;
 use crate::stage2::dirty::Progress;
 
-
 /// The board has no memory for the page tables that dirty logging needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NoTables;

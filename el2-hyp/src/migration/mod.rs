@@ -31,7 +31,6 @@ use crate::record::images::Digest;
 use crate::stage2::{Logged, Tables};
 use crate::switch::{PortId, Stations};
 
-
 /// The digests of a guest's images: the kernel's, the initial RAM disk's, and each disk's.
 pub type Images = Vec<Digest, { 2 + VIRTIO_SLOTS as usize }>;
 

@@ -15,7 +15,6 @@ use crate::record::intake::{Error, Event, GuestState, RecordReader, Taken};
 use crate::record::units::{Content, Units};
 use crate::record::{Malformed, header};
 
-
 /// Why a record cannot be restored.
 pub enum ReceiveError {
     /// This board's hardware cannot run the guest.

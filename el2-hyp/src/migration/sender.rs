@@ -18,7 +18,6 @@ use crate::record::precopy::{Divergence, Limits, Next, Precopy, Round, Stop};
 use crate::record::{NoRoom, Writer};
 use crate::stage2::dirty::HARVEST_WORDS;
 
-
 /// The size of a page in a record, including its number and encoding.
 const PAGE_BYTES: u64 = PAGE_SIZE + 5;
 /// The number of pages that one step examines.

@@ -6,7 +6,6 @@
 
 use crc::{CRC_32_ISCSI, Crc, Table};
 
-
 /// A small table on boards, whose cores have the instruction.
 #[cfg(target_os = "none")]
 type Lanes = Table<1>;

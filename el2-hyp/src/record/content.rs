@@ -10,7 +10,6 @@ use crate::addr::Ipa;
 use crate::memory::GuestMemory;
 use crate::volume::overlay::{Now, Overlay};
 
-
 /// What a section of units had.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Written {

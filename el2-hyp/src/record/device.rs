@@ -11,7 +11,6 @@ use crate::device::virtio::signals::Signals;
 use crate::device::virtio::{DeviceId, block, net};
 use crate::machine;
 
-
 /// A device that has come, of one kind.
 pub enum DeviceKindState {
     /// A disk, without its blocks.

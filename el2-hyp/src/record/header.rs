@@ -14,7 +14,6 @@ use crate::machine;
 use crate::psci::MAX_VCPUS;
 use crate::vgic::Version;
 
-
 /// The first bytes of a record.
 pub const MAGIC: [u8; 8] = *b"HEARTHGR";
 /// The version of this format.

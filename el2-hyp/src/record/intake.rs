@@ -29,7 +29,6 @@ use crate::machine::{self, Generation};
 use crate::psci::{MAX_VCPUS, can_be};
 use crate::vgic::{Intid, MappedInterrupt, VcpuId, Vgic};
 
-
 /// Bytes of a console's backlog, at most.
 pub const MAX_BACKLOG: usize = 16 << 10;
 

@@ -33,4 +33,3 @@ pub mod vcpu;
 
 pub use codec::{Decoder, Encoder, Malformed, NoRoom};
 pub use section::{Kind, MAX_SECTION, Section, SectionError, Writer};
-

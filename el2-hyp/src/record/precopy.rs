@@ -18,7 +18,6 @@
 //!
 //! Time and speed are plain numbers: microseconds, bytes, percent. Nothing here looks at a clock.
 
-
 /// Percent of its speed that are taken from a guest when it is first found too fast, and each further time.
 pub const FIRST_BRAKE: u8 = 20;
 /// See [`FIRST_BRAKE`].

@@ -15,7 +15,6 @@ use core::fmt;
 use super::checksum::checksum;
 use super::codec::{Decoder, Encoder, NoRoom};
 
-
 /// Bytes before a payload.
 pub const HEAD_BYTES: usize = 16;
 /// Bytes of a section, at most, its head among them: what a reader needs room for.

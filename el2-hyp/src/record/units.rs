@@ -17,7 +17,6 @@ use crate::memory::copy::is_slice_zero;
 
 use super::codec::{Decoder, Encoder, Malformed, require};
 
-
 /// Bytes of a unit.
 pub const UNIT_BYTES: usize = 4096;
 /// The bytes of a unit.

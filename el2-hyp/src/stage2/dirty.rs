@@ -55,7 +55,6 @@ use crate::addr::{BLOCK_1G, BLOCK_2M, Ipa, PAGE_SIZE, Pa};
 use crate::memory::dirty::{DirtyLog, PAGES_PER_WORD};
 use crate::memory::words::ones;
 
-
 /// Blocks of 2 MiB that one step of the start takes apart.
 const START_STEP: usize = 4;
 /// Blocks that one step of the end puts together.

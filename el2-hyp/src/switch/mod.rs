@@ -70,7 +70,6 @@ pub use uplink::{Sending, Uplink, Wire};
 
 use port::{IN_VLAN, NOBODY, Port};
 
-
 /// What guests may not send.
 #[derive(Clone, Debug, Default)]
 pub struct Rules {

@@ -14,7 +14,6 @@ use crate::gate::Permit;
 use crate::lock::Mutex;
 pub use crate::port_id::{MAX_GUEST_NICS, MAX_PORTS, PortId};
 
-
 /// The address of a port that does not exist: none has so high a number.
 pub(super) const NOBODY: u64 = u64::MAX;
 

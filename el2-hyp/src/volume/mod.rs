@@ -1,31 +1,17 @@
 //! Where a guest's disk has its bytes.
 //!
-//! Two kinds, and each is a value that a block device ([`crate::device::virtio::block`]) is made with:
-//! - *local*: an [`Extent`] of the board's own disk, found by name in the [`table`] at the disk's start. It outlives
-//!   the guest and the board.
+//! A block device ([`crate::device::virtio::block`]) is made with one of two kinds:
+//! - *local*: an [`Extent`] of the sectors that the board offers. It outlives the guest and the board.
 //! - *ephemeral*: an [`overlay`] over a read-only image, which lies in memory in [`pieces`]. What the guest writes lies
 //!   in memory, and is forgotten when the guest starts anew.
 //!
-//! [`table`], [`metadata`], [`checksums`], [`snapshot`] and [`verify`] are the disk format before pools, and lie in the
-//! folder `extents`.
-//!
-//! A disk with partitions has volumes in one of them; [`partition`] finds it. [`slots`] are those that a board boots
-//! from. [`log_file`] finds the file in which it leaves its log.
-//!
 //! Nothing here does input or output.
 
-mod extents;
-pub mod log_file;
 pub mod overlay;
-pub mod partition;
 pub mod pieces;
-pub mod slots;
 
-use core::fmt;
-
-use heapless::String;
-
-pub use extents::{checksums, metadata, snapshot, table, verify};
+/// Sectors of a block, the unit of checksums and of a guest's file system.
+pub const BLOCK_SECTORS: u64 = 8;
 
 /// Bytes of a sector, the unit in which disks and virtio count, whatever the medium's own is.
 pub const SECTOR_BYTES: u64 = 512;
@@ -84,45 +70,6 @@ impl Extent {
     }
 }
 
-/// A volume's name: a DNS label of lower-case letters, digits and, within, hyphens.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Label(String<{ Label::MAX_BYTES }>);
-
-impl Label {
-    /// The longest name.
-    pub const MAX_BYTES: usize = 63;
-
-    /// The name `text`; `None` if it is none.
-    pub fn new(text: &str) -> Option<Self> {
-        let plain = |byte: &u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-        let bytes = text.as_bytes();
-        let sound = bytes.first().is_some_and(plain)
-            && bytes.last().is_some_and(plain)
-            && bytes.iter().all(|byte| plain(byte) || *byte == b'-');
-        sound
-            .then(|| String::try_from(text).ok())
-            .flatten()
-            .map(Self)
-    }
-
-    /// The name.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
-}
-
-impl fmt::Display for Label {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for Label {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Label({})", self.0)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -142,25 +89,5 @@ mod tests {
         assert_eq!(Extent::new(Sector(5), 0), None);
         assert_eq!(Extent::new(Sector(u64::MAX), 1), None);
         assert!(Extent::new(Sector(u64::MAX - 1), 1).is_some());
-    }
-
-    #[test]
-    fn names_are_labels() {
-        for good in ["a", "web-data", "0", &"x".repeat(63)] {
-            assert_eq!(Label::new(good).unwrap().as_str(), good);
-        }
-        for bad in [
-            "",
-            "-a",
-            "a-",
-            "A",
-            "a.b",
-            "a_b",
-            "ä",
-            "a\0",
-            &"x".repeat(64),
-        ] {
-            assert!(Label::new(bad).is_none(), "{bad}");
-        }
     }
 }

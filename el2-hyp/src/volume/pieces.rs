@@ -17,7 +17,6 @@ use core::ops::Deref;
 
 use crate::addr::BLOCK_2M;
 
-
 /// Bytes of each piece but the last.
 pub const PIECE_BYTES: usize = BLOCK_2M as usize;
 

@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 use core::sync::atomic::Ordering;
 
 use cluster_proto::package::Package;
-use el2_hyp::volume::Label;
 use kernel::convert::Converter;
 use kernel::damage::DamageReports;
 use kernel::disk::DiskHooks;
@@ -20,6 +19,7 @@ use kernel::volumes::Volumes;
 use platform::disk::any::AnyDisk;
 use platform::tree::Tree;
 use spin::Once;
+use storage::VolumeName;
 
 use crate::hardware::IS_STANDALONE;
 use crate::usb_disks::BoardPorts;
@@ -54,7 +54,7 @@ pub fn initialise(
     card: Option<Box<AnyDisk>>,
     boot: BootDisk<'_>,
     package: Option<&Package<'static>>,
-    on_direct_access: fn(&Label),
+    on_direct_access: fn(&VolumeName),
 ) {
     let setup = BootSetup {
         card,
@@ -75,7 +75,7 @@ pub fn initialise(
     }
 }
 
-fn hooks(on_direct_access: fn(&Label)) -> DiskHooks {
+fn hooks(on_direct_access: fn(&VolumeName)) -> DiskHooks {
     DiskHooks {
         damage: &DAMAGE,
         while_blocked: power::feed_watchdog,

@@ -6,8 +6,9 @@ use cluster_proto::manifest::{ConsoleMode, MAX_GUEST_VOLUMES};
 use cluster_proto::package::Package;
 use el2_hyp::guest::Guest;
 use el2_hyp::host::HostInterrupt;
-use el2_hyp::volume::{Label, Sector};
+use el2_hyp::volume::Sector;
 use spin::Once;
+use storage::VolumeName;
 
 use super::core_state::CoreState;
 use super::probe::CompressionProbe;
@@ -124,7 +125,7 @@ impl<P: Platform> Board<P> {
     }
 
     /// See [`DiskHooks::on_direct_access`](crate::disk::DiskHooks::on_direct_access).
-    pub fn note_direct_access(&self, volume: &Label) {
+    pub fn note_direct_access(&self, volume: &VolumeName) {
         // A standalone board keeps no checksums for its extents.
         if self.member.has_joined() {
             self.volumes.erase_checksums(volume);

@@ -16,8 +16,9 @@ use el2_hyp::gate::Cleared;
 use el2_hyp::guest_agent::RealTime;
 use el2_hyp::host::Host;
 use el2_hyp::switch::{AttachError, Delivery, Forwarded, PortId, Stations};
-use el2_hyp::volume::{Label, Sector};
+use el2_hyp::volume::Sector;
 use platform::disk::{Segment, Tag};
+use storage::VolumeName;
 
 use super::core::Core;
 use super::core_state::CoreState;
@@ -209,7 +210,7 @@ impl<P: Platform> ScrubHost for Core<P> {
 
     fn repair(&self, dataset: &str, block: u64) -> Repair {
         let holder = volume_of(dataset)
-            .and_then(Label::new)
+            .and_then(VolumeName::new)
             .and_then(|name| self.board_disk()?.holders().of(&name));
         match holder {
             Some(Holder::Group(_)) if self.board().replication.repair_block(dataset, block) => {

@@ -10,15 +10,15 @@ use alloc::boxed::Box;
 use core::fmt;
 
 use cluster_proto::service::datasets::PoolReport;
-use el2_hyp::volume::metadata::MetadataTable;
-use el2_hyp::volume::partition::{self, FirstSector, PartitionError};
-use el2_hyp::volume::table::Table;
+use disk_layout::checksum;
+use disk_layout::partition::{self, FirstSector, PartitionError};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use hearth_convert::extents::metadata::MetadataTable;
+use hearth_convert::extents::table::Table;
 use platform::disk::{Flush, Operation};
 use storage::dataset_info::Role;
 use storage::label::PoolLabel;
 use storage::{Device, DiskError, Pool};
-use takeover::checksum;
 
 use super::buffer::DmaBuffer;
 use super::pool_boot;

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 /// A user of volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,18 +20,18 @@ pub enum Holder {
 }
 
 struct Claim {
-    volume: Label,
+    volume: VolumeName,
     holder: Holder,
 }
 
 /// The claims on volumes. The oldest claim holds a volume; a job may queue behind a group that is about to release it.
 pub struct Holders {
     claims: Vec<Claim>,
-    on_direct_access: fn(&Label),
+    on_direct_access: fn(&VolumeName),
 }
 
 impl Holders {
-    pub(super) const fn new(on_direct_access: fn(&Label)) -> Self {
+    pub(super) const fn new(on_direct_access: fn(&VolumeName)) -> Self {
         Self {
             claims: Vec::new(),
             on_direct_access,
@@ -39,7 +39,7 @@ impl Holders {
     }
 
     /// The holder of a volume.
-    pub fn of(&self, volume: &Label) -> Option<Holder> {
+    pub fn of(&self, volume: &VolumeName) -> Option<Holder> {
         self.claims
             .iter()
             .find(|claim| claim.volume == *volume)
@@ -47,7 +47,7 @@ impl Holders {
     }
 
     /// Who has made the newest claim on a volume.
-    pub fn last_claim(&self, volume: &Label) -> Option<Holder> {
+    pub fn last_claim(&self, volume: &VolumeName) -> Option<Holder> {
         self.claims
             .iter()
             .rfind(|claim| claim.volume == *volume)
@@ -55,7 +55,7 @@ impl Holders {
     }
 
     /// Adds a claim, which takes effect when all earlier claims on the volume are released.
-    pub fn add(&mut self, volume: Label, holder: Holder) {
+    pub fn add(&mut self, volume: VolumeName, holder: Holder) {
         if let Holder::Guest(_) = holder {
             (self.on_direct_access)(&volume);
         }

@@ -220,7 +220,7 @@ impl<D: DiskDriver> BoardDisk<D> {
 
 #[cfg(test)]
 mod tests {
-    use el2_hyp::volume::table::DATA_START;
+    use hearth_convert::extents::table::DATA_START;
 
     use super::*;
     use crate::disk::{BoardIo, DmaBuffer};

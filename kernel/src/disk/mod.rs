@@ -45,14 +45,15 @@ use cluster_proto::limits::{DISK_ABSENCE, DISK_STALL, DISK_TIMEOUT};
 use cluster_proto::service::datasets::PoolReport;
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::lock::{Mutex, MutexGuard};
-use el2_hyp::volume::metadata::{self, MetadataTable, PAYLOAD_BYTES};
-use el2_hyp::volume::table::{JOURNAL_START, Table};
-use el2_hyp::volume::{Extent, Label, Sector};
+use el2_hyp::volume::{Extent, Sector};
+use hearth_convert::extents::metadata::{self, MetadataTable, PAYLOAD_BYTES};
+use hearth_convert::extents::table::{JOURNAL_START, Table};
 use platform::disk::any::AnyDisk;
 use platform::disk::sd::{STALL_TIMEOUT_US, SdError};
 use platform::disk::usb::RETRY_WINDOW_US;
 use platform::disk::{Disk, Failure, Tag};
 use platform::usb::{self, COMMAND_TIMEOUT_US, FLUSH_TIMEOUT_US};
+use storage::VolumeName;
 
 use crate::damage::DamageReports;
 use crate::time::{self, AtomicTicks, Ticks};
@@ -202,7 +203,7 @@ pub struct DiskHooks {
     /// Called repeatedly while the boot waits for the disk, to feed the watchdog.
     pub while_blocked: fn(),
     /// Called when a guest gets direct access to a volume. Its writes update no checksums, so those must be erased.
-    pub on_direct_access: fn(&Label),
+    pub on_direct_access: fn(&VolumeName),
 }
 
 /// The disk, shared by all cores.
@@ -319,7 +320,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     ///
     /// # Errors
     /// The volume [is absent](VolumeError::is_absent).
-    pub fn find(&self, name: &Label) -> Result<(Extent, bool), VolumeError> {
+    pub fn find(&self, name: &VolumeName) -> Result<(Extent, bool), VolumeError> {
         let table = self.table.lock();
         let table = table.as_ref().ok_or(VolumeError::NoTable)?;
         let volume = table.find(name).ok_or(VolumeError::Unknown)?;
@@ -334,7 +335,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// # Errors
     /// The volume is absent, or has a holder already.
     pub fn claim(&self, name: &str, guest: usize) -> Result<(Extent, bool), VolumeError> {
-        let name = Label::new(name).ok_or(VolumeError::Unknown)?;
+        let name = VolumeName::new(name).ok_or(VolumeError::Unknown)?;
         let found = self.find(&name)?;
         self.hold(name, guest).map(|()| found)
     }
@@ -343,7 +344,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     ///
     /// # Errors
     /// The volume has a holder already.
-    pub fn hold(&self, name: Label, guest: usize) -> Result<(), VolumeError> {
+    pub fn hold(&self, name: VolumeName, guest: usize) -> Result<(), VolumeError> {
         let mut holders = self.holders();
         if holders.of(&name).is_some() {
             return Err(VolumeError::Taken);
@@ -376,18 +377,18 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// Returns `None` if every entry belongs to another replica.
     pub fn update_metadata(
         &self,
-        name: &Label,
+        name: &VolumeName,
         payload: &[u8; PAYLOAD_BYTES],
     ) -> Option<(Sector, metadata::Bytes)> {
         let table = self.table.lock();
-        let exists = |name: &Label| {
+        let exists = |name: &VolumeName| {
             table
                 .as_ref()
                 .is_some_and(|table| table.find(name).is_some())
         };
         let (holders, mut metadata) = (self.holders(), self.metadata());
         // As a last resort, evict the entry of a former replica. At worst its guest has to wait after a reform.
-        let is_replica = |name: &Label| matches!(holders.of(name), Some(Holder::Group(_)));
+        let is_replica = |name: &VolumeName| matches!(holders.of(name), Some(Holder::Group(_)));
         let written = metadata.write(name, payload, exists);
         written.or_else(|| metadata.write(name, payload, is_replica))
     }

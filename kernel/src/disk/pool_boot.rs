@@ -3,13 +3,14 @@
 use alloc::vec::Vec;
 
 use cluster_proto::service::damage::Subject;
+use disk_layout::checksum;
 use el2_hyp::addr::PAGE_SIZE;
-use el2_hyp::volume::metadata::MetadataTable;
-use el2_hyp::volume::table::Table;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
+use hearth_convert::extents::metadata::MetadataTable;
+use hearth_convert::extents::table::Table;
+use hearth_convert::extents::{Plan, Request};
 use storage::label::PoolLabel;
 use storage::{Device, Pool};
-use takeover::{Plan, Request, checksum};
 
 use crate::damage::DamageReports;
 use crate::{alert, info, memory, random, warn};
@@ -76,7 +77,7 @@ pub(super) fn convert_on_request(
     table: &Table,
     replicas: &MetadataTable,
 ) -> bool {
-    if takeover::erase_stale_label(device, table).is_err() {
+    if hearth_convert::extents::erase_stale_label(device, table).is_err() {
         warn!("disk: the label of an earlier pool cannot be erased");
     }
     let Ok(plan) = Plan::new(table, partition) else {

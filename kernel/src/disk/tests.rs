@@ -3,7 +3,7 @@ use el2_hyp::addr::Pa;
 use el2_hyp::device::virtio::block::disk::{
     self as device, BoardDisk as _, DmaSegment, Flushed, NoDisk, Refused,
 };
-use el2_hyp::volume::table::{COPY_START, DATA_START};
+use hearth_convert::extents::table::{COPY_START, DATA_START};
 use platform::disk::{Fault, Flush, Segment, SubmitError};
 
 use super::*;
@@ -182,7 +182,10 @@ fn a_removed_disk_raises_an_alert() {
 
 #[test]
 fn a_volume_has_one_holder_at_a_time() {
-    let (disk, data) = (FakeDisk::formatted().boot(), Label::new("data").unwrap());
+    let (disk, data) = (
+        FakeDisk::formatted().boot(),
+        VolumeName::new("data").unwrap(),
+    );
     assert_eq!(disk.claim("other", 0), Err(VolumeError::Unknown));
     assert_eq!(disk.claim("data", 0).unwrap().0.first(), DATA_START);
     assert_eq!(disk.claim("data", 1), Err(VolumeError::Taken));

@@ -5,9 +5,9 @@ use core::task::Poll;
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::{Damage, Operation, Tag};
 use el2_hyp::device::virtio::block::disk::DmaSegment;
-use el2_hyp::volume::checksums::Sum;
-use el2_hyp::volume::metadata::PAYLOAD_BYTES;
 use el2_hyp::volume::{Extent, Sector};
+use hearth_convert::extents::checksums::Sum;
+use hearth_convert::extents::metadata::PAYLOAD_BYTES;
 use platform::disk::{Flush, SubmitError};
 
 use crate::disk::ReplicaIo;

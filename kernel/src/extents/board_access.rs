@@ -6,9 +6,10 @@ use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::{Damage, Operation, Tag};
 use el2_hyp::addr::PAGE_SIZE;
 use el2_hyp::device::virtio::block::disk::DmaSegment;
-use el2_hyp::volume::checksums::Sum;
-use el2_hyp::volume::table::BLOCK_SECTORS;
-use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector, metadata};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use hearth_convert::extents::checksums::Sum;
+use hearth_convert::extents::metadata;
+use hearth_convert::extents::table::BLOCK_SECTORS;
 use platform::disk::{self as driver, Flush, SubmitError};
 
 use super::access::{ExtentAccess, MetadataPayload};

@@ -11,8 +11,8 @@ use cluster_proto::service::alerts::Kind;
 use el2_hyp::device::virtio::block::disk::Operation;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::Sector;
-use el2_hyp::volume::checksums::{BLOCK_BYTES, Block, Checksums, MAX_NOTED, Sum, area};
-use el2_hyp::volume::table::{BLOCK_SECTORS, Table};
+use hearth_convert::extents::checksums::{BLOCK_BYTES, Block, Checksums, MAX_NOTED, Sum, area};
+use hearth_convert::extents::table::{BLOCK_SECTORS, Table};
 
 use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer};
 use crate::{info, memory};

@@ -9,8 +9,8 @@ use cluster_proto::ids::MigrationId;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::MAX_DMA_SEGMENTS;
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::snapshot::Snapshot;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use hearth_convert::extents::snapshot::Snapshot;
 use platform::disk::{Segment, SubmitError, Tag};
 
 use crate::disk::{BoardDisk, DiskDriver};

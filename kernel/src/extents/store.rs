@@ -16,10 +16,10 @@ use cluster_proto::replication::{
     BLOCK, Board, Damage, NO_CHECKSUM, Operation, ReplicaMetadata, Tag, Verified,
 };
 use el2_hyp::device::virtio::block::disk::DmaSegment;
-use el2_hyp::volume::checksums::Sum;
-use el2_hyp::volume::metadata::PAYLOAD_BYTES;
-use el2_hyp::volume::table::BLOCK_SECTORS;
 use el2_hyp::volume::{Extent, Sector};
+use hearth_convert::extents::checksums::Sum;
+use hearth_convert::extents::metadata::PAYLOAD_BYTES;
+use hearth_convert::extents::table::BLOCK_SECTORS;
 use platform::disk::{Flush, SubmitError};
 
 use super::access::{ExtentAccess, MetadataPayload};

@@ -1,7 +1,7 @@
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use el2_hyp::volume::slots::BOOT_TYPE;
+use disk_layout::slots::BOOT_TYPE;
 use platform::tree::ResetCause;
 
 use super::*;

@@ -9,8 +9,8 @@ use core::sync::atomic::Ordering;
 use core::task::Poll;
 
 use cluster_proto::package::{Package, disk_id};
+use disk_layout::slots::{BootSlots, SLOTS};
 use el2_hyp::volume::Sector;
-use el2_hyp::volume::slots::{BootSlots, SLOTS};
 use platform::tree::Loader;
 use platform::usb::poll_task;
 use spin::Once;

@@ -7,10 +7,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use disk_layout::partition::{self, FirstSector};
+use disk_layout::slots::BootSlots;
 use el2_hyp::volume::SECTOR_BYTES;
-use el2_hyp::volume::partition::{self, FirstSector};
-use el2_hyp::volume::slots::BootSlots;
-use el2_hyp::volume::table::COPY_START;
+use hearth_convert::extents::table::COPY_START;
 use storage::label::{PoolLabel, tail_offset};
 use storage::relocation::{DiskMark, LABEL_AREA_BYTES, Redirect};
 use storage::{Device, DiskError};

@@ -5,8 +5,9 @@ use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{
     self as device, DmaSegment, Flushed, Operation, Refused, Tag,
 };
-use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use storage::DatasetId;
+use storage::VolumeName;
 use storage::requests::{OnFailure, Requests};
 
 use super::local::{Action, LocalVolume};
@@ -28,7 +29,10 @@ impl BoardPool {
         address: DeviceAddress,
         name: &str,
     ) -> Result<(Extent, bool), VolumeError> {
-        disk.hold(Label::new(name).ok_or(VolumeError::Unknown)?, address.guest)?;
+        disk.hold(
+            VolumeName::new(name).ok_or(VolumeError::Unknown)?,
+            address.guest,
+        )?;
         let (extent, is_read_only) = self.attach(address, name)?;
         Ok((extent, is_read_only || disk.is_read_only()))
     }
@@ -66,7 +70,7 @@ impl BoardPool {
     }
 
     /// The virtio slot in which a guest has this local volume.
-    pub fn device_of(&self, guest: usize, name: &Label) -> Option<usize> {
+    pub fn device_of(&self, guest: usize, name: &VolumeName) -> Option<usize> {
         let open = self.open()?;
         let mut volumes = open
             .volumes
@@ -105,7 +109,7 @@ impl OpenPool {
         address: DeviceAddress,
         name: &str,
     ) -> Result<(Extent, bool), VolumeError> {
-        let label = Label::new(name).ok_or(VolumeError::Unknown)?;
+        let label = VolumeName::new(name).ok_or(VolumeError::Unknown)?;
         let dataset = self.queue.pool().find(name).ok_or(VolumeError::Unknown)?;
         let metadata = dataset.metadata();
         if ReplicaMetadata::read(&metadata.replication).is_some_and(|it| it.is_incomplete()) {

@@ -3,8 +3,8 @@
 use core::ops::Range;
 
 use cluster_proto::service::datasets::ScrubReport;
-use el2_hyp::volume::Label;
 use storage::Name;
+use storage::VolumeName;
 
 use super::BoardPool;
 use super::scrub::{Finding, belongs_to};
@@ -70,7 +70,7 @@ impl BoardPool {
     pub fn start_check(&self, volume: Option<&str>) {
         if let Some(open) = self.open().as_deref_mut() {
             open.scrubber
-                .request(&mut open.queue, volume.and_then(Label::new));
+                .request(&mut open.queue, volume.and_then(VolumeName::new));
             open.repair_retries = FIRST_REPAIR_RETRIES;
             self.wake();
         }

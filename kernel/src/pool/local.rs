@@ -6,7 +6,8 @@
 use cluster_proto::replication::lineage::Lineage;
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::Tag;
-use el2_hyp::volume::{Label, SECTOR_BYTES};
+use el2_hyp::volume::SECTOR_BYTES;
+use storage::VolumeName;
 use storage::requests::{BLOCK_SECTORS, Busy, Client, Requests, Sectors};
 use storage::{CHUNK_BYTES, DatasetId, DatasetInfo, Error};
 
@@ -44,7 +45,7 @@ struct Request {
 
 pub struct LocalVolume {
     pub address: DeviceAddress,
-    pub name: Label,
+    pub name: VolumeName,
     pub dataset: DatasetId,
     pub client: Client,
     pub buffers: GuestBuffers,
@@ -71,7 +72,7 @@ pub struct LocalVolume {
 impl LocalVolume {
     pub fn new(
         address: DeviceAddress,
-        name: Label,
+        name: VolumeName,
         dataset: &DatasetInfo<'_>,
         client: Client,
         buffers: GuestBuffers,

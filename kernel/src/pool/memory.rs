@@ -165,7 +165,7 @@ mod tests {
         // SAFETY: `ram` outlives `buffers`.
         assert_eq!(unsafe { buffers.remember(IN_FLIGHT - 1, &segments) }, 8);
         let sum = buffers.cursor(IN_FLIGHT - 1, 1).read_and_sum(&mut copy);
-        assert_eq!((&copy, sum), (b"ijfabc", takeover::checksum(b"ijfabc")));
+        assert_eq!((&copy, sum), (b"ijfabc", disk_layout::checksum(b"ijfabc")));
         buffers.cursor(IN_FLIGHT - 1, 3).write(b"XYZ");
         assert_eq!(&ram, b"YZcdeXghij");
     }

@@ -44,6 +44,7 @@ use crate::disk::{DiskContents, DmaBuffer, VolumeError};
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::wakeup::Deadline;
 pub use device::LocalDevice;
+pub use disk_layout::checksum;
 pub(crate) use eviction::{SCRATCH, add_tombstone, backed_up_volume};
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
@@ -55,7 +56,6 @@ use recovery::{Orphan, Recovery};
 pub(crate) use recovery::{RecoveryHost, SMALL_HEAP_BYTES};
 use scrub::Scrubber;
 pub use scrub::volume_of;
-pub use takeover::checksum;
 
 /// The board's pool, shared by all cores. It stays empty if the disk has extents, or there is no disk.
 pub struct BoardPool {

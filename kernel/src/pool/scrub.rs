@@ -9,7 +9,7 @@
 use core::ops::Range;
 
 use cluster_proto::service::datasets::ScrubReport;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 use storage::dataset_info::Role;
 use storage::requests::Requests;
 use storage::{Error, Name, POOL_METADATA_BYTES, Properties, ScrubCursor, ScrubScope, Scrubbed};
@@ -45,7 +45,7 @@ pub enum Finding {
     /// These blocks of a dataset are bad.
     Damaged { dataset: Name, blocks: Range<u32> },
     /// A requested check of this volume and its snapshots, or of everything, has ended without a bad block.
-    Clean(Option<Label>),
+    Clean(Option<VolumeName>),
 }
 
 #[derive(Clone, Copy)]
@@ -117,7 +117,7 @@ impl Saved {
 
 enum Request {
     Everything,
-    Volume(Label, Pass),
+    Volume(VolumeName, Pass),
 }
 
 /// The search for bad blocks that were listed before this boot, or under a dataset that is gone.
@@ -153,7 +153,7 @@ pub fn volume_of(dataset: &str) -> Option<&str> {
     }
 }
 
-pub fn belongs_to(dataset: &str, volume: &Label) -> bool {
+pub fn belongs_to(dataset: &str, volume: &VolumeName) -> bool {
     volume_of(dataset) == Some(volume.as_str())
 }
 
@@ -206,7 +206,7 @@ impl Scrubber {
     }
 
     /// Starts a check, unless a running one includes it. Checks of two volumes become one of everything.
-    pub fn request(&mut self, queue: &mut Requests, volume: Option<Label>) {
+    pub fn request(&mut self, queue: &mut Requests, volume: Option<VolumeName>) {
         match (&self.request, &volume) {
             (Some(Request::Everything), _) => return,
             (Some(Request::Volume(running, _)), Some(volume)) if running == volume => return,

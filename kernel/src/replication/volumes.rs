@@ -5,8 +5,9 @@ use core::ops::DerefMut;
 
 use cluster_proto::replication::Damage;
 use cluster_proto::replication::queue::SectorRange;
-use el2_hyp::volume::table::BLOCK_SECTORS;
-use el2_hyp::volume::{Extent, Label};
+use el2_hyp::volume::Extent;
+use hearth_convert::extents::table::BLOCK_SECTORS;
+use storage::VolumeName;
 use storage::requests::{Requests, Sectors};
 
 use super::parts::ReplicaParts;
@@ -17,7 +18,7 @@ use crate::disk::DiskDriver;
 /// A replicated volume on this board's disk.
 #[derive(Clone)]
 pub struct Volume {
-    pub name: Label,
+    pub name: VolumeName,
     /// Its sectors when the group was created. In a pool they start at zero.
     pub extent: Extent,
 }

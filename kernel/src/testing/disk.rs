@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::task::Poll;
 
-use el2_hyp::volume::Label;
-use el2_hyp::volume::table::{Table, UNIT_SECTORS};
+use hearth_convert::extents::table::{Table, UNIT_SECTORS};
 use platform::disk::sd::SdError;
 use platform::disk::{
     Disk, Failure, Fault, Flush, Interrupts, MAX_SEGMENTS, Operation, Sector, Segment, SubmitError,
     Tag,
 };
 use storage::DiskError;
+use storage::VolumeName;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
 
 use super::card::Card;
@@ -131,7 +131,7 @@ impl FakeDisk {
         disk.state().sectors = Some(sectors);
         table
             .create(
-                Label::new("data").unwrap(),
+                VolumeName::new("data").unwrap(),
                 volume_mib * UNIT_SECTORS,
                 false,
             )

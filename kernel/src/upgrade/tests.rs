@@ -2,7 +2,7 @@ use std::cell::Cell;
 
 use cluster_proto::manifest::{self, Image};
 use cluster_proto::package::ImageView;
-use el2_hyp::volume::slots::BOOT_TYPE;
+use disk_layout::slots::BOOT_TYPE;
 
 use super::*;
 use crate::testing::{FakeDisk, advance_us};

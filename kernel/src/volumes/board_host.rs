@@ -6,9 +6,9 @@ use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{Body, StreamKey};
 use cluster_proto::ids::Micros;
 use cluster_proto::service::jobs::{JobError, JobTask};
-use el2_hyp::volume::Label;
-use el2_hyp::volume::table::UNIT_SECTORS;
+use hearth_convert::extents::table::UNIT_SECTORS;
 use storage::DatasetId;
+use storage::VolumeName;
 use storage::requests::Requests;
 
 use super::context::Context;
@@ -58,7 +58,7 @@ impl<D: DiskDriver> JobHost for BoardHost<'_, D> {
 
     fn user(&mut self, volume: &str) -> Option<VolumeUser> {
         let board = self.board();
-        let holder = board.disk.holders().of(&Label::new(volume)?)?;
+        let holder = board.disk.holders().of(&VolumeName::new(volume)?)?;
         Some(match holder {
             Holder::Guest(_) | Holder::Group(_) if board.replication.is_owner_of(volume) => {
                 VolumeUser::ReplicatedGuest
@@ -70,7 +70,7 @@ impl<D: DiskDriver> JobHost for BoardHost<'_, D> {
     }
 
     fn claim(&mut self, job: u64, volume: &str) -> bool {
-        let (board, Some(name)) = (self.board(), Label::new(volume)) else {
+        let (board, Some(name)) = (self.board(), VolumeName::new(volume)) else {
             return false;
         };
         // Jobs never queue behind each other, since each has checked its request against the present catalog.

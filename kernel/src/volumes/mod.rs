@@ -36,8 +36,8 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::ReplicaObstacle;
 use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::Label;
 use spin::Once;
+use storage::VolumeName;
 
 use crate::cores::{self, HOUSEKEEPING_CORE};
 use crate::disk::{BoardDisk, DiskDriver, IoResult};
@@ -426,7 +426,7 @@ impl<D: DiskDriver> Volumes<D> {
     }
 
     /// Erases the checksums of an extent in the background, because a guest now writes to it directly.
-    pub fn erase_checksums(&self, volume: &Label) {
+    pub fn erase_checksums(&self, volume: &VolumeName) {
         self.eraser.erase_later(volume);
         self.wake();
     }

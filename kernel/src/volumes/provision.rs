@@ -10,8 +10,9 @@ use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Manager, ReplicaObstacle, Volume, VolumeKind};
-use el2_hyp::volume::table::Table;
-use el2_hyp::volume::{Label, SECTOR_BYTES};
+use el2_hyp::volume::SECTOR_BYTES;
+use hearth_convert::extents::table::Table;
+use storage::VolumeName;
 use storage::dataset_info::{Role, find, snapshots};
 use storage::{CHUNK_BYTES, DatasetId, Kind, Pool};
 
@@ -36,7 +37,7 @@ struct Stored {
     replica: Option<ReplicaMetadata>,
 }
 
-fn stored(board: &Context<impl DiskDriver>, name: &Label) -> Option<Stored> {
+fn stored(board: &Context<impl DiskDriver>, name: &VolumeName) -> Option<Stored> {
     let Some(queue) = board.pool.lock() else {
         let (extent, is_read_only) = board.disk.find(name).ok()?;
         let replica = board
@@ -75,7 +76,7 @@ pub fn readiness(
         .volumes_of(guest)
         .filter(|it| it.kind != VolumeKind::Ephemeral)
     {
-        let name = Label::new(&volume.name).filter(|it| !is_creating(it.as_str()));
+        let name = VolumeName::new(&volume.name).filter(|it| !is_creating(it.as_str()));
         let Some(Stored { replica, .. }) = name.and_then(|it| stored(board, &it)) else {
             return Readiness::Missing;
         };
@@ -118,7 +119,13 @@ impl Space {
     }
 
     /// Takes what a volume needs to have `bytes`, and returns false if that is not free.
-    fn take(&mut self, name: &Label, bytes: u64, stored: Option<&Stored>, is_thin: bool) -> bool {
+    fn take(
+        &mut self,
+        name: &VolumeName,
+        bytes: u64,
+        stored: Option<&Stored>,
+        is_thin: bool,
+    ) -> bool {
         let growth = bytes.saturating_sub(stored.map_or(0, |it| it.bytes));
         match self {
             Self::Extents(table) if stored.is_none() => table
@@ -161,7 +168,7 @@ pub fn next_task(
         return Err(ReplicaObstacle::NoRoom);
     }
     for (volume, &mib) in state.replicated(guest).zip(sizes) {
-        let name = Label::new(&volume.name).ok_or(ReplicaObstacle::NameTaken)?;
+        let name = VolumeName::new(&volume.name).ok_or(ReplicaObstacle::NameTaken)?;
         let (stored, bytes) = (stored(board, &name), u64::from(mib) << 20);
         let holder = board.disk.holders().of(&name);
         // Such a volume is left when a board was to get a copy, and has lost that before its first resync.
@@ -272,7 +279,7 @@ pub fn former_removal(
 ) -> Option<VolumeRequest> {
     let mut next = None;
     for volume in state.replicated(guest) {
-        let name = Label::new(&volume.name)?;
+        let name = VolumeName::new(&volume.name)?;
         let Some(stored) = stored(board, &name) else {
             continue;
         };

@@ -26,7 +26,6 @@ use core::task::Poll;
 pub use crate::virtio::Interrupts;
 use crate::virtio::queue;
 
-
 /// The size of a sector in bytes.
 pub const SECTOR_BYTES: u64 = 512;
 /// The most memory segments that a request can have. A disk may allow fewer: [`Disk::most_segments`].

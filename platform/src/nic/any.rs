@@ -6,7 +6,6 @@ use super::{
 };
 use crate::device::BoardHost;
 
-
 /// A part of a card of one kind, or of the other.
 pub enum Either<V, G> {
     /// Of an emulated board's.

@@ -23,7 +23,6 @@ use core::fmt;
 pub use crate::virtio::Interrupts;
 pub use crate::virtio::queue::Fault;
 
-
 /// The longest frame: 1,500 bytes behind two addresses, a VLAN tag and a type.
 pub const FRAME_BYTES: usize = 1500 + 12 + 4 + 2;
 

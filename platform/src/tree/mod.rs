@@ -53,7 +53,6 @@ use error::cut;
 use led::Led;
 use node::{Node, Nodes};
 
-
 /// Most memory regions kept.
 pub const MAX_MEMORY: usize = 32;
 /// Most reserved regions kept; a tree with more is refused, since forgetting one would be unsafe.

@@ -24,6 +24,7 @@ mod sharing;
 mod space;
 mod staged_cache;
 mod unverified;
+mod volume_name;
 mod walks;
 
 /// The seeds of a test: `usual` many, or twenty times that in a long run.

@@ -9,13 +9,15 @@
 #[path = "../../../storage/tests/pool/disk.rs"]
 mod disk;
 
-use el2_hyp::volume::metadata::{MetadataTable, PAYLOAD_BYTES};
-use el2_hyp::volume::table::{Table, UNIT_SECTORS};
-use el2_hyp::volume::{Extent, Label, SECTOR_BYTES, Sector};
+use hearth_convert::extents::metadata::{MetadataTable, PAYLOAD_BYTES};
+use hearth_convert::extents::table::{Table, UNIT_SECTORS};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use storage::{VolumeName};
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
-use takeover::{Plan, VolumeUses, checksum};
+use hearth_convert::extents::{Plan, VolumeUses};
+use disk_layout::{checksum};
 
 #[derive(Arbitrary, Debug)]
 struct Input {
@@ -53,7 +55,7 @@ fuzz_target!(|input: Input| {
     let sectors =
         MIN_DISK_BYTES / SECTOR_BYTES + u64::from(input.extra_sectors) % (512 * UNIT_SECTORS);
     let (mut table, mut replicas) = (Table::new(sectors).unwrap(), MetadataTable::NONE);
-    let names = (0..).map(|number| Label::new(&format!("v{number}")).unwrap());
+    let names = (0..).map(|number| VolumeName::new(&format!("v{number}")).unwrap());
     for (name, volume) in names.clone().zip(&input.volumes) {
         if let Some(payload) = &volume.replica {
             replicas.write(&name, payload, |_| true);

@@ -3,8 +3,9 @@
 #![no_main]
 
 use cluster_proto::package::crc32c;
-use el2_hyp::volume::table::{COPY_BYTES, Copies, DATA_START, MAX_VOLUMES, Table, UNIT_SECTORS};
-use el2_hyp::volume::{Extent, Label, Sector};
+use hearth_convert::extents::table::{COPY_BYTES, Copies, DATA_START, MAX_VOLUMES, Table, UNIT_SECTORS};
+use el2_hyp::volume::{Extent, Sector};
+use storage::{VolumeName};
 use libfuzzer_sys::fuzz_target;
 
 /// Bytes of the input that describe an entry, and the smallest disk.
@@ -64,7 +65,7 @@ fn check(table: &Table) {
     assert!(table.volumes().len() <= MAX_VOLUMES);
     for (index, volume) in table.volumes().iter().enumerate() {
         let extent = volume.extent();
-        assert!(Label::new(volume.name().as_str()).is_some());
+        assert!(VolumeName::new(volume.name().as_str()).is_some());
         assert!(extent.first() >= DATA_START && extent.end().0 <= table.disk_sectors());
         for other in &table.volumes()[..index] {
             assert!(!other.extent().overlaps(&extent) && other.name() != volume.name());
@@ -92,7 +93,7 @@ fuzz_target!(|input: &[u8]| {
     assert!(Table::is_present(&copies));
     check(&table);
     // A change: read back, it is the same.
-    let name = Label::new("new-one").expect("a label");
+    let name = VolumeName::new("new-one").expect("a label");
     let wanted = u64::from(input[0]) * UNIT_SECTORS / 8;
     if let Ok(volume) = table.create(name.clone(), wanted, true) {
         assert!(volume.extent().sectors() >= wanted);

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ImportTarget, JobTask};
-use el2_hyp::volume::Label;
 use hearth_pack::boot::{self, Loader};
 use hearth_pack::container::is_container_template;
 use hearth_pack::{DiskImage, FullClusterState, ImageSource, NewVolume, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use crate::cluster::words::listed;
 use crate::operations::replicas::board_names;
@@ -213,12 +213,12 @@ pub(crate) fn check_for_group(
 }
 
 /// The templates that the groups of `state` make their members' volumes from.
-fn of_groups(state: &FullClusterState) -> Vec<Label> {
+fn of_groups(state: &FullClusterState) -> Vec<VolumeName> {
     let volumes = state
         .groups()
         .flat_map(|it| state.volumes_of(it.1.template));
     volumes
-        .filter_map(|it| Label::new(state.volume_template(it)?))
+        .filter_map(|it| VolumeName::new(state.volume_template(it)?))
         .collect()
 }
 
@@ -252,7 +252,7 @@ pub(crate) fn notes(state: &FullClusterState, pools: &[(BoardId, Disk)]) -> Vec<
         .flat_map(|it| &it.1.templates)
         .filter(|it| it.ready);
     let names: BTreeSet<_> = ready.map(|it| &it.name).collect();
-    let note = |name: Label| {
+    let note = |name: VolumeName| {
         if let Err(conflict) = template_copy::find(pools, &name) {
             return Some(conflict.message);
         }
@@ -271,7 +271,7 @@ pub(crate) fn notes(state: &FullClusterState, pools: &[(BoardId, Disk)]) -> Vec<
     };
     names
         .into_iter()
-        .filter_map(|it| note(Label::new(it)?))
+        .filter_map(|it| note(VolumeName::new(it)?))
         .collect()
 }
 
@@ -341,7 +341,7 @@ impl Request for AddTemplateRequest {
 
 pub(crate) struct Upload {
     pools: Pools,
-    name: Label,
+    name: VolumeName,
     /// `None` if a board supplies the contents.
     image: Option<DiskImage>,
     bytes: u64,
@@ -388,7 +388,12 @@ fn boot_note(image: &mut DiskImage) -> Option<String> {
 }
 
 /// Checks that each pool has this image as the template `name`, or space for it. Returns the template's size.
-fn check_image(client: &Client, pools: &Pools, name: &Label, image: &mut DiskImage) -> Result<u64> {
+fn check_image(
+    client: &Client,
+    pools: &Pools,
+    name: &VolumeName,
+    image: &mut DiskImage,
+) -> Result<u64> {
     let disks = || pools.disks.iter().map(|it| &it.1);
     let data_bytes = if disks().any(|it| it.template(name).is_some()) {
         let summary = summarize(client, image)?;

@@ -3,10 +3,10 @@
 use std::fmt;
 
 use cluster_proto::ids::GuestId;
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use crate::ClusterView;
 use crate::cluster::words::listed;
@@ -110,7 +110,7 @@ impl Loss {
     }
 
     /// The loss of an unused volume's contents.
-    pub(crate) fn volume(name: &Label, board: &str, fingerprint: VolumeFingerprint) -> Self {
+    pub(crate) fn volume(name: &VolumeName, board: &str, fingerprint: VolumeFingerprint) -> Self {
         let bytes = fingerprint.bytes;
         let text = format!(
             "whatever is on volume {name} of {board} is lost ({})",
@@ -185,7 +185,7 @@ impl fmt::Display for Loss {
 }
 
 impl VolumeSize {
-    pub(crate) fn new(name: &Label, bytes: Option<u64>) -> Self {
+    pub(crate) fn new(name: &VolumeName, bytes: Option<u64>) -> Self {
         Self {
             name: name.to_string(),
             bytes,
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_loss_covers_only_the_same_or_less() {
         let loss = |name, board, bytes| {
-            let size = VolumeSize::new(&Label::new(name).unwrap(), Some(bytes));
+            let size = VolumeSize::new(&VolumeName::new(name).unwrap(), Some(bytes));
             Loss::new(LossKind::Volume, name, String::new())
                 .on(board)
                 .of(&[size])

@@ -6,20 +6,19 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::journal_area::{AREA_BYTES, LARGE_AREA_BYTES};
-use el2_hyp::volume::partition::{self, PartitionError};
-use el2_hyp::volume::table::{COPY_START, JOURNAL_START, MIN_DISK_SECTORS, Table};
+use disk_layout::checksum;
+use disk_layout::partition::{self, PartitionError};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_common::private;
 use hearth_common::report::Failure;
+use hearth_convert::extents::table::{COPY_START, JOURNAL_START, MIN_DISK_SECTORS, Table};
 use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
 use storage::label::{PoolLabel, tail_offset};
 use storage::relocation::Redirect;
 use storage::{Device, DiskError};
-use takeover::checksum;
 
 use crate::formats::content::{START_BYTES, not_raw};
 use crate::{DiskFormat, Size, secret};
-
 
 /// What is to be done with a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

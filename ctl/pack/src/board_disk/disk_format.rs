@@ -40,7 +40,7 @@ impl DiskFormat {
         match self {
             Self::Pool => storage::label::MIN_DISK_BYTES,
             Self::Extents => {
-                el2_hyp::volume::table::MIN_DISK_SECTORS * el2_hyp::volume::SECTOR_BYTES
+                hearth_convert::extents::table::MIN_DISK_SECTORS * el2_hyp::volume::SECTOR_BYTES
             }
         }
     }

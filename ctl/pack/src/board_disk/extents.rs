@@ -1,13 +1,13 @@
 //! The volume table of a [`Disk`] with extents, the format before pools.
 
+use disk_layout::checksum;
 use el2_hyp::volume::SECTOR_BYTES;
-use el2_hyp::volume::metadata::REGION_BYTES;
-use el2_hyp::volume::table::{
+use hearth_common::report::Failure;
+use hearth_convert::extents::metadata::REGION_BYTES;
+use hearth_convert::extents::table::{
     Condition, Copies, JOURNAL_SECTORS, JOURNAL_START, MIN_DISK_SECTORS, Table, TableError,
 };
-use hearth_common::report::Failure;
 use storage::label::PoolLabel;
-use takeover::checksum;
 
 use super::disk::Disk;
 

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use el2_hyp::volume::Label;
 use hearth_client::Result;
 use hearth_client::volumes::{DiffRequest, plan_diff, volume_name};
+use storage::VolumeName;
 
 use crate::commands::execute::run_plan;
 use crate::commands::{Output, Target};
@@ -14,7 +14,7 @@ use crate::commands::{Output, Target};
 pub struct Diff {
     /// The volume.
     #[arg(value_parser = volume_name)]
-    name: Label,
+    name: VolumeName,
     /// The snapshot to start from (`hearth guest snapshot GUEST --list`).
     from: String,
     /// The snapshot to arrive at. It may also be the older one.

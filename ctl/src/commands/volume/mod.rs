@@ -10,7 +10,6 @@ mod transfer;
 use std::path::PathBuf;
 
 use cluster_proto::limits::REPLICAS;
-use el2_hyp::volume::Label;
 use hearth_client::volumes::{
     CheckRequest, CreateVolumeRequest, GrowRequest, RemoveRequest, SnapshotRequest, plan_check,
     plan_remove, volume_name,
@@ -19,6 +18,7 @@ use hearth_client::{Planned, Result, Wait};
 use hearth_common::report::EXIT_CODES;
 use hearth_pack::{DiskFormat, Size};
 use hearth_pack::{ImageSource, disk::VolumeRegion};
+use storage::VolumeName;
 
 use super::confirm::{Prompt, confirmed};
 use super::execute::{confirm_and_run, declined, run_plan};
@@ -159,7 +159,7 @@ struct Create {
     first: PathBuf,
     /// The volume's name on that disk: up to 63 lower-case letters, digits and hyphens.
     #[arg(value_parser = volume_name)]
-    name: Option<Label>,
+    name: Option<VolumeName>,
     /// Its size; otherwise that of the image or template.
     #[arg(long, value_parser = Size::parse, required_unless_present_any = ["from", "template"])]
     size: Option<u64>,
@@ -170,7 +170,7 @@ struct Create {
     image_options: ImageOptions,
     /// A template (`hearth image list`) that it is a thin clone of. This copies nothing.
     #[arg(long, value_name = "NAME", value_parser = volume_name, conflicts_with_all = ["from", "name"])]
-    template: Option<Label>,
+    template: Option<VolumeName>,
     /// Reserve no space for it: it takes only what is written, and its guest waits if the pool runs full.
     #[arg(long)]
     thin: bool,
@@ -215,7 +215,7 @@ impl Create {
             name: name.to_string(),
             bytes: self.size,
             image,
-            template: self.template.as_ref().map(Label::to_string),
+            template: self.template.as_ref().map(VolumeName::to_string),
             thin: self.thin,
             boards: self.on.boards.clone(),
             copies: self.copies,
@@ -236,7 +236,7 @@ struct Remove {
     first: PathBuf,
     /// The volume on that disk.
     #[arg(value_parser = volume_name)]
-    name: Option<Label>,
+    name: Option<VolumeName>,
     /// Do not ask.
     #[arg(long)]
     yes: bool,
@@ -273,10 +273,10 @@ impl Remove {
 struct Snapshot {
     /// The volume.
     #[arg(value_parser = volume_name)]
-    name: Label,
+    name: VolumeName,
     /// The snapshot's name.
     #[arg(value_parser = volume_name)]
-    new: Label,
+    new: VolumeName,
     /// Do not have qemu-guest-agent freeze the guest's file systems for the snapshot.
     #[arg(long)]
     no_freeze: bool,
@@ -355,7 +355,7 @@ impl Check {
 struct Grow {
     /// The volume.
     #[arg(value_parser = volume_name)]
-    name: Label,
+    name: VolumeName,
     /// Its new size. An extent that has no space after it is copied, which takes this much free space.
     #[arg(long, value_parser = Size::parse)]
     size: u64,

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use el2_hyp::volume::Label;
 use hearth_client::volumes::volume_name;
 use hearth_client::{Code, Result};
+use storage::VolumeName;
 
 use crate::commands::Target;
 
@@ -34,7 +34,7 @@ pub fn needs_cluster(option: &str) -> ! {
 }
 
 /// Interprets the arguments `[DISK] NAME`.
-pub fn named<'a>(first: &'a Path, name: Option<&Label>) -> (Option<&'a Path>, Label) {
+pub fn named<'a>(first: &'a Path, name: Option<&VolumeName>) -> (Option<&'a Path>, VolumeName) {
     if let Some(name) = name {
         return (Some(first), name.clone());
     }
@@ -53,7 +53,7 @@ pub fn named_file<'a>(
     first: &'a Path,
     second: &'a Path,
     third: Option<&'a Path>,
-) -> (Option<&'a Path>, Label, &'a Path) {
+) -> (Option<&'a Path>, VolumeName, &'a Path) {
     let Some(file) = third else {
         return (None, named(first, None).1, second);
     };
@@ -70,7 +70,7 @@ pub fn usage_error(why: &str) -> ! {
 
 /// Catches a board's name in the place of a disk, which means that the running cluster was intended.
 pub fn existing_disk(disk: &Path) -> Result<&Path> {
-    let name = disk.to_str().and_then(Label::new);
+    let name = disk.to_str().and_then(VolumeName::new);
     match name.filter(|_| !disk.exists()) {
         Some(name) => Err(Code::NotFound.error(format!(
             "there is no disk {name}; on a board of that name, in a running cluster: \

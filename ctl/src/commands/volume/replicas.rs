@@ -1,12 +1,12 @@
 //! `hearth volume copies`, `move` and `force`: the commands for all replicas of a guest.
 
 use cluster_proto::limits::REPLICAS;
-use el2_hyp::volume::Label;
 use hearth_client::volumes::{
     CopiesRequest, ForceRequest, MoveRequest, plan_copies, plan_force, plan_move, volume_name,
 };
 use hearth_client::{Result, Wait};
 use hearth_common::report::EXIT_CODES;
+use storage::VolumeName;
 
 use crate::commands::execute::confirm_and_run;
 use crate::commands::{Output, Target, WaitOptions};
@@ -43,7 +43,7 @@ back, and keep newer data as a snapshot. The guest must not run: `hearth guest s
 pub struct Copies {
     /// A volume of the guest.
     #[arg(value_parser = volume_name)]
-    name: Label,
+    name: VolumeName,
     /// The number of copies: 1, 2 or 3.
     #[arg(value_parser = clap::value_parser!(u8).range(1..=REPLICAS as i64))]
     copies: u8,

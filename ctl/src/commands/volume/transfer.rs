@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use el2_hyp::volume::Label;
 use hearth_client::Result;
 use hearth_client::volumes::{ExportRequest, ImportRequest, plan_export, plan_import, volume_name};
 use hearth_pack::ImageSource;
+use storage::VolumeName;
 
 use super::operands::{OnBoards, named_file};
 use crate::always_waits::AlwaysWaits;
@@ -81,7 +81,7 @@ pub struct Export {
     image: Option<PathBuf>,
     /// Export this snapshot of the volume (`hearth guest snapshot`). Its guest may be running.
     #[arg(long, value_name = "NAME", value_parser = volume_name)]
-    snapshot: Option<Label>,
+    snapshot: Option<VolumeName>,
     /// Replace the file if it exists.
     #[arg(long)]
     force: bool,
@@ -100,7 +100,7 @@ impl Export {
         if let Some(disk) = self.on.offline(disk) {
             let options = offline::ExportOptions {
                 file,
-                snapshot: self.snapshot.as_ref().map(Label::as_str),
+                snapshot: self.snapshot.as_ref().map(VolumeName::as_str),
                 overwrite: self.force,
                 salvage: self.salvage,
             };
@@ -112,7 +112,7 @@ impl Export {
             name: name.to_string(),
             file: file.into(),
             overwrite: self.force,
-            snapshot: self.snapshot.as_ref().map(Label::to_string),
+            snapshot: self.snapshot.as_ref().map(VolumeName::to_string),
             salvage: self.salvage,
             boards: self.on.boards.clone(),
         };

@@ -3,11 +3,11 @@
 use std::task::Poll;
 
 use el2_hyp::device::virtio::block::disk::Operation;
-use el2_hyp::volume::checksums::{BLOCK_BYTES, Block, Checksums, area};
-use el2_hyp::volume::table::{Table, Volume};
-use el2_hyp::volume::verify::{self, CHUNK_BLOCKS, ChunkSums, Eraser};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use hearth_common::report::Failure;
+use hearth_convert::extents::checksums::{BLOCK_BYTES, Block, Checksums, area};
+use hearth_convert::extents::table::{Table, Volume};
+use hearth_convert::extents::verify::{self, CHUNK_BLOCKS, ChunkSums, Eraser};
 use hearth_pack::disk::Disk;
 
 /// Pages of checksums in memory. They are used in order, so few are enough.

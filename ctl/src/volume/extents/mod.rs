@@ -6,15 +6,16 @@ mod checksums;
 use std::path::Path;
 
 use cluster_proto::replication::ReplicaMetadata;
-use el2_hyp::volume::checksums::BLOCK_BYTES;
-use el2_hyp::volume::metadata::{self, MetadataTable, REGION_BYTES};
-use el2_hyp::volume::table::{
+use el2_hyp::volume::{Extent, SECTOR_BYTES};
+use hearth_client::{Code, Error, Result};
+use hearth_convert::extents::checksums::BLOCK_BYTES;
+use hearth_convert::extents::metadata::{self, MetadataTable, REGION_BYTES};
+use hearth_convert::extents::table::{
     Condition, CreateError, MAX_VOLUMES, Table, TableError, UNIT_SECTORS, Volume,
 };
-use el2_hyp::volume::{Extent, Label, SECTOR_BYTES};
-use hearth_client::{Code, Error, Result};
 use hearth_pack::disk::Disk;
 use hearth_pack::{DiskFormat, print_notes};
+use storage::VolumeName;
 
 use super::answer::{CheckReport, Done, VolumeList, VolumeReport};
 use super::bytes::{self, Contents, OnDamage, length};
@@ -38,9 +39,10 @@ pub fn read_replica_metadata(disk: &Disk) -> MetadataTable {
 
 /// Erases the replica metadata of a volume whose contents change without the cluster's knowledge, and of the other
 /// volumes of its replica, which are useless without it.
-fn clear_replica_metadata(disk: &Disk, table: &Table, name: &Label) -> Result<()> {
+fn clear_replica_metadata(disk: &Disk, table: &Table, name: &VolumeName) -> Result<()> {
     let marks = read_replica_metadata(disk);
-    let replica = |name: &Label| ReplicaMetadata::read(marks.find(name)?).map(|mark| mark.name);
+    let replica =
+        |name: &VolumeName| ReplicaMetadata::read(marks.find(name)?).map(|mark| mark.name);
     let own = replica(name).filter(|replica| *replica != 0);
     let others = table.volumes().iter().map(|it| it.name());
     let others = others.filter(|it| own.is_some() && replica(it) == own);
@@ -66,7 +68,7 @@ pub fn create(disk: &Disk, new: &NewVolume<'_>) -> Result<Done> {
     Ok(Done::Created(VolumeReport::new(path, &volume)))
 }
 
-fn cannot_create(path: &Path, name: &Label, error: CreateError) -> Error {
+fn cannot_create(path: &Path, name: &VolumeName, error: CreateError) -> Error {
     let disk = path.display();
     Code::NoSpace.error(match error {
         CreateError::NameTaken => return name_taken(path, name),
@@ -112,7 +114,7 @@ pub fn repair_table(disk: &Disk) -> Result<Done> {
     Ok(Done::List(VolumeList::new(disk, &table, 2)))
 }
 
-pub fn remove(disk: &Disk, name: &Label) -> Result<Done> {
+pub fn remove(disk: &Disk, name: &VolumeName) -> Result<Done> {
     let path = disk.path();
     let mut table = table(disk)?;
     let volume = find(path, &table, name)?.clone();
@@ -121,7 +123,7 @@ pub fn remove(disk: &Disk, name: &Label) -> Result<Done> {
     Ok(Done::Removed(VolumeReport::new(path, &volume)))
 }
 
-pub fn import(disk: &Disk, name: &Label, image: &hearth_pack::ImageSource) -> Result<Done> {
+pub fn import(disk: &Disk, name: &VolumeName, image: &hearth_pack::ImageSource) -> Result<Done> {
     let path = disk.path();
     let table = table(disk)?;
     let volume = find(path, &table, name)?;
@@ -194,7 +196,7 @@ impl Contents for ExtentContents<'_> {
     }
 }
 
-pub fn export(disk: &Disk, name: &Label, options: &ExportOptions<'_>) -> Result<Done> {
+pub fn export(disk: &Disk, name: &VolumeName, options: &ExportOptions<'_>) -> Result<Done> {
     let (path, table, mut cache) = (disk.path(), table(disk)?, EMPTY_CACHE);
     let volume = find(path, &table, name)?;
     let mut contents = ExtentContents::new(disk, &table, volume, &mut cache, options.salvage)?;
@@ -250,7 +252,7 @@ fn table_error(disk: &Disk, error: impl Into<Error>) -> Error {
     })
 }
 
-fn find<'a>(path: &Path, table: &'a Table, name: &Label) -> Result<&'a Volume> {
+fn find<'a>(path: &Path, table: &'a Table, name: &VolumeName) -> Result<&'a Volume> {
     let names = table.volumes().iter().map(|it| it.name().as_str());
     let missing = || no_volume(path, name, &Vec::from_iter(names));
     table.find(name).ok_or_else(missing)

@@ -4,8 +4,8 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::datasets::{ConvertObstacle, DiskFormat, DiskReport};
 use cluster_proto::service::jobs::{JobError, JobStatus};
 use cluster_proto::state::types::{Operation, Wanted};
-use el2_hyp::volume::Label;
-use el2_hyp::volume::table::DATA_START;
+use hearth_convert::extents::table::DATA_START;
+use storage::VolumeName;
 use storage::label::MIN_DISK_BYTES;
 
 use super::cluster::Cluster;
@@ -88,7 +88,7 @@ fn a_conversion_waits_until_stale_checksums_are_erased() {
     cluster.boards[0].machine.select();
     cluster.boards[0]
         .parts
-        .note_direct_access(&Label::new("data").unwrap());
+        .note_direct_access(&VolumeName::new("data").unwrap());
     assert_eq!(ask(&cluster, 0), JobError::Busy.into());
     request(&mut cluster, 0);
 }

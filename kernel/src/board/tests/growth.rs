@@ -3,8 +3,8 @@
 use cluster_proto::ids::GuestId;
 use cluster_proto::service::jobs::{JobError, JobStatus};
 use cluster_proto::state::types::{Operation, Wanted};
-use el2_hyp::volume::partition::{self, GROWTH_MARK, PARTITION_TYPE};
-use el2_hyp::volume::slots::BootChoice;
+use disk_layout::partition::{self, GROWTH_MARK, PARTITION_TYPE};
+use disk_layout::slots::BootChoice;
 use storage::Kind;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
 

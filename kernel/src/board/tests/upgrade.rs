@@ -1,6 +1,6 @@
 //! A board that boots a new image on trial.
 
-use el2_hyp::volume::slots::{BootChoice, SLOTS};
+use disk_layout::slots::{BootChoice, SLOTS};
 use platform::tree::Loader;
 
 use super::hardware::TestBoard;

@@ -1,12 +1,12 @@
 //! Loads and repairs the volume table of a disk with extents, and converts that disk if a request says so.
 
 use cluster_proto::service::damage::Subject;
-use el2_hyp::volume::metadata::{self, MetadataTable, REGION_BYTES};
-use el2_hyp::volume::table::{COPY_BYTES, Condition, Copies, Table, TableError};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use hearth_convert::extents::Request;
+use hearth_convert::extents::metadata::{self, MetadataTable, REGION_BYTES};
+use hearth_convert::extents::table::{COPY_BYTES, Condition, Copies, Table, TableError};
 use platform::disk::Failure;
 use storage::label::PoolLabel;
-use takeover::Request;
 
 use super::{BlockingIo, BootError, DiskContents};
 use crate::disk::{DiskDriver, IoResult, pool_boot};

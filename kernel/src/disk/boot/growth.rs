@@ -3,12 +3,12 @@
 use alloc::boxed::Box;
 
 use cluster_proto::service::datasets::PoolReport;
-use el2_hyp::volume::partition::GROWTH_MARK;
-use el2_hyp::volume::slots::{BootChoice, BootSlots};
+use disk_layout::DiskGrowth;
+use disk_layout::partition::GROWTH_MARK;
+use disk_layout::slots::{BootChoice, BootSlots};
 use el2_hyp::volume::{Extent, Sector};
 use storage::Pool;
 use storage::label::PoolLabel;
-use takeover::DiskGrowth;
 
 use super::{BlockingIo, BootError};
 use crate::disk::{DiskDriver, pool_boot};

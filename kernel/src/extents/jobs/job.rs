@@ -18,10 +18,10 @@ use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
 use cluster_proto::service::jobs::JobError;
 use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeState, VolumeTask};
 use el2_hyp::arch::timer;
-use el2_hyp::volume::checksums::BLOCK_BYTES;
-use el2_hyp::volume::metadata::PAYLOAD_BYTES;
-use el2_hyp::volume::verify::{self, CHUNK_BLOCKS, ChunkSums};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+use hearth_convert::extents::checksums::BLOCK_BYTES;
+use hearth_convert::extents::metadata::PAYLOAD_BYTES;
+use hearth_convert::extents::verify::{self, CHUNK_BLOCKS, ChunkSums};
 use platform::disk::{Flush, Operation, SubmitError};
 
 use super::plan::Plan;

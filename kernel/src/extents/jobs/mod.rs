@@ -21,9 +21,10 @@ use cluster_proto::service::volume_stream::Record;
 use cluster_proto::service::volumes::{
     DiskVolume, DiskVolumes, VOLUMES_AT_ONCE, VolumeRequest, VolumeState, VolumeTask,
 };
-use el2_hyp::volume::table::UNIT_SECTORS;
-use el2_hyp::volume::{Extent, Label};
+use el2_hyp::volume::Extent;
 use heapless::Vec;
+use hearth_convert::extents::table::UNIT_SECTORS;
+use storage::VolumeName;
 
 use crate::disk::{DiskDriver, Holder};
 use crate::volumes::context::Context;
@@ -178,7 +179,7 @@ impl<D: DiskDriver> Jobs for ExtentJobs<D> {
         let all = table.volumes();
         let listed = all.iter().skip(from.into()).take(VOLUMES_AT_ONCE);
         let made = self.being_made();
-        let replica = |name: &Label| {
+        let replica = |name: &VolumeName| {
             let payload = *disk.metadata().find(name)?;
             ReplicaMetadata::read(&payload).map(|mark| mark.name)
         };

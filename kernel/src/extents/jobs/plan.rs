@@ -3,9 +3,10 @@
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::service::jobs::JobError;
 use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
-use el2_hyp::volume::table::{CreateError, Table, UNIT_SECTORS};
-use el2_hyp::volume::{Extent, Label};
+use el2_hyp::volume::Extent;
 use heapless::Vec;
+use hearth_convert::extents::table::{CreateError, Table, UNIT_SECTORS};
+use storage::VolumeName;
 
 use crate::disk::{BoardDisk, DiskDriver, Holder};
 use crate::volumes::context::Context;
@@ -13,7 +14,7 @@ use crate::volumes::context::Context;
 /// What comes of an order.
 pub struct Plan {
     /// The volume.
-    pub name: Label,
+    pub name: VolumeName,
     /// The table with the order carried out.
     pub table: Table,
     /// Where the volume is then, if it is new or larger; or the one that is read.
@@ -23,7 +24,7 @@ pub struct Plan {
     /// So many of its first sectors are not to be cleared.
     pub kept: u64,
     /// The volume with which it is exchanged.
-    other: Option<Label>,
+    other: Option<VolumeName>,
 }
 
 impl Plan {
@@ -37,7 +38,7 @@ impl Plan {
             return Err(JobError::DiskFailed);
         }
         let table = disk.table().filter(|_| !disk.is_read_only());
-        let label = |name: &str| Label::new(name).ok_or(JobError::NotFound);
+        let label = |name: &str| VolumeName::new(name).ok_or(JobError::NotFound);
         let mut plan = Self {
             table: table.ok_or(JobError::NoDisk)?,
             name: label(&order.name)?,
@@ -47,7 +48,7 @@ impl Plan {
             other: None,
         };
         let (table, name) = (&mut plan.table, &plan.name);
-        let known = |table: &Table, name: &Label| {
+        let known = |table: &Table, name: &VolumeName| {
             let volume = table.find(name).ok_or(JobError::NotFound);
             volume.map(|volume| volume.extent())
         };

@@ -5,9 +5,10 @@ use core::task::Poll;
 
 use cluster_proto::ids::{Micros, Span};
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::checksums::{Sum, area};
-use el2_hyp::volume::verify::{Eraser, SumStore};
-use el2_hyp::volume::{Label, Sector};
+use el2_hyp::volume::Sector;
+use hearth_convert::extents::checksums::{Sum, area};
+use hearth_convert::extents::verify::{Eraser, SumStore};
+use storage::VolumeName;
 
 use crate::disk::{DiskDriver, Holder};
 use crate::time::now_micros as now;
@@ -18,7 +19,7 @@ const WRITE_BACK_TIMEOUT: Span = Span::millis(2_000);
 
 struct Background {
     /// Volumes that guests have taken as local ones, and whose erasing has not begun.
-    taken: Vec<Label>,
+    taken: Vec<VolumeName>,
     erasers: Vec<Eraser>,
     /// Until when to wait for the disk to have the erased checksums.
     write_back_until: Option<Micros>,
@@ -67,7 +68,7 @@ impl SumEraser {
     }
 
     /// A guest writes to this volume directly from now on, so its checksums are about to be stale.
-    pub fn erase_later(&self, name: &Label) {
+    pub fn erase_later(&self, name: &VolumeName) {
         let taken = &mut self.0.lock().taken;
         if !taken.contains(name) {
             taken.push(name.clone());

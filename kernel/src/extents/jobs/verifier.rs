@@ -8,8 +8,8 @@ use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
 use cluster_proto::replication::queue::SectorRange;
 use el2_hyp::volume::Extent;
-use el2_hyp::volume::table::{BLOCK_SECTORS, Volume};
-use el2_hyp::volume::verify::{self, ChunkSums};
+use hearth_convert::extents::table::{BLOCK_SECTORS, Volume};
+use hearth_convert::extents::verify::{self, ChunkSums};
 
 use super::sums::BoardSums;
 use crate::damage::DamageReports;

@@ -2,8 +2,9 @@
 
 use core::task::{Poll, ready};
 
+use disk_layout::partition;
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector, partition};
+use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, Operation, SubmitError};
 use storage::{AsyncDevice, DiskError, MAX_OPENING_BYTES};
 

@@ -1,6 +1,6 @@
 //! Replaces the pool under the local volumes, and decides which of their guests may go on.
 
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 use storage::{DatasetId, Health, Pool};
 
 use super::RecoveryHost;
@@ -11,7 +11,7 @@ use crate::pool::{BoardPool, OpenPool, Scrubber};
 /// A local volume whose pool has lost its disk. Its guest's requests are refused.
 pub struct Orphan {
     pub address: DeviceAddress,
-    name: Label,
+    name: VolumeName,
     dataset: DatasetId,
     /// The guest has had an I/O error.
     has_failed: bool,

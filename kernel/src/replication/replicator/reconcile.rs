@@ -13,7 +13,8 @@ use cluster_proto::replication::changes::Regions;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::state::types::{self, VolumeKind};
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::{Extent, Label, Sector};
+use el2_hyp::volume::{Extent, Sector};
+use storage::VolumeName;
 use storage::requests::BLOCK_SECTORS;
 
 use super::device::VolumeAddress;
@@ -248,7 +249,7 @@ impl<D: DiskDriver> Replicator<D> {
         let holder = guest.map(|it| Holder::Guest(it.id));
         let mut volumes = Vec::new();
         for name in replicated_volumes(state, id) {
-            let name = Label::new(name).ok_or(VolumeError::Unknown)?;
+            let name = VolumeName::new(name).ok_or(VolumeError::Unknown)?;
             match find_volume(parts, &name)? {
                 _ if parts.disk.holders().of(&name) != holder => return Err(VolumeError::Taken),
                 (_, true) => return Err(VolumeError::ReadOnly),
@@ -413,7 +414,7 @@ impl<D: DiskDriver> Replicator<D> {
 /// Returns a volume's sectors on a disk of either format, and whether it is read-only.
 fn find_volume(
     parts: &ReplicaParts<impl DiskDriver>,
-    name: &Label,
+    name: &VolumeName,
 ) -> Result<(Extent, bool), VolumeError> {
     let Some(queue) = parts.pool.lock() else {
         return parts.disk.find(name);

@@ -7,7 +7,7 @@ use cluster_proto::service::jobs::{
 };
 use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::types::Name;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 use storage::dataset_info::{Role, find, find_snapshot, snapshots};
 use storage::{BLOCK_BYTES, Error, Kind, MAX_VOLUME_BLOCKS, Pool};
 
@@ -247,7 +247,7 @@ impl Planner<'_> {
             } => {
                 let blocks = blocks(mib)?;
                 if let Some(snapshot) = &snapshot {
-                    ensure(Label::new(&name).is_some(), JobError::Invalid)?;
+                    ensure(VolumeName::new(&name).is_some(), JobError::Invalid)?;
                     self.check_snapshot(core::slice::from_ref(&volume), snapshot)?;
                 }
                 let found = find_snapshot(self.pool(), &volume, base).ok_or(JobError::NotFound)?;
@@ -419,7 +419,7 @@ impl Planner<'_> {
     }
 
     fn claim(&mut self, name: &str) -> Result<()> {
-        ensure(Label::new(name).is_some(), JobError::Invalid)?;
+        ensure(VolumeName::new(name).is_some(), JobError::Invalid)?;
         ensure(self.host.claim(self.job.id, name), JobError::InUse)
     }
 

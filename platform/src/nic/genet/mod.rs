@@ -41,7 +41,6 @@ pub use control::GenetControl;
 pub use receive::GenetReceive;
 pub use transmit::GenetTransmit;
 
-
 /// The card, opened.
 pub type GenetNic<H = BoardHost> = Nic<GenetControl<H>, GenetTransmit<H>, GenetReceive<H>>;
 

@@ -8,9 +8,9 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::damage::{DamagePage, Finding, MAX_FINDINGS, Outcome, Subject};
 use cluster_proto::state::types::VolumeKind;
 use cluster_proto::wire::codec::whole;
-use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 use storage::dataset_info::LABEL_BYTES;
 
 use super::load::reporting_boards;
@@ -180,7 +180,7 @@ impl Damage {
                 "the template is damaged: `hearth image delete {template}` removes it, and `hearth image add {template} \
                  FILE` adds it again"
             ),
-            _ if Label::new(volume).is_none() => return "replace the disk".into(),
+            _ if VolumeName::new(volume).is_none() => return "replace the disk".into(),
             // The board has had to cut the name short.
             (Some(guest), Some(_)) if listed.len() == LABEL_BYTES => {
                 format!("delete that snapshot (`hearth guest snapshot {guest} --list`)")

@@ -3,8 +3,8 @@
 use cluster_proto::ids::GuestSet;
 use cluster_proto::placement::has_disk_volumes;
 use cluster_proto::state::types::{Group, GroupSpec, Operation, Template, VolumeKind};
-use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
+use storage::VolumeName;
 
 use crate::operations::replicas::is_read_only;
 use crate::operations::volumes::disks::disks;
@@ -97,7 +97,7 @@ pub(crate) fn member_losses(
         .filter(|it| it.kind != VolumeKind::Ephemeral)
         .filter(|it| !(state.is_container(it.guest) && is_read_only(state, it)))
         .filter_map(|volume| {
-            let name = Label::new(&volume.name)?;
+            let name = VolumeName::new(&volume.name)?;
             let bytes = disks
                 .iter()
                 .filter_map(|it| Some(it.1.volume(&name)?.bytes))

@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Manager, VolumeKind};
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use crate::cluster::words::listed;
 use crate::operations::volumes::disks::{attachments, disk_of, disks, expected_boards};
@@ -13,7 +13,7 @@ use crate::{Client, ClusterView, Code, Loss, Result};
 /// The copies of a stopped guest's volumes that no other guest has.
 #[derive(Default)]
 pub struct OwnVolumes {
-    copies: Vec<(Label, BoardId)>,
+    copies: Vec<(VolumeName, BoardId)>,
     pub losses: Vec<Loss>,
     /// Says which copies stay, and why.
     pub remarks: Vec<String>,
@@ -40,7 +40,7 @@ impl OwnVolumes {
             .volumes_of(guest)
             .filter(|it| it.kind != VolumeKind::Ephemeral)
         {
-            let Some(label) = Label::new(&volume.name) else {
+            let Some(label) = VolumeName::new(&volume.name) else {
                 continue;
             };
             for board in state.boards_of(volume).iter() {

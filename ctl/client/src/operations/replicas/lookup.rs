@@ -2,18 +2,18 @@
 
 use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::types::{Volume, VolumeKind};
-use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
 use hearth_pack::container::is_image_volume;
+use storage::VolumeName;
 
 use crate::ClusterView;
 use crate::cluster::words::listed;
 
 /// A guest's volumes on boards' disks, in the order of its disks.
-pub(crate) fn names_of(state: &FullClusterState, guest: GuestId) -> Vec<Label> {
+pub(crate) fn names_of(state: &FullClusterState, guest: GuestId) -> Vec<VolumeName> {
     let volumes = state.volumes.iter().flatten();
     let its = volumes.filter(|it| it.guest == guest && it.kind != VolumeKind::Ephemeral);
-    its.filter_map(|it| Label::new(&it.name)).collect()
+    its.filter_map(|it| VolumeName::new(&it.name)).collect()
 }
 
 /// The boards that are assigned a guest's volumes.

@@ -5,7 +5,7 @@ pub use cluster_proto::replication::pool::BACKUP_PREFIX;
 use cluster_proto::replication::pool::DIVERGED_PREFIX;
 use cluster_proto::service::jobs::VolumeNames;
 use cluster_proto::state::types::{Phase, Volume, VolumeKind};
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 use storage::dataset_info::MAX_SNAPSHOTS;
 
 use crate::cluster::words::listed;
@@ -27,7 +27,7 @@ pub struct GuestVolumes {
     /// The guest's name.
     pub name: String,
     /// Its volumes, except read-only ones that other guests have too.
-    pub volumes: Vec<Label>,
+    pub volumes: Vec<VolumeName>,
     /// The boards that should have a copy.
     pub boards: BoardSet,
     /// The disks of those that answer.
@@ -47,7 +47,7 @@ pub struct CurrentCopies {
 }
 
 /// The volumes that a guest's snapshots cover: all that persist, except read-only ones that another guest has too.
-pub fn own_volumes(view: &ClusterView, guest: GuestId) -> Vec<Label> {
+pub fn own_volumes(view: &ClusterView, guest: GuestId) -> Vec<VolumeName> {
     let all = view.state.volumes.iter().flatten();
     let is_shared = |volume: &Volume| {
         let is_others =
@@ -62,7 +62,7 @@ pub fn own_volumes(view: &ClusterView, guest: GuestId) -> Vec<Label> {
             && it.kind != VolumeKind::Ephemeral
             && !(is_read_only(&view.state, it) && is_shared(it))
     })
-    .filter_map(|it| Label::new(&it.name))
+    .filter_map(|it| VolumeName::new(&it.name))
     .collect()
 }
 
@@ -186,15 +186,15 @@ impl GuestVolumes {
     }
 
     /// The first of `STEM-1`, `STEM-2` and so on that no copy has.
-    pub fn unused_name(&self, stem: &str) -> Label {
+    pub fn unused_name(&self, stem: &str) -> VolumeName {
         (1..)
-            .filter_map(|number| Label::new(&format!("{stem}-{number}")))
+            .filter_map(|number| VolumeName::new(&format!("{stem}-{number}")))
             .find(|name| self.snapshots().all(|it| it.name != name.as_str()))
             .expect("a volume has few snapshots")
     }
 
     /// Checks that the copy on `board` can get a snapshot of that name, and that no other copy has one.
-    pub fn check_new_snapshot(&self, board: BoardId, name: &Label) -> Result<()> {
+    pub fn check_new_snapshot(&self, board: BoardId, name: &VolumeName) -> Result<()> {
         let guest = &self.name;
         if name.as_str().starts_with(DIVERGED_PREFIX) {
             return Err(Code::InvalidRequest.error(format!(

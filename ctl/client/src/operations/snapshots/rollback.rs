@@ -8,11 +8,11 @@ use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::replication::pool::UNPROVEN_PREFIX;
 use cluster_proto::service::jobs::{JobTask, NewSnapshot, ReplicaRank};
 use cluster_proto::state::types::{Operation, PowerOffAction, Wanted};
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use hearth_pack::container::is_image_volume;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::copies::{CurrentCopies, GuestVolumes};
 use super::list::GuestSnapshot;
@@ -78,8 +78,8 @@ pub fn plan_rollback(
 pub(crate) fn roll_back_stopped(
     client: &mut Client,
     guest: &str,
-    snapshot: &Label,
-    keep_as: &Label,
+    snapshot: &VolumeName,
+    keep_as: &VolumeName,
 ) -> Result<()> {
     let request = RollbackRequest {
         guest: guest.into(),
@@ -222,7 +222,7 @@ pub(crate) struct Rollback {
     guest: GuestVolumes,
     current: CurrentCopies,
     snapshot: SnapshotInfo,
-    keep_as: Label,
+    keep_as: VolumeName,
 }
 
 impl Rollback {

@@ -3,10 +3,10 @@
 use cluster_proto::ids::BoardSet;
 use cluster_proto::service::jobs::{JobTask, NewSnapshot};
 use cluster_proto::state::types::Operation;
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::copies::{CurrentCopies, GuestVolumes};
 use crate::cluster::submit::submit;
@@ -61,7 +61,7 @@ impl SnapshotChanged {
             guest: guest.name.clone(),
             snapshot: snapshot.into(),
             deleted: false,
-            volumes: guest.volumes.iter().map(Label::to_string).collect(),
+            volumes: guest.volumes.iter().map(VolumeName::to_string).collect(),
             boards: guest.board_list(done_on),
             later: guest.board_list(guest.boards - done_on),
             freeze: None,
@@ -157,7 +157,7 @@ fn space_warnings(guest: &GuestVolumes) -> impl Iterator<Item = String> {
 pub(crate) struct Prepared {
     guest: GuestVolumes,
     current: CurrentCopies,
-    name: Label,
+    name: VolumeName,
 }
 
 fn prepare(client: &mut Client, request: &TakeSnapshotRequest) -> Result<Prepared> {
@@ -185,7 +185,7 @@ pub(crate) fn take(
     client: &mut Client,
     guest: &GuestVolumes,
     current: CurrentCopies,
-    name: &Label,
+    name: &VolumeName,
     no_freeze: bool,
 ) -> Result<Taken> {
     check_not_paused(client, &guest.view, guest.guest)?;
@@ -216,7 +216,7 @@ pub(crate) fn discard(
     client: &mut Client,
     guest: &GuestVolumes,
     boards: BoardSet,
-    name: &Label,
+    name: &VolumeName,
     id: u64,
 ) {
     let task = JobTask::DeleteSnapshot {
@@ -233,7 +233,7 @@ pub(crate) fn discard(
     }
 }
 
-pub(crate) fn new_snapshot(client: &Client, name: &Label) -> Result<NewSnapshot> {
+pub(crate) fn new_snapshot(client: &Client, name: &VolumeName) -> Result<NewSnapshot> {
     Ok(NewSnapshot {
         name: wire_name(name),
         id: new_job_id()?,

@@ -11,9 +11,9 @@ use cluster_proto::manifest::Name;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::ExportMode;
 use cluster_proto::wire::frame::VERSION_8;
-use el2_hyp::volume::Label;
 use hearth_pack::DiskImage;
 use hearth_pack::content::ReadAt;
+use storage::VolumeName;
 
 use super::disks::{Disk, VolumeCopy, disks};
 use super::download::{Dataset, Download};
@@ -31,7 +31,11 @@ struct Stored {
 
 /// Repairs what it can of the volume or template `name` and its snapshots on these boards. Returns the number of blocks
 /// by which their known damage has shrunk.
-pub fn repair_from_copies(client: &mut Client, name: &Label, boards: &[BoardId]) -> Result<u64> {
+pub fn repair_from_copies(
+    client: &mut Client,
+    name: &VolumeName,
+    boards: &[BoardId],
+) -> Result<u64> {
     let view = client.view()?;
     let disks = disks(client, &view, boards)?;
     let pools = disks.iter().filter(|it| it.1.has_pool());
@@ -69,7 +73,7 @@ pub fn repair_from_copies(client: &mut Client, name: &Label, boards: &[BoardId])
     Ok(repaired)
 }
 
-fn datasets(disk: &Disk, name: &Label) -> Vec<Stored> {
+fn datasets(disk: &Disk, name: &VolumeName) -> Vec<Stored> {
     let stored = |dataset, mut listed_as: String, bytes| {
         listed_as.truncate(Name::MAX_BYTES);
         Stored {
@@ -132,7 +136,7 @@ fn damaged_chunks(findings: &[Damage], stored: &Stored) -> BTreeSet<u32> {
 /// Offers `board` the bytes that `source` has for a chunk.
 fn copy_chunk(
     client: &mut Client,
-    (name, dataset, chunk): (&Label, Dataset, u32),
+    (name, dataset, chunk): (&VolumeName, Dataset, u32),
     source: VolumeCopy,
     board: BoardId,
 ) -> Result<()> {

@@ -5,10 +5,10 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::Phase;
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::block_repair::repair_from_copies;
 use super::disks::{attachments, disk, disks, expected_boards, name_list, volume_name};
@@ -161,7 +161,7 @@ impl Request for CheckRequest {
 
 pub(crate) struct Check {
     view: ClusterView,
-    name: Label,
+    name: VolumeName,
     bytes: u64,
     /// The boards that scrub their copies.
     pools: Vec<BoardId>,

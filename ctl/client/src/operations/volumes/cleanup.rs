@@ -3,7 +3,7 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::Phase;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::disks::{disk, disks, no_disk};
 use super::job::{Job, RELEASE_TIMEOUT, Task};
@@ -12,7 +12,7 @@ use crate::operations::replicas::names_of;
 use crate::{Client, ClusterView, Code, Result};
 
 /// Removes volumes that an operation no longer needs, even if it was cancelled. Failures are reported as notes.
-pub fn clean_up(client: &mut Client, view: &ClusterView, names: &[Label], board: BoardId) {
+pub fn clean_up(client: &mut Client, view: &ClusterView, names: &[VolumeName], board: BoardId) {
     client.cancel_token().reset();
     for name in names {
         if let Err(why) = remove_when_released(client, view, name, board) {
@@ -28,7 +28,7 @@ pub fn clean_up(client: &mut Client, view: &ClusterView, names: &[Label], board:
 pub fn remove_when_released(
     client: &mut Client,
     view: &ClusterView,
-    name: &Label,
+    name: &VolumeName,
     board: BoardId,
 ) -> Result<()> {
     let deadline = client.deadline(RELEASE_TIMEOUT);

@@ -6,9 +6,9 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{Verdict, pinned_by_volume, verdict_live};
 use cluster_proto::state::types::{Operation, Phase, Protection};
 use cluster_proto::wire::frame::VERSION_9;
-use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::board_choice::{Candidate, rank};
 use super::cleanup::{clean_up, remove_dropped};
@@ -263,7 +263,7 @@ fn replication(view: &ClusterView, guest: GuestId, to: BoardId) -> Operation {
 pub struct SecondCopy {
     guest: GuestId,
     pub to: BoardId,
-    names: Vec<Label>,
+    names: Vec<VolumeName>,
     /// The owner's volumes, in the order of `names`.
     originals: Vec<VolumeInfo>,
     /// The disk of `to`.
@@ -429,7 +429,7 @@ impl SecondCopy {
 }
 
 /// Looks these volumes up. Fails if one cannot be replicated.
-fn originals(disk: &Disk, names: &[Label]) -> Result<Vec<VolumeInfo>> {
+fn originals(disk: &Disk, names: &[VolumeName]) -> Result<Vec<VolumeInfo>> {
     let find = |name| match disk.volume(name) {
         Some(volume) if !volume.read_only => Ok(volume.clone()),
         _ => Err(Code::Conflict.error(format!(

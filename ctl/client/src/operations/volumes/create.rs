@@ -7,10 +7,10 @@ use cluster_proto::limits::REPLICAS;
 use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::state::types::{Guest, Operation, Phase, Reason, Volume, VolumeKind, Wanted};
 use cluster_proto::wire::frame::VERSION_9;
-use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::board_choice::{Candidate, rank};
 use super::disks::{
@@ -219,7 +219,7 @@ pub fn create_volume(client: &mut Client, spec: VolumeSpec, boards: &[BoardId]) 
 
 /// A volume that is to be created.
 pub struct VolumeSpec {
-    pub name: Label,
+    pub name: VolumeName,
     /// Its size; with a template, 0 stands for the template's.
     pub bytes: u64,
     pub is_thin: bool,
@@ -232,14 +232,14 @@ pub enum Contents {
     /// Nothing that may be used, until a resync has filled it.
     Replica,
     Image(DiskImage),
-    Template(Label),
+    Template(VolumeName),
     /// What this volume of the same disk holds now.
-    CopyOf(Label),
+    CopyOf(VolumeName),
 }
 
 impl VolumeSpec {
     /// An empty volume on `disk` that a resync turns into a copy of `original`.
-    pub fn replica(name: &Label, original: &VolumeInfo, disk: &Disk) -> Self {
+    pub fn replica(name: &VolumeName, original: &VolumeInfo, disk: &Disk) -> Self {
         Self {
             name: name.clone(),
             bytes: original.bytes,
@@ -416,7 +416,7 @@ impl Creation {
 /// The `expected` boards that do not have the volume. It is an error if there are none.
 fn missing_on(
     view: &ClusterView,
-    name: &Label,
+    name: &VolumeName,
     disks: &[(BoardId, Disk)],
     expected: &[BoardId],
 ) -> Result<Vec<BoardId>> {
@@ -445,7 +445,7 @@ fn has_copy(
     client: &mut Client,
     view: &ClusterView,
     board: BoardId,
-    name: &Label,
+    name: &VolumeName,
     mib: u32,
 ) -> Result<bool> {
     let holder = view.board_name(board);
@@ -466,7 +466,7 @@ fn has_copy(
 }
 
 /// True if the cluster knows which copy of a volume counts, which it does once a guest has used it.
-fn is_settled(view: &ClusterView, name: &Label) -> bool {
+fn is_settled(view: &ClusterView, name: &VolumeName) -> bool {
     let volumes = view.state.volumes.iter().flatten();
     let mut matching = volumes.filter(|it| it.name == name.as_str());
     matching.any(|it| match it.kind {

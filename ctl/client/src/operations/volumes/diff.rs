@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use cluster_proto::service::jobs::ExportMode;
-use el2_hyp::volume::Label;
 use hearth_common::private::PartialFile;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::disks::{VolumeCopy, board_ids, disks, volume_name};
 use super::download::{ChangedRange, Dataset, Destination, Download};
@@ -102,7 +102,7 @@ impl Request for DiffRequest {
 }
 
 pub(crate) struct Diff {
-    name: Label,
+    name: VolumeName,
     from_id: u64,
     to_id: u64,
     /// The boards with both snapshots; at least one.

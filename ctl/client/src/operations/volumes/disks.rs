@@ -6,8 +6,8 @@ use cluster_proto::service::datasets::{DiskFormat, POOLS_SINCE};
 use cluster_proto::service::volumes::{DiskVolume, DiskVolumes};
 use cluster_proto::state::types::{Phase, Volume, VolumeKind, Wanted};
 use cluster_proto::wire::codec::whole;
-use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, Size};
+use storage::VolumeName;
 
 use super::catalog::{disk_report, read_pool};
 pub use super::inventory::{Disk, SnapshotInfo, VolumeInfo};
@@ -195,7 +195,10 @@ pub fn expected_boards(state: &FullClusterState, name: &str) -> Vec<BoardId> {
 }
 
 /// The cluster state's entries for local and replicated volumes called `name`.
-pub fn attachments<'a>(view: &'a ClusterView, name: &'a Label) -> impl Iterator<Item = &'a Volume> {
+pub fn attachments<'a>(
+    view: &'a ClusterView,
+    name: &'a VolumeName,
+) -> impl Iterator<Item = &'a Volume> {
     let volumes = view.state.volumes.iter().flatten();
     volumes.filter(|it| it.name == name.as_str() && it.kind != VolumeKind::Ephemeral)
 }
@@ -210,8 +213,8 @@ pub fn is_to_run(view: &ClusterView, id: GuestId) -> bool {
 ///
 /// # Errors
 /// [`Code::InvalidRequest`], with the rule for names.
-pub fn volume_name(text: &str) -> Result<Label> {
-    Label::new(text).ok_or_else(|| {
+pub fn volume_name(text: &str) -> Result<VolumeName> {
+    VolumeName::new(text).ok_or_else(|| {
         Code::InvalidRequest
             .error("a name has up to 63 lower-case letters, digits and inner hyphens")
     })
@@ -256,7 +259,7 @@ pub fn no_disk(view: &ClusterView, board: BoardId) -> Error {
 }
 
 /// The error for a volume that no answering board has.
-pub fn no_volume(name: &Label) -> Error {
+pub fn no_volume(name: &VolumeName) -> Error {
     Code::NotFound.error(format!(
         "no board that answers has a volume {name}: see `hearth volume list`"
     ))
@@ -321,11 +324,11 @@ mod tests {
     #[test]
     fn a_volume_that_a_guest_waits_for_is_made_where_it_is_to_be() {
         let mut scene = Scene::new();
-        let name = Label::new("data").unwrap();
+        let name = VolumeName::new("data").unwrap();
         assert_eq!(expected_boards(&scene.0.state, name.as_str()), []);
         scene.replicate();
         let data = &scene.0.state.volumes.iter().flatten().last();
-        let name = Label::new(&data.expect("one").name).unwrap();
+        let name = VolumeName::new(&data.expect("one").name).unwrap();
         assert_eq!(
             expected_boards(&scene.0.state, name.as_str()),
             [ALPHA, BETA]

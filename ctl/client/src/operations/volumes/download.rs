@@ -10,9 +10,9 @@ use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, JobStatus, JobTask, Origin};
 use cluster_proto::service::volume_stream::{Decoder, Record, TIMEOUT, is_zero, stream_of};
-use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::disks::VolumeCopy;
 use super::task::{BoardJob, CONNECT_TIMEOUT, wire_name};
@@ -76,7 +76,7 @@ pub enum Dataset {
 
 impl Dataset {
     /// As a job names it.
-    pub fn origin(self, name: &Label) -> Origin {
+    pub fn origin(self, name: &VolumeName) -> Origin {
         let name = wire_name(name);
         match self {
             Self::Snapshot(id) => Origin::Snapshot { volume: name, id },
@@ -97,7 +97,7 @@ struct Received {
 
 /// What to read.
 pub struct Download<'a> {
-    pub name: &'a Label,
+    pub name: &'a VolumeName,
     /// The board, and the size of what is read.
     pub copy: VolumeCopy,
     pub dataset: Dataset,

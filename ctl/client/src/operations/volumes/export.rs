@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, Epoch};
 use cluster_proto::state::types::Wanted;
-use el2_hyp::volume::Label;
 use hearth_common::private::PartialFile;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, is_to_run, volume_name};
 use super::download::{Dataset, Download};
@@ -113,7 +113,7 @@ impl Request for ExportRequest {
 /// The copy of a guest's volume on `board`, if that board reports it as incomplete.
 fn incomplete_copy(
     view: &ClusterView,
-    name: &Label,
+    name: &VolumeName,
     disks: &[(BoardId, Disk)],
     board: BoardId,
 ) -> Option<VolumeCopy> {
@@ -124,7 +124,7 @@ fn incomplete_copy(
 
 pub(crate) struct Export {
     view: ClusterView,
-    name: Label,
+    name: VolumeName,
     /// The ID of the snapshot that is read instead of the volume.
     snapshot: Option<u64>,
     /// The copies that may be read; at least one.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::datasets::{DiskFormat, GROWTH_SINCE};
 use cluster_proto::service::jobs::{JobStatus, JobTask};
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::catalog::{disk_report, pool_report};
 use super::disks::{Disk, disks, hosts};
@@ -39,7 +39,7 @@ pub fn refresh(client: &mut Client, view: &ClusterView, pools: &[BoardId]) -> Re
 pub fn counted_disks(
     client: &mut Client,
     view: &ClusterView,
-    volumes: &[Label],
+    volumes: &[VolumeName],
 ) -> Result<Vec<(BoardId, Disk)>> {
     let all = disks(client, view, &[])?;
     match count_snapshots(client, view, &all, volumes)? {
@@ -53,7 +53,7 @@ pub fn count_snapshots(
     client: &mut Client,
     view: &ClusterView,
     disks: &[(BoardId, Disk)],
-    volumes: &[Label],
+    volumes: &[VolumeName],
 ) -> Result<bool> {
     let holders = disks
         .iter()

@@ -3,10 +3,10 @@
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::types::Phase;
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::catalog::check_not_paused;
 use super::disks::{
@@ -98,7 +98,7 @@ impl Request for GrowRequest {
 }
 
 /// Has the board that runs `guest` grow a volume, and pass that on to the other copies.
-pub fn grow_online(client: &mut Client, guest: GuestId, name: &Label, mib: u32) -> Result<()> {
+pub fn grow_online(client: &mut Client, guest: GuestId, name: &VolumeName, mib: u32) -> Result<()> {
     let before = client.view()?;
     check_not_paused(client, &before, guest)?;
     if let Some(owner) = before.owner(guest) {
@@ -143,7 +143,7 @@ pub fn can_grow_online(
 fn growable_on(
     client: &mut Client,
     view: &ClusterView,
-    name: &Label,
+    name: &VolumeName,
     mib: u32,
     named: &[String],
 ) -> Result<Targets> {

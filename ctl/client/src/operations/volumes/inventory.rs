@@ -2,11 +2,11 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::service::volumes::DiskVolume;
-use el2_hyp::volume::Label;
-use el2_hyp::volume::table::MAX_VOLUMES;
+use hearth_convert::extents::table::MAX_VOLUMES;
 use hearth_pack::{FullClusterState, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use crate::base::ids::{FormatId, hex};
 use crate::plan::loss::{Loss, SnapshotName, VolumeFingerprint};
@@ -108,7 +108,7 @@ pub struct TemplateInfo {
 }
 
 impl Disk {
-    pub(crate) fn volume(&self, name: &Label) -> Option<&VolumeInfo> {
+    pub(crate) fn volume(&self, name: &VolumeName) -> Option<&VolumeInfo> {
         self.volumes.iter().find(|it| it.name == name.as_str())
     }
 
@@ -153,7 +153,7 @@ impl Disk {
     }
 
     /// The complete template of that name.
-    pub(crate) fn template(&self, name: &Label) -> Option<&TemplateInfo> {
+    pub(crate) fn template(&self, name: &VolumeName) -> Option<&TemplateInfo> {
         self.templates
             .iter()
             .find(|it| it.ready && it.name == name.as_str())
@@ -162,7 +162,7 @@ impl Disk {
     /// The snapshots of those of these volumes that it has.
     pub(crate) fn snapshots<'a>(
         &'a self,
-        volumes: &'a [Label],
+        volumes: &'a [VolumeName],
     ) -> impl Iterator<Item = &'a SnapshotInfo> {
         volumes
             .iter()
@@ -171,7 +171,7 @@ impl Disk {
     }
 
     /// The volume of that name, or else what its interrupted import has left.
-    pub(crate) fn volume_or_remains(&self, name: &Label) -> Option<&VolumeInfo> {
+    pub(crate) fn volume_or_remains(&self, name: &VolumeName) -> Option<&VolumeInfo> {
         self.volumes
             .iter()
             .chain(&self.interrupted)
@@ -179,13 +179,13 @@ impl Disk {
     }
 
     /// The space that a new volume takes over from its interrupted import.
-    pub(crate) fn reusable_bytes(&self, name: &Label) -> u64 {
+    pub(crate) fn reusable_bytes(&self, name: &VolumeName) -> u64 {
         self.volume_or_remains(name)
             .map_or(0, VolumeInfo::occupied_bytes)
     }
 
     /// Checks that the name is free and that `mib` MiB fit.
-    pub(crate) fn check_creatable(&self, name: &Label, mib: u32) -> Result<()> {
+    pub(crate) fn check_creatable(&self, name: &VolumeName, mib: u32) -> Result<()> {
         let (board, bytes) = (&self.board, u64::from(mib) << 20);
         let reused = self.reusable_bytes(name);
         Err(match self.volume(name) {
@@ -222,7 +222,7 @@ impl Disk {
     }
 
     /// Checks that it can take a copy of another board's volume, with all its snapshots.
-    pub(crate) fn check_copy(&self, name: &Label, original: &VolumeInfo) -> Result<()> {
+    pub(crate) fn check_copy(&self, name: &VolumeName, original: &VolumeInfo) -> Result<()> {
         self.check_keeps_snapshots(original)?;
         let bytes = match self.has_pool() {
             true => original.total_bytes(),
@@ -247,7 +247,12 @@ impl Disk {
     }
 
     /// Checks that it can take a new volume. A thin one needs a pool, but no space yet.
-    pub(crate) fn check_new_volume(&self, name: &Label, bytes: u64, is_thin: bool) -> Result<()> {
+    pub(crate) fn check_new_volume(
+        &self,
+        name: &VolumeName,
+        bytes: u64,
+        is_thin: bool,
+    ) -> Result<()> {
         if is_thin {
             self.require_pool("thin volumes")?;
         }
@@ -270,7 +275,7 @@ impl Disk {
     }
 
     /// Checks that it has a template, or space for what an interrupted upload has not brought of its `data_bytes`.
-    pub(crate) fn check_template_space(&self, name: &Label, data_bytes: u64) -> Result<()> {
+    pub(crate) fn check_template_space(&self, name: &VolumeName, data_bytes: u64) -> Result<()> {
         let present = self.templates.iter().find(|it| it.name == name.as_str());
         let present = present.map_or(0, |it| if it.ready { data_bytes } else { it.used_bytes });
         self.check_space(
@@ -280,18 +285,24 @@ impl Disk {
     }
 
     /// The first of `NAME-SUFFIX-1`, `NAME-SUFFIX-2` and so on that is neither on the disk nor `taken`.
-    pub(crate) fn unused_name(&self, name: &Label, suffix: &str, taken: &[Label]) -> Label {
+    pub(crate) fn unused_name(
+        &self,
+        name: &VolumeName,
+        suffix: &str,
+        taken: &[VolumeName],
+    ) -> VolumeName {
         /// Longer names are cut, to leave space for the suffix.
         const STEM_BYTES: usize = 48;
         let stem = name.as_str().get(..STEM_BYTES).unwrap_or(name.as_str());
-        let mut names = (1..).filter_map(|number| Label::new(&format!("{stem}-{suffix}-{number}")));
+        let mut names =
+            (1..).filter_map(|number| VolumeName::new(&format!("{stem}-{suffix}-{number}")));
         names
             .find(|it| self.volume(it).is_none() && !taken.contains(it))
             .expect("a disk has few volumes")
     }
 
     /// Checks that the volume exists and is unused, and returns it.
-    pub(crate) fn check_removable(&self, name: &Label) -> Result<&VolumeInfo> {
+    pub(crate) fn check_removable(&self, name: &VolumeName) -> Result<&VolumeInfo> {
         let board = &self.board;
         match self.volume_or_remains(name) {
             None => Err(Code::NotFound.error(format!("{board} has no volume {name}"))),
@@ -332,7 +343,7 @@ impl VolumeInfo {
     }
 
     /// The loss of this unused volume of `board`, with its snapshots.
-    pub(crate) fn loss(&self, name: &Label, board: &str) -> Loss {
+    pub(crate) fn loss(&self, name: &VolumeName, board: &str) -> Loss {
         let fingerprint = VolumeFingerprint {
             bytes: self.bytes,
             read_only: self.read_only,
@@ -372,7 +383,7 @@ mod tests {
     #[test]
     fn long_names_with_the_same_start_get_different_unused_names() {
         let stem = "v".repeat(48);
-        let label = |end| Label::new(&format!("{stem}-{end}")).unwrap();
+        let label = |end| VolumeName::new(&format!("{stem}-{end}")).unwrap();
         let first = Disk::default().unused_name(&label("data"), "before", &[]);
         assert_eq!(first, label("before-1"));
         assert_eq!(

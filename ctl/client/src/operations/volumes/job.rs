@@ -11,8 +11,8 @@ use cluster_proto::service::volumes::{
     MAX_REQUEST, VolumeError, VolumeRequest, VolumeState, VolumeTask,
 };
 use cluster_proto::wire::codec::{Wire as _, Writer};
-use el2_hyp::volume::Label;
 use hearth_pack::DiskImage;
+use storage::VolumeName;
 
 use super::disks::name_list;
 use super::fill::{abort, fill};
@@ -41,17 +41,17 @@ pub enum Task {
     },
     Remove,
     /// Creates it as a snapshot of this volume.
-    Snapshot(Label),
+    Snapshot(VolumeName),
     /// Creates it as a snapshot of all these volumes, taken when the save with this ID pauses their guest.
     SnapshotOnSave {
         id: u64,
-        volumes: Vec<Label>,
+        volumes: Vec<VolumeName>,
     },
     Grow,
     /// Renames it to `keep_as`, and gives its name to `replacement`.
     Exchange {
-        replacement: Label,
-        keep_as: Label,
+        replacement: VolumeName,
+        keep_as: VolumeName,
     },
     /// Opens it for reading.
     Read,
@@ -82,7 +82,7 @@ impl Task {
 
 /// A task and its volume.
 pub struct Job<'a> {
-    name: &'a Label,
+    name: &'a VolumeName,
     /// The volume's new size; 0 for tasks that set none.
     mib: u32,
     task: Task,
@@ -97,7 +97,7 @@ struct Worker {
 }
 
 impl<'a> Job<'a> {
-    pub fn new(name: &'a Label, mib: u32, task: Task) -> Self {
+    pub fn new(name: &'a VolumeName, mib: u32, task: Task) -> Self {
         Self { name, mib, task }
     }
 

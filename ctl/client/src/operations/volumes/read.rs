@@ -7,8 +7,8 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::contents::{CHUNK, CHUNK_PIECE, ChunkProgress};
 use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::volumes::MAX_REQUEST;
-use el2_hyp::volume::Label;
 use hearth_pack::DiskImage;
+use storage::VolumeName;
 
 use super::disks::VolumeCopy;
 pub use super::download::Destination;
@@ -35,7 +35,7 @@ struct PartialChunk {
 /// Reads one copy of a volume. `task` is [`Task::Read`] or [`Task::Salvage`].
 pub fn read_volume(
     client: &mut Client,
-    name: &Label,
+    name: &VolumeName,
     copy: VolumeCopy,
     task: Task,
     to: Destination<'_>,
@@ -79,7 +79,7 @@ pub fn read_volume(
 }
 
 /// Reads a volume into a private temporary file, which is gone once the image is dropped or the process ends.
-pub fn to_temporary(client: &mut Client, name: &Label, copy: VolumeCopy) -> Result<DiskImage> {
+pub fn to_temporary(client: &mut Client, name: &VolumeName, copy: VolumeCopy) -> Result<DiskImage> {
     fill_temporary(copy.bytes, |to| {
         // The contents only go to another copy of the same volume, or into a comparison.
         client.with_key_volume(|client| read_volume(client, name, copy, Task::Read, to))

@@ -4,9 +4,9 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::limits::{MIN_REPLICAS, REPLICAS};
 use cluster_proto::state::types::{Operation, Replicas};
 use cluster_proto::wire::frame::VERSION_9;
-use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::board_choice::{Candidate, rank};
 use super::create::{VolumeSpec, create_volume};
@@ -98,7 +98,7 @@ impl Request for MoveRequest {
             complete = Some(wait_until_dropped(client, guest, from, self.wait)?);
         }
         let names = replicas::names_of(&view.state, guest);
-        let names: Vec<_> = names.iter().map(Label::to_string).collect();
+        let names: Vec<_> = names.iter().map(VolumeName::to_string).collect();
         let old = view.board_name(from);
         let commands: Vec<_> = names
             .iter()
@@ -259,7 +259,7 @@ pub struct NewReplica {
 }
 
 struct ReplicaVolume {
-    name: Label,
+    name: VolumeName,
     original: VolumeInfo,
     /// The unused volume of that name on the new board, which is overwritten. Only its own snapshots are listed.
     existing: Option<VolumeInfo>,
@@ -459,7 +459,7 @@ fn replica_volumes(
     replicas: &Replicas,
     from: Option<BoardId>,
     disks: &[(BoardId, Disk)],
-) -> Option<Vec<(Label, VolumeInfo)>> {
+) -> Option<Vec<(VolumeName, VolumeInfo)>> {
     let mut holders: Vec<_> = disks
         .iter()
         .filter(|it| replicas.boards.has(it.0))
@@ -469,7 +469,7 @@ fn replica_volumes(
         let volumes = view.state.replicated(id).map(|volume| {
             let mut matching = disk.volumes.iter();
             let found = matching.find(|it| it.name == volume.name.as_str())?;
-            Some((Label::new(&volume.name)?, found.clone()))
+            Some((VolumeName::new(&volume.name)?, found.clone()))
         });
         volumes.collect::<Option<Vec<_>>>()
     });

@@ -1,9 +1,9 @@
 //! Removes an unused volume.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use el2_hyp::volume::Label;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::create::VolumeChanged;
 use super::disks::{
@@ -67,7 +67,7 @@ pub(super) fn boards_of(copies: &[UnusedCopy]) -> Vec<BoardId> {
 }
 
 /// Refuses a volume that its guest gives up only at its next start.
-fn refuse_until_restart(view: &ClusterView, name: &Label, board: BoardId) -> Result<()> {
+fn refuse_until_restart(view: &ClusterView, name: &VolumeName, board: BoardId) -> Result<()> {
     let here = attachments(view, name).filter(|it| view.state.boards_of(it).has(board));
     match here.map(|it| it.guest).collect::<Vec<_>>()[..] {
         // A successor that kept the volume would be a second user.
@@ -80,7 +80,7 @@ fn refuse_until_restart(view: &ClusterView, name: &Label, board: BoardId) -> Res
 }
 
 /// Refuses a copy that its guest gives up only when a move has ended.
-fn refuse_until_moved(view: &ClusterView, name: &Label, board: BoardId) -> Result<()> {
+fn refuse_until_moved(view: &ClusterView, name: &VolumeName, board: BoardId) -> Result<()> {
     let is_leaving = |guest: &GuestId| {
         view.state
             .replicas(*guest)
@@ -95,13 +95,13 @@ fn refuse_until_moved(view: &ClusterView, name: &Label, board: BoardId) -> Resul
 /// Copies of a volume that no guest has according to `view`.
 pub(crate) struct Removal {
     pub(super) view: ClusterView,
-    pub(super) name: Label,
+    pub(super) name: VolumeName,
     pub(super) copies: Vec<UnusedCopy>,
 }
 
 impl Removal {
     /// Checks the copies on the `named` boards or, if there are none, on all that have one.
-    pub(super) fn check(client: &mut Client, name: Label, named: &[BoardId]) -> Result<Self> {
+    pub(super) fn check(client: &mut Client, name: VolumeName, named: &[BoardId]) -> Result<Self> {
         let view = client.view()?;
         let disks = marked_disks(client, &view, named)?;
         let holders = disks

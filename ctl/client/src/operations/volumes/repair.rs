@@ -1,8 +1,8 @@
 //! What a snapshot, an export or a save does when the board finds a damaged block.
 
 use cluster_proto::ids::BoardId;
-use el2_hyp::volume::Label;
 use hearth_common::plural::counted;
+use storage::VolumeName;
 
 use super::check::CheckRequest;
 use super::disks::{VolumeCopy, no_volume};
@@ -20,7 +20,7 @@ pub struct Unreadable {
     /// Says where they are damaged, and what to do.
     pub error: Error,
     /// One of them, if its guest runs with another copy in sync. Checking it can then repair them all.
-    repairable: Option<Label>,
+    repairable: Option<VolumeName>,
 }
 
 /// The result of reading volumes, as far as it depends on damage. Other failures are an outer error.
@@ -31,7 +31,7 @@ pub fn damage_of(
     client: &mut Client,
     view: &ClusterView,
     board: BoardId,
-    names: &[Label],
+    names: &[VolumeName],
 ) -> Result<Vec<Damage>> {
     let mut findings = damage::ask(client, view, board)?
         .unwrap_or_default()
@@ -52,7 +52,7 @@ fn volume_of(dataset: &str) -> Option<&str> {
 pub fn diagnose<T>(
     client: &mut Client,
     board: BoardId,
-    names: &[Label],
+    names: &[VolumeName],
     result: Result<T>,
 ) -> Result<Attempt<T>> {
     let error = match result {
@@ -61,7 +61,7 @@ pub fn diagnose<T>(
     };
     let view = client.view()?;
     let findings = damage_of(client, &view, board, names)?;
-    let is_replicated = |name: &&Label| {
+    let is_replicated = |name: &&VolumeName| {
         let mut users = source::users(&view, name, board).into_iter();
         users.any(|guest| view.state.replicas(guest).is_some())
     };
@@ -70,7 +70,7 @@ pub fn diagnose<T>(
         .first()
         .and_then(|it| volume_of(it.volume.as_deref()?));
     // A replica's block may also fail a checksum that a power cut has left stale, which is not reported as damage.
-    let Some(name) = damaged.or(replicated.or(names.first()).map(Label::as_str)) else {
+    let Some(name) = damaged.or(replicated.or(names.first()).map(VolumeName::as_str)) else {
         return Err(error);
     };
     let mut places: Vec<_> = findings
@@ -106,7 +106,7 @@ pub fn diagnose<T>(
 /// Runs `job` on one copy after another, until one is not damaged.
 pub fn first_sound<T>(
     client: &mut Client,
-    name: &Label,
+    name: &VolumeName,
     copies: &[VolumeCopy],
     mut job: impl FnMut(&mut Client, VolumeCopy) -> Result<T>,
 ) -> Result<Attempt<T>> {

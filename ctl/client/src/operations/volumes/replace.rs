@@ -6,10 +6,10 @@
 use std::path::PathBuf;
 
 use cluster_proto::ids::BoardId;
-use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::cleanup::clean_up;
 use super::create::{Contents, VolumeChanged, VolumeSpec, create_volume};
@@ -113,8 +113,8 @@ fn losses(old: &Removal) -> Vec<Loss> {
 /// An import that has passed all checks.
 pub(crate) struct Replacement {
     old: Removal,
-    staged_as: Label,
-    former_as: Label,
+    staged_as: VolumeName,
+    former_as: VolumeName,
 }
 
 impl Replacement {
@@ -127,7 +127,7 @@ impl Replacement {
         let disks = disks(client, &old.view, &boards_of(&old.copies))?;
         // An interrupted upload does not take its name, so a repeated import continues it.
         let volumes = disks.iter().flat_map(|it| &it.1.volumes);
-        let taken = Vec::from_iter(volumes.filter_map(|it| Label::new(&it.name)));
+        let taken = Vec::from_iter(volumes.filter_map(|it| VolumeName::new(&it.name)));
         let [staged_as, former_as] = [STAGING_SUFFIX, FORMER_SUFFIX]
             .map(|it| Disk::default().unused_name(&old.name, it, &taken));
         let smallest = old
@@ -195,7 +195,7 @@ impl Replacement {
     }
 
     /// A copy that is only the remains of an interrupted upload has nothing to keep, and is continued in place.
-    fn upload_name(&self, copy: &UnusedCopy) -> &Label {
+    fn upload_name(&self, copy: &UnusedCopy) -> &VolumeName {
         match copy.volume.ready {
             true => &self.staged_as,
             false => &self.old.name,

@@ -6,10 +6,10 @@ use std::time::Duration;
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::datasets::ScrubReport;
 use cluster_proto::service::jobs::JobTask;
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::catalog::disk_report;
 use super::job::is_over;
@@ -59,7 +59,7 @@ impl fmt::Display for ScrubResult {
 pub fn scrub(
     client: &mut Client,
     view: &ClusterView,
-    name: &Label,
+    name: &VolumeName,
     boards: &[BoardId],
     wait: Wait,
     started: &Stopwatch,

@@ -1,10 +1,10 @@
 //! Copies a volume as it is at one instant to a new volume on the same disk, while its guest keeps writing.
 
 use cluster_proto::ids::GuestId;
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::create::{Contents, Creation, VolumeChanged, VolumeSpec};
 use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, volume_name};
@@ -80,8 +80,8 @@ impl Request for SnapshotRequest {
 }
 
 pub(crate) struct Snapshot {
-    source: Label,
-    name: Label,
+    source: VolumeName,
+    name: VolumeName,
     /// The copies that may be read; at least one.
     copies: Vec<VolumeCopy>,
     /// Several boards get a snapshot only when they are named. Their copies are in sync, so it is the same one.

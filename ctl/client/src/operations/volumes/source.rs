@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Phase, Replicas, VolumeKind};
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::disks::{Disk, VolumeCopy, attachments, expected_boards};
 use crate::cluster::words::listed;
@@ -13,7 +13,7 @@ use crate::{ClusterView, Code, Result};
 /// those of the boards that answer, and `named` are the boards that the user has asked for.
 pub fn choose(
     view: &ClusterView,
-    name: &Label,
+    name: &VolumeName,
     disks: &[(BoardId, Disk)],
     named: &[BoardId],
     warn: impl FnOnce(String),
@@ -104,7 +104,7 @@ pub struct SnapshotCopies {
 /// only if its board is named.
 pub fn choose_snapshot(
     view: &ClusterView,
-    name: &Label,
+    name: &VolumeName,
     snapshot: &str,
     disks: &[(BoardId, Disk)],
     named: &[BoardId],
@@ -150,7 +150,7 @@ pub fn choose_snapshot(
 }
 
 /// The running guest that uses the volume on `board`, and its owner.
-pub fn writer(view: &ClusterView, name: &Label, board: BoardId) -> Option<(GuestId, BoardId)> {
+pub fn writer(view: &ClusterView, name: &VolumeName, board: BoardId) -> Option<(GuestId, BoardId)> {
     users(view, name, board).into_iter().find_map(|id| {
         let guest = view
             .state
@@ -161,7 +161,7 @@ pub fn writer(view: &ClusterView, name: &Label, board: BoardId) -> Option<(Guest
 }
 
 /// The guests that have the volume of that name on a board.
-pub fn users(view: &ClusterView, name: &Label, board: BoardId) -> Vec<GuestId> {
+pub fn users(view: &ClusterView, name: &VolumeName, board: BoardId) -> Vec<GuestId> {
     let volumes = view.state.volumes.iter().flatten();
     let matching =
         volumes.filter(|it| it.name == name.as_str() && view.state.boards_of(it).has(board));
@@ -171,7 +171,7 @@ pub fn users(view: &ClusterView, name: &Label, board: BoardId) -> Vec<GuestId> {
 /// The replica group to which the volume of that name on a board belongs, and its guest.
 fn replicas<'a>(
     view: &'a ClusterView,
-    name: &Label,
+    name: &VolumeName,
     board: BoardId,
 ) -> Option<(GuestId, &'a Replicas)> {
     let replicated = attachments(view, name).filter(|it| it.kind == VolumeKind::Replicated);
@@ -234,7 +234,13 @@ mod tests {
             (board, disk)
         };
         let disks: Vec<_> = replicas.iter().map(disk).collect();
-        match choose(&scene.0, &Label::new("data").unwrap(), &disks, named, drop) {
+        match choose(
+            &scene.0,
+            &VolumeName::new("data").unwrap(),
+            &disks,
+            named,
+            drop,
+        ) {
             Ok(copies) => Ok(copies.iter().map(|it| it.board).collect()),
             Err(error) => Err(format!("{error:?}")),
         }

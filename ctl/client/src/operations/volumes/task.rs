@@ -8,8 +8,8 @@ use cluster_proto::service::datasets::{MAX_BYTES, POOLS_SINCE};
 use cluster_proto::service::jobs::{JobRequest, JobStatus, JobTask};
 use cluster_proto::state::types::Name;
 use cluster_proto::wire::codec::{Wire as _, Writer};
-use el2_hyp::volume::Label;
 use hearth_pack::secret;
+use storage::VolumeName;
 
 use super::trouble::{task_error, unresponsive};
 use crate::base::clock::Stopwatch;
@@ -50,7 +50,7 @@ pub fn new_job_id() -> Result<u64> {
 }
 
 /// A label as the protocol carries it. Both have the same maximum length.
-pub fn wire_name(name: &Label) -> Name {
+pub fn wire_name(name: &VolumeName) -> Name {
     name.as_str().try_into().unwrap_or_default()
 }
 

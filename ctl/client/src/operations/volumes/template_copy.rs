@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{ExportMode, ImportTarget};
-use el2_hyp::volume::Label;
 use hearth_pack::container::is_container_template;
 use hearth_pack::{DiskImage, Size};
+use storage::VolumeName;
 
 use super::disks::{Disk, VolumeCopy, disk_of, disks, mib, name_list, no_disk, volume_name};
 use super::download::{Dataset, Download};
@@ -18,7 +18,7 @@ use crate::cluster::words::listed;
 use crate::{Client, ClusterView, Code, Result};
 
 /// The template of that name. All `disks` that have one must have the same.
-pub fn find<'a>(disks: &'a [(BoardId, Disk)], name: &Label) -> Result<&'a TemplateInfo> {
+pub fn find<'a>(disks: &'a [(BoardId, Disk)], name: &VolumeName) -> Result<&'a TemplateInfo> {
     let mut all = disks.iter().filter_map(|it| it.1.template(name));
     let first = all.next().ok_or_else(|| {
         Code::NotFound.error(format!(
@@ -34,7 +34,7 @@ pub fn find<'a>(disks: &'a [(BoardId, Disk)], name: &Label) -> Result<&'a Templa
 }
 
 /// True for a container's template that no board has. The tool adds it before it creates the volumes.
-pub fn is_to_be_pulled(disks: &[(BoardId, Disk)], name: &Label) -> bool {
+pub fn is_to_be_pulled(disks: &[(BoardId, Disk)], name: &VolumeName) -> bool {
     is_container_template(name.as_str()) && disks.iter().all(|it| it.1.template(name).is_none())
 }
 
@@ -42,7 +42,7 @@ pub fn is_to_be_pulled(disks: &[(BoardId, Disk)], name: &Label) -> bool {
 pub fn check_before_pull(
     disks: &[(BoardId, Disk)],
     boards: &[BoardId],
-    name: &Label,
+    name: &VolumeName,
     wanted: Option<u64>,
 ) -> Result<u64> {
     match is_to_be_pulled(disks, name) {
@@ -56,7 +56,7 @@ pub fn check_before_pull(
 pub fn check(
     disks: &[(BoardId, Disk)],
     boards: &[BoardId],
-    name: &Label,
+    name: &VolumeName,
     wanted: Option<u64>,
 ) -> Result<u64> {
     let chosen = || boards.iter().filter_map(|it| disk_of(disks, *it));
@@ -99,7 +99,7 @@ pub fn provide(
     client: &mut Client,
     view: &ClusterView,
     disks: &[(BoardId, Disk)],
-    name: &Label,
+    name: &VolumeName,
     boards: &[BoardId],
 ) -> Result<()> {
     let mut lacking = Vec::new();
@@ -140,7 +140,7 @@ pub fn provide(
 fn fetch(
     client: &mut Client,
     board: BoardId,
-    name: &Label,
+    name: &VolumeName,
     template: &TemplateInfo,
 ) -> Result<DiskImage> {
     let download = Download {

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use cluster_proto::service::volume_stream::is_zero;
-use el2_hyp::volume::Label;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::catalog::Backup;
 use super::restic::Restic;
@@ -66,8 +66,8 @@ pub struct StoredVolume {
 }
 
 impl StoredVolume {
-    pub fn label(&self) -> Label {
-        Label::new(&self.name).expect("names are checked when they are read")
+    pub fn label(&self) -> VolumeName {
+        VolumeName::new(&self.name).expect("names are checked when they are read")
     }
 
     pub fn segment_count(&self) -> u32 {
@@ -116,7 +116,7 @@ impl StoredVolume {
     }
 
     fn is_valid(&self) -> bool {
-        Label::new(&self.name).is_some()
+        VolumeName::new(&self.name).is_some()
             && (1..=u64::from(u32::MAX) << 20).contains(&self.bytes)
             && self.segments.iter().all(|(number, digest)| {
                 *number < self.segment_count() && is_digest(digest, DIGEST_DIGITS)

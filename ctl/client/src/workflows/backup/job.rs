@@ -7,8 +7,8 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::manifest::Image;
 use cluster_proto::service::volume_stream::content_id;
 use cluster_proto::state::types::{GuestPolicy, VolumeKind};
-use el2_hyp::volume::Label;
 use hearth_pack::container::{data_volume_of, is_clone_of};
+use storage::VolumeName;
 
 use super::catalog::Backup;
 use super::contents::{Contents, FORMAT, StoredVolume};
@@ -249,7 +249,13 @@ impl Job {
 }
 
 impl Source {
-    fn new(name: &Label, bytes: u64, thin: bool, dataset: Dataset, boards: Vec<BoardId>) -> Self {
+    fn new(
+        name: &VolumeName,
+        bytes: u64,
+        thin: bool,
+        dataset: Dataset,
+        boards: Vec<BoardId>,
+    ) -> Self {
         Self {
             volume: StoredVolume {
                 name: name.to_string(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardSet;
 use cluster_proto::service::jobs::JobTask;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::restore::transfer::first_staging_name;
 use crate::operations::guest_agent::FreezeOutcome;
@@ -130,7 +130,7 @@ fn needed_by_resyncs(guest: &GuestVolumes) -> BTreeSet<u64> {
 }
 
 /// True if a disk has a part of a restore of this volume, or all of one that began at `since` or later.
-pub fn is_being_restored(disk: &Disk, volume: &Label, since: u64) -> bool {
+pub fn is_being_restored(disk: &Disk, volume: &VolumeName, since: u64) -> bool {
     let mut snapshots = disk.volume(volume).into_iter().flat_map(|it| &it.snapshots);
     disk.interrupted
         .iter()

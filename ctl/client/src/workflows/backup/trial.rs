@@ -7,11 +7,11 @@ use cluster_proto::placement::{Verdict, verdict};
 use cluster_proto::state::types::{
     Manager, NicAddresses, Operation, TrialOutcome, VolumeKind, Wanted,
 };
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
 use hearth_pack::backup::TrialPolicy;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 
 use super::catalog::Selection;
 use super::partial_trial::{fetched_bytes, limit_to, volume_bytes};
@@ -276,10 +276,13 @@ fn has_lost_volume(client: &mut Client, guest: GuestId) -> Result<bool> {
     Ok(false)
 }
 
-fn local_volumes(view: &ClusterView, guest: GuestId) -> impl Iterator<Item = (Label, BoardId)> {
+fn local_volumes(
+    view: &ClusterView,
+    guest: GuestId,
+) -> impl Iterator<Item = (VolumeName, BoardId)> {
     let volumes = view.state.volumes_of(guest);
     let local = volumes.filter(|it| it.kind == VolumeKind::Local);
-    local.filter_map(|it| Some((Label::new(&it.name)?, it.board)))
+    local.filter_map(|it| Some((VolumeName::new(&it.name)?, it.board)))
 }
 
 /// Plans the trial on a board that has its memory and space to spare. The inner error says why there is none.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::ExportMode;
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
+use storage::VolumeName;
 
 use super::contents::{SEGMENT_BYTES, StoredVolume};
 use super::key_file::pause;
@@ -24,7 +24,7 @@ const REPORT_INTERVAL: Duration = Duration::from_mins(15);
 /// The boards' copies of one volume, snapshot or template.
 #[derive(Clone)]
 pub struct VolumeReader {
-    name: Label,
+    name: VolumeName,
     bytes: u64,
     dataset: Dataset,
     /// The boards that have it, the best first; at least one.

@@ -8,8 +8,8 @@ use cluster_proto::manifest::{Backing, BoardNumber, Disk, Guest, ImageNumber, Na
 use cluster_proto::state::types::{
     Digest, GuestPolicy, Manager, Operation, Protection, VolumeOptions,
 };
-use el2_hyp::volume::Label;
 use hearth_pack::{Uuid, variables_name};
+use storage::VolumeName;
 
 use super::{CloneRequest, addresses};
 use crate::operations::snapshots::copies::GuestVolumes;
@@ -22,7 +22,7 @@ use crate::{Client, Code, Result, WithCode as _};
 pub struct CloneDefinition {
     pub guest: Guest,
     /// The names of its volumes, in the order of the original's.
-    pub volumes: Vec<Label>,
+    pub volumes: Vec<VolumeName>,
     pub ips: Vec<Ipv4Addr>,
     /// The digests of its images, by number.
     images: Vec<Digest>,
@@ -123,7 +123,11 @@ fn definition_of(client: &mut Client, original: &GuestVolumes) -> Result<GuestDe
 }
 
 /// Draws a new UUID for a guest with firmware, and returns the names that its `volumes` get under its new `name`.
-pub fn new_identity(guest: &mut Guest, volumes: &[Label], name: &Label) -> Result<Vec<Label>> {
+pub fn new_identity(
+    guest: &mut Guest,
+    volumes: &[VolumeName],
+    name: &VolumeName,
+) -> Result<Vec<VolumeName>> {
     let rename = |it| clone_name(it, (guest.name.as_str(), volumes), name.as_str());
     let mut names = volumes.iter().map(rename).collect::<Result<Vec<_>>>()?;
     if guest.machine.has_firmware() {
@@ -134,7 +138,12 @@ pub fn new_identity(guest: &mut Guest, volumes: &[Label], name: &Label) -> Resul
 }
 
 /// Renames a guest and its volumes, so that it can exist beside its original.
-pub fn detach(guest: &mut Guest, name: &Label, old: &[Label], new: &[Label]) -> Result<()> {
+pub fn detach(
+    guest: &mut Guest,
+    name: &VolumeName,
+    old: &[VolumeName],
+    new: &[VolumeName],
+) -> Result<()> {
     guest.name = manifest_name(name)?;
     for disk in &mut guest.disks {
         if let Backing::Local { volume } | Backing::Replicated { volume, .. } = &mut disk.backing
@@ -149,7 +158,11 @@ pub fn detach(guest: &mut Guest, name: &Label, old: &[Label], new: &[Label]) -> 
 }
 
 /// For a clone `test` of `nas`, both `nas-data` and `data` become `test-data`, unless `nas` has both.
-fn clone_name(volume: &Label, (original, volumes): (&str, &[Label]), clone: &str) -> Result<Label> {
+fn clone_name(
+    volume: &VolumeName,
+    (original, volumes): (&str, &[VolumeName]),
+    clone: &str,
+) -> Result<VolumeName> {
     let stem = volume.as_str().strip_prefix(&format!("{original}-"));
     let stem = stem.filter(|stem| volumes.iter().all(|it| it.as_str() != *stem));
     let name = format!("{clone}-{}", stem.unwrap_or(volume.as_str()));
@@ -159,8 +172,8 @@ fn clone_name(volume: &Label, (original, volumes): (&str, &[Label]), clone: &str
 }
 
 /// Names the UEFI variables, which come last, as a configuration would, so that `apply` can take the clone over.
-fn name_variables(originals: &[Label], clones: &mut [Label]) {
-    let derived = |volume: &Label| Label::new(variables_name(volume.as_str())?.as_str());
+fn name_variables(originals: &[VolumeName], clones: &mut [VolumeName]) {
+    let derived = |volume: &VolumeName| VolumeName::new(variables_name(volume.as_str())?.as_str());
     let is_namesake = |it| derived(it).as_ref() == originals.last();
     if let Some(at) = originals.iter().position(is_namesake)
         && let Some((name, last)) = derived(&clones[at]).zip(clones.last_mut())
@@ -169,6 +182,6 @@ fn name_variables(originals: &[Label], clones: &mut [Label]) {
     }
 }
 
-fn manifest_name(name: &Label) -> Result<Name> {
+fn manifest_name(name: &VolumeName) -> Result<Name> {
     Name::new(name.as_str()).map_err(|why| Code::InvalidRequest.error(why.to_string()))
 }

@@ -2,8 +2,8 @@
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::service::jobs::{JobTask, Origin};
-use el2_hyp::volume::Label;
 use hearth_pack::container::{is_clone_of, is_image_volume};
+use storage::VolumeName;
 
 use crate::operations::guest_agent::FreezeOutcome;
 use crate::operations::snapshots::copies::{CurrentCopies, GuestVolumes};
@@ -21,7 +21,7 @@ pub struct VolumeClones {
     /// The boards that get them.
     pub boards: BoardSet,
     /// Their names, in the order of the original's volumes.
-    names: Vec<Label>,
+    names: Vec<VolumeName>,
     start: Start,
 }
 
@@ -30,7 +30,7 @@ enum Start {
     /// The snapshot with this ID.
     Snapshot(u64),
     /// The present state, which is a snapshot of this name meanwhile.
-    Present(Label),
+    Present(VolumeName),
 }
 
 /// Chooses a board for each of the original's that does not answer. That one may have a volume of a clone's name, which
@@ -72,7 +72,7 @@ impl VolumeClones {
     pub fn check(
         client: &mut Client,
         original: &GuestVolumes,
-        names: &[Label],
+        names: &[VolumeName],
         snapshot: Option<&str>,
     ) -> Result<Self> {
         let current = original.current(snapshot)?;
@@ -146,7 +146,7 @@ impl VolumeClones {
                 let mut templates = original.disk(primary).ok()?.templates.iter();
                 let template =
                     templates.find(|it| it.ready && is_clone_of(source.as_str(), &it.name))?;
-                Label::new(&template.name)
+                VolumeName::new(&template.name)
             };
             let lacks_image = origin.is_none()
                 && original.view.state.is_container(original.guest)

@@ -1,7 +1,7 @@
 //! The volumes that a request creates, so that it can remove them again if it fails.
 
 use cluster_proto::ids::BoardSet;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{expected_boards, volume_name};
@@ -10,7 +10,7 @@ use crate::{Client, Code, Result};
 
 /// The volumes that a request has begun to create, and their boards.
 #[derive(Default)]
-pub struct BegunVolumes(Vec<(Label, BoardSet)>);
+pub struct BegunVolumes(Vec<(VolumeName, BoardSet)>);
 
 impl BegunVolumes {
     /// Creates volumes one after another.

@@ -3,10 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use cluster_proto::state::types::FLASH_MEMORY_MIB;
-use el2_hyp::volume::Label;
 use hearth_pack::{DEFAULT_FIRMWARE_MEMORY_MIB, ImageSource, Uuid, cloud};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use storage::VolumeName;
 use toml_edit::{Array, ArrayOfTables, Table, value};
 
 use super::defaults::Defaults;
@@ -177,7 +177,7 @@ impl TableBuilder<'_> {
 
     /// A file counts before a template of the same name.
     fn is_template(&self, name: &str) -> bool {
-        let label = Label::new(name).filter(|_| !Path::new(name).is_file());
+        let label = VolumeName::new(name).filter(|_| !Path::new(name).is_file());
         label.is_some_and(|label| {
             self.defaults
                 .disks

@@ -10,9 +10,9 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::limits::BOARD_GUESTS;
 use cluster_proto::placement::{free_mib, pinned_by_volume};
 use cluster_proto::state::types::Wanted;
-use el2_hyp::volume::Label;
 use hearth_common::source::Source;
 use hearth_pack::{ImageSource, cloud, written};
+use storage::VolumeName;
 use tempfile::NamedTempFile;
 use toml_edit::{ArrayOfTables, Table, value};
 
@@ -93,7 +93,7 @@ fn refuse_others(
         let (volumes, macs) = (names_of(state, id), lock::addresses(state, id));
         for disk in template.volumes() {
             let volume = disk.volume_name(name);
-            let is_among = |all: &[Label]| all.iter().any(|it| it.as_str() == volume);
+            let is_among = |all: &[VolumeName]| all.iter().any(|it| it.as_str() == volume);
             // An adopted guest may go on reading what it has shared.
             let only_reads = is_among(&had) && disk.read_only && disk.size.is_none();
             if is_among(&volumes) && !only_reads {

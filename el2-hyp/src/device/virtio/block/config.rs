@@ -2,8 +2,7 @@
 
 use super::super::chain::MAX_SEGMENTS;
 use super::disk::{Limits, MAX_DISCARD_SECTORS, MAX_DMA_SEGMENTS};
-use crate::volume::SECTOR_BYTES;
-use crate::volume::table::BLOCK_SECTORS;
+use crate::volume::{BLOCK_SECTORS, SECTOR_BYTES};
 
 /// Feature bits (section 5.2.3).
 pub mod feature {

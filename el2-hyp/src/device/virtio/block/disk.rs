@@ -3,7 +3,6 @@
 use crate::addr::Pa;
 use crate::volume::Sector;
 
-
 /// The most memory segments that one request can have.
 pub const MAX_DMA_SEGMENTS: usize = 126;
 

@@ -5,7 +5,7 @@ use cluster_proto::service::alerts::Kind as AlertKind;
 use cluster_proto::service::sd_card::{CardStep, Trouble};
 use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeTask};
 use cluster_proto::state::types::Wanted;
-use el2_hyp::volume::slots::{BootChoice, SLOTS};
+use disk_layout::slots::{BootChoice, SLOTS};
 use platform::tree::Loader;
 
 use super::*;

@@ -289,7 +289,7 @@ fn a_rollback_outlives_the_cluster_state_although_its_disk_missed_its_admission(
     lab.roll_back(1);
     for board in 0..5 {
         let mut disk = lab.disk(board).image();
-        for offset in PoolLabel::find(&mut disk, takeover::checksum)
+        for offset in PoolLabel::find(&mut disk, disk_layout::checksum)
             .unwrap()
             .journal_offsets()
         {

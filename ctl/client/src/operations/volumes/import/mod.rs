@@ -15,8 +15,8 @@ use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::jobs::{
     ImportTarget, JobError, JobStatus, JobTask, Origin, ResumePoint,
 };
-use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
+use storage::VolumeName;
 
 use super::task::{BoardJob, explain_delay, require_release, status_interval, wire_name};
 use super::trouble::{stream_blocked, task_error, unresponsive};
@@ -38,7 +38,7 @@ const LATE_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An image, and what it is to become.
 pub struct Import<'a> {
-    pub name: &'a Label,
+    pub name: &'a VolumeName,
     pub mib: u32,
     pub target: ImportTarget,
     pub image: &'a mut DiskImage,
@@ -208,7 +208,7 @@ impl Import<'_> {
 /// Waits until all boards are receiving, and returns their resume points. Extents have to be cleared first.
 fn open(
     client: &mut Client,
-    (name, mib): (&Label, u32),
+    (name, mib): (&VolumeName, u32),
     jobs: &mut [BoardJob],
     renew: &dyn Fn(&Client, BoardId) -> Result<BoardJob>,
 ) -> Result<Result<Vec<ResumePoint>>> {

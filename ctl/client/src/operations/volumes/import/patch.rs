@@ -6,7 +6,7 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{JobTask, NewSnapshot, ResumePoint};
 use cluster_proto::service::volume_stream::Record;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::super::task::{BoardJob, wire_name};
 use super::super::trouble::unresponsive;
@@ -43,9 +43,9 @@ pub trait Changes {
 
 /// See [`JobTask::Patch`].
 pub struct Patch<'a> {
-    pub name: &'a Label,
+    pub name: &'a VolumeName,
     pub mib: u32,
-    pub volume: &'a Label,
+    pub volume: &'a VolumeName,
     pub base: u64,
     pub id: u64,
     pub snapshot: Option<NewSnapshot>,

@@ -3,8 +3,8 @@
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{BootMethod, Volume, VolumeKind};
-use el2_hyp::volume::Label;
 use hearth_pack::digest;
+use storage::VolumeName;
 
 use super::missing::Origin;
 use super::survey::{Survey, real_guest};
@@ -213,7 +213,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Whether the volumes of that name on these boards hold the same bytes.
-    pub(super) fn are_identical(&mut self, boards: BoardSet, name: &Label) -> Result<bool> {
+    pub(super) fn are_identical(&mut self, boards: BoardSet, name: &VolumeName) -> Result<bool> {
         let sized = |board| Some((board, self.size_on(board, name)?));
         let copies: Vec<_> = boards.iter().filter_map(sized).collect();
         if copies.iter().any(|it| it.1 != copies[0].1) {
@@ -245,7 +245,7 @@ impl<'a> Survey<'a> {
     fn digests(
         &mut self,
         board: BoardId,
-        name: &Label,
+        name: &VolumeName,
         bytes: u64,
     ) -> Result<Vec<Option<[u8; 32]>>> {
         let mut image = to_temporary(self.client, name, VolumeCopy { board, bytes })?;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::Operation;
-use el2_hyp::volume::Label;
 use hearth_pack::container::is_clone_of;
 use hearth_pack::{ImageSource, Size, boot};
+use storage::VolumeName;
 
 use super::types::volume_of;
 use crate::cluster::submit::submit;
@@ -31,7 +31,7 @@ pub(super) enum Origin {
     /// UEFI variables with a boot entry for this loader.
     BootEntry(String),
     /// A template that some board has.
-    Template(Label),
+    Template(VolumeName),
     /// Another board's volume, which no guest has used yet.
     Other(BoardId),
     /// The guest's owner resyncs it.
@@ -40,7 +40,7 @@ pub(super) enum Origin {
 
 /// A volume that `boards` should have and do not.
 pub struct Missing {
-    pub(super) name: Label,
+    pub(super) name: VolumeName,
     pub(super) boards: BoardSet,
     pub(super) bytes: u64,
     pub(super) is_thin: bool,
@@ -92,7 +92,7 @@ impl Missing {
 
 /// An unused volume in a pool, whose name a further copy of a guest's volume takes.
 pub struct Overwritten {
-    pub(super) name: Label,
+    pub(super) name: VolumeName,
     pub(super) board: BoardId,
     /// The size and kind of the guest's volume.
     pub(super) bytes: u64,
@@ -236,7 +236,7 @@ pub fn create_missing(client: &mut Client, volumes: Vec<Missing>) -> Result<()> 
 /// A volume that has to grow.
 pub struct Growth {
     /// The volume.
-    pub name: Label,
+    pub name: VolumeName,
     /// The guest that has it now.
     pub guest: Option<GuestId>,
     /// True if that guest keeps running meanwhile.

@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::VolumeKind;
 use cluster_proto::wire::frame::VERSION_8;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::missing::{Origin, Placement};
 use super::survey::Survey;
@@ -139,7 +139,7 @@ impl<'a> Survey<'a> {
 
     /// True if all `boards` have that volume at one size, and either its replica metadata tells them which copy is the
     /// newest, or that makes no difference.
-    fn are_copies(&mut self, boards: BoardSet, name: &Label) -> Result<bool> {
+    fn are_copies(&mut self, boards: BoardSet, name: &VolumeName) -> Result<bool> {
         let copies: Vec<_> = boards
             .iter()
             .filter_map(|it| self.disk(it)?.volume(name))

@@ -3,8 +3,8 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{Manager, Volume, VolumeKind};
 use cluster_proto::wire::frame::VERSION_9;
-use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
+use storage::VolumeName;
 
 use super::missing::{Missing, Origin, Overwritten, has_unused_data};
 use super::types::{Absent, Configured, Effect, Provision, Scope};
@@ -29,11 +29,11 @@ pub(super) struct Survey<'a> {
 
 impl Survey<'_> {
     /// The size in bytes of a board's volume of that name, if the board answers and has one.
-    pub fn size_on(&self, board: BoardId, name: &Label) -> Option<u64> {
+    pub fn size_on(&self, board: BoardId, name: &VolumeName) -> Option<u64> {
         Some(self.copy_on(board, name)?.bytes)
     }
 
-    fn copy_on(&self, board: BoardId, name: &Label) -> Option<&VolumeInfo> {
+    fn copy_on(&self, board: BoardId, name: &VolumeName) -> Option<&VolumeInfo> {
         self.disk(board)?.volume(name)
     }
 
@@ -42,7 +42,7 @@ impl Survey<'_> {
     }
 
     /// Those of `boards` that have a volume of that name.
-    pub fn holders(&self, boards: BoardSet, name: &Label) -> BoardSet {
+    pub fn holders(&self, boards: BoardSet, name: &VolumeName) -> BoardSet {
         let has = |board: &BoardId| self.size_on(*board, name).is_some();
         boards.iter().filter(has).collect()
     }
@@ -54,7 +54,7 @@ impl Survey<'_> {
     }
 
     /// For a plan: "8 MiB on alpha and beta".
-    pub fn size_and_boards(&self, boards: BoardSet, name: &Label) -> String {
+    pub fn size_and_boards(&self, boards: BoardSet, name: &VolumeName) -> String {
         let sizes = boards.iter().filter_map(|it| self.size_on(it, name));
         let size = sizes.max().map(|it| format!("{} ", Size(it)));
         let boards = board_names(self.view, boards);
@@ -62,7 +62,7 @@ impl Survey<'_> {
     }
 
     /// Adds a line to the plan. `guest` is the one whose next start it waits for.
-    pub fn effect(&mut self, name: &Label, guest: Option<GuestId>, text: &str) {
+    pub fn effect(&mut self, name: &VolumeName, guest: Option<GuestId>, text: &str) {
         self.found.effects.push(Effect {
             name: name.to_string(),
             text: format!("volume {name}: {text}"),
@@ -71,7 +71,7 @@ impl Survey<'_> {
     }
 
     /// The loss of a copy of a volume that `boards` have.
-    fn loss(&self, kind: LossKind, name: &Label, boards: BoardSet, text: &str) -> Loss {
+    fn loss(&self, kind: LossKind, name: &VolumeName, boards: BoardSet, text: &str) -> Loss {
         let bytes = boards.iter().filter_map(|it| self.size_on(it, name)).max();
         Loss::new(kind, name.as_str(), format!("volume {name}: {text}"))
             .of(&[VolumeSize::new(name, bytes)])
@@ -84,7 +84,7 @@ impl Survey<'_> {
     }
 
     /// The snapshots that a volume has on any of `boards`.
-    fn snapshots(&self, boards: BoardSet, name: &Label) -> Vec<SnapshotName> {
+    fn snapshots(&self, boards: BoardSet, name: &VolumeName) -> Vec<SnapshotName> {
         let volumes = boards.iter().filter_map(|it| self.disk(it)?.volume(name));
         volumes
             .flat_map(|it| &it.snapshots)
@@ -168,7 +168,12 @@ impl Survey<'_> {
 
     /// The volume on `board` that has to be removed before it becomes a copy of that on `source`. A resync deals with a
     /// former copy of the same volume, and with one that a guest has yet to give up.
-    fn overwritten(&self, name: &Label, board: BoardId, source: BoardId) -> Option<Overwritten> {
+    fn overwritten(
+        &self,
+        name: &VolumeName,
+        board: BoardId,
+        source: BoardId,
+    ) -> Option<Overwritten> {
         let (existing, original) = (self.copy_on(board, name)?, self.copy_on(source, name)?);
         let may_be_former_copy = existing.replica != 0 && original.replica != 0;
         (has_unused_data(existing) && !may_be_former_copy).then(|| Overwritten {
@@ -182,7 +187,7 @@ impl Survey<'_> {
     /// A resync from `current` would leave the snapshots of the volume on `board`, and they would pass for the guest's.
     fn refuse_foreign_snapshots(
         &self,
-        name: &Label,
+        name: &VolumeName,
         board: BoardId,
         current: BoardSet,
     ) -> Result<()> {
@@ -389,7 +394,7 @@ impl Survey<'_> {
         let state = &self.view.state;
         for volume in state.volumes.iter().flatten() {
             // A container's image holds no data, and is removed.
-            let Some(name) = Label::new(&volume.name).filter(|_| !holds_image(state, volume))
+            let Some(name) = VolumeName::new(&volume.name).filter(|_| !holds_image(state, volume))
             else {
                 continue;
             };

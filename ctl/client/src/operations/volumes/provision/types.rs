@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
 use cluster_proto::manifest::{self, Backing};
 use cluster_proto::state::types::{BootMethod, SEED_SERIAL, VARIABLES_SERIAL, Volume, VolumeKind};
-use el2_hyp::volume::Label;
 use hearth_pack::{FullClusterState, NewVolume, VolumeOrigin};
+use storage::VolumeName;
 use toml_edit::DocumentMut;
 
 use super::missing::{Growth, Missing, Origin, Overwritten, Placement};
@@ -14,7 +14,7 @@ use crate::plan::loss::Loss;
 
 /// A volume as the configuration has it.
 pub struct Configured {
-    pub(super) name: Label,
+    pub(super) name: VolumeName,
     pub(super) source: NewVolume,
     /// The guest's name in the configuration.
     pub(super) guest: String,
@@ -50,7 +50,7 @@ impl Configured {
         sources: &[NewVolume],
     ) -> Vec<Self> {
         let configured = |source: &NewVolume| {
-            let name = Label::new(source.name.as_str())?;
+            let name = VolumeName::new(source.name.as_str())?;
             let volume = volume_of(goal, slot, &name)?;
             let is_read_only = |disk: &manifest::Disk| {
                 matches!(&disk.backing, Backing::Local { volume } if *volume == source.name)
@@ -97,7 +97,7 @@ impl Configured {
             VolumeOrigin::Manual => None,
             VolumeOrigin::Zeros => Some(Origin::Zeros),
             VolumeOrigin::Image => self.source.image_source().map(Origin::Image),
-            VolumeOrigin::Template(name) => Label::new(name.as_str()).map(Origin::Template),
+            VolumeOrigin::Template(name) => VolumeName::new(name.as_str()).map(Origin::Template),
         }
     }
 }
@@ -235,7 +235,7 @@ pub struct Effect {
 /// A volume that no answering board has, and that is not created now.
 pub struct Absent {
     /// The volume.
-    pub name: Label,
+    pub name: VolumeName,
     /// The guest that needs it.
     pub guest: String,
     /// The boards that should have it and do not answer, or have no disk with volumes.
@@ -248,7 +248,7 @@ pub struct Absent {
 pub fn volume_of<'a>(
     state: &'a FullClusterState,
     guest: GuestId,
-    name: &Label,
+    name: &VolumeName,
 ) -> Option<&'a Volume> {
     let mut volumes = state.volumes.iter().flatten();
     volumes.find(|it| {

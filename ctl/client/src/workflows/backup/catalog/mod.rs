@@ -168,7 +168,7 @@ impl Snapshot {
     }
 
     fn to_backup(&self, repository: &str) -> Option<Backup> {
-        let is_name = |it: &&str| el2_hyp::volume::Label::new(it).is_some();
+        let is_name = |it: &&str| storage::VolumeName::new(it).is_some();
         let guest = self.value("guest").filter(is_name);
         let is_id = !self.id.is_empty() && self.id.bytes().all(|it| it.is_ascii_hexdigit());
         let is_own = self.has(OWN_TAG) && is_name(&self.hostname.as_str());

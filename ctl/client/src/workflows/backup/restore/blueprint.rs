@@ -7,8 +7,8 @@ use cluster_proto::manifest::{Backing, BoardNumber, Guest, Image, NicRules, Prio
 use cluster_proto::state::types::{
     GuestPolicy, Manager, Operation, Protection, VolumeKind, VolumeOptionList, VolumeOptions,
 };
-use el2_hyp::volume::Label;
 use hearth_pack::FullClusterState;
+use storage::VolumeName;
 
 use super::difference::Difference;
 use crate::cluster::submit::rehearse;
@@ -51,7 +51,7 @@ pub struct Blueprint {
 /// A volume of a backup, and what it becomes.
 #[derive(Clone)]
 pub struct PlannedVolume {
-    pub name: Label,
+    pub name: VolumeName,
     pub is_thin: bool,
     pub stored: StoredVolume,
     pub source: VolumeSource,
@@ -151,7 +151,7 @@ impl Blueprint {
     }
 
     /// Returns true if it is a container, and this volume has its image.
-    pub fn is_container_image(&self, volume: &Label) -> bool {
+    pub fn is_container_image(&self, volume: &VolumeName) -> bool {
         let image = self.guest.disks.get(IMAGE_DISK).filter(|it| it.read_only);
         self.guest.is_container()
             && image.and_then(|it| volume_of(&it.backing)) == Some(volume.as_str())
@@ -168,7 +168,7 @@ impl Blueprint {
         &mut self,
         client: &mut Client,
         view: &ClusterView,
-        name: &Label,
+        name: &VolumeName,
         wanted: &[Ipv4Addr],
     ) -> Result<()> {
         let old: Vec<_> = self.volumes.iter().map(|it| it.name.clone()).collect();
@@ -184,7 +184,7 @@ impl Blueprint {
 
     /// Makes it a guest that reaches nobody and displaces nobody. It keeps its UUID and IPv4 addresses, so that it
     /// boots as the original would.
-    pub fn isolate(&mut self, name: &Label) -> Result<()> {
+    pub fn isolate(&mut self, name: &VolumeName) -> Result<()> {
         let numbered = (1..=self.volumes.len()).map(|it| volume_name(&format!("{name}-{it}")));
         self.set_names(name, numbered.collect::<Result<_>>()?)?;
         for nic in &mut self.guest.nics {
@@ -202,7 +202,7 @@ impl Blueprint {
         Ok(())
     }
 
-    fn set_names(&mut self, name: &Label, volumes: Vec<Label>) -> Result<()> {
+    fn set_names(&mut self, name: &VolumeName, volumes: Vec<VolumeName>) -> Result<()> {
         let old: Vec<_> = self.volumes.iter().map(|it| it.name.clone()).collect();
         detach(&mut self.guest, name, &old, &volumes)?;
         self.described_home = None;

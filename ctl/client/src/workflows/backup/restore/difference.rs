@@ -9,8 +9,8 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::{ExportMode, NewSnapshot};
 use cluster_proto::service::volume_stream::content_id;
 use cluster_proto::wire::frame::VERSION_9;
-use el2_hyp::volume::Label;
 use hearth_pack::secret;
+use storage::VolumeName;
 
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::{VolumeCopy, mib};
@@ -85,7 +85,7 @@ impl Baseline {
         guest: &GuestVolumes,
         board: BoardId,
         snapshot: u64,
-        names: &[Label],
+        names: &[VolumeName],
     ) -> Result<Self> {
         let mut volumes = Vec::new();
         for name in names {
@@ -205,7 +205,7 @@ impl Difference {
         &self,
         client: &mut Client,
         board: BoardId,
-        name: &Label,
+        name: &VolumeName,
         snapshot: Option<NewSnapshot>,
     ) -> Result<()> {
         let patch = Patch {

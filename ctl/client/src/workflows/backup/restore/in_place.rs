@@ -7,7 +7,7 @@
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::state::types::{Operation, Wanted};
 use cluster_proto::wire::frame::VERSION_9;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::patching::Patching;
@@ -35,7 +35,7 @@ pub struct InPlace {
     patching: Option<Patching>,
     volumes: Vec<Transfer>,
     /// The snapshot that keeps the present state.
-    keep_as: Label,
+    keep_as: VolumeName,
     /// What the plan says of the volumes that are not restored.
     remarks: Vec<String>,
 }

@@ -1,7 +1,7 @@
 //! The volumes of a restore that was killed. They hold only what the repository has too.
 
 use cluster_proto::ids::BoardId;
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::blueprint::{Blueprint, PlannedVolume};
 use super::placement::Capacity;
@@ -18,7 +18,7 @@ const PIECE_BYTES: usize = 1 << 20;
 
 /// The volumes that a restore removes before it begins.
 #[derive(Default)]
-pub struct Leftovers(Vec<(BoardId, Label, Loss)>);
+pub struct Leftovers(Vec<(BoardId, VolumeName, Loss)>);
 
 impl Leftovers {
     /// Finds those of a guest's volumes, and adds their space to `capacity`.
@@ -88,7 +88,7 @@ impl Leftovers {
     }
 }
 
-fn loss(volume: &VolumeInfo, name: &Label, board: &str) -> Loss {
+fn loss(volume: &VolumeInfo, name: &VolumeName, board: &str) -> Loss {
     Loss {
         text: format!(
             "volume {name} of {board}, which an interrupted restore has left, is removed"

@@ -4,8 +4,8 @@
 //! the board has. One rollback then takes all volumes there, so the guest never has some of each.
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use el2_hyp::volume::Label;
 use hearth_pack::Size;
+use storage::VolumeName;
 
 use super::difference::{Baseline, Difference};
 use super::placement::Capacity;
@@ -32,7 +32,7 @@ pub struct Patching {
 
 /// A snapshot that has the backup's contents.
 pub struct Arrived {
-    name: Label,
+    name: VolumeName,
     id: u64,
 }
 
@@ -154,7 +154,7 @@ impl Patching {
         client: &mut Client,
         name: &str,
         Arrived { name: label, id }: Arrived,
-        keep_as: &Label,
+        keep_as: &VolumeName,
     ) -> Result<()> {
         let guest = GuestVolumes::query(client, name)?;
         // A rollback would leave out a volume that lacks the snapshot. From here on, all lose it at once or none does.
@@ -175,7 +175,7 @@ impl Patching {
     }
 }
 
-fn delete(client: &mut Client, guest: &GuestVolumes, label: &Label, id: u64) {
+fn delete(client: &mut Client, guest: &GuestVolumes, label: &VolumeName, id: u64) {
     let boards = guest
         .view
         .owner(guest.guest)

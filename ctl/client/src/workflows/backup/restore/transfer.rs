@@ -2,7 +2,7 @@
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::{ImportTarget, Origin};
-use el2_hyp::volume::Label;
+use storage::VolumeName;
 
 use super::blueprint::PlannedVolume;
 use super::placement::Capacity;
@@ -18,7 +18,7 @@ use crate::{Client, ClusterView, Code, Result};
 const STAGING_SUFFIX: &str = "restoring";
 
 /// The name under which a volume is restored, unless that is taken.
-pub fn first_staging_name(volume: &Label) -> Label {
+pub fn first_staging_name(volume: &VolumeName) -> VolumeName {
     Disk::default().unused_name(volume, STAGING_SUFFIX, &[])
 }
 
@@ -37,16 +37,16 @@ pub struct Transfer {
 /// The names that it takes to put a restored volume in the place of another.
 pub struct Displaced {
     /// That of the restored volume until all have arrived.
-    pub staged_as: Label,
+    pub staged_as: VolumeName,
     /// That of the other volume afterwards.
-    pub kept_as: Label,
+    pub kept_as: VolumeName,
 }
 
 impl Displaced {
     /// Two names that none of the boards has, and that are added to those `taken`.
-    pub fn new(name: &Label, capacity: &Capacity, taken: &mut Vec<Label>) -> Self {
+    pub fn new(name: &VolumeName, capacity: &Capacity, taken: &mut Vec<VolumeName>) -> Self {
         let all = capacity.disks.iter().flat_map(|it| &it.1.volumes);
-        taken.extend(all.filter_map(|it| Label::new(&it.name)));
+        taken.extend(all.filter_map(|it| VolumeName::new(&it.name)));
         let [staged_as, kept_as] = [STAGING_SUFFIX, "before"].map(|suffix| {
             let unused = Disk::default().unused_name(name, suffix, taken);
             taken.push(unused.clone());
@@ -60,7 +60,7 @@ impl Displaced {
         &self,
         client: &mut Client,
         view: &ClusterView,
-        name: &Label,
+        name: &VolumeName,
         board: BoardId,
     ) -> Result<()> {
         let task = || Task::Exchange {
@@ -75,7 +75,7 @@ impl Displaced {
 
 /// The volumes that a restore has created or begun, and removes if it fails.
 #[derive(Default)]
-pub struct Imported(Vec<(Label, BoardId)>);
+pub struct Imported(Vec<(VolumeName, BoardId)>);
 
 impl Imported {
     /// Creates a volume under its final or staging name.

@@ -11,7 +11,7 @@ use cluster_proto::state::types::{
 use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::Serial;
 use el2_hyp::record::header::{Header, VERSIONS};
-use el2_hyp::volume::table::UNIT_SECTORS;
+use hearth_convert::extents::table::UNIT_SECTORS;
 use hearth_pack::{FullClusterState, Size};
 
 use crate::cluster::devices::ram_mib;

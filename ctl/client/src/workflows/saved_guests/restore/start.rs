@@ -7,7 +7,7 @@ use cluster_proto::bulk::Refusal;
 use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::state::types::{Operation, Origin, Outcome, Phase, Reason, Wanted};
-use el2_hyp::volume::table::UNIT_SECTORS;
+use hearth_convert::extents::table::UNIT_SECTORS;
 use hearth_pack::secret;
 
 use super::matching::{self, class};

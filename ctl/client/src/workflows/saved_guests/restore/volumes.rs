@@ -8,8 +8,8 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::Verdict;
 use cluster_proto::state::types::Operation;
 use cluster_proto::wire::frame::VERSION_9;
-use el2_hyp::volume::Label;
 use hearth_pack::{DiskImage, Size};
+use storage::VolumeName;
 
 use super::matching::{class, verdicts};
 use super::pool::{PoolRestore, PoolVolume};
@@ -37,7 +37,7 @@ pub struct VolumeRestore {
 }
 
 struct RestoredVolume {
-    name: Label,
+    name: VolumeName,
     stored: StoredVolume,
     /// A volume that has grown since keeps its size, since its replicas on other boards cannot shrink.
     bytes: u64,
@@ -49,9 +49,9 @@ struct RestoredVolume {
 struct CurrentVolume {
     bytes: u64,
     /// The name of the restored volume until all have arrived.
-    staged_as: Label,
+    staged_as: VolumeName,
     /// The name of this volume afterwards.
-    kept_as: Label,
+    kept_as: VolumeName,
 }
 
 impl VolumeRestore {
@@ -94,7 +94,7 @@ impl VolumeRestore {
         let unshared = own_volumes(view, guest);
         // Long names are cut, so two volumes could otherwise get the same one.
         let mut taken = names_of(&view.state, guest);
-        let size_of = |name: &Label, stored: &StoredVolume| {
+        let size_of = |name: &VolumeName, stored: &StoredVolume| {
             stored.bytes.max(disk.volume(name).map_or(0, |it| it.bytes))
         };
         let sizes = taken.iter().zip(stored).map(|it| size_of(it.0, it.1));
@@ -149,7 +149,7 @@ impl VolumeRestore {
         }))
     }
 
-    fn replaced(&self) -> impl Iterator<Item = (&Label, &CurrentVolume)> {
+    fn replaced(&self) -> impl Iterator<Item = (&VolumeName, &CurrentVolume)> {
         self.volumes
             .iter()
             .filter_map(|it| Some((&it.name, it.current.as_ref()?)))
@@ -256,7 +256,7 @@ impl VolumeRestore {
     }
 }
 
-fn exchange<'a>(name: &'a Label, replacement: &Label, keep_as: &Label) -> Job<'a> {
+fn exchange<'a>(name: &'a VolumeName, replacement: &VolumeName, keep_as: &VolumeName) -> Job<'a> {
     let task = Task::Exchange {
         replacement: replacement.clone(),
         keep_as: keep_as.clone(),
@@ -276,7 +276,7 @@ fn check_current_data(
         return Ok(());
     };
     let names = names_of(&view.state, guest);
-    let names: Vec<_> = names.iter().map(Label::to_string).collect();
+    let names: Vec<_> = names.iter().map(VolumeName::to_string).collect();
     let own = copy_state(client, view, board, &names)?;
     let mut counts = set
         .on(board)
@@ -312,7 +312,7 @@ mod tests {
         const NAMES: [&str; 2] = ["data", "logs"];
         let (fake, mut disk, bytes) = (Fake::example(), Disk::default(), 1 << 20);
         let volumes = NAMES.map(|name| {
-            let label = |suffix| Label::new(&format!("{name}{suffix}")).unwrap();
+            let label = |suffix| VolumeName::new(&format!("{name}{suffix}")).unwrap();
             let (staged_as, kept_as) = (label("-restoring"), label("-before"));
             disk.put(name, vec![1; bytes as usize]);
             disk.put(staged_as.as_str(), vec![2; bytes as usize]);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::volumes::{MAX_REQUEST, VolumeError};
-use el2_hyp::volume::Label;
 use hearth_common::private::PartialFile;
+use storage::VolumeName;
 
 use crate::base::clock::Stopwatch;
 use crate::operations::replicas::names_of;
@@ -25,11 +25,11 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 /// One volume into which a board copies all of a guest's volumes, as they are when the save pauses the guest.
 pub struct SaveSnapshot {
     board: BoardId,
-    name: Label,
+    name: VolumeName,
     /// The ID of the save, which is also that of the volume job.
     id: u64,
     /// The guest's volumes and their sizes in bytes.
-    volumes: Vec<(Label, u64)>,
+    volumes: Vec<(VolumeName, u64)>,
     last_sent: Stopwatch,
 }
 
@@ -46,7 +46,7 @@ impl SaveSnapshot {
             return Ok(None);
         };
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
-        let sized = |name: &Label| (name.clone(), disk.volume(name).map_or(0, |it| it.bytes));
+        let sized = |name: &VolumeName| (name.clone(), disk.volume(name).map_or(0, |it| it.bytes));
         let snapshot = Self {
             board,
             name: disk.unused_name(first, "saving", &[]),
@@ -141,9 +141,9 @@ mod tests {
             let client = &mut fake.connect();
             let snapshot = SaveSnapshot {
                 board: BoardId(0),
-                name: Label::new("saving").unwrap(),
+                name: VolumeName::new("saving").unwrap(),
                 id: 1,
-                volumes: vec![(Label::new("data").unwrap(), 1 << 20)],
+                volumes: vec![(VolumeName::new("data").unwrap(), 1 << 20)],
                 last_sent: client.stopwatch(),
             };
             let (view, path) = (client.view().unwrap(), fake.folder.path().join("saved"));

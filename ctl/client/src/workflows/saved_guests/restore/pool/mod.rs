@@ -14,8 +14,8 @@ use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{JobTask, NewSnapshot};
 use cluster_proto::service::volume_stream::is_zero;
 use cluster_proto::state::types::Operation;
-use el2_hyp::volume::Label;
 use hearth_pack::DiskImage;
+use storage::VolumeName;
 
 use crate::cluster::submit::submit;
 use crate::operations::replicas::boards_of;
@@ -41,11 +41,11 @@ const MAX_CHANGE_BYTES: u64 = 16 << 20;
 
 /// A volume on the board, and its contents in the file.
 pub struct PoolVolume {
-    pub name: Label,
+    pub name: VolumeName,
     pub present_bytes: u64,
     pub stored: StoredVolume,
     /// The name of the file's contents while they arrive.
-    pub staged_as: Label,
+    pub staged_as: VolumeName,
 }
 
 /// The volumes of a stopped guest on one board.
@@ -54,7 +54,7 @@ pub struct PoolRestore {
     board: BoardId,
     volumes: Vec<PoolVolume>,
     /// The snapshot that keeps the present state.
-    pub keep_as: Label,
+    pub keep_as: VolumeName,
 }
 
 impl PoolRestore {
@@ -147,7 +147,7 @@ impl PoolRestore {
         client: &mut Client,
         before: &GuestVolumes,
         id: u64,
-        keep_as: &Label,
+        keep_as: &VolumeName,
     ) -> Result<()> {
         let (guest, board, now) = (self.guest, self.board, self.query(client)?);
         // A rollback would leave out a volume that lacks the snapshot. From here on, all lose it at once or none does.
@@ -221,7 +221,7 @@ fn query(client: &mut Client, guest: GuestId, volumes: &[PoolVolume]) -> Result<
     })
 }
 
-fn temporary_name(guest: &GuestVolumes, purpose: &str) -> Label {
+fn temporary_name(guest: &GuestVolumes, purpose: &str) -> VolumeName {
     guest.unused_name(&format!("{RESTORE_PREFIX}-{purpose}"))
 }
 

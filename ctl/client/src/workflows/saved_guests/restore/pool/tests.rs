@@ -122,14 +122,14 @@ fn all_volumes_change_at_one_moment_and_their_copies_follow() {
     fs::write(path("db.hearth"), &file).unwrap();
     let volumes =
         [("data", 0, MIB), ("logs", MIB, 3 * MIB)].map(|(name, from, bytes)| PoolVolume {
-            name: Label::new(name).unwrap(),
+            name: VolumeName::new(name).unwrap(),
             present_bytes: 2 * MIB as u64,
             stored: StoredVolume {
                 name: name.into(),
                 from: from as u64,
                 bytes: bytes as u64,
             },
-            staged_as: Label::new(&format!("{name}-restoring-1")).unwrap(),
+            staged_as: VolumeName::new(&format!("{name}-restoring-1")).unwrap(),
         });
     let restore = PoolRestore::check(client, guest, BoardId(0), volumes.into()).unwrap();
     let read = |board, name| {

@@ -1,0 +1,224 @@
+//! Decides which checksums of a disk with extents the pool inherits.
+//!
+//! In a pool a checksum decides. One that is dropped lets damage pass for data, and a stale one turns good data into
+//! an I/O error. So exactly those are kept whose mismatch means damage on extents, too: all of a stamped snapshot, and
+//! those in a replica's settled regions.
+
+use alloc::vec;
+use alloc::vec::Vec;
+use core::task::Poll;
+
+use crate::extents::checksums::{self, BLOCK_BYTES, Block, Checksums};
+use crate::extents::metadata::MetadataTable;
+use crate::extents::table::{BLOCK_SECTORS, MAX_VOLUMES, Table, Volume};
+use crate::extents::verify;
+use cluster_proto::manifest::MAX_GUEST_VOLUMES;
+use cluster_proto::replication::ReplicaMetadata;
+use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
+use cluster_proto::replication::queue::SectorRange;
+use el2_hyp::volume::{SECTOR_BYTES, Sector};
+use storage::takeover::OldChecksums;
+use storage::{CHUNK_BLOCKS, CHUNK_BYTES, Device};
+
+/// Progress is reported after so many bytes of volumes.
+const PROGRESS_BYTES: u64 = 64 << 20;
+/// The stored checksum that stands for both 0 and 1.
+const AMBIGUOUS: u32 = 1;
+
+const _: () = assert!(MAX_VOLUMES <= u64::BITS as usize);
+
+/// What a running board knows about its volumes and the disk does not say. The default is to know nothing.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct VolumeUses {
+    /// A bit for each entry of the table whose volume is replicated. On the disk, a replica that is the only member of
+    /// its in-sync set looks like one that has become a local volume.
+    pub replicated: u64,
+}
+
+impl VolumeUses {
+    pub(crate) fn is_replicated(self, entry: usize) -> bool {
+        self.replicated >> entry & 1 != 0
+    }
+}
+
+/// Which checksums of a volume count.
+enum Trust {
+    None,
+    All,
+    /// Those in settled regions. `index` is the volume's among those of its replica.
+    Settled {
+        intents: WriteIntents,
+        index: u8,
+    },
+}
+
+/// A volume with replica metadata and write intents.
+#[derive(Clone, Copy)]
+struct Member<'a> {
+    volume: &'a Volume,
+    replica: ReplicaMetadata,
+    record: IntentRecord,
+}
+
+impl<'a> Member<'a> {
+    fn of(volume: &'a Volume, replicas: &MetadataTable) -> Option<Self> {
+        let payload = replicas.find(volume.name())?;
+        Some(Self {
+            volume,
+            replica: ReplicaMetadata::read(payload).filter(|it| it.name != 0)?,
+            record: IntentRecord::read(&payload[ReplicaMetadata::BYTES..])?,
+        })
+    }
+
+    /// Write intents cover a replica's volumes in their guest's order, of which the disk has only a hash. This tries
+    /// every continuation of `order` until the hash matches.
+    fn find_intents(&self, members: &[Self], order: &mut Vec<Self>) -> Option<Trust> {
+        if let Some(index) = order.iter().position(|it| it.volume == self.volume) {
+            let extents = order.iter().map(|it| it.volume.extent());
+            let extents: Vec<_> = extents.map(|it| (it.first().0, it.sectors())).collect();
+            let intents =
+                |of: &[Self]| WriteIntents::new(&extents, of.iter().map(|it| Some(it.record)));
+            if intents(&[*self]).begin_record() == self.record {
+                return Some(Trust::Settled {
+                    intents: intents(order),
+                    index: index as u8,
+                });
+            }
+        }
+        members.iter().find_map(|next| {
+            if order.len() == MAX_GUEST_VOLUMES || order.iter().any(|it| it.volume == next.volume) {
+                return None;
+            }
+            order.push(*next);
+            let found = self.find_intents(members, order);
+            order.pop();
+            found
+        })
+    }
+}
+
+pub struct TrustedChecksums<'a> {
+    table: &'a Table,
+    replicas: &'a MetadataTable,
+    uses: VolumeUses,
+    /// `None` if a volume lies where they would be.
+    stored: Option<Checksums<'a>>,
+    /// That of the current volume.
+    trust: Trust,
+    done_bytes: u64,
+    on_progress: &'a mut dyn FnMut(u64),
+}
+
+impl<'a> TrustedChecksums<'a> {
+    pub fn new(
+        table: &'a Table,
+        replicas: &'a MetadataTable,
+        uses: VolumeUses,
+        cache: &'a mut [Block],
+        on_progress: &'a mut dyn FnMut(u64),
+    ) -> Self {
+        let stored = checksums::area(table).and_then(|area| Checksums::new(area, cache));
+        Self {
+            table,
+            replicas,
+            uses,
+            stored,
+            trust: Trust::None,
+            done_bytes: 0,
+            on_progress,
+        }
+    }
+
+    /// Whether a readable block of this entry's volume fails its trusted checksum. Only chunks with such are read.
+    #[cold]
+    pub fn has_mismatch(&mut self, device: &mut dyn Device, entry: usize) -> bool {
+        let extent = self.table.volumes()[entry].extent();
+        let offset =
+            |block| extent.first().0 * SECTOR_BYTES + u64::from(block) * BLOCK_BYTES as u64;
+        let (mut chunk, mut loaded, mut is_whole) = (vec![0; CHUNK_BYTES], None, false);
+        (0..(extent.sectors() / BLOCK_SECTORS) as u32).any(|block| {
+            let Some(expected) = self.expected(device, entry, block) else {
+                return false;
+            };
+            let first = block - block % CHUNK_BLOCKS;
+            if loaded.replace(first) != Some(first) {
+                is_whole = device.read(offset(first), &mut chunk).is_ok();
+            }
+            let bytes = &mut chunk[(block - first) as usize * BLOCK_BYTES..][..BLOCK_BYTES];
+            (is_whole || device.read(offset(block), bytes).is_ok())
+                && disk_layout::checksum(bytes) != expected
+        })
+    }
+
+    /// Asks until the page with the answer has been read. A page that cannot be read holds no checksums.
+    fn look_up<T>(
+        &mut self,
+        device: &mut dyn Device,
+        ask: impl Fn(&mut Checksums<'a>) -> Poll<T>,
+    ) -> Option<T> {
+        let stored = self.stored.as_mut()?;
+        loop {
+            if let Poll::Ready(answer) = ask(stored) {
+                return Some(answer);
+            }
+            let page = &mut vec![[0; BLOCK_BYTES]][0];
+            let (_, at) = stored.next_request(page)?;
+            stored.complete(device.read(at.0 * SECTOR_BYTES, page).is_ok(), page);
+        }
+    }
+
+    #[cold]
+    fn judge(&mut self, device: &mut dyn Device, entry: usize) -> Option<Trust> {
+        let volumes = self.table.volumes();
+        let volume = &volumes[entry];
+        // A snapshot that became a replica keeps its stamp, although it is written to.
+        if self
+            .replicas
+            .find(volume.name())
+            .is_none_or(|it| *it == [0; _])
+        {
+            return self
+                .look_up(device, |it| verify::is_stamped(it, volume))?
+                .then_some(Trust::All);
+        }
+        let own = Member::of(volume, self.replicas)?;
+        if own.replica.members.iter().count() < 2 && !self.uses.is_replicated(entry) {
+            return None;
+        }
+        let members = volumes
+            .iter()
+            .filter_map(|it| Member::of(it, self.replicas));
+        let members: Vec<_> = members
+            .filter(|it| it.replica.name == own.replica.name)
+            .collect();
+        own.find_intents(&members, &mut Vec::new())
+    }
+}
+
+impl OldChecksums for TrustedChecksums<'_> {
+    fn expected(&mut self, device: &mut dyn Device, volume: usize, block: u32) -> Option<u32> {
+        if block == 0 {
+            self.trust = self.judge(device, volume).unwrap_or(Trust::None);
+        }
+        self.done_bytes += BLOCK_BYTES as u64;
+        if self.done_bytes.is_multiple_of(PROGRESS_BYTES) {
+            (self.on_progress)(self.done_bytes);
+        }
+        let first = u64::from(block) * BLOCK_SECTORS;
+        let is_trusted = match &self.trust {
+            Trust::None => false,
+            Trust::All => true,
+            Trust::Settled { intents, index } => intents.is_settled(&SectorRange {
+                volume: *index,
+                first,
+                sectors: BLOCK_SECTORS as u32,
+            }),
+        };
+        if !is_trusted {
+            return None;
+        }
+        let at = Sector(self.table.volumes()[volume].extent().first().0 + first);
+        let sum = self.look_up(device, |it| it.find(at))??;
+        Some(sum.to_bits()).filter(|it| *it != AMBIGUOUS)
+    }
+}

@@ -1,0 +1,12 @@
+//! Reads what earlier releases stored, and returns today's types.
+//!
+//! This is the only crate that knows earlier formats. It depends on the core, and never the reverse: only host programs
+//! and one call at a board's boot may use it. `docs/internals/conversion.md` has the design.
+//!
+//! - [`extents`]: disks in the format before pools.
+#![cfg_attr(not(test), no_std)]
+#![forbid(unsafe_code)]
+
+extern crate alloc;
+
+pub mod extents;

@@ -1,0 +1,163 @@
+//! Makes disks with extents, and reads what has become of them.
+
+use std::task::Poll;
+
+use disk_layout::checksum;
+use el2_hyp::device::virtio::block::disk::Operation;
+use el2_hyp::volume::{Extent, Sector};
+use hearth_convert::extents::checksums::{self, Checksums};
+use hearth_convert::extents::metadata::MetadataTable;
+use hearth_convert::extents::table::{Condition, Copies, Table, TableError, UNIT_SECTORS, Volume};
+use hearth_convert::extents::{Plan, VolumeUses};
+use storage::VolumeName;
+use storage::label::PoolLabel;
+use storage::requests::{Client, OnFailure, Requests, Sectors};
+use storage::{Audit, BLOCK_BYTES, Device};
+
+use crate::disk::Disk;
+
+pub const MIB: u64 = 1 << 20;
+
+#[derive(Clone)]
+pub struct OldDisk {
+    pub disk: Disk,
+    pub table: Table,
+    pub replicas: MetadataTable,
+    pub partition: Extent,
+    pub uses: VolumeUses,
+}
+
+pub fn read_table(disk: &mut Disk) -> Result<(Table, Condition), TableError> {
+    let mut copies = Copies::default();
+    copies
+        .each_mut()
+        .for_each(|(at, bytes)| disk.read(at.0 * 512, bytes).unwrap());
+    Table::inspect(&copies, disk.bytes / 512)
+}
+
+pub fn write_table(disk: &mut Disk, table: &mut Table) {
+    table
+        .commit_pair()
+        .iter()
+        .for_each(|it| disk.corrupt(it.start.0 * 512, &*it.bytes));
+}
+
+/// Destroys an erase block of a medium on which the disk starts at `first_sector`.
+pub fn lose_erase_block(disk: &mut Disk, first_sector: u64, number: u64) {
+    let [start, end] = [number, number + 1].map(|it| {
+        (it * 4 * MIB)
+            .saturating_sub(first_sector * 512)
+            .min(disk.bytes)
+    });
+    disk.corrupt(start, &vec![0xff; (end - start) as usize]);
+}
+
+impl OldDisk {
+    pub fn new(mib: u64, first_sector: u64) -> Self {
+        Self {
+            disk: Disk::new(mib * MIB, true),
+            table: Table::new(mib * UNIT_SECTORS).unwrap(),
+            replicas: MetadataTable::NONE,
+            partition: Extent::new(Sector(first_sector), mib * UNIT_SECTORS).unwrap(),
+            uses: VolumeUses::default(),
+        }
+    }
+
+    pub fn create(&mut self, name: &str, mib: u64, is_read_only: bool) -> Volume {
+        let volume = self
+            .table
+            .create(
+                VolumeName::new(name).unwrap(),
+                mib * UNIT_SECTORS,
+                is_read_only,
+            )
+            .unwrap()
+            .clone();
+        write_table(&mut self.disk, &mut self.table);
+        volume
+    }
+
+    pub fn remove(&mut self, volume: &Volume) {
+        self.table.remove(volume.name());
+        write_table(&mut self.disk, &mut self.table);
+    }
+
+    /// Fills a block with `byte`, and gives it the checksum of a block of `summed`.
+    pub fn write(&mut self, volume: &Volume, block: u64, byte: u8, summed: u8) {
+        let at = Sector(volume.extent().first().0 + 8 * block);
+        self.disk.corrupt(at.0 * 512, &[byte; BLOCK_BYTES]);
+        self.change_checksums(|sums| sums.find(at).map(|_| sums.note(at, &[summed; BLOCK_BYTES])));
+    }
+
+    pub fn change_checksums(&mut self, mut change: impl FnMut(&mut Checksums<'_>) -> Poll<()>) {
+        let (mut cache, mut page) = ([[0; BLOCK_BYTES]], [0; BLOCK_BYTES]);
+        let mut sums = Checksums::new(checksums::area(&self.table).unwrap(), &mut cache).unwrap();
+        while change(&mut sums).is_pending() || !sums.is_clean() {
+            sums.write_back();
+            match sums.next_request(&mut page).unwrap() {
+                (Operation::Read, at) => self.disk.read(at.0 * 512, &mut page).unwrap(),
+                (Operation::Write, at) => self.disk.corrupt(at.0 * 512, &page),
+            }
+            sums.complete(true, &page);
+        }
+    }
+
+    pub fn convert(&mut self, id: u64) -> storage::Result<()> {
+        let plan = Plan::new(&self.table, self.partition).unwrap();
+        plan.execute(&mut self.disk, &self.replicas, self.uses, id, &mut |_| {})
+    }
+}
+
+pub struct NewDisk {
+    pub disk: Disk,
+    pub label: PoolLabel,
+    pub requests: Requests,
+    client: Client,
+}
+
+impl NewDisk {
+    /// Opens the pool as a board does.
+    pub fn open(mut disk: Disk) -> Self {
+        let label = PoolLabel::find(&mut disk, checksum).expect("a label");
+        let mut requests = Requests::new(label.open(&mut disk, checksum).unwrap(), checksum);
+        label.repair(&mut disk, checksum).unwrap();
+        assert_eq!(label.bad_copies(&mut disk, checksum), 0);
+        Self {
+            client: requests.open_client(OnFailure::Continue).unwrap(),
+            disk,
+            label,
+            requests,
+        }
+    }
+
+    fn sectors(&self, name: &str, block: u64, count: u32) -> Sectors {
+        Sectors {
+            dataset: self.requests.pool().find(name).unwrap().id,
+            first: 8 * block,
+            count,
+        }
+    }
+
+    /// The first byte of a block, or `None` for an I/O error.
+    pub fn read(&mut self, name: &str, block: u64) -> Option<u8> {
+        self.requests
+            .read(self.client, 0, self.sectors(name, block, 8))
+            .unwrap();
+        self.requests.run(&mut self.disk);
+        let done = self.requests.take_completion(self.client).unwrap();
+        done.result.ok().map(|()| done.data[0])
+    }
+
+    pub fn write(&mut self, name: &str, block: u64, data: &[u8]) -> storage::Result<()> {
+        let at = self.sectors(name, block, data.len() as u32 / 512);
+        self.requests.write(self.client, 0, at, 3, data).unwrap();
+        self.requests.run(&mut self.disk);
+        self.requests.take_completion(self.client).unwrap().result
+    }
+
+    pub fn audit(&mut self) -> Audit {
+        self.requests.with_pool(|pool, _| pool.apply(pool.end()));
+        self.requests.run(&mut self.disk);
+        self.requests.pool().audit(&mut self.disk).unwrap()
+    }
+}
