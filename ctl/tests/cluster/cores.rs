@@ -14,7 +14,7 @@ fn a_guest_shares_cores_rather_than_not_run_and_moves_so_too() {
     let shares =
         format!("its vCPUs share cores, which slows it down: {home} has 4 cores for its 8");
     assert!(why.contains(&shares), "{why}");
-    let moved = boards.says(0, &["migrate", "web", "--follow", "--patience", "50"]);
+    let moved = boards.says(0, &["migrate", "web", "--wait", "--timeout", "50"]);
     assert!(moved.contains("web"), "{moved}");
     let status = boards.well();
     assert_ne!(named(&status, "guests", "web")["board"], home);

@@ -108,7 +108,7 @@ fn an_operator_looks_after_a_cluster() {
         why.contains(&format!("if {home} is lost, it is started elsewhere")),
         "{why}"
     );
-    let drained = boards.says(0, &["drain", &home, "--wait", "--patience", "50"]);
+    let drained = boards.says(0, &["drain", &home, "--wait", "--timeout", "50"]);
     assert!(
         drained.contains(&format!("{home} is drained: no guest is on it")),
         "{drained}"
@@ -351,7 +351,7 @@ fn a_guest_is_moved_while_it_runs() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     let status = boards.well();
     let home = named(&status, "guests", "web")["board"].as_str().unwrap();
-    let follow = ["migrate", "web", "--follow", "--patience", "50"];
+    let follow = ["migrate", "web", "--wait", "--timeout", "50"];
 
     // Boards that cannot: the guest stays, and says why.
     let text = boards.says(1, &follow);
@@ -387,7 +387,7 @@ fn a_guest_is_moved_while_it_runs() {
     assert!(text.contains(&moves), "{text}");
     let status = boards.well();
     assert_eq!(named(&status, "guests", "web")["moves_to"], home);
-    let text = boards.says(1, &["migrate", "web", "--follow", "--timeout", "1"]);
+    let text = boards.says(1, &["migrate", "web", "--wait", "--timeout", "1"]);
     assert!(text.contains("and keeps migrating"), "{text}");
     let other = NAMES.iter().find(|name| ![home, there].contains(name));
     let text = boards.says(3, &["migrate", "web", "--to", other.unwrap()]);

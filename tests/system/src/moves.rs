@@ -36,7 +36,7 @@ pub fn moves(sample: usize, whole: usize) -> usize {
 /// If the tool does not start.
 pub fn order(cluster: &Cluster, guest: &str, from: &str) -> Child {
     let to = next(from);
-    let words = ["migrate", guest, "--to", to, "--follow", "--patience", MOVE];
+    let words = ["migrate", guest, "--to", to, "--wait", "--timeout", MOVE];
     let mut command = cluster.command(&words);
     let order = command.stdout(Stdio::piped()).stderr(Stdio::piped());
     order.spawn().expect("hearth started")

@@ -73,7 +73,7 @@ fn a_check_restarts_a_guest_and_a_reboot_is_no_failure() {
     why_says(&cluster, "its check has restarted it once");
 
     let board = next(cluster.owner("web"));
-    cluster.good(&["migrate", "web", "--to", board, "--follow"]);
+    cluster.good(&["migrate", "web", "--to", board, "--wait"]);
     let mut shell = boot_by(&cluster, shell, "reboot -f");
     serve(&mut shell);
     assert_eq!((cluster.owner("web"), failures(&cluster)), (board, 0));

@@ -58,7 +58,7 @@ fn a_guest_has_what_it_is_given() {
     cluster.settles("light");
     let board = cluster.owner("heavy");
     if cluster.owner("light") != board {
-        cluster.good(&["migrate", "light", "--to", board, "--follow"]);
+        cluster.good(&["migrate", "light", "--to", board, "--wait"]);
     }
     let even = share(&cluster, board, ["heavy", "light"]);
 

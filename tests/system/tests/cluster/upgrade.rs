@@ -67,7 +67,14 @@ fn guests_run_on_while_boards_get_another_image() {
 
     // The board that is tried first ends in the image that it had, and no other is touched.
     let hangs = image(&cluster, 2, &HANGS).display().to_string();
-    let upgrade = cluster.run(&["upgrade", "--image", &hangs, "--yes", "--patience", "5"]);
+    let upgrade = cluster.run(&[
+        "upgrade",
+        "--image",
+        &hangs,
+        "--yes",
+        "--trial-timeout",
+        "5",
+    ]);
     let said = String::from_utf8_lossy(&upgrade.stdout);
     let course = String::from_utf8_lossy(&upgrade.stderr);
     assert_eq!(upgrade.status.code(), Some(1), "{said}{course}");
@@ -149,7 +156,7 @@ fn a_board_keeps_an_image_on_its_card_that_brought_it_into_the_cluster() {
 
     let upgrade = |image: &str, timeout| {
         let words = ["upgrade", "--board", board, "--yes", "--image", image];
-        let more = ["--firmware", &firmware, "--patience", timeout];
+        let more = ["--firmware", &firmware, "--trial-timeout", timeout];
         let mut upgrade = cluster.command(&[&words[..], &more[..]].concat());
         let upgrade = upgrade.stdout(Stdio::piped()).stderr(Stdio::piped());
         upgrade.spawn().expect("hearth started")

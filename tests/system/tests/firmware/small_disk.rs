@@ -81,7 +81,7 @@ fn a_disk_image_boots_and_keeps_its_variables_through_a_migration_and_a_failover
     shell.run(cluster, &with_variables(&set_variable("kept")));
 
     cluster.is_in_sync();
-    cluster.good(&["migrate", GUEST, "--follow"]);
+    cluster.good(&["migrate", GUEST, "--wait"]);
     assert_eq!(variable(cluster, &mut shell), "kept");
     shell.run(
         cluster,
@@ -114,7 +114,7 @@ fn no_variable_is_lost_to_migrations_checkpoints_or_a_power_cut() {
         format!("n=0; until [ -e /enough ]; do {write} || echo FA''IL; echo $n >/written; done");
     shell.run(cluster, &with_variables(&format!("{{ ({until_told}) & }}")));
     cluster.is_in_sync();
-    cluster.good(&["migrate", GUEST, "--follow"]);
+    cluster.good(&["migrate", GUEST, "--wait"]);
     cluster.good(&["protect", GUEST, "--on"]);
     cluster.fails_over(GUEST);
     let written = shell.run(cluster, "touch /enough; wait; cat /written");

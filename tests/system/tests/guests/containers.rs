@@ -217,7 +217,7 @@ fn postgresql_grows_migrates_is_protected_and_keeps_its_secret() {
     };
     echo("before");
     cluster.is_in_sync();
-    hearth(cluster, "migrate db --follow");
+    hearth(cluster, "migrate db --wait");
     echo("migrated");
     hearth(cluster, "protect db --on");
     let started = sql(cluster, "SELECT pg_postmaster_start_time()");

@@ -60,7 +60,7 @@ fn each_restore_of_a_file_has_another_id() {
     cluster.good(&["guest", "save", "web", "--to=web.hearth", "--force"]);
     assert_eq!(id(&cluster, at, 0), ids[0]);
     for _ in 0..2 {
-        cluster.good(&["guest", "stop", "web", "--wait", "--patience=20"]);
+        cluster.good(&["guest", "stop", "web", "--wait", "--timeout=20"]);
         cluster.good(&["guest", "restore", "web", "--from=web.hearth", "--to", at]);
         let id = id(&cluster, at, 1);
         assert!(!ids.contains(&id), "{id:x} again");

@@ -75,7 +75,7 @@ fn a_sleeping_guest_moves_and_is_woken_where_it_is() {
     assert!(woken.starts_with(&format!("web wakes, on {at}")), "{woken}");
     wakes_and_sleeps(&cluster, at, 3);
     cluster.good(&["guest", "save", "web", "--to", "web.hearth", "--force"]);
-    cluster.good(&["guest", "stop", "web", "--force", "--patience", "20"]);
+    cluster.good(&["guest", "stop", "web", "--force", "--timeout", "20"]);
     cluster.good(&[
         "guest",
         "restore",

@@ -261,11 +261,11 @@ fn a_guest_is_still_for_no_longer_than_was_allowed() {
     let at = cluster.owner("writer");
     cluster.wait_for_line(at, "DIRTY pages=");
     let order = |downtime| {
-        let to = ["migrate", "writer", "--to", next(at), "--follow"];
+        let to = ["migrate", "writer", "--to", next(at), "--wait"];
         cluster.run(
             &[
                 &to[..],
-                &["--patience=240", "--json", "--downtime", downtime],
+                &["--timeout=240", "--json", "--downtime", downtime],
             ]
             .concat(),
         )

@@ -145,15 +145,7 @@ fn nobody_notices(test: &str, gic: &str) {
     assert_eq!(firsts[0], firsts[1], "the same file is the same guest");
     // It is a guest like any other: it moves, and starts anew when its board is lost.
     let from = next(next(at));
-    cluster.good(&[
-        "migrate",
-        "mover",
-        "--to",
-        at,
-        "--follow",
-        "--patience",
-        "120",
-    ]);
+    cluster.good(&["migrate", "mover", "--to", at, "--wait", "--timeout", "120"]);
     goes_on(&cluster, at);
     last = date(&cluster, last);
     cluster.good(&["lab", "kill", at]);

@@ -67,7 +67,7 @@ fn either_of_two_networks_can_be_lost() {
     let narrow = ["--switch", "link", "--mtu", "576"];
     cluster.good(&[&["lab", "faults"], &narrow[..]].concat());
     writes_on(&cluster, owner);
-    cluster.good(&["migrate", GUEST, "--follow"]);
+    cluster.good(&["migrate", GUEST, "--wait"]);
     let now = cluster.owner(GUEST);
     assert_ne!(now, owner);
     writes_on(&cluster, now);
@@ -81,7 +81,7 @@ fn either_of_two_networks_can_be_lost() {
         cluster.good(&["lab", "faults", &cut, "--cut"]);
         is_told(&cluster, &format!("{owner} is cut off from the "));
         is_told(&cluster, told);
-        cluster.good(&["migrate", GUEST, "--follow"]);
+        cluster.good(&["migrate", GUEST, "--wait"]);
         let now = cluster.owner(GUEST);
         assert_ne!(now, owner);
         cluster.good(&["lab", "heal"]);

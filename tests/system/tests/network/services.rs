@@ -20,7 +20,7 @@ fn a_service_outlives_the_board_that_announces_it() {
     hearth("drill until www --members 3 --led --running --healthy 3");
     // All guests may have started on the board that joined first, and one has to survive the kill.
     if cluster.owner("web-1") == cluster.owner("www") {
-        hearth("migrate web-1 --follow --patience 60");
+        hearth("migrate web-1 --wait --timeout 60");
     }
     assert!(hearth("lab ping www").contains("10.7.0.50"));
     hearth("drill watch www --service 10.7.0.50:80 --connections 60 --every 50ms");
@@ -125,7 +125,7 @@ fn debian_guests_use_a_service_in_their_vlan() {
     // The client is on the announcer, on the back end's board, and on neither.
     for board in BOARDS {
         if cluster.owner("client") != board {
-            hearth(&format!("migrate client --to {board} --follow"));
+            hearth(&format!("migrate client --to {board} --wait"));
         }
         uses_service(&mut client, "10.20.0.22");
     }

@@ -197,7 +197,7 @@ fn every_json_key_and_metric_stays() {
         ("guest-save", "guest save count --to again.hearth"),
         ("volume-snapshot", "volume snapshot data tuesday"),
         ("volume-export", "volume export monday monday.img"),
-        ("migrate", "migrate kept --follow"),
+        ("migrate", "migrate kept --wait"),
     ] {
         answers_once(&cluster, name, line);
     }

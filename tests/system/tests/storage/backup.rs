@@ -136,7 +136,7 @@ fn a_backup_follows_a_discard_a_rollback_a_migration_a_forced_copy_and_a_reform(
     shell = Console::after_boot(cluster, GUEST, || _ = cluster.good(&rollback));
     cluster.is_in_sync();
     assert_eq!(backs_up_the_same_bytes(cluster), 8);
-    cluster.good(&["migrate", GUEST, "--follow"]);
+    cluster.good(&["migrate", GUEST, "--wait"]);
     cluster.good(&["volume", "grow", "data", "--size", "41M"]);
     shell.run(
         cluster,

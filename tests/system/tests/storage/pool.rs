@@ -69,7 +69,7 @@ fn snapshots_outlive_a_board_and_a_rollback_can_be_undone() {
     cluster.good(&["lab", "restart", owner]);
     cluster.is_in_sync();
     assert_eq!(boards_with_snapshot(cluster, "before-rollback-1"), 2);
-    cluster.good(&["migrate", GUEST, "--to", owner, "--follow"]);
+    cluster.good(&["migrate", GUEST, "--to", owner, "--wait"]);
     shell.run(cluster, &verify(1));
     shell = rolls_back(cluster, "before-rollback-1");
     shell.run(cluster, &verify(2));
@@ -116,7 +116,7 @@ fn an_encrypted_volume_is_replicated_by_the_second_core_through_a_move_and_a_pow
     cluster.good(&["volume", "grow", "data", "--size", "48M"]);
 
     shell.run(cluster, &format!("{{ {} & }}", write(2)));
-    cluster.good(&["migrate", GUEST, "--to", "beta", "--follow"]);
+    cluster.good(&["migrate", GUEST, "--to", "beta", "--wait"]);
     shell.run(cluster, "wait $!");
 
     shell = Console::after_boot(cluster, GUEST, || {
@@ -164,7 +164,7 @@ fn trims_and_grows(test: &str, copies: u8) {
         "until grep -qx 131072 /sys/block/vdb/size; do sleep 0.1; done; resize2fs /dev/vdb",
     );
     shell.run(cluster, "fallocate -l 40M /data/larger && umount /data");
-    cluster.good(&["migrate", GUEST, "--to", "beta", "--follow"]);
+    cluster.good(&["migrate", GUEST, "--to", "beta", "--wait"]);
     shell.run(
         cluster,
         "/usr/sbin/e2fsck -fn /dev/vdb && mount /dev/vdb /data && grep kept /data/small",

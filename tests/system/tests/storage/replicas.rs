@@ -57,7 +57,7 @@ fn a_volume_on_two_boards_outlives_each_of_them_and_a_power_cut() {
     for _ in 0..2 {
         writer.settles();
         let [_, other] = first_two(&writer.cluster);
-        writer.bears(|it| drop(it.good(&["migrate", GUEST, "--follow"])));
+        writer.bears(|it| drop(it.good(&["migrate", GUEST, "--wait"])));
         assert_eq!(writer.cluster.owner(GUEST), other);
     }
     let mut lost = 0;
@@ -375,7 +375,7 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     cluster.wait_for_reason("1 of 2 copies");
     cluster.good(&["lab", "restart", other]);
     cluster.is_in_sync();
-    cluster.good(&["migrate", GUEST, "--follow"]);
+    cluster.good(&["migrate", GUEST, "--wait"]);
     types(
         &format!("dd if=/dev/vdb skip={SECTOR} count=1 | head -n 1"),
         "kept 42",
@@ -420,7 +420,7 @@ fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
     cluster.damages(owner, UNUSED[1]);
     cluster.damages(owner, PART);
     assert_eq!(check(&[]), [3, 2, 0]);
-    assert_eq!(check(&["--mend"]), [1, 0, 0]);
+    assert_eq!(check(&["--repair"]), [1, 0, 0]);
     reads(UNUSED[0], "and that", "0");
     assert_eq!(check(&[]), [0, 0, 0]);
 }

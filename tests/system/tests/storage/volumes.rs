@@ -150,7 +150,7 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     assert!(cluster.until(WHOLE, || goes_on().len() > starts));
 
     // That board is gone for good: a third one gets a copy, and then the guest.
-    cluster.good(&["migrate", "db", "--to", "gamma", "--follow"]);
+    cluster.good(&["migrate", "db", "--to", "gamma", "--wait"]);
     assert_eq!(cluster.owner("db"), "gamma");
     let newest = || cluster.numbers("gamma", FLUSHED).into_iter().max();
     let copied = newest();

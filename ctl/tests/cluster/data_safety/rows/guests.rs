@@ -27,7 +27,7 @@ pub const ROWS: &[Row] = &[
         title: "a guest is renamed without `was` after its volume has moved",
         covers: "guest.name, migrate",
         steps: &[
-            Run("migrate files --to alpha --follow", ""),
+            Run("migrate files --to alpha --wait", ""),
             SAME,
             Edit("name = 'files'", "name = 'nas'"),
             Refused("apply --yes --restart", 3, "alpha has a volume store, too"),
@@ -58,7 +58,7 @@ pub const ROWS: &[Row] = &[
         title: "guests get further disks by command, also after a volume has moved",
         covers: "guest set, guest disk add",
         steps: &[
-            Run("migrate files --to alpha --follow", ""),
+            Run("migrate files --to alpha --wait", ""),
             Asks("guest set files --memory 40 --restart", 0, "memory 32 MiB -> 40 MiB"),
             SAME,
             Asks("guest disk add files more --size 1 --restart", 0, "volume files-more: new on alpha"),
