@@ -35,7 +35,6 @@ extern crate alloc;
 pub mod agent;
 pub mod board;
 pub mod console;
-pub mod convert;
 pub mod cores;
 pub mod damage;
 pub mod disk;

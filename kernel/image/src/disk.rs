@@ -4,7 +4,6 @@ use alloc::boxed::Box;
 use core::sync::atomic::Ordering;
 
 use cluster_proto::package::Package;
-use kernel::convert::Converter;
 use kernel::damage::DamageReports;
 use kernel::disk::DiskHooks;
 use kernel::journal::DiskJournal;
@@ -30,7 +29,6 @@ pub type BoardDisk = kernel::disk::BoardDisk<AnyDisk>;
 pub static DISK: Once<BoardDisk> = Once::new();
 pub static MEDIA: Media<AnyDisk> = Media::new();
 pub static POOL: BoardPool = BoardPool::new();
-pub static CONVERTER: Converter = Converter::new();
 pub static DAMAGE: DamageReports = DamageReports::new();
 pub static JOURNAL: DiskJournal<AnyDisk> = DiskJournal::new();
 pub static LOG_FILE: LogFile = LogFile::new();

@@ -55,7 +55,6 @@ pub static BOARD: Board<PhysicalCore> = Board {
     replication: &disk::REPLICATION,
     volumes: &disk::VOLUMES,
     journal: &disk::JOURNAL,
-    converter: &disk::CONVERTER,
     upgrade: &disk::UPGRADE,
     damage: &disk::DAMAGE,
     streams: &board::STREAMS,

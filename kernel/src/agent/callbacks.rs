@@ -41,7 +41,7 @@ use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
 
 use super::addresses::nic_counts;
-use super::conversion::{convert_disk, grow_pool};
+use super::conversion::grow_pool;
 use super::copy::{PendingMigration, PendingStandby};
 use super::host::{BoardInfo as _, MemberHost};
 use super::turn::Turn;
@@ -49,8 +49,8 @@ use super::{arrivals, saves, services};
 use crate::limits::BoardClusterState;
 use crate::net::FrameBatch as _;
 use crate::net::datagram::{BULK_PORT, FrameBuffer};
+use crate::time;
 use crate::upgrade::SealedImage;
-use crate::{convert, time};
 
 impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     // Ownership and leases.
@@ -231,14 +231,9 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     // Volumes.
 
     fn disk_report(&self, cluster: &BoardClusterState) -> DiskReport {
-        let mut report = self
-            .host
+        self.host
             .volumes()
-            .report(cluster, &mut self.owned_guests().map(|it| it.0));
-        if let Some(disk) = self.host.board_disk() {
-            convert::describe(disk, &mut report);
-        }
-        report
+            .report(cluster, &mut self.owned_guests().map(|it| it.0))
     }
 
     fn pool_report(&self) -> PoolReport {
@@ -259,10 +254,8 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     }
 
     fn run_job(&mut self, request: &JobRequest, tool: Destination) -> JobStatus {
-        match request.task {
-            JobTask::Convert {} => return convert_disk(self.host),
-            JobTask::GrowPool {} => return grow_pool(self.host),
-            _ => {}
+        if matches!(request.task, JobTask::GrowPool {}) {
+            return grow_pool(self.host);
         }
         match tool {
             Destination::One(tool) => {

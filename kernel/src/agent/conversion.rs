@@ -1,32 +1,9 @@
-//! Decides whether the board may restart to [convert](crate::convert) its disk, grow its pool, or use another disk.
+//! Decides whether the board may restart to grow its pool or to use another disk.
 
 use cluster_proto::service::jobs::{JobError, JobStatus};
 use cluster_proto::service::media::{Reply, Request};
 
 use super::host::MemberHost;
-
-/// Answers the tool's request for a conversion. The board restarts while it is `Running`.
-#[cold]
-#[inline(never)]
-pub fn convert_disk(host: &impl MemberHost) -> JobStatus {
-    let Some(disk) = host.board_disk() else {
-        return JobError::NoDisk.into();
-    };
-    if disk.has_large_journal() {
-        return JobStatus::Done {};
-    }
-    // A pool would inherit stale checksums, and turn good blocks into errors.
-    if !can_restart(host) || host.volumes().has_stale_checksums() {
-        return JobError::Busy.into();
-    }
-    match host
-        .converter()
-        .start(disk, &|it| host.replication().is_established(it))
-    {
-        Ok(()) => JobStatus::Running { done: 0 },
-        Err(error) => error.into(),
-    }
-}
 
 /// Answers the tool's request to grow the pool. The board restarts while it is `Running`.
 #[cold]
@@ -36,7 +13,7 @@ pub fn grow_pool(host: &impl MemberHost) -> JobStatus {
         return JobError::NoDisk.into();
     };
     match disk.growth() {
-        _ if !host.pool().is_present() => JobError::NeedsPool.into(),
+        _ if !host.pool().is_present() => JobError::NoDisk.into(),
         growth if growth.growth_bytes == 0 => JobStatus::Done {},
         growth if growth.growth_lacks_memory => JobError::Invalid.into(),
         _ if !can_restart(host) => JobError::Busy.into(),

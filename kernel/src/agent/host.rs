@@ -6,7 +6,6 @@ use cluster_proto::service::health::BoardHealth;
 
 use crate::board::CoreState;
 use crate::console::{Console, RemoteLog, Uart};
-use crate::convert::Converter;
 use crate::damage::DamageReports;
 use crate::disk::{BoardDisk, DiskDriver};
 use crate::journal::DiskJournal;
@@ -71,8 +70,6 @@ pub trait MemberHost: NetHost + TaskHost {
     fn journal(&self) -> &DiskJournal<Self::Driver>;
     /// Installs a new image on the boot medium.
     fn upgrade(&self) -> &Upgrade<Self::Driver, impl BootControl>;
-    /// Records a request to convert the disk to a pool.
-    fn converter(&self) -> &Converter;
     /// The damage that was found on the disk.
     fn damage(&self) -> &DamageReports;
     /// The pool, if the disk has one.

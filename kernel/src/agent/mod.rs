@@ -48,7 +48,7 @@ mod state;
 mod status;
 mod turn;
 
-pub use conversion::{answer_media, convert_disk, grow_pool};
+pub use conversion::{answer_media, grow_pool};
 pub use host::{BoardInfo, MemberHost};
 pub use join::is_for_member;
 pub use member::Member;

@@ -44,7 +44,6 @@ impl<P: Platform> Core<P> {
     #[inline(never)]
     fn on_disk_lost(&self) {
         let board = self.board();
-        board.volumes.complete_job_io(Err(Failure::Medium));
         if self.platform.media().and_then(Media::boot_card).is_none() {
             board.upgrade.complete(Err(Failure::Medium));
         }

@@ -226,15 +226,6 @@ impl<P: Platform> Core<P> {
             Requester::Replica(group, io) => board.replication.complete(group, io, completions),
             Requester::Pool => board.pool.complete(completions),
             Requester::Board(BoardIo::Journal) => board.journal.complete(result),
-            Requester::Board(BoardIo::Convert) => {
-                if board
-                    .disk
-                    .get()
-                    .is_some_and(|disk| board.converter.complete(disk, result))
-                {
-                    board.upgrade.restart();
-                }
-            }
             Requester::Board(BoardIo::LogFile) => {
                 if let Some(disk) = board.disk.get() {
                     self.complete_log_file(disk, result);
@@ -247,7 +238,6 @@ impl<P: Platform> Core<P> {
             }
             Requester::Board(BoardIo::Recovery) => board.pool.complete_recovery_io(result),
             Requester::Board(BoardIo::Upgrade) => board.upgrade.complete(result),
-            Requester::Board(BoardIo::VolumeJob) => board.volumes.complete_job_io(result),
             Requester::Board(BoardIo::Checksums) => board.replication.complete_checksum_io(result),
         }
     }

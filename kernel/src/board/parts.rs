@@ -6,18 +6,14 @@ use cluster_proto::manifest::{ConsoleMode, MAX_GUEST_VOLUMES};
 use cluster_proto::package::Package;
 use el2_hyp::guest::Guest;
 use el2_hyp::host::HostInterrupt;
-use el2_hyp::volume::Sector;
 use spin::Once;
-use storage::VolumeName;
 
 use super::core_state::CoreState;
 use super::probe::CompressionProbe;
 use crate::agent::{BoardInfo, Member};
 use crate::console::{Console, Mode, RemoteLog, Uart};
-use crate::convert::Converter;
 use crate::damage::DamageReports;
 use crate::disk::{BoardDisk, DiskDriver};
-use crate::extents::CopyBeforeWrite;
 use crate::guests::Guests;
 use crate::journal::DiskJournal;
 use crate::led::StatusLed;
@@ -65,8 +61,6 @@ pub struct Board<P: Platform> {
     pub volumes: &'static Volumes<P::Disk>,
     pub journal: &'static DiskJournal<P::Disk>,
     pub upgrade: &'static Upgrade<P::Disk, P::Boot>,
-    /// The request to convert the disk to a pool.
-    pub converter: &'static Converter,
     pub damage: &'static DamageReports,
     pub streams: &'static Streams,
     pub migrations: &'static Migrations,
@@ -109,7 +103,6 @@ impl<P: Platform> Board<P> {
         }
         disk.check_usb_speed();
         let hooks = Box::leak(Box::new(WriteHooks {
-            snapshot: self.volumes.copy_before_write(),
             protections: self.protections,
             streams: self.streams,
         }));
@@ -121,14 +114,8 @@ impl<P: Platform> Board<P> {
             log: self.log,
             hooks,
         });
-        self.volumes.connect(disk, self.pool, self.replication);
-    }
-
-    /// See [`DiskHooks::on_direct_access`](crate::disk::DiskHooks::on_direct_access).
-    pub fn note_direct_access(&self, volume: &VolumeName) {
-        // A standalone board keeps no checksums for its extents.
-        if self.member.has_joined() {
-            self.volumes.erase_checksums(volume);
+        if self.pool.is_present() {
+            self.volumes.connect(disk, self.pool, self.replication);
         }
     }
 
@@ -142,16 +129,11 @@ impl<P: Platform> Board<P> {
 
 /// The parts that can delay a write to a replica.
 struct WriteHooks {
-    snapshot: &'static CopyBeforeWrite,
     protections: &'static Protections,
     streams: &'static Streams,
 }
 
 impl ReplicationHooks for WriteHooks {
-    fn allows_write(&self, first: Sector, bytes: u64) -> bool {
-        self.snapshot.allows(first, bytes)
-    }
-
     fn note_held_write(&self, guest: usize) {
         self.protections.note_held_write(self.streams, guest);
     }

@@ -16,8 +16,6 @@ use el2_hyp::gate::Cleared;
 use el2_hyp::guest_agent::RealTime;
 use el2_hyp::host::Host;
 use el2_hyp::switch::{AttachError, Delivery, Forwarded, PortId, Stations};
-use el2_hyp::volume::Sector;
-use platform::disk::{Segment, Tag};
 use storage::VolumeName;
 
 use super::core::Core;
@@ -25,7 +23,6 @@ use super::core_state::CoreState;
 use super::parts::{Board, Platform};
 use crate::agent::{BoardInfo, MemberHost};
 use crate::console::{Console, RemoteLog, Uart};
-use crate::convert::Converter;
 use crate::damage::DamageReports;
 use crate::disk::{BoardDisk, Holder, VolumeError, VolumeRouter};
 use crate::guests::{
@@ -192,14 +189,6 @@ impl<P: Platform> VolumeRouter for &Core<P> {
     #[inline]
     fn replicated(&self, guest: usize, device: usize) -> Option<Self::Replicated> {
         self.board().replication.device(guest, device)
-    }
-
-    #[inline]
-    fn hold_write(&self, tag: Tag, first: Sector, data: &[Segment]) -> bool {
-        self.board()
-            .volumes
-            .copy_before_write()
-            .hold(tag, first, data)
     }
 }
 
@@ -410,10 +399,6 @@ impl<P: Platform> MemberHost for Core<P> {
 
     fn journal(&self) -> &DiskJournal<P::Disk> {
         self.board().journal
-    }
-
-    fn converter(&self) -> &Converter {
-        self.board().converter
     }
 
     fn upgrade(&self) -> &Upgrade<P::Disk, impl BootControl> {

@@ -26,10 +26,6 @@ pub trait VolumeRouter {
 
     /// The replicated volume behind virtio slot `device` of a guest; `None` for a local volume.
     fn replicated(&self, guest: usize, device: usize) -> Option<Self::Replicated>;
-
-    /// Returns true if a snapshot still needs the old contents of these sectors. The snapshot has then taken over the
-    /// write, and passes it to [`BoardDisk::write_held`] later.
-    fn hold_write(&self, tag: Tag, first: Sector, data: &[Segment]) -> bool;
 }
 
 /// One device's access to the disk for a batch of requests. Dropping it rings the disk's doorbell, once for all.
@@ -113,9 +109,6 @@ impl<R: VolumeRouter> device::BoardDisk for GuestDisk<R> {
         };
         let (disk, tag) = (self.router.disk().ok_or(Refused)?, self.disk_tag(tag));
         disk.count(operation, &data);
-        if operation == Operation::Write && self.router.hold_write(tag, first, &data) {
-            return Ok(());
-        }
         self.has_submitted = true;
         disk.submit(
             &mut *disk.driver.lock(),

@@ -64,7 +64,7 @@ pub use buffer::DmaBuffer;
 pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
 use latency::LatencySampler;
-pub(crate) use pool_boot::{fits_in_memory, format as format_pool, grow_heap_by};
+pub(crate) use pool_boot::{format as format_pool, grow_heap_by};
 use progress::Progress;
 use queue::MAX_DEFERRED_FLUSHES;
 pub use queue::{Completion, DiskBatch};

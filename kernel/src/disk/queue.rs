@@ -168,29 +168,6 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.submit_flush(&mut *self.lock_if_slot_free()?, tag)
     }
 
-    /// Starts a guest's write that a snapshot had [held back](super::VolumeRouter::hold_write). Its device has counted
-    /// it as in flight all along.
-    ///
-    /// # Safety
-    /// The memory must belong to a guest's request that stays in flight until this one completes.
-    pub unsafe fn write_held(
-        &self,
-        tag: Tag,
-        first: Sector,
-        data: &[Segment],
-    ) -> Result<(), SubmitError> {
-        let mut driver = self.lock_if_slot_free()?;
-        let submitted = self.submit(
-            &mut *driver,
-            tag,
-            Operation::Write,
-            self.absolute(first),
-            data,
-        );
-        self.kick(&mut driver);
-        submitted
-    }
-
     /// Locks the driver for several requests.
     pub fn batch(&self) -> DiskBatch<'_, D> {
         DiskBatch {

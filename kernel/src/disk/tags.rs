@@ -53,12 +53,8 @@ pub enum BoardIo {
     Journal,
     /// Writing the next boot image.
     Upgrade,
-    /// Creating, copying or removing a volume.
-    VolumeJob,
     /// The cache of block checksums.
     Checksums,
-    /// The request to convert the disk to a pool.
-    Convert,
     /// Finding and writing the log file.
     LogFile,
     /// Opening the pool again after the disk has failed.
@@ -75,13 +71,11 @@ impl BoardIo {
     /// A conversion needs no slot of its own, since it waits until no volume job runs. The log file waits for a
     /// shared slot. A recovery takes that of the checksums, which a disk with a pool does not cache. So does a move,
     /// which a failure of the disk ends.
-    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 4;
-    pub(super) const ALL: [Self; 8] = [
+    pub(super) const RESERVED_SLOTS: usize = 4;
+    pub(super) const ALL: [Self; 6] = [
         Self::Journal,
         Self::Upgrade,
-        Self::VolumeJob,
         Self::Checksums,
-        Self::Convert,
         Self::LogFile,
         Self::Recovery,
         Self::Move,

@@ -4,7 +4,7 @@ use el2_hyp::device::virtio::block::disk::{
     self as device, BoardDisk as _, DmaSegment, Flushed, NoDisk, Refused,
 };
 use hearth_convert::extents::table::{COPY_START, DATA_START};
-use platform::disk::{Fault, Flush, Segment, SubmitError};
+use platform::disk::{Fault, Flush, SubmitError};
 
 use super::*;
 use crate::testing::{FakeDisk, log};
@@ -14,8 +14,6 @@ const LOCAL: Requester = Requester::Guest {
     device: 2,
 };
 const REPLICATED_DEVICE: usize = 3;
-/// A snapshot holds writes to this sector.
-const HELD: Sector = Sector(DATA_START.0 + 8);
 static SECTOR: [u8; 512] = [7; 512];
 
 struct Router(&'static BoardDisk<FakeDisk>);
@@ -30,10 +28,6 @@ impl VolumeRouter for Router {
 
     fn replicated(&self, _: usize, device: usize) -> Option<NoDisk> {
         (device == REPLICATED_DEVICE).then_some(NoDisk)
-    }
-
-    fn hold_write(&self, _: Tag, first: Sector, _: &[Segment]) -> bool {
-        first == HELD
     }
 }
 
@@ -93,7 +87,6 @@ fn replicated_and_held_writes_do_not_reach_the_driver() {
     let disk = FakeDisk::formatted().boot();
     let mut replicated = GuestDisk::new(Router(disk), 0, REPLICATED_DEVICE);
     assert_eq!(write(&mut replicated, 0, DATA_START), Err(Refused));
-    assert_eq!(write(&mut local(disk), 0, HELD), Ok(()));
     disk.start_submitted();
     assert_eq!(completed(disk), []);
 }

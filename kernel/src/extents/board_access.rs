@@ -106,12 +106,10 @@ impl<D: DiskDriver> ExtentAccess for BoardExtents<D> {
         at: usize,
         bytes: usize,
     ) -> Result<(), SubmitError> {
-        let ReplicaParts { disk, hooks, .. } = self.disk.parts;
+        let ReplicaParts { disk, .. } = self.disk.parts;
         let direction = match operation {
             Operation::Read => driver::Operation::Read,
-            Operation::Write if hooks.allows_write(first, bytes as u64) => driver::Operation::Write,
-            // A snapshot still needs the old contents, and asks for a poll when it has copied them.
-            Operation::Write => return Err(SubmitError::Full),
+            Operation::Write => driver::Operation::Write,
         };
         let tag = self.tag(ReplicaIo::Protocol, tag.0);
         let segment = self.disk.ring.buffer().segment(at, bytes);

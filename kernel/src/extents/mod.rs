@@ -12,15 +12,9 @@
 mod access;
 mod board_access;
 mod checksums;
-mod copy_before_write;
-mod jobs;
-mod report;
 mod store;
 
 pub use access::{ExtentAccess, MetadataPayload};
 pub use board_access::BoardExtents;
 pub use checksums::ChecksumCache;
-pub use copy_before_write::CopyBeforeWrite;
-pub use jobs::{ExtentJobs, SumEraser};
-pub use report::disk_report;
 pub use store::ExtentStore;

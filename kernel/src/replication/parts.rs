@@ -1,7 +1,5 @@
 //! The other parts of the board that replicas use.
 
-use el2_hyp::volume::Sector;
-
 use crate::console::RemoteLog;
 use crate::disk::BoardDisk;
 use crate::guests::Guests;
@@ -30,9 +28,6 @@ pub struct ReplicaParts<D: 'static> {
 
 /// Calls from replication to the parts above it. A group's lock may be held.
 pub trait ReplicationHooks: Sync {
-    /// Returns false if a snapshot still needs the old contents of these sectors of an extent. The snapshot
-    /// [requests a poll](super::Replicator::request_poll) when it has copied them.
-    fn allows_write(&self, first: Sector, bytes: u64) -> bool;
     /// Reports that a write of the protected guest in this slot waits for the next checkpoint.
     fn note_held_write(&self, guest: usize);
 }

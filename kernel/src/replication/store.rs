@@ -58,8 +58,6 @@ pub type DeliverRead<'a> = dyn FnMut(u8, usize, &[u8]) + 'a;
 pub enum ChangeError {
     /// The guest does not run on this board.
     NotOwner,
-    /// This copy, or another that is in sync, is on extents.
-    NeedsPool,
     /// Another change is in progress.
     Busy,
     /// The pool has no space.
@@ -102,7 +100,7 @@ pub trait Store: Board {
     /// # Errors
     /// Why it could not.
     fn check_change(&mut self, _change: &VolumeChange) -> Result<(), ChangeError> {
-        Err(ChangeError::NeedsPool)
+        Err(ChangeError::Failed)
     }
 
     /// Takes in what the disk has finished. A store that does not read into the guest's memory calls `deliver`.

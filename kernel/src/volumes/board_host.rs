@@ -6,7 +6,7 @@ use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::bulk::frame::{Body, StreamKey};
 use cluster_proto::ids::Micros;
 use cluster_proto::service::jobs::{JobError, JobTask};
-use hearth_convert::extents::table::UNIT_SECTORS;
+use el2_hyp::volume::SECTOR_BYTES;
 use storage::DatasetId;
 use storage::VolumeName;
 use storage::requests::Requests;
@@ -107,7 +107,7 @@ impl<D: DiskDriver> JobHost for BoardHost<'_, D> {
             },
             JobTask::DeleteSnapshot { id, .. } => VolumeChange::DeleteSnapshot { id },
             JobTask::Grow { mib, .. } => VolumeChange::Grow {
-                sectors: u64::from(mib) * UNIT_SECTORS,
+                sectors: (u64::from(mib) << 20) / SECTOR_BYTES,
             },
             _ => return Poll::Ready(Err(JobError::Invalid)),
         };
@@ -115,7 +115,6 @@ impl<D: DiskDriver> JobHost for BoardHost<'_, D> {
             .replication
             .change(volume, job, &change)
             .map_err(|error| match error {
-                ChangeError::NeedsPool => JobError::NeedsPool,
                 ChangeError::Busy => JobError::Busy,
                 ChangeError::Full => JobError::NoSpace,
                 ChangeError::Exists => JobError::Exists,

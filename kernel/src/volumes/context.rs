@@ -2,7 +2,6 @@
 
 use super::jobs::Effect;
 use crate::disk::{BoardDisk, DiskDriver};
-use crate::extents::CopyBeforeWrite;
 use crate::info;
 use crate::pool::BoardPool;
 use crate::replication::Replicator;
@@ -11,7 +10,6 @@ pub struct Context<D: DiskDriver> {
     pub disk: &'static BoardDisk<D>,
     pub pool: &'static BoardPool,
     pub replication: &'static Replicator<D>,
-    pub snapshot: &'static CopyBeforeWrite,
 }
 
 impl<D: DiskDriver> Context<D> {

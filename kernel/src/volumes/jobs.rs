@@ -1,14 +1,13 @@
-//! What the jobs on extents and those on a pool have in common.
+//! The effects, results and buffers of jobs.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use cluster_proto::ids::{Micros, Span};
+use cluster_proto::ids::Span;
 use cluster_proto::service::contents::CHUNK_PIECE;
-use cluster_proto::service::datasets::DatasetPage;
-use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus};
-use cluster_proto::service::volume_stream::{Record, is_zero};
-use cluster_proto::service::volumes::{DiskVolumes, VolumeError, VolumeRequest, VolumeState};
+use cluster_proto::service::jobs::{JobError, JobStatus};
+use cluster_proto::service::volume_stream::is_zero;
+use cluster_proto::service::volumes::{VolumeError, VolumeState};
 use cluster_proto::state::types::Name;
 
 /// An import whose tool has been silent for this long gives way to a new import of the same name.
@@ -34,39 +33,6 @@ pub enum Effect {
         /// The new name of this one.
         kept: Name,
     },
-}
-
-/// The jobs of a disk, whichever format it has.
-pub trait Jobs {
-    /// Continues the jobs. Call it when the disk has progressed, and at the time that it returns.
-    fn poll(&mut self) -> Micros;
-
-    /// A page of the list of volumes that every release knows.
-    fn list(&mut self, from: u8) -> Option<DiskVolumes>;
-    /// Starts a job that every release knows, or reports on it when the request is repeated.
-    fn start(&mut self, request: &VolumeRequest) -> VolumeState;
-    /// Gives such an import a fragment of a chunk. Without bytes it ends the transfer, or for the chunk `u32::MAX`
-    /// cancels the job.
-    fn write_fragment(&mut self, job: u64, chunk: u32, fragment: u8, bytes: &[u8]) -> VolumeState;
-    /// Makes such an export load its next chunk with data, from `chunk` on.
-    fn seek(&mut self, job: u64, chunk: u32) -> VolumeState;
-    /// Reads a fragment of that chunk.
-    fn read_fragment(&mut self, job: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]);
-
-    /// A page of a pool's volumes, snapshots and templates.
-    fn datasets(&mut self, from: u16) -> DatasetPage;
-    /// Starts a job whose ID is new. A refusal becomes its status.
-    fn run(&mut self, request: &JobRequest);
-    /// The status of a running or recent job.
-    fn status(&self, job: u64) -> Option<JobStatus>;
-    /// Notes that a job's tool is alive.
-    fn touch(&mut self, job: u64);
-    /// Ends a job that depends on its tool, and undoes it.
-    fn cancel(&mut self, job: u64);
-    /// Gives an import its next record. Returns false if it has to be offered again, which [`Record::End`] never has.
-    fn accept(&mut self, job: u64, record: &Record, data: &[u8]) -> bool;
-    /// Passes an export's next record to `emit`. That is a [`Record::Position`] if it has no other now.
-    fn produce(&mut self, job: u64, emit: &mut dyn FnMut(&Record, &[u8]));
 }
 
 struct Finished {

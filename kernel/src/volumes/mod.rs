@@ -2,7 +2,7 @@
 //!
 //! Each such operation is a *job*, which a tool requests or the board derives from the cluster state. Core 0 runs the
 //! jobs in short steps, and nobody waits for them. In reading order:
-//! - `jobs`: what both formats of disk offer. `pool` implements it, and so does `crate::extents`.
+//! - `pool`: the jobs themselves. `jobs`: their effects and results.
 //! - `transfers`: the streams of imports and exports.
 //! - `provision`, `members`: the volumes that the board makes by itself. `report`: the disk's state.
 //! - `context`, `board_host`: the rest of the board.
@@ -10,8 +10,8 @@
 //! **Lock order.** The agent, the jobs, replication, the pool, the disk.
 
 mod board_host;
-pub(crate) mod context;
-pub(crate) mod jobs;
+mod context;
+mod jobs;
 mod members;
 mod pool;
 mod provision;
@@ -37,11 +37,9 @@ use cluster_proto::state::types::ReplicaObstacle;
 use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
 use spin::Once;
-use storage::VolumeName;
 
 use crate::cores::{self, HOUSEKEEPING_CORE};
-use crate::disk::{BoardDisk, DiskDriver, IoResult};
-use crate::extents::{self, CopyBeforeWrite, ExtentJobs, SumEraser};
+use crate::disk::{BoardDisk, DiskDriver};
 use crate::limits::BoardClusterState;
 use crate::net::NetHost;
 use crate::net::datagram::FrameBuffer;
@@ -51,7 +49,7 @@ use crate::replication::Replicator;
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks, now_micros};
 use board_host::{BatchLink, BoardHost};
 use context::Context;
-pub use jobs::{Effect, Jobs};
+pub use jobs::Effect;
 pub use pool::{JobHost, PoolJobs, PoolRunner, RollbackTarget, VolumeUser, take_snapshot};
 pub(crate) use pool::{MAX_JOBS, delete_dataset, free_bytes};
 pub use transfers::{ToolLink, Transfers};
@@ -64,9 +62,8 @@ const RECEIVE_BATCH: usize = 2 * BATCH;
 /// On a board with guests, a poll is followed by a pause of its duration divided by this, in which vCPUs can run.
 const PAUSE_DIVISOR: u64 = 4;
 
-/// What the jobs' lock protects. The jobs of the format that the disk does not have stay idle.
-struct State<D: DiskDriver> {
-    extents: ExtentJobs<D>,
+/// What the jobs' lock protects.
+struct State {
     pool: PoolJobs,
     transfers: Transfers,
     outgoing: FrameBuffer,
@@ -76,12 +73,10 @@ struct State<D: DiskDriver> {
 pub struct Volumes<D: DiskDriver> {
     due: AtomicTicks,
     paused_until: AtomicTicks,
-    /// False if no job, stream or erasure waits for the disk.
+    /// False if no job or stream waits for the disk.
     is_busy: AtomicBool,
-    snapshot: CopyBeforeWrite,
-    eraser: SumEraser,
     context: Once<Context<D>>,
-    state: Mutex<Option<Box<State<D>>>>,
+    state: Mutex<Option<Box<State>>>,
 }
 
 impl<D: DiskDriver> Default for Volumes<D> {
@@ -97,28 +92,24 @@ impl<D: DiskDriver> Volumes<D> {
             due: AtomicTicks::new(Ticks::NEVER),
             paused_until: AtomicTicks::new(AT_ONCE),
             is_busy: AtomicBool::new(false),
-            snapshot: CopyBeforeWrite::new(),
-            eraser: SumEraser::new(),
             context: Once::new(),
             state: Mutex::new(None),
         }
     }
 
-    /// Gives the jobs their disk, during the boot.
+    /// Gives the jobs their disk, during the boot. It must have a pool.
     pub fn connect(
-        &'static self,
+        &self,
         disk: &'static BoardDisk<D>,
         pool: &'static BoardPool,
         replication: &'static Replicator<D>,
     ) {
-        let context = self.context.call_once(|| Context {
+        self.context.call_once(|| Context {
             disk,
             pool,
             replication,
-            snapshot: &self.snapshot,
         });
         let state = State {
-            extents: ExtentJobs::new(context),
             pool: PoolJobs::default(),
             transfers: Transfers::default(),
             outgoing: FrameBuffer::EMPTY,
@@ -127,46 +118,26 @@ impl<D: DiskDriver> Volumes<D> {
         self.wake();
     }
 
-    fn with_state<T>(&self, call: impl FnOnce(&mut State<D>) -> T) -> Option<T> {
+    fn with_state<T>(&self, call: impl FnOnce(&mut State) -> T) -> Option<T> {
         self.state.lock().as_deref_mut().map(call)
     }
 
-    /// Calls the jobs of the disk's format, and has them polled afterwards.
-    fn with_jobs<T>(&self, call: impl FnOnce(&mut dyn Jobs, &mut Transfers) -> T) -> Option<T> {
+    /// Calls the jobs, and has them polled afterwards.
+    fn with_jobs<T>(
+        &self,
+        call: impl FnOnce(&mut PoolRunner<'_>, &mut Transfers) -> T,
+    ) -> Option<T> {
         let context = self.context.get()?;
         self.wake();
-        self.with_state(
-            |State {
-                 extents,
-                 pool,
-                 transfers,
-                 ..
-             }| {
-                let pool = &mut PoolRunner {
-                    jobs: pool,
-                    host: &mut BoardHost::new(context),
-                };
-                call(
-                    if context.pool.is_present() {
-                        pool
-                    } else {
-                        extents
-                    },
-                    transfers,
-                )
-            },
-        )
+        self.with_state(|state| {
+            let (jobs, host) = (&mut state.pool, &mut BoardHost::new(context));
+            call(&mut PoolRunner { jobs, host }, &mut state.transfers)
+        })
     }
 
     /// True if no job is running.
     pub fn is_idle(&self) -> bool {
-        self.with_state(|it| it.extents.is_idle() && it.pool.is_idle())
-            .unwrap_or(true)
-    }
-
-    /// Returns true while the disk has checksums that a guest's direct writes have made stale.
-    pub fn has_stale_checksums(&self) -> bool {
-        !self.eraser.is_idle()
+        self.with_state(|it| it.pool.is_idle()).unwrap_or(true)
     }
 
     /// The disk's space and health. `guests` are those that this board owns.
@@ -175,9 +146,10 @@ impl<D: DiskDriver> Volumes<D> {
         cluster: &BoardClusterState,
         guests: &mut dyn Iterator<Item = GuestId>,
     ) -> DiskReport {
-        let report = self.context.get().and_then(|it| {
-            report::of_pool(it, cluster, guests).or_else(|| extents::disk_report(it))
-        });
+        let report = self
+            .context
+            .get()
+            .and_then(|it| report::of_pool(it, cluster, guests));
         report.unwrap_or_else(|| DiskReport::new(DiskFormat::None))
     }
 
@@ -192,12 +164,12 @@ impl<D: DiskDriver> Volumes<D> {
         report
     }
 
-    /// See [`Jobs::list`].
+    /// See [`PoolRunner::list`].
     pub fn list(&self, from: u8) -> Option<DiskVolumes> {
         self.with_jobs(|jobs, _| jobs.list(from))?
     }
 
-    /// See [`Jobs::datasets`].
+    /// See [`PoolRunner::datasets`].
     pub fn datasets(&self, from: u16) -> DatasetPage {
         self.with_jobs(|jobs, _| jobs.datasets(from))
             .unwrap_or_default()
@@ -225,16 +197,14 @@ impl<D: DiskDriver> Volumes<D> {
     ) -> Result<(), ReplicaObstacle> {
         let context = self.context.get().ok_or(ReplicaObstacle::NoDisk)?;
         let is_empty = |name: &str| {
-            let ask = |state: &mut State<D>| {
+            let ask = |state: &mut State| {
                 let (jobs, host) = (&mut state.pool, &mut BoardHost::new(context));
                 provision::is_empty(&mut PoolRunner { jobs, host }, name)
             };
-            context.pool.is_present() && self.with_state(ask) == Some(true)
+            self.with_state(ask) == Some(true)
         };
         let task = provision::next_task(context, cluster, board, guest, provision, &is_empty)?;
-        if let Some(task) = task.filter(|_| {
-            provision == Provision::Make && (context.pool.is_present() || self.is_idle())
-        }) {
+        if let Some(task) = task.filter(|_| provision == Provision::Make) {
             self.start_own_job(task);
         }
         Ok(())
@@ -243,14 +213,8 @@ impl<D: DiskDriver> Volumes<D> {
     /// See [`AgentHost::replica_footprint`](cluster_proto::agent::AgentHost::replica_footprint).
     #[cold]
     pub(crate) fn footprint_mib(&self, cluster: &BoardClusterState, guest: GuestId) -> Option<u32> {
-        let Some(context) = self.context.get().filter(|it| it.pool.is_present()) else {
-            return Some(0);
-        };
-        self.wake();
-        self.with_state(|state| {
-            let (jobs, host) = (&mut state.pool, &mut BoardHost::new(context));
-            provision::footprint_mib(&mut PoolRunner { jobs, host }, cluster, guest)
-        })?
+        self.with_jobs(|jobs, _| provision::footprint_mib(jobs, cluster, guest))
+            .unwrap_or(Some(0))
     }
 
     /// Starts to remove what is left of a copy that was rebuilt elsewhere. `board` is this board.
@@ -321,25 +285,25 @@ impl<D: DiskDriver> Volumes<D> {
             .unwrap_or(JobError::NoDisk.into())
     }
 
-    /// See [`Jobs::start`].
+    /// See [`PoolRunner::start`].
     pub fn start_job(&self, request: &VolumeRequest) -> VolumeState {
         self.with_jobs(|jobs, _| jobs.start(request))
             .unwrap_or(NO_DISK)
     }
 
-    /// See [`Jobs::write_fragment`].
+    /// See [`PoolRunner::write_fragment`].
     pub fn write_fragment(&self, job: u64, chunk: u32, fragment: u8, bytes: &[u8]) -> VolumeState {
         self.with_jobs(|jobs, _| jobs.write_fragment(job, chunk, fragment, bytes))
             .unwrap_or(NO_DISK)
     }
 
-    /// See [`Jobs::seek`].
+    /// See [`PoolRunner::seek`].
     pub fn seek(&self, job: u64, chunk: u32) -> VolumeState {
         self.with_jobs(|jobs, _| jobs.seek(job, chunk))
             .unwrap_or(NO_DISK)
     }
 
-    /// See [`Jobs::read_fragment`].
+    /// See [`PoolRunner::read_fragment`].
     pub fn read_fragment(&self, job: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
         self.with_jobs(|jobs, _| jobs.read_fragment(job, fragment, to));
     }
@@ -355,8 +319,6 @@ impl<D: DiskDriver> Volumes<D> {
     #[inline]
     pub fn poll_job(&self) {
         if self.is_busy.load(Ordering::Relaxed) {
-            // An extent's job takes its entry of the disk's queue at once, before the guests take all.
-            self.with_state(|it| it.extents.poll());
             self.wake();
         }
     }
@@ -382,12 +344,7 @@ impl<D: DiskDriver> Volumes<D> {
         };
         let started = time::now();
         let due = state.poll(context, host);
-        let has_extent_job = !state.extents.is_idle();
-        let is_busy = self.eraser.poll(context, has_extent_job)
-            || has_extent_job
-            || self.snapshot.is_active();
-        self.is_busy
-            .store(is_busy || state.pool.is_busy(), Ordering::Relaxed);
+        self.is_busy.store(state.pool.is_busy(), Ordering::Relaxed);
         let mut paused_until = AT_ONCE;
         if host.guests().all().next().is_some() {
             paused_until = time::now().after(Ticks(time::now().since(started).0 / PAUSE_DIVISOR));
@@ -397,20 +354,13 @@ impl<D: DiskDriver> Volumes<D> {
             .fetch_min(time::ticks_at(due).max(paused_until), Ordering::SeqCst);
     }
 
-    /// Takes the result of a job's request to a disk with extents.
-    pub fn complete_job_io(&self, result: IoResult) {
-        self.with_state(|it| it.extents.complete(result.is_ok()));
-    }
-
     /// Whether a job waits for this save, to take its snapshot at the same moment.
     pub fn is_snapshot_prepared(&self, save: MigrationId) -> bool {
-        self.snapshot.awaits(save)
-            || self.with_state(|it| it.pool.awaits_save(save.0)) == Some(true)
+        self.with_state(|it| it.pool.awaits_save(save.0)) == Some(true)
     }
 
     /// Takes that snapshot. Any core may call this, and must keep the guest paused until it is ready.
     pub fn take_snapshot(&self, save: MigrationId) -> Poll<()> {
-        self.snapshot.begin(save);
         let taken = self
             .with_state(|it| it.pool.poll_save(save.0))
             .unwrap_or(Poll::Ready(()));
@@ -418,31 +368,14 @@ impl<D: DiskDriver> Volumes<D> {
         cores::reschedule(HOUSEKEEPING_CORE);
         taken
     }
-
-    /// What writes to extents must pass.
-    #[inline]
-    pub(crate) fn copy_before_write(&self) -> &CopyBeforeWrite {
-        &self.snapshot
-    }
-
-    /// Erases the checksums of an extent in the background, because a guest now writes to it directly.
-    pub fn erase_checksums(&self, volume: &VolumeName) {
-        self.eraser.erase_later(volume);
-        self.wake();
-    }
 }
 
-impl<D: DiskDriver> State<D> {
+impl State {
     /// Returns when it is due again.
-    fn poll(&mut self, context: &Context<D>, host: &impl NetHost) -> Micros {
-        let pool = &mut PoolRunner {
+    fn poll(&mut self, context: &Context<impl DiskDriver>, host: &impl NetHost) -> Micros {
+        let jobs = &mut PoolRunner {
             jobs: &mut self.pool,
             host: &mut BoardHost::new(context),
-        };
-        let jobs: &mut dyn Jobs = if context.pool.is_present() {
-            pool
-        } else {
-            &mut self.extents
         };
         let (due, now, inbox) = (jobs.poll(), now_micros(), &host.net().queues().volume_inbox);
         let has_more = inbox.drain(RECEIVE_BATCH, &mut |frame| {

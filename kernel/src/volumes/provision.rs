@@ -1,6 +1,5 @@
 //! What the board's disk can do for a guest: whether it has the guest's volumes, and making a copy that it lacks.
 
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use cluster_proto::agent::Provision;
@@ -10,8 +9,6 @@ use cluster_proto::service::jobs::{JobTask, Origin};
 use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Manager, ReplicaObstacle, Volume, VolumeKind};
-use el2_hyp::volume::SECTOR_BYTES;
-use hearth_convert::extents::table::Table;
 use storage::VolumeName;
 use storage::dataset_info::{Role, find, snapshots};
 use storage::{CHUNK_BYTES, DatasetId, Kind, Pool};
@@ -38,21 +35,7 @@ struct Stored {
 }
 
 fn stored(board: &Context<impl DiskDriver>, name: &VolumeName) -> Option<Stored> {
-    let Some(queue) = board.pool.lock() else {
-        let (extent, is_read_only) = board.disk.find(name).ok()?;
-        let replica = board
-            .disk
-            .metadata()
-            .find(name)
-            .and_then(|it| ReplicaMetadata::read(it));
-        return Some(Stored {
-            bytes: extent.sectors() * SECTOR_BYTES,
-            is_read_only,
-            is_thin: false,
-            has_snapshots: false,
-            replica,
-        });
-    };
+    let queue = board.pool.lock()?;
     let dataset = queue.pool().find(name.as_str())?;
     let metadata = dataset.metadata();
     Some(Stored {
@@ -92,9 +75,8 @@ pub fn readiness(
 }
 
 /// A disk's free space, from which a guest's volumes are taken one by one.
-enum Space {
-    Extents(Box<Table>),
-    Pool { free_bytes: u64 },
+struct Space {
+    free_bytes: u64,
 }
 
 impl Space {
@@ -102,49 +84,28 @@ impl Space {
         if board.disk.is_read_only() {
             return Err(ReplicaObstacle::NoDisk);
         }
-        let space = match board.pool.lock() {
-            Some(queue) if queue.pool().health().failure.is_some() => {
-                return Err(ReplicaObstacle::DiskFailed);
-            }
-            Some(queue) => Self::Pool {
-                free_bytes: free_bytes(queue.pool()),
-            },
-            None => Self::Extents(Box::new(board.disk.table().ok_or(ReplicaObstacle::NoDisk)?)),
-        };
-        if board.disk.has_failed() {
-            Err(ReplicaObstacle::DiskFailed)
-        } else {
-            Ok(space)
+        let queue = board.pool.lock().ok_or(ReplicaObstacle::NoDisk)?;
+        if queue.pool().health().failure.is_some() || board.disk.has_failed() {
+            return Err(ReplicaObstacle::DiskFailed);
         }
+        Ok(Self {
+            free_bytes: free_bytes(queue.pool()),
+        })
     }
 
     /// Takes what a volume needs to have `bytes`, and returns false if that is not free.
-    fn take(
-        &mut self,
-        name: &VolumeName,
-        bytes: u64,
-        stored: Option<&Stored>,
-        is_thin: bool,
-    ) -> bool {
-        let growth = bytes.saturating_sub(stored.map_or(0, |it| it.bytes));
-        match self {
-            Self::Extents(table) if stored.is_none() => table
-                .create(name.clone(), bytes / SECTOR_BYTES, false)
-                .is_ok(),
-            Self::Extents(table) => growth == 0 || table.grow(name, bytes / SECTOR_BYTES).is_ok(),
-            Self::Pool { free_bytes } if stored.map_or(is_thin, |it| it.is_thin) => {
-                *free_bytes >= MIN_FREE_BYTES
-            }
-            Self::Pool { free_bytes } => {
-                let reservation =
-                    growth + (growth / BYTES_PER_NODE_BYTE).next_multiple_of(CHUNK_BYTES as u64);
-                let Some(left) = free_bytes.checked_sub(reservation) else {
-                    return false;
-                };
-                *free_bytes = left;
-                left >= MIN_FREE_BYTES || stored.is_none_or(|it| !it.has_snapshots)
-            }
+    fn take(&mut self, bytes: u64, stored: Option<&Stored>, is_thin: bool) -> bool {
+        if stored.map_or(is_thin, |it| it.is_thin) {
+            return self.free_bytes >= MIN_FREE_BYTES;
         }
+        let growth = bytes.saturating_sub(stored.map_or(0, |it| it.bytes));
+        let reservation =
+            growth + (growth / BYTES_PER_NODE_BYTE).next_multiple_of(CHUNK_BYTES as u64);
+        let Some(left) = self.free_bytes.checked_sub(reservation) else {
+            return false;
+        };
+        self.free_bytes = left;
+        left >= MIN_FREE_BYTES || stored.is_none_or(|it| !it.has_snapshots)
     }
 }
 
@@ -180,8 +141,8 @@ pub fn next_task(
         if is_anothers(state, id, volume) || stored.as_ref().is_some_and(is_in_the_way) {
             return Err(ReplicaObstacle::NameTaken);
         }
-        let is_thin = board.pool.is_present() && state.is_thin(volume);
-        if !space.take(&name, bytes, stored.as_ref(), is_thin) {
+        let is_thin = state.is_thin(volume);
+        if !space.take(bytes, stored.as_ref(), is_thin) {
             // A copy is not given up for space that backups hold.
             let is_own = provision == Provision::Make && stored.is_some();
             let gains_space = is_own

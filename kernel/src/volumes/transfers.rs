@@ -19,7 +19,8 @@ use cluster_proto::service::volume_stream::{
     Decoder, Encoder, POSITION_INTERVAL, Record, job_of, stream_of,
 };
 
-use super::jobs::{Jobs, STALL_TIMEOUT, allocate};
+use super::jobs::{STALL_TIMEOUT, allocate};
+use super::pool::PoolRunner;
 
 /// The most streams at a time. Each takes 200 KiB of the heap.
 const MAX_TRANSFERS: usize = 3;
@@ -55,7 +56,7 @@ struct Inbound {
 
 impl Inbound {
     /// Gives the job the records that are complete, as far as it takes them.
-    fn deliver(&mut self, jobs: &mut dyn Jobs, job: u64) {
+    fn deliver(&mut self, jobs: &mut PoolRunner<'_>, job: u64) {
         while let Some((record, data)) = self.decoder.record()
             && jobs.accept(job, record, data)
         {
@@ -79,7 +80,7 @@ impl Outbound {
     fn send(
         &mut self,
         now: Micros,
-        jobs: &mut dyn Jobs,
+        jobs: &mut PoolRunner<'_>,
         job: u64,
         route: &mut Route<'_>,
     ) -> Micros {
@@ -132,7 +133,7 @@ impl Transfers {
     pub fn run(
         &mut self,
         now: Micros,
-        jobs: &mut dyn Jobs,
+        jobs: &mut PoolRunner<'_>,
         request: &JobRequest,
         tool: (Endpoint, Addressee),
         keys: &[Option<FrameKey>],
@@ -205,14 +206,20 @@ impl Transfers {
 
     /// Cancels a job, closes its stream, and returns its status.
     #[cold]
-    pub fn cancel(&mut self, jobs: &mut dyn Jobs, job: u64) -> JobStatus {
+    pub fn cancel(&mut self, jobs: &mut PoolRunner<'_>, job: u64) -> JobStatus {
         self.0.retain(|it| it.job != job);
         jobs.cancel(job);
         jobs.status(job).unwrap_or(JobError::Abandoned.into())
     }
 
     /// Takes an unauthenticated frame. [`poll`](Self::poll) must follow each batch.
-    pub fn receive(&mut self, now: Micros, jobs: &mut dyn Jobs, keyring: &Keyring, frame: &[u8]) {
+    pub fn receive(
+        &mut self,
+        now: Micros,
+        jobs: &mut PoolRunner<'_>,
+        keyring: &Keyring,
+        frame: &[u8],
+    ) {
         let job = peek(frame).and_then(|it| job_of(it.0));
         let Some(transfer) = self.0.iter_mut().find(|it| Some(it.job) == job) else {
             return;
@@ -234,7 +241,12 @@ impl Transfers {
     }
 
     /// Moves records between the jobs and their streams. Returns when to call it again, unless a job progresses first.
-    pub fn poll(&mut self, now: Micros, jobs: &mut dyn Jobs, link: &mut dyn ToolLink) -> Micros {
+    pub fn poll(
+        &mut self,
+        now: Micros,
+        jobs: &mut PoolRunner<'_>,
+        link: &mut dyn ToolLink,
+    ) -> Micros {
         self.0
             .retain(|it| now.since(it.heard_at) < STALL_TIMEOUT || is_running(jobs, it.job));
         let imports = self
@@ -277,14 +289,14 @@ impl Transfers {
     }
 }
 
-fn is_running(jobs: &dyn Jobs, job: u64) -> bool {
+fn is_running(jobs: &PoolRunner<'_>, job: u64) -> bool {
     matches!(
         jobs.status(job),
         Some(JobStatus::Running { .. } | JobStatus::Receiving { .. })
     )
 }
 
-fn failure(jobs: &dyn Jobs, job: u64) -> Option<JobError> {
+fn failure(jobs: &PoolRunner<'_>, job: u64) -> Option<JobError> {
     match jobs.status(job) {
         Some(JobStatus::Failed { error }) => Some(error),
         Some(_) => None,

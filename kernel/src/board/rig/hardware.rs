@@ -88,7 +88,6 @@ impl TestBoard {
             replication: part(),
             volumes: part(),
             journal: part(),
-            converter: part(),
             upgrade: leak(Upgrade::new(NoLoader)),
             streams: part(),
             migrations: part(),

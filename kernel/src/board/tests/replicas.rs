@@ -246,7 +246,7 @@ fn a_snapshot_includes_local_volumes_and_needs_pools() {
             FakeDisk::formatted()
         }
     });
-    assert_eq!(lab.snapshot(1, "one"), Err(ChangeError::NeedsPool));
+    assert_eq!(lab.snapshot(1, "one"), Err(ChangeError::Failed));
 }
 
 #[test]

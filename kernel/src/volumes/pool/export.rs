@@ -175,7 +175,7 @@ impl Export {
         }
     }
 
-    /// See [`Jobs::produce`](crate::volumes::Jobs::produce).
+    /// See [`PoolRunner::produce`](super::PoolRunner::produce).
     pub fn produce(
         &mut self,
         host: &mut dyn JobHost,

@@ -285,7 +285,7 @@ impl Import {
         Poll::Ready(self.must_write)
     }
 
-    /// See [`Jobs::accept`](crate::volumes::Jobs::accept).
+    /// See [`PoolRunner::accept`](super::PoolRunner::accept).
     pub fn accept(
         &mut self,
         queue: &mut Requests,

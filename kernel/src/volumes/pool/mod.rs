@@ -33,7 +33,7 @@ use storage::dataset_info::{ImportProgress, Role, find};
 use storage::requests::OnFailure;
 use storage::{DatasetId, Error};
 
-use super::jobs::{Jobs, Results};
+use super::jobs::Results;
 use commit::Commit;
 pub use edits::{RollbackTarget, delete as delete_dataset, take_snapshot};
 pub use host::{JobHost, VolumeUser};
@@ -245,10 +245,9 @@ impl PoolRunner<'_> {
             gathered: fragments.map(|it| it.progress),
         }
     }
-}
 
-impl Jobs for PoolRunner<'_> {
-    fn poll(&mut self) -> Micros {
+    /// Continues the jobs. Call it when the disk has progressed, and at the time that it returns.
+    pub fn poll(&mut self) -> Micros {
         let now = self.host.now();
         for index in (0..self.jobs.running.len()).rev() {
             if let Poll::Ready(result) = self.jobs.running[index].poll(self.host) {
@@ -268,15 +267,18 @@ impl Jobs for PoolRunner<'_> {
             .unwrap_or(now.after(POLL_INTERVAL))
     }
 
-    fn datasets(&mut self, from: u16) -> DatasetPage {
+    /// A page of a pool's volumes, snapshots and templates.
+    pub fn datasets(&mut self, from: u16) -> DatasetPage {
         self.dataset_page(from)
     }
 
-    fn list(&mut self, from: u8) -> Option<DiskVolumes> {
+    /// A page of the list of volumes that every release knows.
+    pub fn list(&mut self, from: u8) -> Option<DiskVolumes> {
         Some(self.volume_page(from))
     }
 
-    fn start(&mut self, request: &VolumeRequest) -> VolumeState {
+    /// Starts a job that every release knows, or reports on it when the request is repeated.
+    pub fn start(&mut self, request: &VolumeRequest) -> VolumeState {
         if self.status(request.id).is_none() {
             self.evict(Role::IncompleteVolume(&request.name));
             self.begin(request.id, &mut |planner| planner.volume_task(request));
@@ -284,7 +286,15 @@ impl Jobs for PoolRunner<'_> {
         self.state(request.id)
     }
 
-    fn write_fragment(&mut self, id: u64, chunk: u32, fragment: u8, bytes: &[u8]) -> VolumeState {
+    /// Gives such an import a fragment of a chunk. Without bytes it ends the transfer, or for the chunk `u32::MAX`
+    /// cancels the job.
+    pub fn write_fragment(
+        &mut self,
+        id: u64,
+        chunk: u32,
+        fragment: u8,
+        bytes: &[u8],
+    ) -> VolumeState {
         if bytes.is_empty() && chunk == u32::MAX {
             self.cancel(id);
         } else if let Some(Job {
@@ -301,7 +311,8 @@ impl Jobs for PoolRunner<'_> {
         self.state(id)
     }
 
-    fn seek(&mut self, id: u64, chunk: u32) -> VolumeState {
+    /// Makes such an export load its next chunk with data, from `chunk` on.
+    pub fn seek(&mut self, id: u64, chunk: u32) -> VolumeState {
         if let Some(Job {
             fragments: Some(fragments),
             work: Work::Export(_),
@@ -313,13 +324,15 @@ impl Jobs for PoolRunner<'_> {
         self.state(id)
     }
 
-    fn read_fragment(&mut self, id: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
+    /// Reads a fragment of that chunk.
+    pub fn read_fragment(&mut self, id: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
         if let Some(fragments) = self.jobs.get(id).and_then(|it| it.fragments.as_ref()) {
             fragments.read(fragment, to);
         }
     }
 
-    fn run(&mut self, request: &JobRequest) {
+    /// Starts a job whose ID is new. A refusal becomes its status.
+    pub fn run(&mut self, request: &JobRequest) {
         match &request.task {
             JobTask::Import {
                 name,
@@ -338,20 +351,23 @@ impl Jobs for PoolRunner<'_> {
         self.poll();
     }
 
-    fn status(&self, id: u64) -> Option<JobStatus> {
+    /// The status of a running or recent job.
+    pub fn status(&self, id: u64) -> Option<JobStatus> {
         self.jobs
             .get(id)
             .map(Job::status)
             .or_else(|| self.jobs.results.status(id))
     }
 
-    fn touch(&mut self, id: u64) {
+    /// Notes that a job's tool is alive.
+    pub fn touch(&mut self, id: u64) {
         if let Some(job) = self.jobs.get_mut(id) {
             job.heard_at = self.host.now();
         }
     }
 
-    fn cancel(&mut self, id: u64) {
+    /// Ends a job that depends on its tool, and undoes it.
+    pub fn cancel(&mut self, id: u64) {
         if self.status(id).is_none() {
             self.jobs.results.add(id, Err(JobError::Abandoned));
         }
@@ -359,7 +375,8 @@ impl Jobs for PoolRunner<'_> {
         self.poll();
     }
 
-    fn accept(&mut self, id: u64, record: &Record, data: &[u8]) -> bool {
+    /// Gives an import its next record. Returns false if it has to be offered again, which [`Record::End`] never has.
+    pub fn accept(&mut self, id: u64, record: &Record, data: &[u8]) -> bool {
         let Some(job) = self.jobs.get_mut(id) else {
             return false;
         };
@@ -372,7 +389,8 @@ impl Jobs for PoolRunner<'_> {
         accepted.map_err(|error| job.fail(error)) == Ok(true)
     }
 
-    fn produce(&mut self, id: u64, emit: &mut dyn FnMut(&Record, &[u8])) {
+    /// Passes an export's next record to `emit`. That is a [`Record::Position`] if it has no other now.
+    pub fn produce(&mut self, id: u64, emit: &mut dyn FnMut(&Record, &[u8])) {
         if let Some(job) = self.jobs.get_mut(id)
             && let Work::Export(export) = &mut job.work
             && let Err(error) = export.produce(self.host, job.client, emit)

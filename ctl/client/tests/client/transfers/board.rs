@@ -11,9 +11,7 @@ use cluster_proto::ids::{Micros, Span};
 use cluster_proto::node::FrameKey;
 use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
-use kernel::volumes::{
-    Effect, JobHost, Jobs, PoolJobs, PoolRunner, ToolLink, Transfers, VolumeUser,
-};
+use kernel::volumes::{Effect, JobHost, PoolJobs, PoolRunner, ToolLink, Transfers, VolumeUser};
 use storage::label::PoolLabel;
 use storage::requests::{Client, Command, OnFailure, Requests};
 use storage::{DatasetId, Device, DiskError};
@@ -173,7 +171,10 @@ impl State {
             .collect()
     }
 
-    fn call<T>(&mut self, call: impl FnOnce(Micros, &mut dyn Jobs, &mut Transfers) -> T) -> T {
+    fn call<T>(
+        &mut self,
+        call: impl FnOnce(Micros, &mut PoolRunner<'_>, &mut Transfers) -> T,
+    ) -> T {
         call(
             self.host.now,
             &mut PoolRunner {

@@ -90,62 +90,60 @@ impl Tool {
 fn both_formats_carry_out_the_same_jobs() {
     use VolumeError::{Exists, NoRoom, None, Unknown};
     use VolumeTask::{Copy, Exchange, Fill, Grow, Make, Remove};
-    Tool::on_each_format(|mut tool| {
-        let fill = tool.request(Fill, &["a"], 1);
-        assert_eq!(tool.repeat(&fill), None);
-        tool.fill_chunk(fill.id, 2, 5);
-        tool.fill_chunk(fill.id, 15, 6);
-        assert!(
-            tool.volumes()
-                .list(0)
-                .unwrap()
-                .volumes
-                .iter()
-                .any(|it| it.name == "a" && !it.ready)
-        );
-        tool.wait_for(|tool| {
-            tool.volumes()
-                .write_fragment(fill.id, 0, 0, &[])
-                .gathered
-                .is_none()
-                .then_some(())
-        });
-        assert_eq!(tool.repeat(&fill), None);
-        for (task, volumes, mib, expected) in [
-            (Make, &["a"][..], 1, Exists),
-            (Make, &["b"], 1_000, NoRoom),
-            (Make, &["b@c"], 1, Unknown),
-            (Make, &["b"], 1, None),
-            (Copy, &["c", "nothing"], 0, Unknown),
-            (Copy, &["c", "a"], 0, None),
-            (Grow, &["c"], 2, None),
-            (Exchange, &["b", "c", "a"], 0, Exists),
-            (Exchange, &["b", "c", "old"], 0, None),
-            (Remove, &["c"], 0, Unknown),
-            (Remove, &["a"], 0, None),
-        ] {
-            assert_eq!(
-                tool.order(task, volumes, mib),
-                expected,
-                "{task:?} {volumes:?}"
-            );
-        }
-        tool.cut_power();
-        assert_eq!(tool.listed(), "b:2 old:1");
-        assert_eq!(tool.read("b"), "2=5 15=6");
-        assert_eq!(tool.read("old"), "");
+    let mut tool = Tool::on_pool();
+    let fill = tool.request(Fill, &["a"], 1);
+    assert_eq!(tool.repeat(&fill), None);
+    tool.fill_chunk(fill.id, 2, 5);
+    tool.fill_chunk(fill.id, 15, 6);
+    assert!(
+        tool.volumes()
+            .list(0)
+            .unwrap()
+            .volumes
+            .iter()
+            .any(|it| it.name == "a" && !it.ready)
+    );
+    tool.wait_for(|tool| {
+        tool.volumes()
+            .write_fragment(fill.id, 0, 0, &[])
+            .gathered
+            .is_none()
+            .then_some(())
     });
+    assert_eq!(tool.repeat(&fill), None);
+    for (task, volumes, mib, expected) in [
+        (Make, &["a"][..], 1, Exists),
+        (Make, &["b"], 1_000, NoRoom),
+        (Make, &["b@c"], 1, Unknown),
+        (Make, &["b"], 1, None),
+        (Copy, &["c", "nothing"], 0, Unknown),
+        (Copy, &["c", "a"], 0, None),
+        (Grow, &["c"], 2, None),
+        (Exchange, &["b", "c", "a"], 0, Exists),
+        (Exchange, &["b", "c", "old"], 0, None),
+        (Remove, &["c"], 0, Unknown),
+        (Remove, &["a"], 0, None),
+    ] {
+        assert_eq!(
+            tool.order(task, volumes, mib),
+            expected,
+            "{task:?} {volumes:?}"
+        );
+    }
+    tool.cut_power();
+    assert_eq!(tool.listed(), "b:2 old:1");
+    assert_eq!(tool.read("b"), "2=5 15=6");
+    assert_eq!(tool.read("old"), "");
 }
 
 #[test]
 fn a_late_duplicate_of_a_request_does_nothing() {
-    Tool::on_each_format(|mut tool| {
-        let remove = tool.request(VolumeTask::Remove, &["a"], 0);
-        assert_eq!(tool.repeat(&remove), VolumeError::Unknown);
-        tool.order(VolumeTask::Make, &["a"], 1);
-        assert_eq!(tool.repeat(&remove), VolumeError::Unknown);
-        assert_eq!(tool.listed(), "a:1");
-    });
+    let mut tool = Tool::on_pool();
+    let remove = tool.request(VolumeTask::Remove, &["a"], 0);
+    assert_eq!(tool.repeat(&remove), VolumeError::Unknown);
+    tool.order(VolumeTask::Make, &["a"], 1);
+    assert_eq!(tool.repeat(&remove), VolumeError::Unknown);
+    assert_eq!(tool.listed(), "a:1");
 }
 
 #[test]

@@ -161,21 +161,6 @@ fn snapshots_are_limited_unique_and_go_with_their_volume() {
     assert_eq!(tool.catalog(0), "b b@s100");
 }
 
-#[test]
-fn extents_refuse_what_needs_a_pool() {
-    let mut tool = Tool::start(&[], || Some(FakeDisk::formatted()));
-    assert_eq!(tool.snapshot(&["data"], 1), Err(JobError::NeedsPool));
-    assert_eq!(
-        tool.run(JobTask::Create {
-            name: name("a"),
-            mib: 1,
-            is_thin: true,
-            origin: None
-        }),
-        Err(JobError::NeedsPool)
-    );
-}
-
 /// Waits until board 1 has the same `a` as board 0, and these datasets.
 #[track_caller]
 fn await_copy(tool: &mut Tool, catalog: &str) {

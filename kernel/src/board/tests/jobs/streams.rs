@@ -21,50 +21,48 @@ const RESUME: Record = Record::Resume { point: POINT };
 
 #[test]
 fn streams_survive_loss() {
-    Tool::on_each_format(|mut tool| {
-        let mut frames = 0;
-        tool.lab.drops = Box::new(move |hop| {
-            frames += 1;
-            hop.from.and(hop.to).is_none() && frames % 13 == 0
-        });
-        tool.import(
-            "a",
-            VOLUME,
-            &[START, data(0), data(1), RESUME, data(2), data(31), END],
-            9,
-        )
-        .unwrap();
-        tool.cut_power();
-        assert_eq!(tool.contents(volume("a")), "0=9 1=9 2=9 31=9");
+    let mut tool = Tool::on_pool();
+    let mut frames = 0;
+    tool.lab.drops = Box::new(move |hop| {
+        frames += 1;
+        hop.from.and(hop.to).is_none() && frames % 13 == 0
     });
+    tool.import(
+        "a",
+        VOLUME,
+        &[START, data(0), data(1), RESUME, data(2), data(31), END],
+        9,
+    )
+    .unwrap();
+    tool.cut_power();
+    assert_eq!(tool.contents(volume("a")), "0=9 1=9 2=9 31=9");
 }
 
 #[test]
 fn records_that_do_not_fit_end_an_import() {
-    Tool::on_each_format(|mut tool| {
-        for wrong in [
-            data(32),
-            data(0),
-            data(u32::MAX),
-            Record::Failed {
-                error: JobError::Busy,
-            },
-        ] {
-            assert!(
-                tool.import("a", VOLUME, &[START, data(1), wrong, END], 9)
-                    .is_err(),
-                "{wrong:?}"
-            );
-            assert!(
-                tool.volumes()
-                    .list(0)
-                    .unwrap()
-                    .volumes
-                    .iter()
-                    .all(|it| it.name != "a")
-            );
-        }
-    });
+    let mut tool = Tool::on_pool();
+    for wrong in [
+        data(32),
+        data(0),
+        data(u32::MAX),
+        Record::Failed {
+            error: JobError::Busy,
+        },
+    ] {
+        assert!(
+            tool.import("a", VOLUME, &[START, data(1), wrong, END], 9)
+                .is_err(),
+            "{wrong:?}"
+        );
+        assert!(
+            tool.volumes()
+                .list(0)
+                .unwrap()
+                .volumes
+                .iter()
+                .all(|it| it.name != "a")
+        );
+    }
     let mut tool = Tool::on_pool();
     for first in [RESUME, data(0), END] {
         assert_eq!(

@@ -87,11 +87,6 @@ impl Tool {
         Self::start(&[], || Some(FakeDisk::with_pool()))
     }
 
-    pub fn on_each_format(test: fn(Self)) {
-        test(Self::on_pool());
-        test(Self::start(&[], || Some(FakeDisk::formatted())));
-    }
-
     pub fn volumes(&self) -> &'static Volumes<FakeDisk> {
         self.lab.boards[0].machine.select();
         self.lab.boards[0].parts.volumes
