@@ -323,6 +323,40 @@ impl<const N: usize, L: heapless::LenType> Wire for heapless::String<N, L> {
     }
 }
 
+/// The fields of a message that borrows from its frame. The trait has its own scope, since its methods have the same
+/// names as those of [`Wire`].
+pub(crate) mod field {
+    use super::{Full, Malformed, Reader, Writer};
+
+    pub(crate) trait Field<'a>: Sized {
+        fn put(&self, to: &mut Writer<'_>) -> Result<(), Full>;
+        fn get(from: &mut Reader<'a>) -> Result<Self, Malformed>;
+    }
+
+    impl<T: super::Wire> Field<'_> for T {
+        #[inline]
+        fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+            super::Wire::put(self, to)
+        }
+
+        #[inline]
+        fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+            super::Wire::get(from)
+        }
+    }
+
+    /// A payload has no length prefix. It takes the rest of the message, so it must be the last field.
+    impl<'a> Field<'a> for &'a [u8] {
+        fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+            to.put(self)
+        }
+
+        fn get(from: &mut Reader<'a>) -> Result<Self, Malformed> {
+            Ok(from.rest())
+        }
+    }
+}
+
 /// A struct whose encoding is its fields in order.
 macro_rules! record {
     ($(#[$doc:meta])* $name:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* }) => {
@@ -366,7 +400,52 @@ macro_rules! choice {
 }
 
 /// An enum whose encoding is one byte and the fields of its variant in order.
+///
+/// With a lifetime it is a whole message, whose variants may end in a borrowed payload. `where len <= MAX` bounds that.
 macro_rules! tagged {
+    ($(#[$doc:meta])* $name:ident<$frame:lifetime> {
+        $($(#[$item_doc:meta])* $code:literal => $item:ident {
+            $($(#[$field_doc:meta])* $field:ident: $type:ty $(where len <= $max:expr)?,)*
+        },)*
+    }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum $name<$frame> { $($(#[$item_doc])* $item { $($(#[$field_doc])* $field: $type,)* },)* }
+
+        impl<$frame> $name<$frame> {
+            /// Appends the message.
+            ///
+            /// # Errors
+            /// It does not fit.
+            pub fn put(&self, to: &mut $crate::wire::codec::Writer<'_>) -> Result<(), $crate::wire::codec::Full> {
+                match self {
+                    $(Self::$item { $($field,)* } => {
+                        <u8 as $crate::wire::codec::Wire>::put(&$code, to)?;
+                        $(<$type as $crate::wire::codec::field::Field>::put($field, to)?;)*
+                    })*
+                }
+                Ok(())
+            }
+
+            /// Decodes a message that consists of all of `bytes`.
+            ///
+            /// # Errors
+            /// They are malformed.
+            pub fn get(bytes: &$frame [u8]) -> Result<Self, $crate::wire::codec::Malformed> {
+                let from = &mut $crate::wire::codec::Reader::new(bytes);
+                let message = match <u8 as $crate::wire::codec::Wire>::get(from)? {
+                    $($code => Self::$item { $($field: {
+                        $(if from.left() > $max {
+                            return Err($crate::wire::codec::Malformed::Long);
+                        })?
+                        $crate::wire::codec::field::Field::get(from)?
+                    },)* },)*
+                    _ => return Err($crate::wire::codec::Malformed::Range),
+                };
+                from.end().map(|()| message)
+            }
+        }
+    };
     ($(#[$doc:meta])* $name:ident {
         $($(#[$item_doc:meta])* $code:literal => $item:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)* },)*
     }) => {
