@@ -39,7 +39,7 @@ pub struct Contents {
     pub images: BTreeMap<String, u64>,
     /// The [site](super::site) as a boot package's manifest, in hexadecimal.
     pub manifest: String,
-    /// The failover delays and checks, by guest. In the manifest they would make it unreadable for earlier tools.
+    /// The failover delays and checks, by guest.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub policies: BTreeMap<String, Policy>,
 }

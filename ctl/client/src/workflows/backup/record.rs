@@ -4,7 +4,6 @@ use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome};
 
 use super::catalog::{Backup, record_time};
 use crate::cluster::submit::submit;
-use crate::operations::policy::require_support;
 use crate::{Client, ClusterView, Code, Result};
 
 /// Changes a guest's record, even if the operation was cancelled.
@@ -46,60 +45,34 @@ pub fn noting_damage<T>(client: &mut Client, opened: Result<T>) -> Result<T> {
 pub fn damage_before(client: &mut Client, time: u32) {
     let recorded = client.uncancellable(|client| {
         let view = client.view()?;
-        if require_support(&view).is_ok() {
-            let found_at = time
-                .saturating_sub(1)
-                .max(view.state.backup_damage_at)
-                .max(1);
-            return submit(client, Operation::RecordBackupDamage { found_at }).map(drop);
-        }
-        // All that boards of an earlier release can remember is a failed restore.
-        let guests = view.state.guests().map(|it| it.0);
-        guests
-            .filter(|it| view.state.backup_record(*it).succeeded_at != 0)
-            .try_for_each(|guest| {
-                update(client, &view.guest_name(guest), |it| {
-                    (it.trial, it.trial_at) = (TrialOutcome::Failed, time);
-                })
-            })
+        let found_at = time
+            .saturating_sub(1)
+            .max(view.state.backup_damage_at)
+            .max(1);
+        submit(client, Operation::RecordBackupDamage { found_at })
     });
     if let Err(why) = recorded {
         client.note(format!("the damage is not recorded in the cluster: {why}"));
     }
 }
 
-/// True if the cluster knows of damage, or may do so. What boards of an earlier release were told is a failed trial,
-/// also after their upgrade.
+/// True if the cluster has a record of damage, or of a failed trial, which damage may have caused.
 pub fn knows_of_damage(view: &ClusterView) -> bool {
-    view.state.backup_damage_at != 0 || !with_failed_trial(view).is_empty()
+    let mut records = view.state.guests().map(|it| view.state.backup_record(it.0));
+    awaits_repair(view) || records.any(|it| it.trial == TrialOutcome::Failed)
 }
 
 /// True if the cluster has a record of damage that a repair would clear.
 pub fn awaits_repair(view: &ClusterView) -> bool {
-    match require_support(view) {
-        Ok(()) => view.state.backup_damage_at != 0,
-        Err(_) => knows_of_damage(view),
-    }
+    view.state.backup_damage_at != 0
 }
 
 /// Tells the cluster that all repositories are sound.
 pub fn clear_damage(client: &mut Client) -> Result<()> {
-    let view = client.view()?;
-    if view.state.backup_damage_at != 0 {
+    if awaits_repair(&client.view()?) {
         submit(client, Operation::RecordBackupDamage { found_at: 0 })?;
     }
-    if require_support(&view).is_ok() {
-        return Ok(());
-    }
-    let clear = |it: &mut BackupRecord| (it.trial, it.trial_at) = (TrialOutcome::None, 0);
-    let guests = with_failed_trial(&view);
-    guests.iter().try_for_each(|it| update(client, it, clear))
-}
-
-fn with_failed_trial(view: &ClusterView) -> Vec<String> {
-    let guests = view.state.guests().map(|it| it.0);
-    let failed = guests.filter(|it| view.state.backup_record(*it).trial == TrialOutcome::Failed);
-    failed.map(|it| view.guest_name(it)).collect()
+    Ok(())
 }
 
 /// Tells the cluster that these backups are gone, so that it calls none of them a guest's last good one.

@@ -13,7 +13,6 @@ use super::schedule::is_scheduled;
 use super::store::{not_configured, policy_of};
 use super::turns::{Contender, Exclusive, exclude_others_as};
 use super::{record, trial};
-use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::Use;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
@@ -236,7 +235,6 @@ pub(super) fn targets(
         return Err(not_configured());
     }
     let view = client.view()?;
-    require_services(&view, "backups")?;
     let mut names = request.guests.clone();
     if names.is_empty() {
         let guests = view

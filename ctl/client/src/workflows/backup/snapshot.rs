@@ -73,9 +73,6 @@ pub fn take(client: &mut Client, name: &str) -> Result<Taken> {
             freeze: None,
         });
     }
-    for (_, disk) in &guest.disks {
-        disk.require_pool("backups")?;
-    }
     let current = guest
         .current(None)
         .or_else(|error| guest.unused_copy().ok_or(error))?;

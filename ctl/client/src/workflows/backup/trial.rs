@@ -25,7 +25,6 @@ use super::rotation::weekly_budget;
 use super::store::{Store, policy_of};
 use super::stored::Stored;
 use super::turns::exclude_others;
-use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::operations::guest_agent::is_answering;
 use crate::operations::guests::console::Console;
@@ -108,7 +107,6 @@ impl Request for TrialRequest {
             .clone();
         let view = client.view()?;
         view.guest_named(&self.guest)?;
-        require_services(&view, "backups")?;
         let succeeded_at = record::succeeded_at(&view, &self.guest);
         Ok((Effects::default(), (policy, succeeded_at)))
     }

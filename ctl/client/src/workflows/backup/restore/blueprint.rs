@@ -12,8 +12,6 @@ use storage::VolumeName;
 
 use super::difference::Difference;
 use crate::cluster::submit::rehearse;
-use crate::operations::containers;
-use crate::operations::policy::require_support;
 use crate::operations::volumes::disks::hosts;
 use crate::operations::volumes::provision::ChosenBoards;
 use crate::operations::volumes::volume_name;
@@ -113,23 +111,10 @@ impl Blueprint {
                 });
             }
         }
-        let mut policy = match stored.contents.policies.get(guest.name.as_str()) {
+        let policy = match stored.contents.policies.get(guest.name.as_str()) {
             Some(stored) => stored.applied_to(&GuestPolicy::NONE).code(Code::Damaged)?,
             None => GuestPolicy::NONE,
         };
-        if guest.is_container() {
-            containers::templates::require_support(view)?;
-        }
-        // A guest without these settings is better than no guest.
-        if policy != GuestPolicy::NONE
-            && let Err(why) = require_support(view)
-        {
-            policy = GuestPolicy::NONE;
-            changes.push(format!(
-                "{} gets no `failover_delay` or `check` ({why})",
-                guest.name
-            ));
-        }
         let after = site.after[position].iter();
         let after = after.filter_map(|it| Some(site.guests.get(it.at())?.name.to_string()));
         Ok(Self {

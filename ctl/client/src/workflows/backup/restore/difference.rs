@@ -8,7 +8,6 @@ use std::time::Duration;
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::{ExportMode, NewSnapshot};
 use cluster_proto::service::volume_stream::content_id;
-use cluster_proto::wire::frame::VERSION_9;
 use hearth_pack::secret;
 use storage::VolumeName;
 
@@ -36,8 +35,7 @@ pub struct Baseline {
 }
 
 impl Baseline {
-    /// The snapshot from which a backup or pass of the same guest was read, if `board` has one of all `volumes`, and
-    /// can patch it.
+    /// The snapshot from which a backup or pass of the same guest was read, if `board` has one of all `volumes`.
     pub fn find(
         stored: &Stored,
         guest: &GuestVolumes,
@@ -54,9 +52,7 @@ impl Baseline {
         // The oldest stays the same while later backups are made, so that an interrupted restore can continue.
         let others = stored.series.iter().chain(&stored.passes);
         let mut candidates = [&stored.backup].into_iter().chain(others);
-        let Some(backup) =
-            candidates.find(|it| guest.view.supports(board, VERSION_9) && has(it.source))
-        else {
+        let Some(backup) = candidates.find(|it| has(it.source)) else {
             return Ok(None);
         };
         let contents = match backup.id == stored.backup.id {

@@ -33,7 +33,6 @@ use super::schedule::is_backed_up;
 use super::store::Store;
 use super::stored::Stored;
 use super::turns::{Contender, exclude_others_as};
-use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running};
@@ -170,7 +169,6 @@ impl Request for OpenedBackup {
         let capacity = &mut Capacity::query(client)?;
         // The checks rehearse their changes on `capacity.view`, so this is a copy.
         let view = capacity.view.clone();
-        require_services(&view, "backups")?;
         arrival::refuse_earlier_stay(&view, &self.request, &self.stored)?;
         let (stored, addresses) = (self.stored.clone(), &self.request.addresses);
         let restore = match &self.request.name {
@@ -290,7 +288,7 @@ impl GuestRestore {
         client.step(format!("restoring {}", self.stored.describe()));
         self.leftovers.remove(client)?;
         let (name, kept, starts) = match &self.how {
-            How::InPlace(it) => (it.name(), it.run(client, &self.stored), it.starts()),
+            How::InPlace(it) => (it.name(), it.run(client), it.starts()),
             How::Anew(it) => (it.name(), it.run(client, &self.stored), it.starts()),
             How::Beside(it) => (it.name(), it.run(client, &self.stored), true),
         };

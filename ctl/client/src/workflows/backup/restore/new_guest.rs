@@ -14,7 +14,6 @@ use crate::cluster::submit::{rehearse, submit};
 use crate::cluster::words::listed;
 use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::lock;
-use crate::operations::policy::require_support;
 use crate::operations::volumes::disks::{disk_of, is_to_run, name_list};
 use crate::operations::volumes::source::users;
 use crate::operations::volumes::task::wire_name;
@@ -93,7 +92,7 @@ impl NewGuest {
         settle_home(&mut blueprint, &boards, capacity);
         blueprint.rehearse(&mut capacity.view.state, Purpose::Stopped)?;
         for Transfer { volume, boards, .. } in &transfers {
-            capacity.add_base(Base {
+            capacity.bases.all.push(Base {
                 origin: Origin::Volume {
                     name: wire_name(&volume.name),
                 },
@@ -328,7 +327,6 @@ fn transfers(
                 Some(transfer) => transfer.boards.push(board),
                 None => transfers.push(Transfer {
                     volume: volume.clone(),
-                    bytes: volume.stored.bytes,
                     boards: vec![board],
                     displaces: is_taken.then(|| Displaced::new(&volume.name, capacity, &mut taken)),
                     base: cost.base,
@@ -351,7 +349,7 @@ fn settle_home(blueprint: &mut Blueprint, boards: &[BoardId], capacity: &Capacit
         return;
     };
     let (view, name) = (&capacity.view, blueprint.name().to_owned());
-    let (there, here) = (view.board_name(home), view.board_name(boards[0]));
+    let there = view.board_name(home);
     let disk = disk_of(&capacity.disks, home);
     for PlannedVolume {
         name: volume,
@@ -365,12 +363,5 @@ fn settle_home(blueprint: &mut Blueprint, boards: &[BoardId], capacity: &Capacit
                  --board {there}` removes it"
             ));
         }
-    }
-    if require_support(view).is_err() {
-        blueprint.described_home = None;
-        blueprint.changes.push(format!(
-            "before the next `hearth apply`, give {name} `board = \"{here}\"` in cluster.toml, or it returns to {there} \
-             without these data"
-        ));
     }
 }

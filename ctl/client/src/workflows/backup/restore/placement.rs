@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::placement::free_mib;
 use cluster_proto::service::jobs::Origin;
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack::Size;
 
 use super::blueprint::{Blueprint, PlannedVolume};
@@ -46,8 +45,7 @@ impl PlannedVolume {
 impl Capacity {
     pub fn query(client: &mut Client) -> Result<Self> {
         let view = client.view()?;
-        let mut disks = disks(client, &view, &[])?;
-        disks.retain(|it| it.1.has_pool());
+        let disks = disks(client, &view, &[])?;
         let mut capacity = Self {
             view,
             disks,
@@ -70,7 +68,7 @@ impl Capacity {
         bytes: u64,
         source: Option<VolumeSource>,
     ) {
-        self.add_base(Base {
+        self.bases.all.push(Base {
             origin: Origin::Template {
                 name: name.try_into().unwrap_or_default(),
             },
@@ -79,13 +77,6 @@ impl Capacity {
             template: Some(name.into()),
             source,
         });
-    }
-
-    /// Boards of an earlier release cannot import over a base.
-    pub fn add_base(&mut self, mut base: Base) {
-        let can_share = |board: &BoardId| self.view.supports(*board, VERSION_8);
-        base.boards = base.boards.iter().filter(can_share).collect();
-        self.bases.all.push(base);
     }
 
     /// Makes a check, and repeats it with exact sizes if the estimates do not fit.

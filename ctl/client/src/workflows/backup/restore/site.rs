@@ -12,7 +12,6 @@ use super::new_guest::upload;
 use super::placement::Capacity;
 use super::sharing::Base;
 use super::{GuestRestore, Restored, templates};
-use crate::cluster::connection::require_services;
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::submit;
 use crate::operations::guests::stopping::record_timeouts;
@@ -53,7 +52,6 @@ pub fn plan_restore_site(
 ) -> Result<Planned<RestoreSiteRequest>> {
     let backups = SiteBackups::open(client, request)?;
     let mut capacity = Capacity::query(client)?;
-    require_services(&capacity.view, "backups")?;
     let site = &backups.stored.site;
     let (mut plan, mut estimated) = (Planned::lossless(request.clone()), capacity.clone());
     backups.plan_volumes(client, &mut plan, &mut estimated)?;
@@ -318,7 +316,7 @@ impl SiteBackups {
                 source: Some(stored.source(volume)),
             })
         }));
-        bases.into_iter().for_each(|it| capacity.add_base(it));
+        capacity.bases.all.extend(bases);
         Ok(())
     }
 

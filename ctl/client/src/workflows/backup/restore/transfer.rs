@@ -25,8 +25,6 @@ pub fn first_staging_name(volume: &VolumeName) -> VolumeName {
 /// A volume on its way to some boards.
 pub struct Transfer {
     pub volume: PlannedVolume,
-    /// The size that it gets, which may exceed that in the backup.
-    pub bytes: u64,
     pub boards: Vec<BoardId>,
     /// Set if these boards have a volume of that name.
     pub displaces: Option<Displaced>,
@@ -94,7 +92,7 @@ impl Imported {
             disk.check_creatable(name, 0)?;
         }
         let image = || stored.disk_image(&volume.stored);
-        let (mib, is_thin) = (mib(transfer.bytes)?, volume.is_thin);
+        let (mib, is_thin) = (mib(volume.stored.bytes)?, volume.is_thin);
         let result = match (&volume.difference, &transfer.base) {
             (Some(difference), _) => boards
                 .iter()
