@@ -18,15 +18,12 @@ pub struct Source {
     pub text: String,
 }
 
-/// The byte-order mark, with which some editors begin a file.
-const BYTE_ORDER_MARK: char = '\u{feff}';
-
-/// Reads a text file in UTF-8 or, after a byte-order mark, in the UTF-16 that some Windows editors write.
+/// Reads a text file, as [`decode`] does.
 ///
 /// # Errors
 /// The file cannot be read, or is not text.
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(fs::read(path)?).ok_or_else(|| {
+    decode(&fs::read(path)?).ok_or_else(|| {
         let trouble = "it is neither UTF-8 nor UTF-16 text; save it as UTF-8";
         io::Error::new(io::ErrorKind::InvalidData, trouble)
     })
@@ -49,22 +46,10 @@ pub fn newest<'a>(paths: impl Iterator<Item = &'a Path>) -> u32 {
     since.map_or(0, |it| u32::try_from(it.as_secs()).unwrap_or(0))
 }
 
-fn decode(bytes: Vec<u8>) -> Option<String> {
-    let unit: fn([u8; 2]) -> u16 = match bytes.get(..2) {
-        Some([0xff, 0xfe]) => u16::from_le_bytes,
-        Some([0xfe, 0xff]) => u16::from_be_bytes,
-        _ => {
-            let mut text = String::from_utf8(bytes).ok()?;
-            if text.starts_with(BYTE_ORDER_MARK) {
-                text.remove(0);
-            }
-            return Some(text);
-        }
-    };
-    let (units, rest) = bytes[2..].as_chunks();
-    let units = units.iter().map(|pair| unit(*pair));
-    let text = char::decode_utf16(units).collect::<Result<_, _>>().ok();
-    text.filter(|_| rest.is_empty())
+/// Decodes UTF-8 or, after a byte-order mark, the UTF-16 that some Windows programs write. The mark is dropped.
+pub fn decode(bytes: &[u8]) -> Option<String> {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    (!is_malformed).then(|| text.into_owned())
 }
 
 /// A mistake.
@@ -171,7 +156,7 @@ mod tests {
     #[test]
     fn texts_are_read_as_editors_save_them() {
         let text = "name = \"hütte\" # 𝄞\n";
-        let marked = format!("{BYTE_ORDER_MARK}{text}");
+        let marked = format!("\u{feff}{text}");
         let wide = |order: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(order).collect();
         let saved = [
             text.as_bytes().to_vec(),
@@ -180,10 +165,10 @@ mod tests {
             wide(u16::to_be_bytes),
         ];
         for bytes in saved {
-            assert_eq!(decode(bytes.clone()).as_deref(), Some(text), "{bytes:?}");
+            assert_eq!(decode(&bytes).as_deref(), Some(text), "{bytes:?}");
         }
         for bytes in [&b"h\xfctte"[..], b"\xff\xfea", b"\xff\xfe\x00\xd8"] {
-            assert_eq!(decode(bytes.to_vec()), None, "{bytes:?}");
+            assert_eq!(decode(bytes), None, "{bytes:?}");
         }
     }
 

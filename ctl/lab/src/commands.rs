@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use data_encoding::HEXLOWER_PERMISSIVE;
 use hearth_common::report::{Answer, Failure};
 use hearth_common::terminal::Escape;
 use hearth_common::wire::Wire as _;
@@ -401,18 +402,10 @@ fn forward(lab: &str, command: &Forward) -> Result<Answer, String> {
 
 /// The bytes that pairs of digits stand for.
 fn hexadecimal(text: &str) -> Result<Vec<u8>, String> {
-    let wrong =
-        || format!("`{text}` is not bytes of two hexadecimal digits each: ff:ff:00 or ffff00");
-    let between = |letter: &char| !matches!(letter, ':' | ' ');
-    let digits = text.chars().filter(between);
-    let digits: Option<Vec<u8>> = digits
-        .map(|digit| Some(digit.to_digit(16)? as u8))
-        .collect();
-    let (pairs, rest) = digits.as_deref().ok_or_else(wrong)?.as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(wrong());
-    }
-    Ok(pairs.iter().map(|[high, low]| high << 4 | low).collect())
+    let digits = text.replace([':', ' '], "");
+    HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).map_err(|_| {
+        format!("`{text}` is not bytes of two hexadecimal digits each: ff:ff:00 or ffff00")
+    })
 }
 
 /// Replaces what stands for keys that are hard to type.

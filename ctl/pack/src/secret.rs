@@ -3,13 +3,13 @@
 //! Who has it commands the cluster. It is made by the first `hearth pack`, goes into every board's package, and is what
 //! the operator's commands prove themselves with.
 
-use std::fmt::Write as _;
 use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use cluster_proto::package::KEY_BYTES;
+use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
 use hearth_common::private::{PartialFile, git};
 use hearth_common::report::Failure;
 
@@ -178,23 +178,13 @@ pub fn forget_former(path: &Path) -> Result<bool, Failure> {
 
 /// The key of these digits, nothing more or less.
 fn parse(digits: &str) -> Option<[u8; KEY_BYTES]> {
-    let mut key = [0; KEY_BYTES];
-    if digits.len() != 2 * KEY_BYTES || !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
-        return None;
-    }
-    for (byte, pair) in key.iter_mut().zip(digits.as_bytes().chunks_exact(2)) {
-        *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-    }
-    Some(key)
+    let bytes = HEXLOWER_PERMISSIVE.decode(digits.as_bytes()).ok()?;
+    bytes.try_into().ok()
 }
 
 /// A file with this key, which gets the name `path` when it is finished.
 fn key_file(key: &[u8; KEY_BYTES], path: &Path) -> Result<PartialFile, Failure> {
-    let mut digits = String::new();
-    for byte in key {
-        let _ = write!(digits, "{byte:02x}"); // A string takes everything.
-    }
-    digits.push('\n');
+    let digits = HEXLOWER.encode(key) + "\n";
     let mut file = PartialFile::create(path)?;
     file.write(digits.as_bytes())?;
     Ok(file)

@@ -12,6 +12,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
+use data_encoding::HEXLOWER;
 use hearth_client::{Code, Environment, Error, Result};
 use hearth_common::private;
 use hearth_pack::Size;
@@ -24,7 +25,7 @@ use tempfile::TempDir;
 use crate::access::Principal;
 use crate::clock::now_ms;
 use crate::database::{Database, json_column};
-use crate::encoding::{hex, to_json};
+use crate::encoding::to_json;
 use crate::limits::{MAX_NAME_BYTES, RESERVED_DISK_BYTES};
 use crate::threads::lock;
 
@@ -59,7 +60,10 @@ impl TryFrom<String> for ImageDigest {
 
 impl ImageDigest {
     fn of(hasher: Sha256) -> Self {
-        Self(format!("{DIGEST_PREFIX}{}", hex(&hasher.finalize())))
+        Self(format!(
+            "{DIGEST_PREFIX}{}",
+            HEXLOWER.encode(&hasher.finalize())
+        ))
     }
 
     pub fn as_str(&self) -> &str {

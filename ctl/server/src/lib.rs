@@ -15,6 +15,7 @@
 //! | what it does unasked | `schedule`, `notify` |
 //! | running in its own cluster | `guest` |
 //! | what is stored | `state`, `database`, `history`, `images` |
+//! | `hearth metrics --listen`, which needs none of the above | `exporter` |
 #![forbid(unsafe_code)]
 
 mod access;
@@ -26,6 +27,7 @@ mod consoles;
 mod database;
 mod encoding;
 mod error;
+mod exporter;
 mod guest;
 mod history;
 mod host;
@@ -45,6 +47,7 @@ use std::sync::Arc;
 use hearth_client::{CancelToken, Code, ConfigSource, Result};
 
 pub use access::{Credentials, NewToken, Role, TokenInfo};
+pub use exporter::Exporter;
 pub use guest::GuestServer;
 pub use host::{Host, Lab, LabAction, LabBoard};
 pub use http::{Listen, TlsFiles};

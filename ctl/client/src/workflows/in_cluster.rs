@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 
+use data_encoding::HEXLOWER;
 use hearth_common::private::Access;
 use hearth_pack::secret;
 use jiff::tz::TimeZone;
@@ -122,7 +123,7 @@ pub fn receive(configuration: &Path, bytes: &[u8]) -> Result<()> {
     if !key_file.exists() {
         imported?;
     }
-    let digits = |key: [u8; 32]| key.map(|it| format!("{it:02x}")).concat() + "\n";
+    let digits = |key: [u8; 32]| HEXLOWER.encode(&key) + "\n";
     if let Some(former) = delivery.former_key {
         write(&secret::former_path(&key_file), digits(former).as_bytes())?;
     }

@@ -4,6 +4,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use data_encoding::HEXLOWER;
 use hearth_common::report::Failure;
 use hearth_common::state::cache_folder;
 use sha2::{Digest as _, Sha256};
@@ -176,10 +177,7 @@ fn finish(base: &Path, init: &[u8], output: &Path) -> io::Result<Runtime> {
 }
 
 fn fingerprint(bytes: &[u8]) -> String {
-    Sha256::digest(bytes)[..8]
-        .iter()
-        .map(|it| format!("{it:02x}"))
-        .collect()
+    HEXLOWER.encode(&Sha256::digest(bytes)[..8])
 }
 
 #[cfg(test)]

@@ -37,7 +37,7 @@ fn the_key_is_made_once_and_goes_into_every_package() {
     let (second, in_second) = packed("beta");
     assert!(!second.key_made);
     assert_eq!(in_first, in_second);
-    let digits: String = in_first.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = data_encoding::HEXLOWER.encode(&in_first[..]);
     assert_eq!(fs::read_to_string(key).unwrap().trim(), digits);
     let told = serde_json::to_string(&second).unwrap() + &second.to_string();
     assert!(!told.contains(&digits[..16]), "{told}");

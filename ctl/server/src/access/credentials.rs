@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use hearth_client::connection::parse_name;
 use hearth_client::{Code, Result};
 use rusqlite::{Row, params};
@@ -18,7 +19,7 @@ use sha2::{Digest as _, Sha256};
 use super::{Principal, Role};
 use crate::clock::now_ms;
 use crate::database::{Database, json_column};
-use crate::encoding::{hex, to_json};
+use crate::encoding::to_json;
 use crate::limits::{LINK_LIFETIME, MAX_SESSIONS_PER_TOKEN, MAX_TOKENS, SESSION_LIFETIME};
 use crate::state::StateFolder;
 
@@ -140,7 +141,7 @@ impl Credentials {
             )));
         }
         let who = Principal {
-            id: format!("{id_prefix}{}", hex(&random::<16>()?)),
+            id: format!("{id_prefix}{}", HEXLOWER.encode(&random::<16>()?)),
             name: token.name.clone(),
             role: token.role,
             guests: token.guests.clone(),
@@ -262,7 +263,7 @@ impl Credentials {
     }
 
     fn insert(&self, kind: &str, who: &Principal, expires: Option<i64>) -> Result<String> {
-        let secret = format!("{PREFIX}{}", hex(&random::<32>()?));
+        let secret = format!("{PREFIX}{}", HEXLOWER.encode(&random::<32>()?));
         let (role, guests) = (to_json(&who.role), to_json(&who.guests));
         let (hash, now) = (hash(&secret), now_ms());
         self.0.execute(

@@ -9,12 +9,12 @@ use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use base64::Engine as _;
+use data_encoding::HEXLOWER;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use sha2::{Digest as _, Sha256};
 
 use super::typed_response;
-use crate::encoding::hex;
 
 /// The path below `page/` and the text of each file, which `build.rs` lists.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/page.rs"));
@@ -88,7 +88,7 @@ impl File {
     }
 
     fn prepare(&self) -> (HeaderValue, Bytes) {
-        let tag = format!("W/\"{}\"", hex(&Sha256::digest(self.text)[..8]));
+        let tag = format!("W/\"{}\"", HEXLOWER.encode(&Sha256::digest(self.text)[..8]));
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         let compressed = (encoder.write_all(self.text.as_bytes())).and_then(|()| encoder.finish());
         let compressed = compressed.expect("memory takes every write");

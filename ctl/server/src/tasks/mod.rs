@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use data_encoding::HEXLOWER;
 use hearth_client::{CancelToken, Code, Result};
 use rusqlite::params;
 use serde_json::Value;
@@ -22,7 +23,7 @@ use crate::access::Principal;
 use crate::app::App;
 use crate::clock::now_ms;
 use crate::database::{Database, json_column};
-use crate::encoding::{hex, to_json};
+use crate::encoding::to_json;
 use crate::error::{ApiError, ApiResult};
 use crate::limits::{ADMIN_TASKS, KEPT_TASKS, MAX_PAGE, MAX_TASKS, MAX_TASKS_PER_TOKEN};
 use crate::threads::{lock, spawn};
@@ -71,7 +72,7 @@ pub struct Tasks {
 pub fn start(app: &Arc<App>, who: &Principal, new: NewTask, work: Work) -> ApiResult<u32> {
     let tasks = &app.tasks;
     let is_stopping = lock(&tasks.admission);
-    let fingerprint = hex(&Sha256::digest(to_json(&(
+    let fingerprint = HEXLOWER.encode(&Sha256::digest(to_json(&(
         new.operation,
         new.review,
         &new.request,

@@ -4,6 +4,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
 
+use data_encoding::HEXLOWER;
+
 /// The options of ssh(1) that take a value.
 const OPTIONS_WITH_VALUE: &str = "BbcDEeFIiJLlmOoPpQRSWw";
 
@@ -21,11 +23,7 @@ impl Login<'_> {
     /// ssh uses the first value of each option, so the user's come before ours.
     pub fn command(&self, arguments: &[String]) -> Command {
         let (options, remote_command) = split_options(arguments);
-        let identity: String = self
-            .identity
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
+        let identity = HEXLOWER.encode(&self.identity);
         let known_hosts = self
             .known_hosts
             .to_string_lossy()

@@ -13,6 +13,7 @@ use cluster_proto::manifest::{
 use cluster_proto::state::types::{
     Backends, DeviceSpec, Digest, ServiceSpec, VolumeOptionList, Wanted,
 };
+use data_encoding::HEXLOWER;
 use hearth_pack::FullClusterState;
 
 use super::schedule::is_backed_up;
@@ -195,7 +196,7 @@ impl Site {
                 .map_err(cannot_describe)?;
         // What could not be read on the day of the restore is refused today.
         ManifestView::parse(bytes).map_err(cannot_describe)?;
-        Ok(bytes.iter().map(|it| format!("{it:02x}")).collect())
+        Ok(HEXLOWER.encode(bytes))
     }
 
     /// Reads what [`Self::encode`] has written.
@@ -203,9 +204,9 @@ impl Site {
         let unreadable = |why: String| {
             Code::Damaged.error(format!("the backup's manifest is unreadable: {why}"))
         };
-        let byte = |pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
-        let bytes = bytes.ok_or_else(|| unreadable("it is not hexadecimal".into()))?;
+        let bytes = HEXLOWER
+            .decode(text.as_bytes())
+            .map_err(|_| unreadable("it is not hexadecimal".into()))?;
         let view = ManifestView::parse(&bytes).map_err(|why| unreadable(why.to_string()))?;
         let guests: Vec<_> = view.guests().collect();
         let mut volume_options: Vec<_> = view.volume_options().collect();

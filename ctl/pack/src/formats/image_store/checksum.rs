@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{Read as _, Seek as _};
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256, Sha512};
 
 use super::task::{ImageError, Task};
@@ -58,9 +59,7 @@ impl FileDigest {
             true => hash::<Sha256>(file, task)?,
             false => hash::<Sha512>(file, task)?,
         };
-        let digits = bytes.iter().flat_map(|it| [it >> 4, it & 0xf]);
-        let digits = digits.filter_map(|it| char::from_digit(it.into(), 16));
-        Ok(Self(digits.collect()))
+        Ok(Self(HEXLOWER.encode(&bytes)))
     }
 
     /// Looks up the file whose URL has this decoded `path`.

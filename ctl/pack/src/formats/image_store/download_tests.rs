@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, SystemTime};
 use std::{fmt, fs, thread};
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha512};
 
 use super::tests::Rig;
@@ -96,8 +97,7 @@ impl Mirror {
     fn publish(&self, release: usize, length: usize) {
         let mut served = self.served();
         served.file = Vec::from_iter((0..length).map(|it| (it / 7 + release) as u8));
-        let digest = Sha512::digest(&served.file);
-        let digest = String::from_iter(digest.iter().map(|it| format!("{it:02x}")));
+        let digest = HEXLOWER.encode(&Sha512::digest(&served.file));
         served.list = format!("{digest}  disk+1.img\n");
     }
 

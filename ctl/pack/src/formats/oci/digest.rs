@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -30,13 +31,7 @@ impl Digest {
     }
 
     pub(super) fn from_hasher(hasher: Sha256) -> Self {
-        Self(
-            hasher
-                .finalize()
-                .iter()
-                .map(|it| format!("{it:02x}"))
-                .collect(),
-        )
+        Self(HEXLOWER.encode(&hasher.finalize()))
     }
 
     pub(super) fn from_hex(digits: &str) -> Option<Self> {

@@ -14,12 +14,10 @@ fn golden() -> Vec<u8> {
 }
 
 fn from_hex(text: &str) -> Vec<u8> {
-    let digits = text.chars().filter_map(|digit| digit.to_digit(16));
-    let digits: Vec<_> = digits.map(|digit| digit as u8).collect();
-    digits
-        .chunks(2)
-        .map(|pair| pair[0] << 4 | pair[1])
-        .collect()
+    let digits = String::from_iter(text.chars().filter(char::is_ascii_hexdigit));
+    data_encoding::HEXLOWER_PERMISSIVE
+        .decode(digits.as_bytes())
+        .unwrap()
 }
 
 /// The error for a file with these bytes, if any.

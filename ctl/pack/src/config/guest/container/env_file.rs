@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use hearth_common::source::decode;
 use hearth_init_protocol::settings::MAX_SETTINGS_BYTES;
 
 use crate::config::guest::cloud::read_file;
@@ -69,19 +70,6 @@ pub fn env_file_warning(file: &str, variables: &BTreeMap<String, String>) -> Opt
 pub(super) fn is_variable_name(name: &str) -> bool {
     !name.is_empty()
         && !name.contains(|it: char| it == '=' || it.is_whitespace() || it.is_control())
-}
-
-/// Windows PowerShell writes UTF-16.
-fn decode(bytes: &[u8]) -> Option<String> {
-    let unit = match bytes {
-        [0xff, 0xfe, ..] => u16::from_le_bytes,
-        [0xfe, 0xff, ..] => u16::from_be_bytes,
-        _ => return String::from_utf8(bytes.to_vec()).ok(),
-    };
-    let (pairs, []) = bytes.as_chunks() else {
-        return None;
-    };
-    String::from_utf16(&Vec::from_iter(pairs.iter().copied().map(unit))).ok()
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! `hearth metrics`.
 
-mod serve;
-
+use std::io::{Write as _, stdout};
 use std::net::SocketAddr;
 
 use hearth_client::{Result, metrics};
 use hearth_common::report::EXIT_CODES;
+use hearth_server::Exporter;
 
 use super::{Output, Target};
 
@@ -28,8 +28,13 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     };
     // Mistakes in the configuration go to the operator now, rather than to Prometheus later.
     target.config()?;
+    let exporter = Exporter::bind(address)?;
+    let own = exporter.address();
+    // A closed output must not stop the command.
+    let _ =
+        writeln!(stdout(), "metrics are at http://{own}/metrics").and_then(|()| stdout().flush());
     let mut kept = None;
-    serve::serve(address, || {
+    exporter.run(|| {
         let mut client = kept.take().map_or_else(|| target.connect(), Ok)?;
         let page = metrics::query(&mut client)?;
         // After an error the client is dropped, so the next scrape reads the configuration again.
