@@ -51,9 +51,8 @@ Otherwise FILE has a [[guest]] table as in cluster.toml (`hearth pack --help`); 
 guest. Its images are uploaded to one board. A second board fetches a copy, and others do when they have to start \
 the guest. With --wait the command returns when the guest runs.
 
-Boards with a pool keep the guest through a power cut. Without pools, add it to cluster.toml too, or it may be \
-lost then. While a board of an older release is in the cluster, the guest has at most one NIC, an entropy device, \
-no virtio console, and only writable disks.";
+Boards with a disk keep the guest through a power cut. Without disks, add it to cluster.toml too, or it may be \
+lost then.";
 
 /// Create a guest in a running cluster.
 #[derive(clap::Args)]

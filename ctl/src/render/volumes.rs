@@ -227,8 +227,7 @@ impl Render for CheckReport {
                 f,
                 "the disk of {board} has lost {}, and no copy in sync has them: {guest} gets \
                  an error when it reads them, and `hearth status` says where they are. Write \
-                 them again, or restore a backup. (A board of an earlier release repairs its \
-                 own copy only when the guest reads it.)",
+                 them again, or restore a backup.",
                 amount(lost)
             )?;
         }

@@ -7,7 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::IMAGE_COPIES;
 use cluster_proto::placement::free_mib;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::datasets::{GROWTH_SINCE, PoolReport};
+use cluster_proto::service::datasets::PoolReport;
 use cluster_proto::state::types::{Digest, Image};
 use cluster_proto::wire::codec::whole;
 
@@ -20,14 +20,13 @@ const QUIET_WAIT: Duration = Duration::from_secs(1);
 /// The slowest rate at which a board is expected to fetch and store images.
 const MIN_BYTES_PER_SECOND: u64 = 256 << 10;
 
-/// Asks whether a board's pool can grow, and has room for its images. Returns `None` if the board is silent, and at
-/// once if it predates that report.
+/// Asks whether a board's pool can grow, and has room for its images. Returns `None` if the board is silent.
 pub fn pool_report(
     client: &mut Client,
     view: &ClusterView,
     board: BoardId,
 ) -> Result<Option<PoolReport>> {
-    if !view.supports(board, GROWTH_SINCE) {
+    if !view.answers(board) {
         return Ok(None);
     }
     client.query_reliably(board, &ServiceMessage::AskPool {}, |reply| match reply {
@@ -118,7 +117,7 @@ fn is_loading(client: &mut Client, view: &ClusterView) -> Result<bool> {
     let unheld = needed.filter(|it| find(view, it).is_none_or(|image| image.holders().is_empty()));
     for digest in BTreeSet::from_iter(unheld) {
         for board in view.state.disks.pools.iter() {
-            if view.supports(board, GROWTH_SINCE) && is_stored_on(client, board, digest)? {
+            if view.answers(board) && is_stored_on(client, board, digest)? {
                 return Ok(true);
             }
         }
@@ -159,19 +158,16 @@ fn count_copies(client: &mut Client, view: &ClusterView, digest: &Digest) -> Res
     })?;
     let mut silent = 0;
     for board in expected_pools(view, image).iter() {
-        if view.report(board).is_none() {
+        if !view.answers(board) {
             silent += 1;
             // It will answer again or be fenced, unless it is disarmed.
             copies.pending += usize::from(!view.is_disarmed(board));
-        } else if view.supports(board, GROWTH_SINCE) {
-            if is_stored_on(client, board, digest)? {
-                copies.stored += 1;
-            } else if pool_report(client, view, board)?.is_some_and(|it| it.unkept_image_bytes > 0)
-            {
-                copies.full += 1;
-            } else {
-                copies.pending += 1;
-            }
+        } else if is_stored_on(client, board, digest)? {
+            copies.stored += 1;
+        } else if pool_report(client, view, board)?.is_some_and(|it| it.unkept_image_bytes > 0) {
+            copies.full += 1;
+        } else {
+            copies.pending += 1;
         }
     }
     // If no other pool can store the image, even a disarmed board has to be waited for.

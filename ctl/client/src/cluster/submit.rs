@@ -1,9 +1,7 @@
 //! Submits operations to the cluster's log, and rehearses them on a copy of the cluster state.
 
-use cluster_proto::ids::{BoardId, GuestId, Term};
-use cluster_proto::placement::{Verdict, verdict_in_class, verdict_live};
-use cluster_proto::state::types::{Class, Command, Denied, Entry, Operation, Outcome, RequestId};
-use cluster_proto::wire::frame::VERSION_6;
+use cluster_proto::ids::Term;
+use cluster_proto::state::types::{Command, Denied, Entry, Operation, Outcome, RequestId};
 use hearth_pack::FullClusterState;
 
 use crate::cluster::words;
@@ -81,76 +79,5 @@ pub fn rehearse(state: &mut FullClusterState, operation: Operation) -> Result<u1
     match state.apply(state.index.next(), &entry) {
         Some((_, outcome)) => accepted(outcome),
         None => Ok(0),
-    }
-}
-
-/// Allows guests to resume on boards with fewer cores than they have vCPUs, if only that keeps this guest from `to`, or
-/// from every other board. `saved` is the board class of a guest that is restored from a file.
-///
-/// The cluster enables this with the first operation of protocol version 6, which locks older releases out for good. So
-/// one is proposed only if every board and witness answers and supports that version.
-pub fn share_cores(
-    client: &mut Client,
-    view: &ClusterView,
-    guest: GuestId,
-    to: Option<BoardId>,
-    saved: Option<&Class>,
-) -> Result<()> {
-    let all_know = view.state.boards().all(|it| view.supports(it.0, VERSION_6));
-    if all_know && waits_for_cores(view, guest, to, saved) {
-        let edition = view.state.terms.edition;
-        client.propose(Operation::Follow { edition })?;
-    }
-    Ok(())
-}
-
-fn waits_for_cores(
-    view: &ClusterView,
-    guest: GuestId,
-    to: Option<BoardId>,
-    saved: Option<&Class>,
-) -> bool {
-    let owner = view.state.guest(guest).map(|guest| guest.owner);
-    let owner = owner.filter(|_| saved.is_none());
-    let boards = view.state.boards().map(|it| it.0);
-    let asked = boards.filter(|board| Some(*board) != owner && to.is_none_or(|to| to == *board));
-    let verdicts: Vec<_> = asked
-        .map(|board| match saved {
-            Some(class) => verdict_in_class(&view.state, guest, class, board),
-            None => verdict_live(&view.state, guest, board),
-        })
-        .collect();
-    let fits = |it: &Verdict| matches!(it, Verdict::Fits { .. });
-    let lacks = |it: &Verdict| matches!(it, Verdict::Cores { .. });
-    verdicts.iter().any(lacks) && !verdicts.iter().any(fits)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
-
-    #[test]
-    fn a_guest_waits_for_cores_only_where_nothing_else_would_do() {
-        let mut scene = Scene::new();
-        let web = scene.0.state.guests[WEB.at()].guest.as_mut();
-        web.expect("nobody deletes it").spec.vcpus = 2;
-        for board in [ALPHA, BETA] {
-            scene.board(board).capacity.cores = 1;
-        }
-        let waits = |scene: &Scene, to| waits_for_cores(&scene.0, WEB, to, None);
-        assert!(waits(&scene, Some(BETA)) && !waits(&scene, None));
-
-        assert!(waits_for_cores(
-            &scene.0,
-            WEB,
-            Some(ALPHA),
-            Some(&Class::NONE)
-        ));
-        scene.board(GAMMA).capacity.cores = 1;
-        assert!(waits(&scene, None));
-        scene.submit(Operation::Follow { edition: 0 });
-        assert!(!waits(&scene, None) && !waits(&scene, Some(BETA)));
-        scene.migrate(BETA);
     }
 }

@@ -1,7 +1,7 @@
 //! Uploads an image to a board.
 //!
 //! The client offers the image, and the board drives the transfer. It asks for a bulk stream, and for pieces while no
-//! stream flows. A board of an earlier release asks only for pieces.
+//! stream flows.
 
 use std::path::Path;
 use std::time::Duration;

@@ -362,8 +362,7 @@ pub fn denied(why: Denied) -> &'static str {
         Denied::Taken => "the name is taken: choose another",
         Denied::Capacity => {
             "the cluster has no capacity for one more: delete what is not needed. It holds 240 guests, 1,024 disks \
-             and 48 replicas a board, but only 64, 128 and 8 until all boards run this release (`hearth upgrade`) and \
-             no disk has extents (`hearth volume convert`)"
+             and 48 replicas a board"
         }
         Denied::Running => {
             "the guest is running. Use `hearth guest shutdown` or `hearth guest stop` first"

@@ -5,7 +5,6 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{BackupRecord, Manager, TrialOutcome};
-use cluster_proto::wire::frame::VERSION_9;
 use hearth_pack::FullClusterState;
 use hearth_pack::backup::{BackupConfig, BackupPolicy, Schedule};
 use jiff::Timestamp;
@@ -90,7 +89,7 @@ pub fn is_trial_due(policy: &BackupPolicy, record: &BackupRecord, now: u64) -> b
 }
 
 /// Whether a part of the repositories is to be read back now. That begins a day after the first backup, and pauses
-/// while they are known to be damaged, or a board could not record it.
+/// while they are known to be damaged.
 pub fn is_verification_due(view: &ClusterView, config: &BackupConfig, now: u64) -> bool {
     let state = &view.state;
     let is_old = |time| plausible(time, now).is_none_or(|it| now >= it + VERIFICATION_INTERVAL_S);
@@ -99,7 +98,6 @@ pub fn is_verification_due(view: &ClusterView, config: &BackupConfig, now: u64) 
         && state.backup_damage_at == 0
         && is_old(state.verification().attempted_at)
         && records.any(|it| it.succeeded_at != 0 && it.since != 0 && is_old(it.since))
-        && (state.is_version_9() || view.require_version(VERSION_9, "verification").is_ok())
 }
 
 /// Whether the last good backup is too old. A guest for which none was ever attempted is overdue.

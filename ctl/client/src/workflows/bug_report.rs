@@ -93,13 +93,11 @@ impl Contents {
         let report = client.peers(board);
         let report =
             report.and_then(|it| it.ok_or_else(|| diagnostics::unreachable(client, board)));
-        let Some(report) = self.unless_missing(&format!("{name}/"), report)? else {
+        if self.unless_missing(&format!("{name}/"), report)?.is_none() {
             return Ok(false);
-        };
-        let protocol = report.status.speaks;
-        let version = status::versions::ask(client, board, protocol)
-            .ok()
-            .flatten();
+        }
+        let protocol = cluster_proto::wire::frame::VERSION;
+        let version = status::versions::ask(client, board).ok().flatten();
         let version = version.as_deref().unwrap_or("unknown");
         if client.outline.boards[board.at()].witness {
             self.summary.push(format!(

@@ -6,7 +6,6 @@ use cluster_proto::service::time::{Source, TimeOfDay, is_time};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::release::QUERIES_SINCE;
 use super::view::BoardReport;
 use crate::base::ids::identifiers;
 use crate::{Client, Result};
@@ -43,10 +42,7 @@ impl Client {
             age: Span(0),
         });
         for (board, report) in (0..).map(BoardId).zip(reports) {
-            if report
-                .as_ref()
-                .is_some_and(|it| it.status.speaks >= QUERIES_SINCE)
-            {
+            if report.is_some() {
                 self.send(board, &ServiceMessage::Time { time })?;
             }
         }

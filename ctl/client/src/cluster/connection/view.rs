@@ -10,12 +10,11 @@ use cluster_proto::service::progress::Progress;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::readiness::VolumeReport;
 use cluster_proto::state::types::{DiskSummary, EventKind, Phase, Wanted};
-use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
+use cluster_proto::wire::frame::NEWEST;
 use cluster_proto::wire::message::{Echo, Role, Status};
 use cluster_proto::wire::note::Note;
 use hearth_pack::FullClusterState;
 
-use super::release::QUERIES_SINCE;
 use super::{Response, TIMEOUT};
 use crate::cluster::devices::{devices_of, ram_mib};
 use crate::{Client, Code, Result};
@@ -33,12 +32,12 @@ pub struct BoardReport {
     pub status: Status,
     /// Which peers it hears.
     pub echoes: Vec<Echo>,
-    /// Optional further information. Older releases send none.
+    /// Optional further information.
     pub notes: Vec<Note>,
 }
 
 impl BoardReport {
-    /// The digest of the settings with which it has booted; `None` for a witness or an earlier release.
+    /// The digest of the settings with which it has booted; `None` for a witness.
     pub(crate) fn settings_digest(&self) -> Option<u64> {
         self.notes.iter().find_map(|note| match *note {
             Note::Package { settings, .. } if settings != 0 => Some(settings),
@@ -60,7 +59,7 @@ impl BoardReport {
         self.notes.iter().any(is_alone)
     }
 
-    /// The format and free space of its disk; `None` for an earlier release.
+    /// The format and free space of its disk, once it knows them.
     pub fn disk(&self) -> Option<DiskSummary> {
         self.notes.iter().find_map(|note| match note {
             Note::Disk { disk } => Some(*disk),
@@ -148,10 +147,9 @@ impl ClusterView {
         }
     }
 
-    /// Whether `board` has answered, and supports that protocol version.
-    pub fn supports(&self, board: BoardId, version: u8) -> bool {
-        self.report(board)
-            .is_some_and(|it| it.status.speaks >= version)
+    /// Whether `board` has answered.
+    pub fn answers(&self, board: BoardId) -> bool {
+        self.report(board).is_some()
     }
 
     /// Whether the guest has resumed from its standby in its present epoch, judging by the events that are still kept.
@@ -183,39 +181,22 @@ impl ClusterView {
     /// The latest log index at which a guest, group or service may have got this name, by its creation or a rename.
     /// That tells it from an earlier one of its name.
     pub(crate) fn named_at(&self, name: &str) -> Option<u64> {
-        let Ok(id) = self.guest_named(name) else {
-            return self.named_at_by_events(name);
-        };
-        match (self.state.creation_id(id), self.state.named_at(id)) {
-            (Some(_), Some(exact)) => Some(exact.0),
-            (_, latest) => {
-                let guess = self.named_at_by_events(name)?;
-                Some(latest.map_or(guess, |it| it.0.min(guess)))
-            }
+        match self.guest_named(name) {
+            Ok(id) => self.state.named_at(id).map(|it| it.0),
+            Err(_) => self.named_at_by_events(name),
         }
     }
 
-    /// The same for a group, a service, or a guest without a creation ID.
+    /// The same for a group or a service, which has no creation ID.
     fn named_at_by_events(&self, name: &str) -> Option<u64> {
-        let events = Vec::from_iter(self.state.events.iter());
-        let is_naming = |at: &usize| match events[*at].what {
-            _ if events[*at].name != name => false,
-            EventKind::Created
-            | EventKind::MemberAdded
-            | EventKind::GroupCreated
-            | EventKind::ServiceCreated => true,
-            EventKind::Revised => {
-                let previous = events[..*at]
-                    .iter()
-                    .rfind(|it| it.guest == events[*at].guest);
-                previous.is_none_or(|it| it.name != name)
-            }
-            _ => false,
-        };
+        let events = &self.state.events;
+        let creations = events.iter().filter(|it| {
+            it.name == name
+                && matches!(it.what, EventKind::GroupCreated | EventKind::ServiceCreated)
+        });
         // A full list may have dropped any earlier event.
-        let oldest = (events.len() == EVENTS).then_some(0);
-        let at = (0..events.len()).rfind(is_naming).or(oldest)?;
-        Some(events[at].index.0)
+        let oldest = events.iter().next().filter(|_| events.len() == EVENTS);
+        Some(creations.last().or(oldest)?.index.0)
     }
 
     /// The memory that a guest sees, without its flash and overlays. It is 0 if there is no such guest.
@@ -287,13 +268,10 @@ impl Client {
             self.time_sync_at = self.deadline(TIME_SYNC_INTERVAL);
         }
         let status = reports[source.at()].as_ref().map(|it| &it.status);
-        let (era, mut state) = match previous.filter(|view| status.is_some_and(|it| view.has(it))) {
+        let (era, state) = match previous.filter(|view| status.is_some_and(|it| view.has(it))) {
             Some(view) => (view.era, view.state.clone()),
             None => self.read_state(source)?,
         };
-        // The leader may raise the limits only when an operation needs that, and rehearsals must foresee it.
-        let disks = state.reported_disks(&|board| reports.get(board.at())?.as_ref()?.disk());
-        state.disks.has_raised_limits = disks.has_raised_limits;
         // The source's list of peers must be at least as new as its cluster state.
         if let Some(report) = self.peers(source)? {
             // It may have restarted since its first report, and then shows an earlier state.
@@ -316,12 +294,11 @@ impl Client {
         for (at, report) in reports.iter().enumerate() {
             // A cluster has at most 16 boards, so the index fits.
             let board = BoardId(at as u8);
-            let speaks = report.as_ref().map_or(0, |report| report.status.speaks);
             if let Some(previous) = previous.filter(|_| late.has(board)) {
                 let owned = state.owned_by(board).map(|it| it.0);
                 asleep = asleep | owned.filter(|it| previous.is_asleep(*it)).collect();
-            } else if speaks >= QUERIES_SINCE && state.owned_by(board).next().is_some() {
-                asleep = asleep | self.asleep(board, speaks)?;
+            } else if report.is_some() && state.owned_by(board).next().is_some() {
+                asleep = asleep | self.asleep(board)?;
             }
         }
         tracing::debug!(
@@ -349,20 +326,15 @@ impl Client {
         board: BoardId,
     ) -> Result<(Era, Box<FullClusterState>)> {
         // The protocol sends the following requests to the board that it has asked last.
-        let report = self.peers(board)?;
-        let speaks = report.map_or(0, |report| report.status.speaks);
+        self.peers(board)?;
         let mut state = Box::new(FullClusterState::new());
         let mut from = Cursor::START;
         let mut started = 0;
         while started < MAX_READ_ATTEMPTS {
             started += usize::from(from == Cursor::START);
-            let question = match speaks {
-                SERVICES_SINCE.. => Question::ShowFor {
-                    version: NEWEST,
-                    from,
-                },
-                QUERIES_SINCE => Question::ShowAll { from },
-                _ => Question::Show { from },
+            let question = Question::ShowFor {
+                version: NEWEST,
+                from,
             };
             let Some(Response::Page(head, page)) = self.ask(question, TIMEOUT)? else {
                 return Err(self.nobody_answers());
@@ -404,13 +376,9 @@ fn best_source(
 
 impl Client {
     /// Queries a board's suspended guests; empty if it does not answer.
-    fn asleep(&mut self, board: BoardId, version: u8) -> Result<GuestSet> {
-        let question = match version {
-            SERVICES_SINCE.. => ServiceMessage::AskSuspended {},
-            _ => ServiceMessage::AskAsleep {},
-        };
+    fn asleep(&mut self, board: BoardId) -> Result<GuestSet> {
+        let question = ServiceMessage::AskSuspended {};
         let reported = self.query(board, &question, |message| match message {
-            ServiceMessage::Asleep { guests } => Some(GuestSet::from_bits(guests)),
             ServiceMessage::Suspended { guests } => Some(guests),
             _ => None,
         });

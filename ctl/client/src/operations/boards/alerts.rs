@@ -10,7 +10,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::clock::rfc3339;
-use crate::cluster::connection::REPORTS_SINCE;
 use crate::{Client, ClusterView, Result};
 
 /// An alert of a board.
@@ -79,7 +78,7 @@ impl fmt::Display for Alert {
     }
 }
 
-/// The alerts of all boards and witnesses that answer, also those that have ended. Older releases report none.
+/// The alerts of all boards and witnesses that answer, also those that have ended.
 pub(crate) fn ask_all(client: &mut Client, view: &ClusterView) -> Result<Vec<Alert>> {
     ask_each(client, view, view.state.boards().map(|it| it.0).collect())
 }
@@ -110,7 +109,7 @@ pub(crate) fn waiting_resyncs(
 
 fn ask_each(client: &mut Client, view: &ClusterView, boards: BoardSet) -> Result<Vec<Alert>> {
     let mut all = Vec::new();
-    for board in boards.iter().filter(|it| view.supports(*it, REPORTS_SINCE)) {
+    for board in boards.iter().filter(|it| view.answers(*it)) {
         all.extend(ask(client, board, &view.board_name(board))?.unwrap_or_default());
     }
     Ok(all)

@@ -18,7 +18,6 @@ use crate::base::clock::rfc3339;
 use crate::base::ids::TroubleId;
 use crate::base::ids::identifiers;
 use crate::base::trouble::Trouble;
-use crate::cluster::connection::REPORTS_SINCE;
 use crate::operations::replicas::names_of;
 use crate::{Client, ClusterView, Result};
 
@@ -225,13 +224,13 @@ impl fmt::Display for Damage {
     }
 }
 
-/// What a board has found; `None` if it does not answer, as boards of older releases do not.
+/// What a board has found; `None` if it does not answer.
 pub(crate) fn ask(
     client: &mut Client,
     view: &ClusterView,
     board: BoardId,
 ) -> Result<Option<BoardDamage>> {
-    if !view.supports(board, REPORTS_SINCE) {
+    if !view.answers(board) {
         return Ok(None);
     }
     let mut damage: Option<BoardDamage> = None;

@@ -8,7 +8,6 @@ use cluster_proto::service::diagnostics::{
     Facts, MAX_REQUEST_BYTES, Reply, Request, TREE_PAGE_BYTES,
 };
 use cluster_proto::wire::codec::{Wire as _, Writer, whole};
-use cluster_proto::wire::frame::VERSION_8;
 
 use crate::{Client, Code, Error, Result};
 
@@ -76,16 +75,11 @@ pub(crate) fn unreachable(client: &Client, board: BoardId) -> Error {
 /// A board's facts, and the boot that they belong to.
 ///
 /// # Errors
-/// The board does not answer, or runs an older release.
+/// The board does not answer.
 pub(crate) fn facts(client: &mut Client, board: BoardId) -> Result<(Incarnation, Facts)> {
-    let report = client.peers(board)?;
-    let report = report.ok_or_else(|| unreachable(client, board))?;
-    if report.status.speaks < VERSION_8 {
-        return Err(Code::Unsupported.error(format!(
-            "{} runs an older release without diagnostics: `hearth upgrade` gives it this one",
-            client.board_name(board)
-        )));
-    }
+    client
+        .peers(board)?
+        .ok_or_else(|| unreachable(client, board))?;
     let facts = ask(
         client,
         board,

@@ -8,7 +8,7 @@ use cluster_proto::state::types::{Guest, Membership, Operation, Phase};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::submit::{share_cores, submit};
+use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words;
 use crate::operations::guests::stopping;
@@ -179,7 +179,6 @@ pub(crate) fn start_drain(
     board: BoardId,
     downtime: Option<u16>,
 ) -> Result<()> {
-    let_share_cores(client, board)?;
     let state = client.view()?.state;
     let leaving =
         stopping::containers(&state).filter(|it| state.owned_by(board).any(|owned| owned.0 == it));
@@ -219,14 +218,6 @@ pub(crate) fn shutdown_blockers(view: &ClusterView, board: BoardId) -> Vec<Strin
     }));
     left.extend(returning_voters(view, board));
     left
-}
-
-/// Lets the guests of `board` migrate to boards with fewer cores than they have vCPUs. They are slower there, but would
-/// otherwise be stopped and rebooted.
-fn let_share_cores(client: &mut Client, board: BoardId) -> Result<()> {
-    let view = client.view()?;
-    let mut guests = view.state.owned_by(board);
-    guests.try_for_each(|guest| share_cores(client, &view, guest.0, None, None))
 }
 
 /// Which guests are still on `board`, and what each waits for.

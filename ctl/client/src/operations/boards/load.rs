@@ -5,14 +5,15 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::load::{BoardLoad, LoadHistories};
 use cluster_proto::wire::codec::whole;
 
-use crate::cluster::connection::QUERIES_SINCE;
 use crate::{Client, ClusterView, Result};
 
-/// The boards, without witnesses, that have answered and support queries.
+/// The boards, without witnesses, that have answered.
 pub(crate) fn reporting_boards(view: &ClusterView) -> Vec<BoardId> {
     let boards = view.state.boards().filter(|(_, board)| !board.witness);
-    let tells = |board: &BoardId| view.supports(*board, QUERIES_SINCE);
-    boards.map(|(board, _)| board).filter(tells).collect()
+    boards
+        .map(|(board, _)| board)
+        .filter(|it| view.answers(*it))
+        .collect()
 }
 
 /// Queries a board's load; `None` if it has not taken a sample yet.

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::alerts;
 use crate::{Client, Code, Error, Result};
 
-/// A board that answers other requests, and this many times none for its log, has an older release.
+/// How often a board that answers other requests is asked for its log.
 const ATTEMPTS: usize = 3;
 
 /// A part of a board's log.
@@ -102,7 +102,7 @@ impl Cursor {
 /// Returns the log that a board has kept since it booted.
 ///
 /// # Errors
-/// The name is not a board's, or the board has an older release or does not answer.
+/// The name is not a board's, or the board does not answer.
 pub fn read(client: &mut Client, name: &str) -> Result<LogExcerpt> {
     let excerpt = LogReader::new(client, name)?.read(client)?;
     if excerpt.answers {
@@ -130,8 +130,7 @@ pub fn read_previous(client: &mut Client, name: &str) -> Result<PreviousLog> {
         return Ok(PreviousLog {
             reason: "unknown".into(),
             text: format!(
-                "{board} knows nothing about its previous boot: it is an emulated board that was switched on, or runs \
-                 an older release"
+                "{board} knows nothing about its previous boot: it is an emulated board that was switched on"
             ),
             board,
             ..PreviousLog::default()
@@ -215,10 +214,7 @@ impl LogReader {
                 return Ok(chunk);
             }
         }
-        Err(Code::Unsupported.error(format!(
-            "{} answers, but runs an older release that keeps no log: `hearth upgrade` gives it this one",
-            client.board_name(self.board)
-        )))
+        Ok(None)
     }
 
     /// What the board has written since the last call.

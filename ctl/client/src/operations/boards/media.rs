@@ -6,7 +6,6 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::media::{self, DiskRole, Reply, Request};
 use cluster_proto::wire::codec::whole;
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack::{Size, secret};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -251,17 +250,12 @@ pub(crate) fn ask(client: &mut Client, board: BoardId, request: Request) -> Resu
 /// Has a board look for disks. That starts its USB controller, and writes nothing.
 ///
 /// # Errors
-/// The board does not answer, is a witness, or runs an earlier release.
+/// The board does not answer, or is a witness.
 pub fn attached_disks(client: &mut Client, name: &str) -> Result<AttachedDisks> {
     let board = client.board(name)?;
-    let report = client
+    client
         .peers(board)?
         .ok_or_else(|| unreachable(client, board))?;
-    if report.status.speaks < VERSION_8 {
-        return Err(Code::Unsupported.error(format!(
-            "{name} runs an earlier release, which cannot use USB disks: run `hearth upgrade` first"
-        )));
-    }
     let (id, mut disks) = (secret::random_number().code(Code::Failed)?, Vec::new());
     let (meter, deadline) = (client.meter("scan"), client.deadline(SCAN_TIMEOUT));
     while !deadline.has_passed() {

@@ -51,7 +51,7 @@ pub struct BoardStorage {
     /// The size of the guests' images that the pool should keep, and has no room for.
     #[serde(default)]
     pub unkept_image_bytes: u64,
-    /// Its latency and written bytes. Boards of earlier releases do not report them.
+    /// Its latency and written bytes.
     pub io: Option<DiskIo>,
 }
 
@@ -151,7 +151,7 @@ pub(crate) fn waiting_text(board: &str) -> String {
     format!("it is paused at a write, because the pool of {board} is full: {FREE_SPACE_ADVICE}")
 }
 
-/// Asks for the state of a board's disk. Boards that are silent or predate pools are skipped at no cost.
+/// Asks for the state of a board's disk. A silent board is skipped at no cost.
 pub(crate) fn ask(
     client: &mut Client,
     view: &ClusterView,

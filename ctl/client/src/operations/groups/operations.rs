@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::status::services_of;
-use crate::cluster::connection::{parse_name, require_services, template_name};
+use crate::cluster::connection::{parse_name, template_name};
 use crate::cluster::submit::rehearse;
 use crate::cluster::words;
 use crate::operations::guests::addresses::LearnedAddressTable;
@@ -62,7 +62,6 @@ pub(crate) fn plan_change(
     learned: &LearnedAddressTable,
     request: &GroupRequest,
 ) -> Result<Batch> {
-    require_services(view, "groups")?;
     let planner = Planner {
         outline,
         view,

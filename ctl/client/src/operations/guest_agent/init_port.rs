@@ -8,7 +8,6 @@ use cluster_proto::service::guest_agent::{
     GuestAgentCommand, GuestAgentRequest, GuestAgentStatus, MessagePart, PAGE_BYTES,
 };
 use cluster_proto::state::types::{Origin, Phase};
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_init_protocol::report::{self, Report};
 use hearth_init_protocol::stream::{self, MAX_MESSAGE_BYTES, Reply, Request};
 
@@ -81,7 +80,7 @@ impl InitPort {
     /// # Errors
     /// - [`Code::Conflict`] if the guest does not run, or has rebooted while a command was being started.
     /// - [`Code::NotFound`] if it has been deleted or renamed.
-    /// - [`Code::Busy`] if its init has not started yet, and [`Code::Unsupported`] if its board is too old.
+    /// - [`Code::Busy`] if its init has not started yet.
     /// - [`Code::InvalidRequest`] if the request is too long, and [`Code::Damaged`] if the answer is unreadable.
     /// - [`Code::Timeout`] and [`Code::Cancelled`], after which the request may still have been carried out.
     pub fn exchange(&mut self, client: &mut Client, request: &Request) -> Result<Reply> {
@@ -161,9 +160,6 @@ impl InitPort {
             return Err(
                 Code::Conflict.error(format!("{name} is not running: see `hearth why {name}`"))
             );
-        }
-        if view.report(guest.owner).is_some() && !view.supports(guest.owner, VERSION_8) {
-            return Err(Code::Unsupported.error(format!("the board of {name} runs a release without container guests: run `hearth upgrade` first")));
         }
         let is_fresh = matches!(guest.origin, Origin::Fresh {});
         let is_arriving = guest.phase == Phase::Starting && !is_fresh;

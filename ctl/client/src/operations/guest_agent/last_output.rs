@@ -2,7 +2,6 @@
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
 use cluster_proto::service::{CONSOLE_BYTES, LAST_OUTPUT_BYTES, ServiceMessage};
-use cluster_proto::wire::frame::VERSION_8;
 
 use crate::{Client, ClusterView, Result};
 
@@ -27,7 +26,7 @@ pub fn last_output(
 ) -> Result<Option<LastOutput>> {
     let mut outputs = Vec::new();
     for (id, board) in view.state.boards() {
-        if !board.witness && view.supports(id, VERSION_8) {
+        if !board.witness && view.answers(id) {
             outputs.extend(read(client, id, guest)?);
         }
     }

@@ -20,8 +20,7 @@ pub struct AgentPort {
 }
 
 impl AgentPort {
-    /// Returns `None` unless the guest has the port and is on a board that answers. Boards of earlier releases run no
-    /// such guest.
+    /// Returns `None` unless the guest has the port and is on a board that answers.
     pub fn open(view: &ClusterView, guest: GuestId) -> Result<Option<Self>> {
         let has_port = view.state.machine_options(guest).has_agent_port;
         let board = view

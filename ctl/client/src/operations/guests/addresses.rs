@@ -9,7 +9,6 @@ use cluster_proto::manifest::NicAddress;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::balancing::LearnedAddresses;
 use cluster_proto::wire::codec::whole;
-use cluster_proto::wire::frame::SERVICES_SINCE;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -91,12 +90,12 @@ pub fn is_plausible(address: &IpAddr) -> bool {
 pub(crate) struct LearnedAddressTable(Vec<(GuestId, LearnedAddresses)>);
 
 impl LearnedAddressTable {
-    /// Asks the board of each guest that has a NIC. Boards of earlier releases learn nothing.
+    /// Asks the board of each guest that has a NIC.
     pub(crate) fn ask(client: &mut Client, view: &ClusterView) -> Result<Self> {
         let (mut learned, mut silent) = (Vec::new(), BoardSet(0));
         for (guest, _, state) in view.state.guests() {
             let has_nic = view.state.nics(guest).next().is_some();
-            let answers = view.supports(state.owner, SERVICES_SINCE) && !silent.has(state.owner);
+            let answers = view.answers(state.owner) && !silent.has(state.owner);
             if !has_nic || !view.is_owned(guest) || !answers {
                 continue;
             }
@@ -187,9 +186,7 @@ pub fn of_guest(
     view: &ClusterView,
     guest: GuestId,
 ) -> Result<Vec<GuestAddress>> {
-    let owner = view
-        .owner(guest)
-        .filter(|it| view.supports(*it, SERVICES_SINCE));
+    let owner = view.owner(guest).filter(|it| view.answers(*it));
     let learned = owner.map_or(Ok(None), |it| ask_owner(client, it, guest))?;
     Ok(LearnedAddressTable(Vec::from_iter(learned.map(|it| (guest, it)))).addresses(view, guest))
 }

@@ -4,7 +4,6 @@ use cluster_proto::ids::{GuestId, GuestSet};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::guest_health::{GuestHealthList, Symptom};
 use cluster_proto::wire::codec::whole;
-use cluster_proto::wire::frame::VERSION_8;
 
 use super::silent::ask_owners;
 use crate::base::ids::identifiers;
@@ -68,7 +67,7 @@ impl SymptomId {
     }
 }
 
-/// The symptoms of all guests. Boards of earlier releases report none.
+/// The symptoms of all guests.
 pub(crate) fn ask(client: &mut Client, view: &ClusterView) -> Result<Vec<(GuestId, SymptomId)>> {
     let decode = |message: ServiceMessage<'_>| {
         let ServiceMessage::GuestHealth { guests } = message else {
@@ -82,21 +81,13 @@ pub(crate) fn ask(client: &mut Client, view: &ClusterView) -> Result<Vec<(GuestI
                 .collect(),
         )
     };
-    let mut all = Vec::new();
-    for (board, _) in view
-        .state
-        .boards()
-        .filter(|it| view.supports(it.0, VERSION_8))
-    {
-        all.extend(ask_owners(
-            client,
-            view,
-            Some(board),
-            &ServiceMessage::AskGuestHealth {},
-            decode,
-        )?);
-    }
-    Ok(all)
+    ask_owners(
+        client,
+        view,
+        None,
+        &ServiceMessage::AskGuestHealth {},
+        decode,
+    )
 }
 
 /// The guests that the balancer leaves alone.

@@ -1,7 +1,6 @@
 //! Which images outlast a power cut, and what to say about one that no board holds any more.
 
 use cluster_proto::ids::{BoardSet, GuestId};
-use cluster_proto::service::datasets::GROWTH_SINCE;
 use cluster_proto::state::types::{Digest, Manager, Phase};
 use hearth_pack::FullClusterState;
 
@@ -34,7 +33,7 @@ pub(crate) fn is_durable_without(view: &ClusterView, digest: &Digest, full: Boar
 /// The boards that keep an uploaded image in their pools, or are about to.
 fn keepers(view: &ClusterView, digest: &Digest) -> BoardSet {
     let (state, pools) = (&view.state, view.state.disks.pools);
-    let keep_all: BoardSet = (pools.iter().filter(|it| view.supports(*it, GROWTH_SINCE))).collect();
+    let answering: BoardSet = (pools.iter().filter(|it| view.answers(*it))).collect();
     let record = state.images.iter().find(|it| it.digest == *digest);
     let holders = record.map_or(BoardSet(0), |it| it.holders());
     let mut keepers = BoardSet(0);
@@ -46,8 +45,8 @@ fn keepers(view: &ClusterView, digest: &Digest) -> BoardSet {
         if !holders.is_empty() && state.images_of(id).any(|it| it == digest) {
             // If no holder has a pool, the boards that have one fetch it.
             keepers.0 |= match (holders & pools).is_empty() {
-                true => keep_all.0,
-                false => (holders.0 | replicas) & keep_all.0,
+                true => answering.0,
+                false => (holders.0 | replicas) & answering.0,
             };
         }
     }

@@ -9,7 +9,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::base::ids::identifiers;
-use crate::cluster::connection::QUERIES_SINCE;
 use crate::{Client, ClusterView, Result};
 
 identifiers! {
@@ -63,7 +62,7 @@ pub(crate) fn ask(
     guest: GuestId,
 ) -> Result<Vec<NicStats>> {
     let owner = view.state.guest(guest).map(|guest| guest.owner);
-    let Some(owner) = owner.filter(|owner| view.supports(*owner, QUERIES_SINCE)) else {
+    let Some(owner) = owner.filter(|owner| view.answers(*owner)) else {
         return Ok(Vec::new());
     };
     let counted = client.query(

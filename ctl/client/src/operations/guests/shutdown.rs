@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::lifecycle::{PowerAction, find_for, is_stopped, warnings_for};
 use super::stopping::{Ending, progress};
-use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_asking;
 use crate::cluster::words::duration_text;
@@ -115,11 +114,6 @@ impl Request for ShutdownRequest {
             return Err(
                 Code::Conflict.error(format!("{name} does not run: {}", view.start_advice(guest)))
             );
-        }
-        if !is_stopped(&view, guest) {
-            require_services(&view, "power buttons").map_err(|error| {
-                error.map_message(|why| format!("{why}. {}", self.plug_advice(true)))
-            })?;
         }
         let mut warnings = warnings_for(&view, guest, action);
         let mut symptoms = super::health::ask(client, &view)?.into_iter();
@@ -255,8 +249,8 @@ impl Watch<'_> {
             _ if !request.reboot && is_stopped(view, *id) => Ok(Vec::new()),
             _ if !self.has_begun => Ok(explanation()),
             Some(Ending::NoButton { .. }) if !is_forced => Err(Code::Unsupported.error(format!(
-                "{name} has no power button, because it was started by or beside an earlier release; it gets one when \
-                 it next starts. {}",
+                "{name} has no power button, because it was booted on an older guest machine; it gets one when it \
+                 next starts. {}",
                 request.plug_advice(self.plan.can_react)
             ))),
             Some(Ending::Ignored) if !is_forced => Err(Code::Timeout.error(format!(

@@ -6,7 +6,6 @@ use cluster_proto::service::silent::SilentGuests;
 use cluster_proto::wire::codec::{Reader, Wire as _};
 use hearth_pack::container::MIN_MEMORY_MIB;
 
-use crate::cluster::connection::QUERIES_SINCE;
 use crate::{Client, ClusterView, Result};
 
 /// Queries the silent guests of all boards or of `only` one, with the seconds for which each has run.
@@ -30,8 +29,7 @@ pub(crate) fn ask(
     )
 }
 
-/// Sends a query to each board that owns or keeps guests and supports queries, or to `only` one, and collects the
-/// answers by guest.
+/// Sends a query to each board that owns or keeps guests, or to `only` one, and collects the answers by guest.
 pub(crate) fn ask_owners<T>(
     client: &mut Client,
     view: &ClusterView,
@@ -41,10 +39,9 @@ pub(crate) fn ask_owners<T>(
 ) -> Result<Vec<(GuestId, T)>> {
     let mut all = Vec::new();
     for (board, _) in view.state.boards() {
-        let tells = view.supports(board, QUERIES_SINCE);
         let is_asked = only.is_none_or(|only| only == board);
         let is_its = |guest: GuestId| view.state.replica_writer(guest) == Some(board);
-        if !tells || !is_asked || !view.state.guests().any(|it| is_its(it.0)) {
+        if !view.answers(board) || !is_asked || !view.state.guests().any(|it| is_its(it.0)) {
             continue;
         }
         let reported = client.query(board, question, &answer)?;

@@ -8,13 +8,12 @@ use std::time::Duration;
 use cluster_proto::ids::{GuestId, GuestSet, Index};
 use cluster_proto::limits::{SHUTDOWN_GRACE_S, SHUTDOWN_TIMEOUT_MAX_S};
 use cluster_proto::state::types::{
-    Denied, EventKind, Operation, Outcome, PowerOffAction, Reason, ShutdownMode, Wanted,
+    EventKind, Operation, PowerOffAction, Reason, ShutdownMode, Wanted,
 };
-use cluster_proto::wire::frame::{SERVICES_SINCE, VERSION_10};
 use hearth_pack::FullClusterState;
 
 use super::lifecycle::{RUN_TIMEOUT, is_stopped};
-use crate::cluster::submit::{accepted, submit};
+use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words::{self, duration_text};
 use crate::operations::containers::definition::settings_of;
@@ -64,40 +63,14 @@ impl Stop {
         then: PowerOffAction,
         timeout_s: u16,
     ) -> Result<Self> {
-        let mut boards = view.state.boards().filter_map(|it| view.report(it.0));
-        let request = if boards.all(|it| it.status.speaks >= VERSION_10) {
+        submit(
+            client,
             Operation::Stop {
                 guest,
                 then,
                 timeout_s,
-            }
-        } else if view.state.terms.version >= SERVICES_SINCE && view.is_owned(guest) {
-            Operation::Shutdown {
-                guest,
-                then,
-                timeout_s,
-                force: true,
-            }
-        } else {
-            plug_operation(guest, then)
-        };
-        let mut was_asked = !matches!(request, Operation::Want { .. } | Operation::Restart { .. });
-        let mut outcome = client.propose(request)?;
-        if outcome
-            == (Outcome::Refused {
-                why: Denied::OldRelease,
-            })
-        {
-            was_asked = false;
-            outcome = client.propose(plug_operation(guest, then))?;
-        }
-        accepted(outcome)?;
-        if !was_asked && view.is_owned(guest) {
-            client.note(format!(
-                "the plug of {} is pulled, because a board may run a release that cannot ask it to shut down",
-                view.guest_name(guest)
-            ));
-        }
+            },
+        )?;
         Ok(Self {
             guest,
             since: view.state.index,

@@ -4,11 +4,10 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::Phase;
 
-use crate::cluster::connection::QUERIES_SINCE;
 use crate::{Client, ClusterView, Result};
 
 /// For a guest that has failed and does not run, returns the name of each board that could not start it, with the
-/// reason. Boards of older releases report none.
+/// reason.
 pub(crate) fn ask(
     client: &mut Client,
     view: &ClusterView,
@@ -20,7 +19,7 @@ pub(crate) fn ask(
         return Ok(all);
     }
     for (board, _) in view.state.boards() {
-        if !view.supports(board, QUERIES_SINCE) {
+        if !view.answers(board) {
             continue;
         }
         let question = ServiceMessage::AskUnstarted { guest: id };

@@ -11,7 +11,7 @@ use super::progress::{Downtime, MigrationProgress, with_progress};
 use super::stage::{self, MigrationWatch, Stage};
 use crate::base::clock::Stopwatch;
 use crate::base::ids::ReasonId;
-use crate::cluster::submit::{refusal_code, share_cores};
+use crate::cluster::submit::refusal_code;
 use crate::cluster::wait::wait_until;
 use crate::cluster::words;
 use crate::{Client, ClusterView, Code, Result, Waited};
@@ -137,7 +137,6 @@ fn begin(
         to,
         downtime,
     } = migration;
-    share_cores(client, view, guest, to, None)?;
     let mut watched = MigrationWatch::before_order(view, guest, to);
     let started = client.stopwatch();
     let operation = Operation::Migrate {

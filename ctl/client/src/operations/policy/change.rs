@@ -5,7 +5,7 @@ use cluster_proto::state::types::{CheckProbe, GuestPolicy, Manager, Operation};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Policy, differences, require_support};
+use super::{Policy, differences};
 use crate::cluster::submit::submit;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
@@ -107,13 +107,8 @@ impl Change {
         let (text, policy) = if new == *old {
             (format!("{subject} has these settings already"), None)
         } else {
-            require_support(view)?;
-            let cost = match state.is_version_8() {
-                true => "",
-                false => ". With this, earlier releases can no longer join the cluster",
-            };
             (
-                format!("{subject}: {}{cost}", differences(old, &new).join("; ")),
+                format!("{subject}: {}", differences(old, &new).join("; ")),
                 Some(new),
             )
         };

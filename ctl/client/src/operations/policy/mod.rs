@@ -14,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use toml_edit::Table;
 
 use crate::plan::difference;
-use crate::plan::executor::stale_plan;
 use crate::{ClusterView, Result};
 
 pub use change::{SetPolicyRequest, plan_set_policy};
@@ -176,49 +175,14 @@ pub(crate) fn require_support(view: &ClusterView) -> Result<()> {
     view.require_version(VERSION_8, "`failover_delay`, `check` and `rejoin_grace`")
 }
 
-/// What a new guest with firmware gets unless it names a failover delay.
-pub(crate) struct DefaultDelay {
-    /// `None` if the cluster does not support one.
-    pub delay_ms: Option<u32>,
-    /// The sentence for the plan.
-    pub step: String,
-}
-
-impl DefaultDelay {
-    /// Refuses a choice other than the `planned` one. A plan without steps was shown to nobody.
-    pub fn confirm(planned: &[String], step: Option<&str>) -> Result<()> {
-        // The planned sentence also names a cost if the cluster had yet to use these settings.
-        let is_new =
-            |step: &&str| !planned.is_empty() && !planned.iter().any(|it| it.starts_with(*step));
-        step.filter(is_new)
-            .map_or(Ok(()), |step| Err(stale_plan(step)))
-    }
-
-    pub fn of(view: &ClusterView, guest: &str, is_container: bool) -> Self {
-        let cost = match view.state.is_version_8() {
-            true => "",
-            false if is_container => {
-                ". With a container, earlier releases can no longer join this cluster"
-            }
-            false => {
-                ". Earlier releases can then no longer join this cluster; a delay of 0 avoids that"
-            }
-        };
-        match require_support(view) {
-            Ok(()) => Self {
-                delay_ms: Some(FIRMWARE_DELAY_MS),
-                step: format!(
-                    "{guest} gets a `failover_delay` of {}: it waits that long for a lost board before it reboots \
-                     on another (with a local volume, until that board returns){cost}",
-                    time_text(FIRMWARE_DELAY_MS)
-                ),
-            },
-            Err(why) => Self {
-                delay_ms: None,
-                step: format!("{guest} gets no `failover_delay` ({why})"),
-            },
-        }
-    }
+/// The failover delay of a new guest that names none, and the sentence for the plan.
+pub(crate) fn default_delay(guest: &str) -> (u32, String) {
+    let step = format!(
+        "{guest} gets a `failover_delay` of {}: it waits that long for a lost board before it reboots on another \
+         (with a local volume, until that board returns)",
+        time_text(FIRMWARE_DELAY_MS)
+    );
+    (FIRMWARE_DELAY_MS, step)
 }
 
 /// The note of `hearth why` on a guest's failover delay.
@@ -241,32 +205,4 @@ pub(crate) fn delay_note(view: &ClusterView, id: GuestId) -> Option<String> {
 /// Gives a table a key, if there is a value for it.
 pub(crate) fn set(table: &mut Table, key: &str, optional: Option<impl Into<toml_edit::Value>>) {
     table.extend(optional.map(|it| (key, toml_edit::value(it))));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::testing::{BETA, Scene};
-
-    #[test]
-    fn the_default_delay_shuts_no_board_out() {
-        let mut scene = Scene::new();
-        scene.pack([1; 3]);
-        assert_eq!(
-            DefaultDelay::of(&scene.0, "nas", false).delay_ms,
-            Some(10_000)
-        );
-        scene.0.state.terms.version = 7;
-        scene.0.reports[BETA.at()].as_mut().unwrap().status.speaks = 7;
-        for reason in ["beta runs an earlier release", "no answer from beta"] {
-            let DefaultDelay { delay_ms, step } = DefaultDelay::of(&scene.0, "nas", false);
-            assert!(delay_ms.is_none() && step.contains(reason), "{step}");
-            scene.0.reports[BETA.at()] = None;
-        }
-        scene.0.state.terms.version = VERSION_8;
-        assert_eq!(
-            DefaultDelay::of(&scene.0, "nas", false).delay_ms,
-            Some(10_000)
-        );
-    }
 }

@@ -18,7 +18,6 @@ use cluster_proto::state::types::{Operation, ShutdownStage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_for;
 use crate::cluster::words::duration_text;
@@ -74,7 +73,7 @@ pub struct ClusterShutdownPlan(Planned<ClusterShutdownRequest>);
 /// Plans to shut the cluster down.
 ///
 /// # Errors
-/// A time is out of range, a board has an earlier release, the boards are halting already, or there is no leader.
+/// A time is out of range,  the boards are halting already, or there is no leader.
 pub fn plan_shutdown(
     client: &mut Client,
     request: &ClusterShutdownRequest,
@@ -130,12 +129,6 @@ impl Request for ClusterShutdownRequest {
                 .ok_or_else(|| out_of_range("the time until boards wake", 1, WAKE_AFTER_MAX_S))
         });
         let wake_after_s = wake_after_s.transpose()?;
-        match require_services(&view, "shutdowns of the whole cluster") {
-            // A battery does not wait for a board that is down. The others may have heard its release, and refuse
-            // if not.
-            Err(error) if error.code == Code::Unreachable => {}
-            checked => checked?,
-        }
         check_not_halting(&view)?;
         // Whoever hurries a UPS's shutdown must not leave the boards off by accident.
         let wake_after_s = wake_after_s.or_else(|| view.state.cluster_shutdown?.wake_after_s);

@@ -67,7 +67,7 @@ fn losses(view: &ClusterView, full: BoardSet) -> Vec<String> {
     let state = &view.state;
     let has_disk = |board: BoardId| {
         let disk = view.report(board).and_then(|it| it.disk());
-        disk.is_some_and(|it| it.has_pool || it.has_extents)
+        disk.is_some_and(|it| it.has_pool)
     };
     let mut voters = state.boards().filter(|it| it.1.votes);
     if !voters.any(|(id, it)| it.witness || has_disk(id)) {

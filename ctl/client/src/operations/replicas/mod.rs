@@ -14,9 +14,8 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
 use cluster_proto::placement::Verdict;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
-use cluster_proto::state::types::{self, Phase, ReplicaObstacle, Wanted};
+use cluster_proto::state::types::{self, Phase, ReplicaObstacle};
 use cluster_proto::wire::codec::whole;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -247,15 +246,13 @@ pub(crate) fn awaited_members(view: &ClusterView, id: GuestId) -> Option<String>
 /// Whether a guest runs, but its owner has yet to establish an in-sync set. A resync of every other copy follows.
 pub(crate) fn awaits_first_resync(view: &ClusterView, id: GuestId) -> bool {
     // After a change of the guest's volumes, the set has no sizes until an owner has checked its members.
-    let is_unchecked = view.state.is_version_9()
-        && view
-            .state
-            .replicas(id)
-            .is_some_and(|it| it.sizes.is_empty());
+    let is_unchecked = view
+        .state
+        .replicas(id)
+        .is_some_and(|it| it.sizes.is_empty());
     view.state.guest(id).is_some_and(|guest| {
-        // An earlier release does that only when the guest uses its disk, which may be never.
         guest.phase == Phase::Running
-            && view.supports(guest.owner, POOLS_SINCE)
+            && view.answers(guest.owner)
             && is_member(view, guest.owner)
             && (is_unchecked || !view.state.in_sync(id).has(guest.owner))
     })
@@ -297,7 +294,7 @@ pub(crate) fn degraded(view: &ClusterView, id: GuestId) -> Option<String> {
         let set = view.state.replicas(id)?;
         let others = board_names(view, set.boards.without(view.owner(id)?));
         // Boards report missing volumes only for a guest that has no owner.
-        let advice = match set.in_sync.is_empty() && view.state.is_version_9() {
+        let advice = match set.in_sync.is_empty() {
             true => format!(
                 ". If that lasts, run `hearth guest stop {} --wait`: `hearth status` then shows what is in the way",
                 view.guest_name(id)
@@ -404,12 +401,10 @@ pub fn wait_in_sync(
         let Ok(view) = client.view() else { continue };
         let known = view.state.replicas(id).filter(|it| it.boards.has(board));
         let is_kept = view.state.is_kept_by_boards(id);
-        let can_resync =
-            |it: &&types::Guest| it.wanted == Wanted::Running || view.state.is_version_9();
-        let guest = view.state.guest(id).filter(can_resync);
+        let guest = view.state.guest(id);
         let why = match (known, guest, view.state.obstacle(id, board)) {
             (Some(_), ..) if view.state.in_sync(id).has(board) => return Ok(Waited::Complete),
-            (_, None, _) => "the guest was stopped",
+            (_, None, _) => "the guest was deleted",
             (None, ..) if is_known => "its copy was dropped (`hearth events`)",
             (_, _, Some(why)) => obstacle_text(why),
             _ if !is_member(&view, board) => "it is out of the cluster",

@@ -13,7 +13,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::ports::Port;
-use crate::cluster::connection::{parse_name, require_services};
+use crate::cluster::connection::parse_name;
 use crate::cluster::words;
 use crate::operations::guests::addresses::LearnedAddressTable;
 use crate::plan::batch::Batch;
@@ -85,7 +85,6 @@ pub(crate) fn plan_create_by(
     request: &ServiceRequest,
     manager: Option<Manager>,
 ) -> Result<Batch> {
-    require_services(view, "services")?;
     let ServiceRequest {
         name,
         address,

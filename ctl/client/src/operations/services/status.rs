@@ -7,7 +7,6 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::balancing::{BackendReport, CheckFailure, ServiceReport};
 use cluster_proto::state::types::{Backends, Phase, Service, Wanted};
 use cluster_proto::wire::codec::whole;
-use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_pack::written;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -129,10 +128,7 @@ impl ServiceReports {
             let guests = state.backends(service) | entry.draining;
             let owners = guests.iter().filter_map(|guest| view.owner(guest));
             let boards: BoardSet = owners.chain(state.announcer(service)).collect();
-            for board in boards
-                .iter()
-                .filter(|it| view.supports(*it, SERVICES_SINCE))
-            {
+            for board in boards.iter().filter(|it| view.answers(*it)) {
                 let report = client.query(
                     board,
                     &ServiceMessage::AskService { service },

@@ -15,7 +15,7 @@ const EVERYTHING: &str = "commands, consoles, the log, and guests' memory and di
 /// What a board encrypts, by its own report or else by that of a board which hears it.
 pub(crate) fn of_board(view: &ClusterView, board: BoardId) -> EncryptionId {
     let support = match view.report(board) {
-        Some(report) => Some(reported(report, board).unwrap_or(Support::OlderRelease)),
+        Some(report) => reported(report, board),
         None => (view.reports.iter().flatten()).find_map(|report| reported(report, board)),
     };
     support.map_or(EncryptionId::Unknown, Into::into)
@@ -34,12 +34,11 @@ pub(crate) fn has_other_setting(view: &ClusterView, board: BoardId, is_wanted: b
 fn reported(report: &BoardReport, board: BoardId) -> Option<Support> {
     let sets = report.notes.iter().find_map(|note| match *note {
         Note::Encryption {
-            older,
             lacks_entropy,
             messages,
             streams,
+            ..
         } => Some([
-            (older, Support::OlderRelease),
             (lacks_entropy, Support::LacksEntropy),
             (messages, Support::Messages),
             (streams, Support::Streams),
@@ -74,12 +73,6 @@ impl ClusterStatus {
             let names: Vec<_> = boards.map(|it| it.name.as_str()).collect();
             (!names.is_empty()).then(|| names.join(", "))
         };
-        let older = boards_with(EncryptionId::OlderRelease).map(|names| {
-            format!(
-                "{names}: an earlier release cannot encrypt, so {EVERYTHING} travel to and from it in the clear \
-                 (`hearth upgrade`)"
-            )
-        });
         let without_entropy = boards_with(EncryptionId::LacksEntropy).map(|names| match is_wanted {
             true => missing_seed(&names),
             false => format!(
@@ -96,9 +89,6 @@ impl ClusterStatus {
                       `encrypt = false`"
                 .into(),
         });
-        [older, without_entropy, streams]
-            .into_iter()
-            .flatten()
-            .collect()
+        without_entropy.into_iter().chain(streams).collect()
     }
 }

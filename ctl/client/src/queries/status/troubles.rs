@@ -8,7 +8,7 @@ use super::{BoardStatus, ClusterStatus, Quorum};
 use crate::base::clock::rough_duration;
 use crate::base::ids::{BoardState, TroubleId};
 use crate::base::trouble::{SubjectId, Trouble};
-use crate::cluster::connection::{ClusterTime, QUERIES_SINCE};
+use crate::cluster::connection::ClusterTime;
 use crate::cluster::words;
 use crate::operations::guests::checks;
 use crate::operations::power;
@@ -185,17 +185,6 @@ pub(super) fn outage_note(view: &ClusterView) -> Option<String> {
 
 /// A note if the time with which the cluster dates its events is missing or wrong.
 pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<String> {
-    let older = view.reports.iter().position(|report| {
-        let status = report.as_ref().map(|report| &report.status);
-        status.is_some_and(|status| status.speaks < QUERIES_SINCE)
-    });
-    if let Some(older) = older {
-        // A cluster has at most 16 boards, so the index fits.
-        let name = view.board_name(BoardId(older as u8));
-        return Some(format!(
-            "{name} runs an older release, so events have no timestamps until it is upgraded"
-        ));
-    }
     let ClusterTime { source, ahead_ms } = status.clock?;
     let Some(source) = source else {
         return Some(

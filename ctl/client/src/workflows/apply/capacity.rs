@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, GuestSet};
-use cluster_proto::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES};
 use cluster_proto::placement::{Choice, Verdict, choose, verdict};
 use cluster_proto::state::types::{Image, Phase, Wanted};
 use hearth_pack::FullClusterState;
@@ -13,29 +12,6 @@ use super::step::{Change, Step};
 use crate::cluster::standalone::find_guest;
 use crate::operations::volumes::provision::ChosenBoards;
 use crate::{ClusterView, Code, Result};
-
-/// Refuses a configuration that exceeds the base limits while they apply, and names the boards that are the reason.
-pub fn check_limits(view: &ClusterView, wanted: &FullClusterState) -> Result<()> {
-    if view.state.disks.has_raised_limits || !wanted.disks.has_raised_limits {
-        return Ok(());
-    }
-    let obstacles = view.state.boards().filter_map(|(id, board)| {
-        let why = match view.report(id).map(|it| it.disk()) {
-            None => "does not answer",
-            Some(None) => "runs an earlier release (`hearth upgrade`)",
-            Some(Some(disk)) if disk.has_extents => {
-                "has a disk with extents (`hearth volume convert`)"
-            }
-            Some(Some(_)) => return None,
-        };
-        Some(format!("\n  {} {why}", board.name))
-    });
-    Err(Code::NoSpace.error(format!(
-        "this cluster still holds at most {BASE_GUESTS} guests, {BASE_VOLUMES} disks and {BASE_REPLICAS} replicas a \
-         board, and the configuration has more. Nothing was changed. The limits stay while:{}",
-        obstacles.collect::<String>()
-    )))
-}
 
 /// Refuses changes that would leave a guest without a board. One that is restarted now must fit beside the others; for
 /// any other it is enough that it would fit an empty board.
@@ -200,8 +176,6 @@ fn place(view: &ClusterView, state: &mut FullClusterState, id: GuestId) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use cluster_proto::state::types::DiskSummary;
-    use cluster_proto::wire::note::Note;
 
     use super::*;
     use crate::testing::{ALPHA, BETA, GAMMA, Scene, WEB};
@@ -235,32 +209,6 @@ mod tests {
         let gamma = "gamma has 2000 MiB of memory left, and the guest and its images need 2100";
         assert!(refused.contains("Nothing was changed"), "{refused}");
         assert!(refused.contains(gamma), "{refused}");
-    }
-
-    #[test]
-    fn a_configuration_beyond_the_base_limits_names_what_keeps_them() {
-        let (mut now, mut goal) = (Scene::new(), Scene::new());
-        goal.0.state.disks.has_raised_limits = true;
-        now.pack([1; 3]);
-        for (board, has_extents) in [(ALPHA, false), (BETA, true)] {
-            let disk = DiskSummary {
-                has_extents,
-                ..DiskSummary::default()
-            };
-            now.0.reports[board.at()]
-                .as_mut()
-                .unwrap()
-                .notes
-                .push(Note::Disk { disk });
-        }
-        let text = check_limits(&now.0, &goal.0.state).unwrap_err().message;
-        assert!(
-            text.contains(":\n  beta has a disk with extents")
-                && text.contains("gamma runs an earlier"),
-            "{text}"
-        );
-        now.0.state.disks.has_raised_limits = true;
-        assert!(check_limits(&now.0, &goal.0.state).is_ok());
     }
 
     #[test]

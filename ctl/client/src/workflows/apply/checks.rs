@@ -2,7 +2,6 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::pinned_by_volume;
-use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::state::types::VolumeKind;
 use hearth_pack::FullClusterState;
 
@@ -12,7 +11,7 @@ use crate::operations::protection::volume_conflict;
 use crate::operations::replicas::{self, board_names, names_of};
 use crate::operations::volumes::provision::Absent;
 use crate::plan::executor::refusal;
-use crate::{ClusterView, Code, Error, Result};
+use crate::{ClusterView, Code, Result};
 
 /// The board of a guest's local volumes, if they are to get a second copy while the guest may not run there.
 fn moved_home(
@@ -111,11 +110,6 @@ pub fn check_volumes(view: &ClusterView, found: &[Change], absent: &[Absent]) ->
     ))
 }
 
-/// Adds the way out to a refusal of keys that not every board is known to support. That board may be the one to remove.
-pub(super) fn advise_two_steps(error: Error) -> Error {
-    error.map_message(|why| format!("{why}. To apply other changes first, such as removing a board, leave these keys out for now"))
-}
-
 /// Checks that the boards to be removed will hold no guest's volume by then. The cluster would refuse that too, but
 /// only after the board has been drained.
 pub fn check_removed_boards(view: &ClusterView, found: &[Change]) -> Result<()> {
@@ -181,7 +175,6 @@ pub(crate) fn can_take_copy(view: &ClusterView, guest: GuestId, board: BoardId) 
     let disk = view.report(board).and_then(|it| it.disk());
     view.state.tenure(board).0 != 0
         && allowed.is_some_and(|it| it.is_empty() || it.has(board))
-        // Earlier releases do not report their disks.
-        && disk.map_or(!view.supports(board, POOLS_SINCE), |it| it.has_pool || it.has_extents)
+        && disk.is_some_and(|it| it.has_pool)
         && view.state.board(board).is_some_and(|it| !it.witness)
 }

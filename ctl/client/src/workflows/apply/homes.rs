@@ -5,7 +5,6 @@
 
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::Operation;
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack::{self as pack, FullClusterState};
 
 use crate::ClusterView;
@@ -21,9 +20,6 @@ pub fn adopt_present_boards(
     unbound: &UnboundGuests,
 ) -> Vec<Operation> {
     let mut operations = Vec::new();
-    if !view.can_use(VERSION_8) {
-        return operations;
-    }
     let state = &mut view.state;
     for ((slot, ..), planned) in wanted.guests().zip(&plan.guests) {
         let mut names = [&planned.guest.name].into_iter().chain(&planned.former);
@@ -34,8 +30,6 @@ pub fn adopt_present_boards(
             && let Some(board) =
                 pinned_by_volume(wanted, slot).filter(|it| state.board(*it).is_some())
             && state.current_home(guest, board) != present
-            // Earlier releases would send a pending successor back to the board of the former table.
-            && (state.is_version_9() || state.successor(guest).is_none())
         {
             let operation = Operation::DescribeHome { guest, board };
             // A rehearsal also advances the log, which the view must not do.

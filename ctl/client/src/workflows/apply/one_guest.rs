@@ -5,7 +5,6 @@ use std::time::Duration;
 use cluster_proto::ids::{GuestId, GuestSet};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{GuestSpec, Image, Manager, Operation};
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack as pack;
 use hearth_pack::FullClusterState;
 
@@ -92,9 +91,6 @@ impl GuestChanges {
     ) -> Result<Self> {
         let manager = view.state.manager(guest);
         let mut wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
-        if wanted.machine_options(ONLY_GUEST).bus.vacant() != 0 {
-            view.require_version(VERSION_8, "gaps between a guest's PCI addresses")?;
-        }
         keep_dependencies(&view.state, guest, &mut wanted)?;
         let mut changes = guest_changes(client, view, &plan, &wanted, manager)?;
         changes.retain(|it| restart || !matches!(it.step, Step::Replace { by: Some(_), .. }));

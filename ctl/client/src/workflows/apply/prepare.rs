@@ -5,20 +5,17 @@ use std::time::Duration;
 use cluster_proto::guest_from_manifest::device_spec_of;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::state::types::{Manager, Operation, Wanted};
-use cluster_proto::wire::frame::VERSION_6;
 use hearth_common::source::Source;
 use hearth_pack as pack;
 use hearth_pack::{FullClusterState, Lock};
 
-use super::capacity::{check_capacity, check_limits};
+use super::capacity::check_capacity;
 use super::changes::{Goal, changes};
-use super::checks::{
-    advise_two_steps, check_data, check_protection, check_removed_boards, check_volumes,
-};
+use super::checks::{check_data, check_protection, check_removed_boards, check_volumes};
 use super::homes::adopt_present_boards;
 use super::managers::{may_take, unmanaged};
 use super::rehearsal::rehearsed;
-use super::report::{self, boards_where, manual_steps, misplaced, outdated_packages};
+use super::report::{self, manual_steps, misplaced, outdated_packages};
 use super::runner::Executor;
 use super::step::{Change, Step};
 use super::types::{Applied, ApplyRequest};
@@ -32,7 +29,6 @@ use crate::operations::groups::{member_losses, scaling_loss};
 use crate::operations::guests::stopping;
 use crate::operations::load::{check_with_lock, load_configuration};
 use crate::operations::lock;
-use crate::operations::policy;
 use crate::operations::templates;
 use crate::operations::volumes::disks::is_to_run;
 use crate::operations::volumes::provision::{
@@ -87,10 +83,6 @@ impl<'a> Prepared<'a> {
             plan = check_with_lock(client, &source, &lock)?;
         }
         let wanted = plan.first_cluster_state().code(Code::InvalidRequest)?;
-        if replaced.is_none() && !plan.containers().is_empty() {
-            containers::templates::require_support(&view).map_err(advise_two_steps)?;
-        }
-        check_limits(&view, &wanted)?;
         let unbound = UnboundGuests::read(&Source::read(&client.config().path)?.text);
         let homes = match replaced {
             None => adopt_present_boards(&mut view, (&plan, &wanted), &unbound),
@@ -129,9 +121,6 @@ impl<'a> Prepared<'a> {
             postpone_restarts(&view, &mut volumes, &mut changes);
         }
         if replaced.is_none() {
-            if wanted.is_version_8() {
-                policy::require_support(&view).map_err(advise_two_steps)?;
-            }
             let encrypt = plan.settings.encrypt;
             if (view.state.boards()).any(|(board, _)| has_other_setting(&view, board, encrypt)) {
                 volumes.notes.push(format!(
@@ -190,7 +179,6 @@ impl<'a> Prepared<'a> {
 
     fn check(&self, client: &mut Client) -> Result<()> {
         let (view, wanted, changes) = (&self.view, &self.wanted, &self.changes);
-        check_releases(client, view)?;
         check_capacity(
             view,
             wanted,
@@ -462,15 +450,4 @@ pub(super) fn compare(
     Ok(changes(&view.state, &goal, &|guest| {
         device_specs.get(&guest).cloned()
     }))
-}
-
-/// Checks that all boards know the log commands that `apply` uses.
-fn check_releases(client: &Client, view: &ClusterView) -> Result<()> {
-    match boards_where(client, view, |status| status.speaks < VERSION_6) {
-        None => Ok(()),
-        Some(old) => Err(Code::Unsupported.error(format!(
-            "{old}: of an older release, which cannot be changed while it runs. Start \
-             all boards from the present image first"
-        ))),
-    }
 }

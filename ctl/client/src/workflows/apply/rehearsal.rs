@@ -5,23 +5,20 @@ use cluster_proto::ids::{GroupId, GuestId};
 use cluster_proto::limits::{GROUPS, SERVICE_MEMORY_MIB, SERVICES};
 use cluster_proto::placement::lacks_service_memory;
 use cluster_proto::state::types::{Backends, Operation, Phase, Protection, Wanted};
-use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_pack as pack;
 use hearth_pack::{AddressMap, Claim, FullClusterState, GuestFiles, has_port};
 
 use super::machine::configured_dependencies;
 use super::step::{Change, Step, not_configured};
 use super::{groups, services};
-use crate::cluster::connection::{require_services, successor_name};
+use crate::cluster::connection::successor_name;
 use crate::cluster::standalone::find_guest;
 use crate::cluster::submit::rehearse;
 use crate::plan::executor::refusal;
-use crate::workflows::create::entry::{
-    GUEST_KEYS, Purpose, check_addresses, check_name, newer_keys, rehearse_guest,
-};
+use crate::workflows::create::entry::{Purpose, check_addresses, check_name, rehearse_guest};
 use crate::{ClusterView, Code, Error, Result, WithCode as _};
 
-/// The changes in an order that works. A cluster without addresses, groups or services has nothing that could clash.
+/// The changes in an order that works.
 pub fn rehearsed(
     view: &ClusterView,
     plan: &pack::Plan,
@@ -29,21 +26,6 @@ pub fn rehearsed(
     found: Vec<Change>,
     restart: bool,
 ) -> Result<Vec<Change>> {
-    if view.state.terms.version < SERVICES_SINCE {
-        if wanted.terms.version < SERVICES_SINCE {
-            return Ok(found);
-        }
-        let what = match (&plan.services[..], &plan.groups[..]) {
-            ([_, ..], _) => "services",
-            (_, [_, ..]) => "groups",
-            _ if plan.guests.iter().any(|it| !it.after.is_empty()) => "guests with `after`",
-            _ => plan
-                .machines()
-                .find_map(|it| newer_keys(&it.guest))
-                .unwrap_or(GUEST_KEYS),
-        };
-        require_services(view, what).map_err(super::checks::advise_two_steps)?;
-    }
     let rehearsal = Rehearsal {
         state: view.state.clone(),
         plan,

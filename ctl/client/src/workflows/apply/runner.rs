@@ -219,7 +219,6 @@ impl Executor<'_> {
 
     fn revise(&mut self, guest: GuestId, name: &str) -> Result<()> {
         let slot = self.configured_slot(name)?;
-        // These operations shut out boards of earlier releases, so they are sent only when needed.
         let now = self.client.view()?.state;
         let (set, manager) = (self.wanted.prefer_apart(slot), self.manager);
         if now.prefer_apart(guest) != set {

@@ -17,7 +17,6 @@ use hearth_init_protocol::share::Share;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::{rehearse, submit};
 use crate::operations::containers::definition::settings_of;
@@ -175,7 +174,6 @@ fn inherited_access(client: &mut Client, original: &GuestVolumes) -> Result<Opti
 fn prepare(client: &mut Client, request: &CloneRequest) -> Result<Prepared> {
     let original = GuestVolumes::query(client, &request.guest)?;
     client.permit(&original.view, original.guest, Use::Copy)?;
-    require_services(&original.view, "clones")?;
     let mut definition = CloneDefinition::new(client, &original, request)?;
     let volumes = (!original.volumes.is_empty() || request.snapshot.is_some())
         .then(|| {

@@ -4,7 +4,7 @@ use cluster_proto::guest_from_manifest::{
     default_device_spec, device_spec_of, guest_spec, guest_volume, replica_rules,
 };
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::manifest::{Guest, Image, ImageNumber, MachineOptions, addresses_of};
+use cluster_proto::manifest::{Guest, Image, ImageNumber, addresses_of};
 use cluster_proto::state::types::{
     self, Digest, GuestPolicy, GuestSpec, Manager, Name, Operation, Protection, ReplicaRules,
     Volume, VolumeOptionList, Wanted,
@@ -17,20 +17,6 @@ use crate::cluster::submit::{rehearse, submit};
 use crate::operations::volumes::provision::ChosenBoards;
 use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Result};
-
-/// The keys of a guest that boards of earlier releases do not support.
-pub const GUEST_KEYS: &str = "guests' addresses and `prefer_apart`";
-
-/// What a guest uses that boards of earlier releases do not support, as a plural.
-pub fn newer_keys(guest: &Guest) -> Option<&'static str> {
-    if guest.machine.has_firmware() {
-        Some("guests with firmware")
-    } else if guest.machine != MachineOptions::KERNEL {
-        Some("`virtio`, `on_poweroff` and `agent`")
-    } else {
-        (guest.prefer_apart != 0 || !addresses_of(&guest.nics).is_empty()).then_some(GUEST_KEYS)
-    }
-}
 
 /// What a guest is created for.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -238,7 +224,6 @@ impl<'a> GuestEntry<'a> {
                 board: described_home,
             })?;
         }
-        // Boards of older releases do not know the following commands, so each is sent only when needed.
         if gear != default_gear {
             submit(Operation::Equip { guest, gear })?;
         }
@@ -264,8 +249,7 @@ impl<'a> GuestEntry<'a> {
         if set != 0 && replaces.is_none() {
             submit(Operation::PreferApart { guest, set })?;
         }
-        // Even an empty policy raises the cluster to version 8, before which a container gets no orderly stop.
-        if self.guest.is_container() || (self.policy != GuestPolicy::NONE && replaces.is_none()) {
+        if self.policy != GuestPolicy::NONE && replaces.is_none() {
             let policy = self.policy.clone();
             submit(Operation::SetPolicy { guest, policy })?;
         }

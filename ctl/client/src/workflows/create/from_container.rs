@@ -132,7 +132,6 @@ impl Request for ContainerGuestRequest {
     type Output = CreatedFromImage;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {
-        templates::require_support(&client.view()?)?;
         if self.env_file.is_some() && !self.secrets.0.is_empty() {
             return Err(refusal(
                 Code::InvalidRequest,
@@ -176,9 +175,9 @@ impl Request for ContainerGuestRequest {
         &self,
         client: &mut Client,
         (prepared, _): Self::Found,
-        approved: &Effects,
+        _: &Effects,
     ) -> Result<CreatedFromImage> {
-        let created = prepared.run(client, approved, self.wait)?;
+        let created = prepared.run(client, self.wait)?;
         let guest = &self.name;
         for project in self.projects() {
             let name = project.name();

@@ -28,7 +28,7 @@ use crate::operations::firmware::pins;
 use crate::operations::guests::lost_images::is_durable;
 use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::load::{check_known, load_guest};
-use crate::operations::policy::{DefaultDelay, Policy};
+use crate::operations::policy::{Policy, default_delay};
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_name};
 use crate::operations::volumes::provision::Provision;
@@ -176,9 +176,9 @@ impl Request for ImageGuestWithPolicy {
         &self,
         client: &mut Client,
         prepared: Prepared,
-        approved: &Effects,
+        _: &Effects,
     ) -> Result<CreatedFromImage> {
-        prepared.run(client, approved, self.guest.wait)
+        prepared.run(client, self.guest.wait)
     }
 }
 
@@ -213,8 +213,9 @@ impl Prepared {
         let disks = disks(client, &view, &[])?;
         let mut delay_step = None;
         if policy.failover_delay_ms.is_none() {
-            let default = DefaultDelay::of(&view, name, container.is_some());
-            (policy.failover_delay_ms, delay_step) = (default.delay_ms, Some(default.step));
+            let (delay_ms, step) = default_delay(name);
+            policy.failover_delay_ms = Some(delay_ms);
+            delay_step = Some(step);
         }
         let defaults = Defaults {
             client,
@@ -281,10 +282,8 @@ impl Prepared {
     pub(super) fn run(
         mut self,
         client: &mut Client,
-        approved: &Effects,
         wait: Option<Wait>,
     ) -> Result<CreatedFromImage> {
-        DefaultDelay::confirm(&approved.steps, self.delay_step.as_deref())?;
         client.notes(&self.volumes.notes);
         let mut begun = BegunVolumes::default();
         let guest = self.create(client, &mut begun).inspect_err(|_| {

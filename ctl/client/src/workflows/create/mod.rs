@@ -25,14 +25,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::DocumentMut;
 
-use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::containers;
 use crate::operations::guests::lifecycle::wait_running;
 use crate::operations::guests::stopping::record_timeouts;
 use crate::operations::load::load_guest;
-use crate::operations::policy::{self, DefaultDelay};
+use crate::operations::policy::default_delay;
 use crate::operations::volumes::provision::{
     Configured, Growth, Provision, Scope, UnboundGuests, create_missing, survey,
 };
@@ -40,9 +39,7 @@ use crate::operations::why::{self, GuestExplanation};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result, Wait};
-use entry::{
-    GuestEntry, Purpose, check_addresses, check_new_name, newer_keys, rehearse_guest, spec_of,
-};
+use entry::{GuestEntry, Purpose, check_addresses, check_new_name, rehearse_guest, spec_of};
 use images::{upload_images, upload_target};
 
 pub use from_container::{ContainerGuestRequest, plan_from_container};
@@ -113,7 +110,7 @@ impl Request for CreateGuestRequest {
         Ok((effects, prepared))
     }
 
-    fn run(&self, client: &mut Client, found: Prepared, approved: &Effects) -> Result<Created> {
+    fn run(&self, client: &mut Client, found: Prepared, _: &Effects) -> Result<Created> {
         let Prepared {
             view,
             files,
@@ -122,7 +119,6 @@ impl Request for CreateGuestRequest {
             policy,
             delay_step,
         } = found;
-        DefaultDelay::confirm(&approved.steps, delay_step.as_deref())?;
         client.notes(notes);
         client.notes(delay_step);
         for effect in &volumes.effects {
@@ -198,12 +194,12 @@ fn prepare(client: &mut Client, request: &CreateGuestRequest) -> Result<Prepared
     };
     let (files, mut policy, notes) = load_guest(client, source, None)?;
     let view = client.view()?;
-    check_guest(client, &view, &files.guest, &policy)?;
+    check_guest(client, &view, &files.guest)?;
     let mut delay_step = None;
     if files.guest.machine.has_firmware() && !names_delay(&request.table) {
-        let default = DefaultDelay::of(&view, files.guest.name.as_str(), false);
-        policy.failover_delay_ms = default.delay_ms.unwrap_or(0);
-        delay_step = Some(default.step);
+        let (delay_ms, step) = default_delay(files.guest.name.as_str());
+        policy.failover_delay_ms = delay_ms;
+        delay_step = Some(step);
     }
     let volumes = volumes_for(client, &view, &files, &request.table)?;
     Ok(Prepared {
@@ -225,21 +221,9 @@ fn names_delay(table: &str) -> bool {
         .is_some()
 }
 
-/// Checks that the boards support a new guest, and that its name, UUID and addresses are free.
-fn check_guest(
-    client: &Client,
-    view: &ClusterView,
-    guest: &Guest,
-    policy: &GuestPolicy,
-) -> Result<()> {
+/// Checks that a new guest's name, UUID and addresses are free.
+fn check_guest(client: &Client, view: &ClusterView, guest: &Guest) -> Result<()> {
     check_new_name(&view.state, guest.name.as_str())?;
-    if guest.is_container() {
-        containers::templates::require_support(view)?;
-    }
-    newer_keys(guest).map_or(Ok(()), |what| require_services(view, what))?;
-    if *policy != GuestPolicy::NONE {
-        policy::require_support(view)?;
-    }
     let has_uuid = |id| {
         guest.machine.has_firmware() && view.state.machine_options(id).uuid == guest.machine.uuid
     };

@@ -16,7 +16,7 @@ use crate::cluster::connection::parse_name;
 use crate::cluster::paths::path_text;
 use crate::cluster::words::listed;
 use crate::operations::lock;
-use crate::operations::policy::{Policy, require_support, set};
+use crate::operations::policy::{Policy, set};
 use crate::operations::replicas::{board_names, boards_of};
 use crate::operations::volumes::board_choice::{Candidate, rank};
 use crate::operations::volumes::disks::{Disk, disks, expected_boards, unused_name, volume_name};
@@ -145,9 +145,6 @@ impl Editor<'_> {
     fn set_policy(&mut self, policy: &Policy) -> Result<()> {
         let old = self.view.state.guest_policy(self.guest);
         let new = policy.applied_to(old).map_err(invalid)?;
-        if new != *old {
-            require_support(self.view)?;
-        }
         let keys_of = |it: &GuestPolicy| Policy::from(it).table();
         let old_keys = keys_of(old);
         self.table.keys.retain(|key, _| !old_keys.contains_key(key));

@@ -13,7 +13,6 @@ use super::folder::{Folder, original};
 use super::incoming::{Incoming, Owner};
 use super::references::{self, Role};
 use super::{Bundle, Kept, KeptFile, follow, parse};
-use crate::cluster::connection::require_services;
 use crate::cluster::key_guard::server_guest;
 use crate::cluster::pools::wait_until_stored;
 use crate::cluster::submit::submit;
@@ -133,7 +132,6 @@ pub(super) fn store(
     unseen: Option<Kept>,
     is_shared: bool,
 ) -> Result<()> {
-    require_services(view, "copies of the configuration")?;
     let kept = encode(client, unseen, is_shared)?;
     // The upload that ends the sharing must not overwrite a concurrent change either.
     let must_compare = is_shared || self::is_shared(client, view)?;
@@ -216,7 +214,7 @@ fn upload(
         _ => error,
     })?;
     let expected = view.state.configuration().copied();
-    // Without a server guest the last `apply` counts, and must not lock boards of version 7 out.
+    // Without a server guest the last `apply` counts.
     let operation = match must_compare {
         true => Operation::ReplaceConfiguration { digest, expected },
         false => Operation::KeepConfiguration { digest },

@@ -2,7 +2,6 @@
 
 use cluster_proto::manifest::Digest;
 use cluster_proto::service::diagnostics::Request;
-use cluster_proto::wire::frame::VERSION_9;
 use hearth_pack::packaged_configuration;
 
 use super::references::{self, Role};
@@ -16,7 +15,7 @@ pub(super) fn fetch(client: &mut Client, view: &ClusterView) -> Result<Option<Ke
     let hosts = view
         .state
         .boards()
-        .filter(|it| !it.1.witness && view.supports(it.0, VERSION_9));
+        .filter(|it| !it.1.witness && view.answers(it.0));
     let mut newest: Option<Kept> = None;
     for (board, _) in hosts {
         let request = |from| Request::Configuration { from };

@@ -5,9 +5,7 @@ use std::fmt;
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Manager, Operation, PlacementStage, SitePlacement};
 
-use crate::cluster::connection::require_services;
 use crate::cluster::submit::submit;
-use crate::operations::policy::require_support;
 use crate::{Client, ClusterView, Code, Done, Result};
 
 /// The revision in the record of a guest that has left, once somebody at the site has taken its name back.
@@ -50,21 +48,19 @@ impl fmt::Display for Subject {
 /// Records an order before it is carried out. Repeating that proves that no later one has been recorded.
 ///
 /// # Errors
-/// [`Code::StalePlan`] if a later one has; a board runs an earlier release, or there is no leader.
+/// [`Code::StalePlan`] if a later one has; or there is no leader.
 pub fn claim(client: &mut Client, placement: SitePlacement) -> Result<()> {
     claim_with_moves(client, placement, 0)
 }
 
-/// Like [`claim`], and raises the guest's move count in the same step. A cluster that may still have a board of
-/// protocol version 7 records only the order.
+/// Like [`claim`], and raises the guest's move count in the same step.
 ///
 /// # Errors
 /// Those of [`claim`].
 pub fn claim_with_moves(client: &mut Client, placement: SitePlacement, moves: u32) -> Result<()> {
     let view = client.view()?;
-    require_services(&view, "guests that Kubernetes manages")?;
     let is_higher = moves > view.state.placements.move_count(placement.key);
-    let operation = match is_higher && require_support(&view).is_ok() {
+    let operation = match is_higher {
         true => Operation::RecordMove { placement, moves },
         false => Operation::RecordPlacement { placement },
     };

@@ -3,7 +3,6 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{fits_elsewhere, pinned_by_volume};
 use cluster_proto::state::types::{Phase, Protection};
-use cluster_proto::wire::frame::VERSION_9;
 
 use crate::cluster::wait::wait_until;
 use crate::operations::boards::drain::{shutdown_blockers, start_drain};
@@ -255,10 +254,6 @@ fn obstacle(view: &ClusterView, id: GuestId, board: BoardId, fate: Option<Fate>)
             ))
         }
         Some(_) if state.successor(id).is_some() => Some(pending),
-        Some(_) if !is_to_run(view, id) && !view.can_use(VERSION_9) => Some(format!(
-            "guest {guest} has volumes on {name}, and until all boards run this release, only a running guest's can \
-             move. Run `hearth guest start {guest}` first, or delete it"
-        )),
         Some(Fate::DropCopy(1)) if state.protection_state(id).wanted != Protection::None => Some(format!(
             "guest {guest} is protected, and would have one copy left. Run `hearth protect {guest} --off` first"
         )),

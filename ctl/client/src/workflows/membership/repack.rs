@@ -6,7 +6,6 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::package::PackageOutline;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_common::source::Source;
 use hearth_pack::{AddressMap, Claim, FullClusterState};
 
@@ -133,7 +132,7 @@ pub fn run(
             client.step(format!("{name}: gets its new boot package"));
             Installer::new(client, &view, board, host)?.install(client)?;
         }
-        if view.supports(board, VERSION_8) {
+        if view.answers(board) {
             announce(client, board, package)?;
         }
     }

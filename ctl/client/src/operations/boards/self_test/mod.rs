@@ -11,7 +11,6 @@ use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::datasets::PoolReport;
 use cluster_proto::service::diagnostics::{Check, CheckState, Reply, Request};
 use cluster_proto::wire::codec::whole;
-use cluster_proto::wire::frame::VERSION_8;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -140,7 +139,7 @@ impl SelfTestReport {
 /// Tests a board beside its running guests, and passes each result to `on_result` as soon as it is known.
 ///
 /// # Errors
-/// The name is not a board's, the board does not answer at all or runs an older release, or the test was cancelled.
+/// The name is not a board's, the board does not answer at all, or the test was cancelled.
 /// A check that fails is no error.
 pub fn run(
     client: &mut Client,
@@ -194,23 +193,17 @@ fn run_checks(
     checks.extend(peers.map(|(peer, _)| Check::Link { peer }));
     for check in checks {
         let result = blank_result(client, check);
-        // The tool's own view of a peer tells a broken link from a peer that cannot echo.
-        let peer_version = match check {
-            Check::Link { peer } => client.peers(peer)?.map(|it| it.status.speaks),
-            _ => None,
+        // The tool's own view of a peer tells a broken link from a peer that is off.
+        let is_peer_off = match check {
+            Check::Link { peer } => client.peers(peer)?.is_none(),
+            _ => false,
         };
-        if peer_version.is_some_and(|it| it < VERSION_8) {
-            add(result.skipped("it runs an older release, which echoes no frames"));
-            continue;
-        }
         match await_check(client, (board, incarnation), check, &result.label())? {
             None | Some(CheckState::Restarted {}) => {
                 add(verdicts::board_lost(result, &name));
                 return Ok(false);
             }
-            Some(CheckState::Link { returned, .. })
-                if returned.amount == 0 && peer_version.is_none() =>
-            {
+            Some(CheckState::Link { returned, .. }) if returned.amount == 0 && is_peer_off => {
                 add(result.skipped("it does not answer this machine either, so it seems to be off"));
             }
             Some(state) => add(verdicts::of_state(result, &state, &name, disk_io.as_ref())),

@@ -6,17 +6,12 @@ use cluster_proto::service::{CONSOLE_BYTES, ServiceMessage};
 /// No more is read from standard input while this many bytes wait.
 const MAX_PENDING: usize = 1 << 20;
 
-/// A board that has answered this many other requests, and none about input, has an older release.
-const PROBES: u8 = 16;
-
 /// One stream of console input.
 pub struct Input {
     stream: u64,
     /// The position of the first pending byte.
     position: u64,
     pending: Vec<u8>,
-    /// How many probes the board has ignored; none once it has acknowledged one.
-    ignored: Option<u8>,
 }
 
 impl Input {
@@ -26,7 +21,6 @@ impl Input {
             stream,
             position: 0,
             pending: Vec::new(),
-            ignored: Some(0),
         }
     }
 
@@ -45,28 +39,14 @@ impl Input {
         self.pending.len() >= MAX_PENDING
     }
 
-    /// Whether the board may have taken bytes without this tool knowing.
-    pub fn may_be_in_flight(&self) -> bool {
-        self.ignored.is_none() && !self.pending.is_empty()
-    }
-
-    /// Whether bytes wait only because it is not known yet how the board takes them.
-    pub fn is_probing(&self) -> bool {
-        self.ignored.is_some() && !self.pending.is_empty()
-    }
-
     /// A request without bytes, which asks how far the stream has come.
     pub fn probe(&self, guest: GuestId) -> ServiceMessage<'_> {
         self.message(guest, 0)
     }
 
-    /// What to send, if bytes wait. A board gets none before it has acknowledged a probe, so that no byte ever goes
-    /// both this way and [the old one](Self::take_for_old_board).
+    /// What to send, if bytes wait.
     pub fn request(&self, guest: GuestId) -> Option<ServiceMessage<'_>> {
-        let length = match self.ignored {
-            None => self.pending.len().min(CONSOLE_BYTES),
-            Some(_) => 0,
-        };
+        let length = self.pending.len().min(CONSOLE_BYTES);
         (!self.pending.is_empty()).then(|| self.message(guest, length))
     }
 
@@ -82,37 +62,21 @@ impl Input {
     /// The board wants the byte at `next` of that stream.
     pub fn acknowledge(&mut self, stream: u64, next: u64) {
         if stream == self.stream {
-            self.ignored = None;
             let taken = next.saturating_sub(self.position);
             self.advance(taken.min(self.pending.len() as u64) as usize);
         }
     }
 
-    /// The board has answered a request that followed a [`request`](Self::request). If it has shown by now that it
-    /// acknowledges nothing, returns all pending bytes, to be sent unacknowledged.
-    pub fn take_for_old_board(&mut self) -> Vec<u8> {
-        let is_waiting = !self.pending.is_empty();
-        match &mut self.ignored {
-            Some(PROBES) => return self.advance(self.pending.len()),
-            Some(ignored) if is_waiting => *ignored += 1,
-            _ => {}
-        }
-        Vec::new()
-    }
-
-    /// The guest is on another board now, which may have another release.
-    pub fn change_board(&mut self) {
-        self.ignored = Some(0);
-    }
-
     /// Drops the pending bytes, and returns how many they were.
     pub fn discard(&mut self) -> usize {
-        self.advance(self.pending.len()).len()
+        let count = self.pending.len();
+        self.advance(count);
+        count
     }
 
-    fn advance(&mut self, count: usize) -> Vec<u8> {
+    fn advance(&mut self, count: usize) {
         self.position += count as u64;
-        self.pending.drain(..count).collect()
+        self.pending.drain(..count);
     }
 }
 
@@ -147,24 +111,7 @@ mod tests {
                     input.acknowledge(stream, next);
                 }
             }
-            assert!(input.take_for_old_board().is_empty());
         }
         assert_eq!((got, input.pending()), (text, 0));
-    }
-
-    #[test]
-    fn a_board_that_acknowledges_nothing_gets_the_bytes_the_old_way() {
-        let mut input = Input::new(7);
-        input.push(b"ls");
-        for _ in 0..PROBES {
-            assert_eq!(input.request(GUEST), Some(input.probe(GUEST)));
-            assert!(input.take_for_old_board().is_empty());
-        }
-        assert_eq!(input.take_for_old_board(), b"ls");
-        input.push(b"\n");
-        assert_eq!(input.take_for_old_board(), b"\n", "at once from now on");
-        input.change_board();
-        input.push(b"pwd");
-        assert!(input.take_for_old_board().is_empty());
     }
 }

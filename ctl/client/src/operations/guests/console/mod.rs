@@ -5,7 +5,7 @@ mod input;
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Epoch, GuestId};
-use cluster_proto::service::{CONSOLE_BYTES, ServiceMessage};
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::state::types::{Origin, Phase, Protection, Wanted};
 use hearth_pack::secret;
 use schemars::JsonSchema;
@@ -177,8 +177,7 @@ impl Console {
         let pending = self.input.pending();
         match self.exchange(client)? {
             Reply::Output(bytes) => {
-                self.type_at_old_board(client)?;
-                let has_typed = self.input.pending() < pending || self.input.is_probing();
+                let has_typed = self.input.pending() < pending;
                 self.poll_delay = match bytes.is_empty() && !has_typed {
                     true => (2 * self.poll_delay).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL),
                     false => Duration::ZERO,
@@ -238,7 +237,7 @@ impl Console {
     fn settle_input(&mut self, client: &mut Client) {
         // Acknowledgements that have come already may be out of date.
         while client.try_receive().is_some() {}
-        if self.input.may_be_in_flight() {
+        if self.input.pending() > 0 {
             let probe = self.input.probe(self.guest);
             let ack = client.query(self.board, &probe, |it| match it {
                 ServiceMessage::InputAck { stream, next } => Some((stream, next)),
@@ -249,16 +248,6 @@ impl Console {
                 self.input.acknowledge(stream, next);
             }
         }
-        self.input.change_board();
-    }
-
-    /// A board of an older release takes input unacknowledged, and only gets it just after it has answered.
-    fn type_at_old_board(&mut self, client: &mut Client) -> Result<()> {
-        for bytes in self.input.take_for_old_board().chunks(CONSOLE_BYTES) {
-            let guest = self.guest;
-            client.send(self.board, &ServiceMessage::Type { guest, bytes })?;
-        }
-        Ok(())
     }
 
     /// Offers pending input, requests new output, and waits briefly for the reply.

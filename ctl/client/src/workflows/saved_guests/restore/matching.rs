@@ -40,8 +40,7 @@ pub fn class(header: &Header) -> Class {
     }
 }
 
-/// A guest's device spec, if it can be found. A cluster state from frame version 5 has none; it is then only in the
-/// packages of boards, and not of witnesses.
+/// A guest's device spec, if it can be found. If the cluster state has none, the packages of boards may.
 pub fn device_spec(
     client: &mut Client,
     view: &ClusterView,

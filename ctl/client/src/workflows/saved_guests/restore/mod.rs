@@ -5,7 +5,6 @@
 //! sends the file. If the guest does not come to run, its volumes and addresses are put back.
 
 mod identity;
-mod machine;
 mod matching;
 mod pool;
 mod start;
@@ -210,7 +209,7 @@ fn prepare<'a>(
     let start = Start {
         id,
         guest: &request.guest,
-        to: machine::destination(view, id, contents.header.machine, &class, to)?,
+        to,
         path: &request.file,
         contents,
         disks,

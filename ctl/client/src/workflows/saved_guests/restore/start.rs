@@ -12,7 +12,7 @@ use hearth_pack::secret;
 
 use super::matching::{self, class};
 use super::stream::{self, SendError};
-use crate::cluster::submit::{refusal_code, share_cores, submit};
+use crate::cluster::submit::{refusal_code, submit};
 use crate::cluster::words;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_stopped};
 use crate::workflows::saved_guests::file::Contents;
@@ -144,8 +144,6 @@ fn assign_owner(
     let random = secret::random_number().code(Code::Failed)?;
     let id = MigrationId::of_file(random);
     let class = class(&contents.header);
-    let view = client.view()?;
-    share_cores(client, &view, guest, to, Some(&class))?;
     let outcome = client.propose(Operation::Restore {
         guest,
         id,

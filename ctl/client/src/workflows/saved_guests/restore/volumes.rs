@@ -1,13 +1,12 @@
 //! Rolls a guest's volumes back to those in a file, and keeps their current contents.
 //!
-//! A [pool](super::pool) does that in one step. Extents get whole volumes beside the guest's, and exchange them.
+//! A [pool](super::pool) does that in one step. A shared volume is restored beside the guest's, and exchanged.
 
 use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::Verdict;
 use cluster_proto::state::types::Operation;
-use cluster_proto::wire::frame::VERSION_9;
 use hearth_pack::{DiskImage, Size};
 use storage::VolumeName;
 
@@ -89,7 +88,6 @@ impl VolumeRestore {
         check_current_data(client, view, guest, board)?;
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
         let (mut volumes, mut in_pool, mut needed) = (Vec::new(), Vec::new(), 0);
-        let can_patch = disk.has_pool() && view.supports(board, VERSION_9);
         // A guest's snapshots leave out a volume that it shares, so no command could delete one there.
         let unshared = own_volumes(view, guest);
         // Long names are cut, so two volumes could otherwise get the same one.
@@ -112,9 +110,7 @@ impl VolumeRestore {
             let mut configured = view.state.volumes_of(guest);
             let is_configured_thin =
                 configured.any(|it| it.name == name.as_str() && view.state.is_thin(it));
-            let is_thin = disk
-                .volume(&name)
-                .map_or(disk.has_pool() && is_configured_thin, |it| it.thin);
+            let is_thin = disk.volume(&name).map_or(is_configured_thin, |it| it.thin);
             needed += if is_thin && !fits_whole {
                 let mut image = DiskImage::within(path, stored.from, stored.bytes)?;
                 summarize(client, &mut image)?.data_bytes
@@ -122,7 +118,7 @@ impl VolumeRestore {
                 bytes
             };
             match current {
-                Some(it) if can_patch && unshared.contains(&name) => in_pool.push(PoolVolume {
+                Some(it) if unshared.contains(&name) => in_pool.push(PoolVolume {
                     name,
                     present_bytes: it.bytes,
                     stored,
@@ -210,16 +206,12 @@ impl VolumeRestore {
             let task = Task::from_image(image, volume.is_thin);
             Job::new(name, mib(volume.bytes)?, task).run(client, view, &[board])
         });
-        let operation = match view.state.replicas(guest) {
-            Some(_) => Operation::Force { guest, board },
-            // Boards of frame version 5 cannot restore a guest with volumes. A command that they do not know keeps them
-            // out.
-            None => Operation::Follow {
-                edition: view.state.terms.edition,
-            },
+        let choose_copy = |()| match view.state.replicas(guest) {
+            Some(_) => submit(client, Operation::Force { guest, board }).map(drop),
+            None => Ok(()),
         };
         filled
-            .and_then(|()| submit(client, operation))
+            .and_then(choose_copy)
             .inspect_err(|_| clean_up(client, view, &created, board))?;
         self.exchange_all(client, view)
     }

@@ -16,7 +16,7 @@ use crate::{Client, Code, Error, Result};
 /// The request is repeated after this much silence. A board that has dropped a guest's standby for the save needs a
 /// request at least every 500 ms.
 const REQUEST_INTERVAL: Span = Span::millis(250);
-/// How long the board may be silent. One of an earlier release sends nothing while the save waits for a disk.
+/// How long the board may be silent.
 const TIMEOUT: Span = Span(crate::cluster::wait::DISK_WAIT.as_micros() as u64);
 /// How long to wait for a board that is busy.
 const BUSY_TIMEOUT: Span = Span::millis(60_000);
