@@ -82,7 +82,7 @@ pub use base::error::{Code, ConfigProblem, Error, Result, WithCode};
 pub use base::ids;
 pub use base::progress::{Meter, Progress, ProgressSink};
 pub use base::transport;
-pub use base::trouble::{SubjectId, Trouble};
+pub use base::trouble::{CauseId, SubjectId, Trouble};
 pub use cluster::connection;
 pub use cluster::connection::{Client, ClusterView};
 pub use cluster::key_guard;

@@ -11,7 +11,7 @@ use hearth_client::compose::{ComposeProject, wait_for_services};
 use hearth_client::containers::{DEFAULT_HEALTH_TIMEOUT_S, wait_healthy};
 use hearth_client::create::{
     ContainerGuestRequest, CreateGuestRequest, CreatedFromImage, ImageGuestRequest,
-    ImageGuestWithPolicy, plan_from_container, plan_from_image_with_policy,
+    plan_from_container, plan_from_image,
 };
 use hearth_client::why::{self, Explanation};
 use hearth_client::{Client, Code, Plan, Planned, Result, Wait};
@@ -203,6 +203,7 @@ impl Arguments {
             name: name.unwrap_or_default(),
             image: source.image.clone(),
             template: None,
+            policy: self.policy.given(),
             iso: source.iso.clone(),
             sha256: source.checksum.clone(),
             raw: source.raw,
@@ -295,11 +296,11 @@ impl Arguments {
     }
 }
 
-fn run_from_image(client: &mut Client, request: &ImageGuestWithPolicy) -> Result<Output> {
+fn run_from_image(client: &mut Client, request: &ImageGuestRequest) -> Result<Output> {
     // Planning may download and unpack the image.
     cancel_on_interrupt()?;
-    let plan = plan_from_image_with_policy(client, request)?;
-    let answer = show_and_run(client, plan, request.guest.save)?;
+    let plan = plan_from_image(client, request)?;
+    let answer = show_and_run(client, plan, request.save)?;
     Ok(Output::of(&answer).failed_if(answer.created.complete == Some(false)))
 }
 
@@ -360,8 +361,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             return run_from_container(client, &request, wait);
         }
         if arguments.source.image.is_some() || arguments.source.iso.is_some() {
-            let (guest, policy) = (arguments.image_request()?, arguments.policy.given());
-            return run_from_image(client, &ImageGuestWithPolicy { guest, policy });
+            return run_from_image(client, &arguments.image_request()?);
         }
         let Source { path, text } = arguments.source()?;
         let request = CreateGuestRequest {

@@ -19,12 +19,32 @@ identifiers! {
     }
 }
 
+identifiers! {
+    /// What a container's init has reported, for a [`Trouble`] of the kind `check_failing`.
+    CauseId {
+        VolumeFull = "volume_full",
+        OutOfMemory = "out_of_memory",
+        ShareMissing = "share_missing",
+        /// Docker has not started.
+        EngineDown = "engine_down",
+        /// The guest's ports are closed while it tries an update.
+        UpdateOnTrial = "update_on_trial",
+        /// A Compose project cannot be started.
+        ProjectFailed = "project_failed",
+        /// A service of a Compose project fails.
+        ServiceFailing = "service_failing",
+    }
+}
+
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Trouble {
     /// Its kind.
     pub id: TroubleId,
+    /// The finer kind, if a container's init has reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cause: Option<CauseId>,
     /// The kind of thing that it concerns.
     pub subject: SubjectId,
     /// The name of that thing; `null` for the whole cluster.
@@ -43,6 +63,7 @@ impl Trouble {
     pub fn new(id: TroubleId, text: impl Into<String>) -> Self {
         Self {
             id,
+            cause: None,
             subject: SubjectId::Cluster,
             name: None,
             volume: None,

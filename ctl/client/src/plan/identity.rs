@@ -1,6 +1,6 @@
 //! Tells a plan's guests, groups and services from others that have taken their names since.
 //!
-//! A plan keeps the log index at which it was made in [`Loss::last_start`], to compare with [`ClusterView::named_at`].
+//! A plan keeps the log index at which it was made in [`Loss::planned_at`], to compare with [`ClusterView::named_at`].
 
 use super::loss::{Loss, LossKind};
 use crate::{Client, ClusterView, Code, Result};
@@ -30,14 +30,13 @@ impl Identity {
     /// Notes in a plan's losses when the plan was made.
     pub fn record_in(&self, losses: &mut [Loss]) {
         for loss in losses.iter_mut().filter(|it| is_known_by_name(it)) {
-            loss.last_start = Some(self.seen_at);
+            loss.planned_at = Some(self.seen_at);
         }
     }
 
     /// The name of a subject that may be younger than the plan with these losses.
     pub fn replaced_since(&self, planned: &[Loss]) -> Option<&str> {
-        // The plans of earlier releases do not say when they were made.
-        let planned_at = planned.iter().filter_map(|it| it.last_start).max()?;
+        let planned_at = planned.iter().filter_map(|it| it.planned_at).max()?;
         let (created_at, name) = self.newest.as_ref()?;
         (*created_at > planned_at).then_some(name)
     }

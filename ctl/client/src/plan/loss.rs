@@ -25,9 +25,10 @@ pub struct Loss {
     /// The snapshots that are lost or, for a rollback, returned to.
     #[serde(default)]
     pub snapshots: Vec<SnapshotName>,
-    /// The log index up to which the plan knows of its subject. A later creation of that name is not covered, nor is a
-    /// later start that adds to the loss.
+    /// The log index of the guest's last start, if a later one adds to the loss.
     pub last_start: Option<u64>,
+    /// The log index at which the plan was made. A subject that gets this name later is not covered.
+    pub planned_at: Option<u64>,
     /// Tells an unused volume from one that has taken its name since.
     pub fingerprint: Option<VolumeFingerprint>,
     /// The same as a sentence.
@@ -104,6 +105,7 @@ impl Loss {
             volumes: Vec::new(),
             snapshots: Vec::new(),
             last_start: None,
+            planned_at: None,
             fingerprint: None,
             text,
         }

@@ -6,7 +6,7 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Manager, Operation};
 use hearth_client::clone::{CloneRequest, Cloned, plan_clone};
 use hearth_client::create::{
-    self, CreateGuestRequest, Created, CreatedFromImage, ImageGuestRequest, ImageGuestWithPolicy,
+    self, CreateGuestRequest, Created, CreatedFromImage, ImageGuestRequest,
 };
 use hearth_client::policy::Policy;
 use hearth_client::submit::submit;
@@ -173,7 +173,7 @@ fn from_image(job: &mut Job, new: NewGuest) -> ApiResult<CreatedFromImage> {
             "an ssh key is the text of a .pub file, like \"ssh-ed25519 AAAA...\"",
         ));
     }
-    let guest = ImageGuestRequest {
+    let request = ImageGuestRequest {
         image: path_text(job.optional_image(new.image.as_ref())?),
         iso: path_text(job.optional_image(new.iso.as_ref())?),
         firmware: job.optional_image(new.firmware.as_ref())?,
@@ -196,12 +196,9 @@ fn from_image(job: &mut Job, new: NewGuest) -> ApiResult<CreatedFromImage> {
         save: new.save,
         stopped: new.stopped,
         wait: new.wait,
-    };
-    let request = ImageGuestWithPolicy {
-        guest,
         policy: new.policy,
     };
-    let plan = create::plan_from_image_with_policy(&mut job.client, &request)?;
+    let plan = create::plan_from_image(&mut job.client, &request)?;
     run_creation(job, plan, new.save)
 }
 

@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
 use hearth_common::plural::counted;
-use hearth_init_protocol::report::{Report, ServiceState};
+use hearth_init_protocol::report::{EngineReport, Report, ServiceState};
 
 use super::plain_line;
 use crate::base::clock::rough_duration;
+use crate::base::ids::TroubleId;
+use crate::base::trouble::{CauseId, Trouble};
 use crate::operations::guest_agent::ask_reports;
 use crate::{Client, ClusterView, Result};
 
@@ -22,10 +24,10 @@ const NEARLY_FULL_PERCENT: u8 = 90;
 /// The most troubles of one guest that are spelled out.
 const MAX_TROUBLES: usize = 8;
 
-/// The sentences about one guest.
+/// The troubles and notes of one guest.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Conditions {
-    pub troubles: Vec<String>,
+    pub troubles: Vec<Trouble>,
     pub notes: Vec<String>,
 }
 
@@ -65,8 +67,10 @@ impl Conditions {
         let mut this = Self::default();
         let grow = format!("`hearth guest set {guest} --size SIZE` grows it while the guest runs");
         if report.is_full {
-            this.troubles
-                .push(format!("its data volume is full. {grow}"));
+            this.add(
+                CauseId::VolumeFull,
+                format!("its data volume is full. {grow}"),
+            );
         } else if report.used_percent >= NEARLY_FULL_PERCENT {
             this.notes.push(format!(
                 "its data volume is {} % full. {grow}",
@@ -85,7 +89,7 @@ impl Conditions {
             let remedy =
                 format!("`hearth guest set {guest} --memory SIZE --restart` gives the guest more");
             match *age_s < KILL_IS_TROUBLE_S {
-                true => this.troubles.push(format!("{fact}. {remedy}")),
+                true => this.add(CauseId::OutOfMemory, format!("{fact}. {remedy}")),
                 false => this.notes.push(format!(
                     "{fact} {} ago. {remedy}",
                     rough_duration(age_s * 1000)
@@ -93,50 +97,17 @@ impl Conditions {
             }
         }
         for (path, why) in &report.missing_shares {
-            this.troubles.push(format!(
-                "it waits for its share {}: {}",
-                plain_line(path),
-                plain_line(why)
-            ));
+            this.add(
+                CauseId::ShareMissing,
+                format!(
+                    "it waits for its share {}: {}",
+                    plain_line(path),
+                    plain_line(why)
+                ),
+            );
         }
         if let Some(engine) = &report.engine {
-            if !engine.is_ready && report.uptime_s >= ENGINE_START_S {
-                this.troubles.push(format!(
-                    "Docker has not started. `hearth guest logs {guest}` may say why"
-                ));
-            }
-            if engine.is_ready && !engine.keeps_data {
-                this.notes.push(format!(
-                    "its init is too old to change projects without losing data. `hearth guest update {guest} \
-                     --init-only` gives it the new one"
-                ));
-            }
-            if engine.is_on_trial {
-                this.troubles.push(format!(
-                    "its ports are closed while it tries an update. `hearth guest update {guest} --back` undoes that"
-                ));
-            }
-            for project in &engine.projects {
-                let name = plain_line(&project.name);
-                if project.failure.is_some() {
-                    this.troubles.push(format!(
-                        "the project {name} cannot be started. `hearth compose {guest} ps` says why"
-                    ));
-                }
-                let failing = project.services.iter().filter(|it| it.state.is_trouble());
-                for service in failing
-                    .filter(|it| it.state != ServiceState::Failed || project.failure.is_none())
-                {
-                    let (path, state) = (
-                        format!("{name}/{}", plain_line(&service.name)),
-                        describe(service.state),
-                    );
-                    this.troubles.push(match service.state {
-                        ServiceState::Waiting => format!("the service {path} {state}"),
-                        _ => format!("the service {path} {state}. `hearth compose {guest} logs {path}` may say why"),
-                    });
-                }
-            }
+            this.add_engine(guest, engine, report.uptime_s);
         }
         if let Some(excess) = this
             .troubles
@@ -145,9 +116,88 @@ impl Conditions {
             .filter(|it| *it > 0)
         {
             this.troubles.truncate(MAX_TROUBLES);
-            this.troubles
-                .push(format!("it has {}", counted(excess, "further trouble")));
+            let text = format!("it has {}", counted(excess, "further trouble"));
+            this.troubles.push(TroubleId::CheckFailing.with(text));
         }
         this
+    }
+
+    /// The sentences of its troubles.
+    pub fn into_texts(self) -> Vec<String> {
+        self.troubles.into_iter().map(|it| it.text).collect()
+    }
+
+    fn add(&mut self, cause: CauseId, text: String) {
+        self.troubles.push(Trouble {
+            cause: Some(cause),
+            ..TroubleId::CheckFailing.with(text)
+        });
+    }
+
+    /// Adds what is wrong with Docker and its projects.
+    fn add_engine(&mut self, guest: &str, engine: &EngineReport, uptime_s: u64) {
+        if !engine.is_ready && uptime_s >= ENGINE_START_S {
+            let text = format!("Docker has not started. `hearth guest logs {guest}` may say why");
+            self.add(CauseId::EngineDown, text);
+        }
+        if engine.is_ready && !engine.keeps_data {
+            self.notes.push(format!(
+                "its init is too old to change projects without losing data. `hearth guest update {guest} \
+                 --init-only` gives it the new one"
+            ));
+        }
+        if engine.is_on_trial {
+            let text = format!(
+                "its ports are closed while it tries an update. `hearth guest update {guest} --back` undoes that"
+            );
+            self.add(CauseId::UpdateOnTrial, text);
+        }
+        for project in &engine.projects {
+            let name = plain_line(&project.name);
+            if project.failure.is_some() {
+                let text = format!(
+                    "the project {name} cannot be started. `hearth compose {guest} ps` says why"
+                );
+                self.add(CauseId::ProjectFailed, text);
+            }
+            let failing = project.services.iter().filter(|it| it.state.is_trouble());
+            for service in
+                failing.filter(|it| it.state != ServiceState::Failed || project.failure.is_none())
+            {
+                let path = format!("{name}/{}", plain_line(&service.name));
+                let fact = format!("the service {path} {}", describe(service.state));
+                match service.state {
+                    ServiceState::Waiting => self.add(CauseId::ShareMissing, fact),
+                    _ => self.add(
+                        CauseId::ServiceFailing,
+                        format!("{fact}. `hearth compose {guest} logs {path}` may say why"),
+                    ),
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn troubles_of_one_kind_have_their_own_causes() {
+        let report = serde_json::json!({
+            "is_full": true, "last_killed": ["postgres", 1], "missing_shares": [["/media", "no answer"]]
+        });
+        let report = serde_json::from_value(report).unwrap();
+        let troubles = Conditions::of("db", &report).troubles;
+        assert!(troubles.iter().all(|it| it.id == TroubleId::CheckFailing));
+        let causes = Vec::from_iter(troubles.iter().filter_map(|it| it.cause));
+        assert_eq!(
+            causes,
+            [
+                CauseId::VolumeFull,
+                CauseId::OutOfMemory,
+                CauseId::ShareMissing
+            ]
+        );
     }
 }

@@ -107,8 +107,8 @@ fn wait(
         let pending = match ask_state(client, view, id) {
             Some(state) => obstacle(view, id, &state),
             None => {
-                let troubles =
-                    conditions::ask(client, view, id).map(|it| Conditions::of(name, &it).troubles);
+                let troubles = conditions::ask(client, view, id)
+                    .map(|it| Conditions::of(name, &it).into_texts());
                 let trouble = troubles.and_then(|it| it.into_iter().next());
                 Some(trouble.unwrap_or("its container has not started yet".into()))
             }

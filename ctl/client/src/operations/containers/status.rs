@@ -83,7 +83,7 @@ impl ContainerStatus {
             status.compose = Extras::of(&settings).is_compose;
         }
         if let Some(report) = conditions::ask(client, view, guest) {
-            status.troubles = Conditions::of(&view.guest_name(guest), &report).troubles;
+            status.troubles = Conditions::of(&view.guest_name(guest), &report).into_texts();
             status.used_percent = Some(report.used_percent);
         }
         if let Some(state) = ask_state(client, view, guest) {

@@ -91,16 +91,15 @@ impl ClusterStatus {
         }
     }
 
-    /// Adds what a container's init has reported. Its troubles share an identifier, since that enum may gain no
-    /// variant.
+    /// Adds what a container's init has reported.
     pub(super) fn add_conditions(&mut self, guest: &str, conditions: &Conditions) {
         let row = self.guests.iter_mut().find(|it| it.name == guest);
         if let Some((row, trouble)) = row.zip(conditions.troubles.first()) {
-            row.trouble_id.get_or_insert(TroubleId::CheckFailing);
-            row.trouble.get_or_insert_with(|| trouble.clone());
+            row.trouble_id.get_or_insert(trouble.id);
+            row.trouble.get_or_insert_with(|| trouble.text.clone());
         }
         for trouble in &conditions.troubles {
-            self.add_guest_trouble(guest, TroubleId::CheckFailing.with(trouble));
+            self.add_guest_trouble(guest, trouble.clone());
         }
         self.notes.extend(
             conditions

@@ -34,7 +34,7 @@ use crate::operations::volumes::disks::{Disk, disks, expected_boards, volume_nam
 use crate::operations::volumes::provision::Provision;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal, refuse_if_cancelled};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Plan, Preview, Result, Wait, Waited};
+use crate::{Client, ClusterView, Code, Result, Wait, Waited};
 
 /// How long the boards of a cluster that is starting may take to join.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,23 +51,6 @@ pub struct CreatedFromImage {
     pub saved: bool,
 }
 
-/// Asks for a guest from a disk image with a failover delay or a check.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-pub struct ImageGuestWithPolicy {
-    /// The guest.
-    pub guest: ImageGuestRequest,
-    /// Its failover delay and check.
-    pub policy: Policy,
-}
-
-impl From<ImageGuestRequest> for ImageGuestWithPolicy {
-    fn from(guest: ImageGuestRequest) -> Self {
-        let policy = Policy::default();
-        Self { guest, policy }
-    }
-}
-
 /// Plans a guest from a disk image, which is fetched and unpacked for that if need be.
 ///
 /// # Errors
@@ -76,18 +59,6 @@ pub fn plan_from_image(
     client: &mut Client,
     request: &ImageGuestRequest,
 ) -> Result<Planned<ImageGuestRequest>> {
-    let plan = plan_from_image_with_policy(client, &request.clone().into())?;
-    Ok(plan.map_request(|it| it.guest))
-}
-
-/// Like [`plan_from_image`], with a failover delay or a check.
-///
-/// # Errors
-/// Also if a board does not support those.
-pub fn plan_from_image_with_policy(
-    client: &mut Client,
-    request: &ImageGuestWithPolicy,
-) -> Result<Planned<ImageGuestWithPolicy>> {
     wait_for_boards(client)?;
     executor::plan(client, request.clone())
 }
@@ -114,42 +85,22 @@ pub(super) fn wait_for_boards(client: &mut Client) -> Result<()> {
     }
 }
 
-impl Plan for Planned<ImageGuestRequest> {
-    type Output = CreatedFromImage;
+impl_plan!(Planned<ImageGuestRequest> => CreatedFromImage);
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
-    }
-
-    fn execute(self, client: &mut Client) -> Result<CreatedFromImage> {
-        self.map_request(ImageGuestWithPolicy::from).execute(client)
-    }
-}
-
-impl_plan!(Planned<ImageGuestWithPolicy> => CreatedFromImage);
-
-impl Request for ImageGuestWithPolicy {
+impl Request for ImageGuestRequest {
     type Found = Prepared;
     type Output = CreatedFromImage;
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Prepared)> {
-        let request = &self.guest;
         let build = |defaults: &Defaults<'_>, policy: &Policy| {
             TableBuilder {
-                request,
+                request: self,
                 policy,
                 defaults,
             }
             .build()
         };
-        let mut prepared = Prepared::new(
-            client,
-            &request.name,
-            &self.policy,
-            request.save,
-            None,
-            build,
-        )?;
+        let mut prepared = Prepared::new(client, &self.name, &self.policy, self.save, None, build)?;
         if let Some(source) = prepared
             .files
             .new_volumes
@@ -164,7 +115,7 @@ impl Request for ImageGuestWithPolicy {
                 ),
             ));
         }
-        if request.iso.is_none() && request.ssh_keys.is_empty() && request.user_data.is_none() {
+        if self.iso.is_none() && self.ssh_keys.is_empty() && self.user_data.is_none() {
             prepared.volumes.notes.push(
                 "without --ssh-key or --user-data, nobody can log in to a cloud image".into(),
             );
@@ -178,7 +129,7 @@ impl Request for ImageGuestWithPolicy {
         prepared: Prepared,
         _: &Effects,
     ) -> Result<CreatedFromImage> {
-        prepared.run(client, self.guest.wait)
+        prepared.run(client, self.wait)
     }
 }
 

@@ -47,6 +47,9 @@ pub struct ImageGuestRequest {
     pub priority: Option<u8>,
     /// Its `protect`, as in `cluster.toml`.
     pub protect: Option<String>,
+    /// Its failover delay and check.
+    #[serde(default)]
+    pub policy: Policy,
     /// The `address` of its NIC. The default is to ask the network's DHCP server.
     pub address: Option<String>,
     /// The board for the first copy of its volumes. The default has the most free memory.

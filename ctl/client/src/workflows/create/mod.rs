@@ -43,9 +43,7 @@ use entry::{GuestEntry, Purpose, check_addresses, check_new_name, rehearse_guest
 use images::{upload_images, upload_target};
 
 pub use from_container::{ContainerGuestRequest, plan_from_container};
-pub use from_image::{
-    CreatedFromImage, ImageGuestWithPolicy, plan_from_image, plan_from_image_with_policy,
-};
+pub use from_image::{CreatedFromImage, plan_from_image};
 pub use image_table::ImageGuestRequest;
 
 /// How long the cluster may take to choose a board.

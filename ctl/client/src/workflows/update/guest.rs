@@ -246,11 +246,7 @@ impl GuestUpdate {
             let rollback = plan_rollback(client, &self.rollback(None))?
                 .destroys
                 .into_iter();
-            let data = rollback.filter(|it| it.kind == LossKind::Rollback);
-            all.extend(data.map(|it| Loss {
-                last_start: None,
-                ..it
-            }));
+            all.extend(rollback.filter(|it| it.kind == LossKind::Rollback));
         } else {
             self.check_snapshot_space(client)?;
             // An engine keeps all its files.

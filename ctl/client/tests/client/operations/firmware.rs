@@ -5,9 +5,7 @@ use std::sync::mpsc;
 
 use cluster_proto::manifest::MachineOptions;
 use hearth_client::clone::plan_clone;
-use hearth_client::create::{
-    CreatedFromImage, ImageGuestRequest, plan_from_image, plan_from_image_with_policy,
-};
+use hearth_client::create::{CreatedFromImage, ImageGuestRequest, plan_from_image};
 use hearth_client::guests::login_user;
 use hearth_client::snapshots::plan_rollback;
 use hearth_client::volumes::plan_remove;
@@ -86,11 +84,9 @@ fn a_new_guest_gets_a_failover_delay_unless_it_asks_for_another() {
     plan.execute(client).unwrap();
     assert_eq!(policy(client, "nas"), "failover_delay = \"10s\"\n");
     request.name = "box".into();
-    let request =
-        request!("guest": request, "policy": { "failover_delay_ms": 5_000, "check": "tcp:22" });
-    stored(plan_from_image_with_policy(client, request))
-        .execute(client)
-        .unwrap();
+    request.policy =
+        serde_json::from_str(r#"{ "failover_delay_ms": 5000, "check": "tcp:22" }"#).unwrap();
+    create(client, request).unwrap();
     assert_eq!(policy(client, "box"), KEYS);
     assert_eq!(applied(client), "");
 }
