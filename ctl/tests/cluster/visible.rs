@@ -60,19 +60,6 @@ fn a_paste_waits_for_the_guest_and_follows_its_migration() {
 }
 
 #[test]
-fn boards_of_the_previous_release_take_input_and_have_no_log() {
-    let boards = Boards::start(THREE, &NAMES, &[]);
-    boards.consoles(|it| it.is_old = true);
-    boards.well();
-    let (console, text) = paste(&boards);
-    until(|| boards.typed().len() >= text.len());
-    end(console);
-    assert_eq!(boards.typed(), text);
-    let said = boards.says(3, &["board", "log", "alpha"]);
-    assert!(said.contains("runs an older release"), "{said}");
-}
-
-#[test]
 fn a_log_is_read_as_far_as_it_is_kept() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     boards.well();
@@ -142,7 +129,7 @@ fn the_reason_for_a_restart_is_an_event_and_ends_the_previous_log() {
     assert_eq!(events.len(), 1);
     assert!(events[0]["what"] == "booted" && events[0]["reason"] == "panic");
 
-    // This board knows nothing, and answers as one of an earlier release would.
+    // This board knows nothing about its previous boot.
     let command = ["board", "log", "beta", "--previous"];
     let log = boards.eventually(&command, |it| it["reason"] == "unknown");
     assert_eq!(log["lines"], Value::Array(Vec::new()));

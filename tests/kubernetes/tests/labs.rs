@@ -1,18 +1,14 @@
-//! What only booted boards show: the how-to, a guest with firmware, and boards of the last release.
+//! What only booted boards show: the how-to, and a guest with firmware.
 
 use std::fs;
-use std::path::Path;
 
 use kubernetes::{ControlPlane, Fleet, Process, results};
 use serde_json::json;
 use system::cluster::BOARDS;
 use system::console::Console;
 use system::pages::follow;
-use system::programs::release_image;
 use system::uefi::{self, path_option};
 use system::{Cluster, Package, paths};
-
-use crate::common::site;
 
 const VARIABLE: &str = "/sys/firmware/efi/efivars/Hearth-cfc8fc79-be2e-4ddc-97f0-9f98bfe298a0";
 const MOUNT: &str =
@@ -28,9 +24,9 @@ struct LabSite {
 }
 
 impl LabSite {
-    /// Boots three boards with that image, and adds them to a fleet that shares one backup repository. `earlier` is
+    /// Boots three boards, and adds them to a fleet that shares one backup repository. `earlier` is
     /// a site that the test has already.
-    fn start(fleet: &mut Fleet, name: &str, image: &Path, earlier: Option<&Self>) -> Self {
+    fn start(fleet: &mut Fleet, name: &str, earlier: Option<&Self>) -> Self {
         let test = format!("kubernetes_{name}");
         let _ = fs::remove_dir_all(paths::results().join(&test));
         let package = Package::default()
@@ -51,7 +47,7 @@ impl LabSite {
             "up",
             "cluster.toml",
             "--folder=lab",
-            &path_option("image", image),
+            &path_option("image", &paths::image()),
         ]);
 
         fleet.values["sites"][name] = json!({});
@@ -85,8 +81,8 @@ fn the_guide_leads_from_two_labs_to_a_guest_at_each() {
 #[test]
 fn a_guest_from_a_disk_image_is_the_same_machine_at_its_new_site() {
     let mut fleet = Fleet::new("firmware", &[]);
-    let first = LabSite::start(&mut fleet, "narvik", &paths::image(), None);
-    let second = LabSite::start(&mut fleet, "tromso", &paths::image(), Some(&first));
+    let first = LabSite::start(&mut fleet, "narvik", None);
+    let second = LabSite::start(&mut fleet, "tromso", Some(&first));
     let (narvik, tromso) = (&first.cluster, &second.cluster);
     fleet.values["userDataSecrets"] = json!(["till"]);
     fleet.api.install(&fleet.values);
@@ -143,26 +139,4 @@ fn a_guest_from_a_disk_image_is_the_same_machine_at_its_new_site() {
         .kubectl("wait placement till --namespace=hearth-site-narvik --for=delete --timeout=5m");
     let volumes = narvik.good(&["volume", "list"]);
     assert!(!volumes.contains("till"), "{volumes}");
-}
-
-#[test]
-fn a_site_of_the_last_release_gets_its_guest_once_it_is_upgraded() {
-    let mut fleet = Fleet::new("release", &[]);
-    let alta = LabSite::start(&mut fleet, "alta", &release_image("d9584c5"), None);
-    let _placer = fleet.start_placer(&[]);
-    // These boards cannot record the operator's marker, without which it reports nothing about them.
-    fleet.expect(
-        &site("alta"),
-        "Unknown NoAnswer: *an earlier release*run `hearth upgrade` first",
-    );
-    let kernel = fleet
-        .images
-        .add("web", &fs::read(paths::bare_metal("web")).unwrap());
-    let template = json!({ "memory": "32Mi", "kernel": kernel, "commandLine": "ip=10.7.0.11/24", "nics": [{}] });
-    fleet.apply(&fleet.guest("web", &json!({ "site": "alta" }), &template));
-    fleet.expect("guest web", "False *alta");
-
-    alta.cluster
-        .good(&["upgrade", "--yes", &path_option("image", &paths::image())]);
-    fleet.expect("guest web", "True Running: at alta");
 }

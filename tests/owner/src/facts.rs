@@ -71,8 +71,6 @@ pub struct Facts {
     /// The cluster's boards, by their numbers in the rack.
     pub boards: Vec<usize>,
     pub voters: Vec<usize>,
-    /// The cluster state has the version that containers need.
-    pub has_had_containers: bool,
 }
 
 impl Facts {
@@ -142,7 +140,6 @@ impl Facts {
                     services: Vec::from_iter(state.services().map(|it| it.1.spec.name.to_string())),
                     boards: numbers(state.board_set()),
                     voters: numbers(state.seats.boards()),
-                    has_had_containers: state.is_version_8(),
                 }
             })
         })

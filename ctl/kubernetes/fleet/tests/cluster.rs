@@ -54,8 +54,6 @@ pub struct Outside {
 #[derive(Default)]
 pub struct Cluster {
     pub name: String,
-    /// True if its boards know only protocol version 7, which has no move counts.
-    pub is_version_7: bool,
     /// True if its volumes have snapshots, so that a move leaves them behind.
     pub has_snapshots: bool,
     pub memory_mib: u32,
@@ -170,7 +168,6 @@ impl Cluster {
 
     /// Records an order, which is the first half of a task.
     pub fn claim(&mut self, order: &SitePlacement, moves: u32) -> Result<()> {
-        let moves = if self.is_version_7 { 0 } else { moves };
         let recorded = self.state.placements.record_with_moves(order, moves);
         recorded
             .map(drop)

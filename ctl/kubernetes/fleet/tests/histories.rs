@@ -18,8 +18,6 @@ struct Faults {
     restores: bool,
     /// Sites keep the volumes that a move has left, and people remove those of a deleted guest.
     discards: bool,
-    /// Some sites have no move counts until they are upgraded.
-    upgrades: bool,
 }
 
 fn manifest(rng: &mut Rng) -> Value {
@@ -54,7 +52,7 @@ fn check(world: &World, faults: Faults) {
         "it has begun with an empty volume"
     );
     let clusters = || world.sites.values().map(|it| &it.cluster);
-    for running in clusters().filter(|it| it.runs("db") && !faults.upgrades) {
+    for running in clusters().filter(|it| it.runs("db")) {
         let mut others = clusters().filter(|it| it.name != running.name);
         assert!(
             others.all(|it| it.moves("db") < running.moves("db")),
@@ -90,12 +88,10 @@ fn history(seed: u64, faults: Faults) {
         deletes,
         restores,
         discards,
-        upgrades,
     } = faults;
     let mut rng = Rng::with_seed(seed);
     let mut world = World::new(&SITES.map(|it| (it, "east")));
     for site in SITES {
-        world.cluster(site).is_version_7 = upgrades && rng.bool();
         world.cluster(site).has_snapshots = discards;
     }
     let mut copies = vec![world.store.clone()];
@@ -122,7 +118,6 @@ fn history(seed: u64, faults: Faults) {
             20..22 => world.resume("db"),
             22..25 => drop(world.cluster(site).start("db")),
             25 => stalled = rng.bool().then_some(site),
-            26 if upgrades => world.cluster(site).is_version_7 &= rng.bool(),
             27 if discards => {
                 (0..QUIET_STEPS).for_each(|_| world.second());
                 world.delete("db");
@@ -214,16 +209,5 @@ fn an_old_copy_never_starts_after_the_newest_was_removed() {
         deletes: true,
         restores: true,
         discards: true,
-        upgrades: false,
-    });
-}
-
-#[test]
-fn sites_without_move_counts_never_double_a_guest_or_lose_its_data() {
-    campaign(Faults {
-        deletes: true,
-        restores: true,
-        discards: false,
-        upgrades: true,
     });
 }

@@ -181,26 +181,16 @@ fn replicas_do_not_outdate_each_other() {
 }
 
 #[test]
-fn a_guest_moves_through_a_site_that_cannot_count() {
-    let mut world = at_a();
-    world.cluster("b").is_version_7 = true;
-    put(&mut world, json!({ "site": "b" }));
-    delete(&mut world);
-    put(&mut world, json!({ "site": "b" }));
-    world.expect("db", "True Running", &["b"]);
-    put(&mut world, json!({ "site": "c" }));
-    world.expect("db", "True Running", &["c"]);
-    assert_eq!(counts(&mut world), [1, 0, 3]);
-    assert_eq!(world.volumes(), ["c/db-data"]);
-}
-
-#[test]
-fn an_upgrade_gives_a_guest_no_order_until_it_moves() {
+fn a_guest_without_a_count_gets_no_order_until_it_moves() {
     let mut world = World::new(&SITES.map(|it| (it, "east")));
-    world.cluster("a").is_version_7 = true;
-    put(&mut world, json!({ "site": "a" }));
+    // A converted cluster may have a guest that was placed before there were counts.
+    let put_without_count = |world: &mut World| {
+        put(world, json!({ "site": "a" }));
+        world.cluster("a").state.placements.moves.fill(0);
+    };
+    put_without_count(&mut world);
     empty_store(&mut world);
-    put(&mut world, json!({ "site": "a" }));
+    put_without_count(&mut world);
     // The only other record is the marker, which each session replaces.
     let state_of_db = |world: &mut World| {
         let cluster = world.cluster("a");
@@ -212,7 +202,6 @@ fn an_upgrade_gives_a_guest_no_order_until_it_moves() {
         )
     };
     let before = state_of_db(&mut world);
-    world.cluster("a").is_version_7 = false;
     world.start_operator("a");
     world.restart_placer();
     world.settle();

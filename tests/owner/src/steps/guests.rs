@@ -5,7 +5,7 @@ use toml_edit::{Table, value};
 use crate::facts::{Facts, Guest};
 use crate::folder::{self, Source};
 use crate::oracle::{IMAGE_STAMP, Rule};
-use crate::owner::{Fault, IO_TIMEOUT, Outcome, Owner, START_TIMEOUT, require};
+use crate::owner::{IO_TIMEOUT, Outcome, Owner, START_TIMEOUT, require};
 
 pub const MAX_GUESTS: usize = 4;
 const MAX_VOLUMES: usize = 3;
@@ -34,13 +34,9 @@ impl NewGuest {
             let contents = [(format!("{name}-data"), [IMAGE_STAMP].into())];
             owner.oracle.expect(&contents.into());
         }
-        // All boards have to answer when the cluster gets its first container.
-        let needs_absent_board = source == Source::Container
-            && !facts.has_had_containers
-            && matches!(owner.fault, Some(Fault::Off { .. }));
         Ok(Self {
             table: folder::guest_table(&name, source, copies, is_stopped),
-            is_possible: copies <= owner.usable_boards().len() && !needs_absent_board,
+            is_possible: copies <= owner.usable_boards().len(),
             name,
             copies,
             is_stopped,

@@ -136,8 +136,7 @@ fn each_step_of_scaling_names_the_cap() {
     assert_eq!(
         lines,
         [
-            // Until a newer feature is used, the cluster stays compatible with a release whose events have no cap.
-            "web was given a new CPU share (requested by an operator)",
+            "web may use up to 60 % of a core (requested by an operator)",
             "web may use up to 60 % of a core (requested by an operator)",
             "web may use up to 90 % of a core on alpha: its demand for CPU changed",
             "web was given a new CPU share (requested by an operator)",

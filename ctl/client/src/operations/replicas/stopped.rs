@@ -78,7 +78,7 @@ fn lost_local_volumes(view: &ClusterView, id: GuestId) -> Option<String> {
     let (state, board) = (&view.state, pinned_by_volume(&view.state, id)?);
     let holds_data = state.group_of(id).is_none() && state.manager(id) != Manager::Trial;
     let is_missing = view.volume_report(board).of(id) == Readiness::Missing;
-    (is_missing && holds_data && has_run(state, id) == Some(true)).then(|| {
+    (is_missing && holds_data && has_run(state, id)).then(|| {
         format!(
             "its volumes are missing on {}. Put that disk back, or restore a backup (`hearth backup list`)",
             view.board_name(board)
@@ -142,7 +142,7 @@ fn lacking_copies(view: &ClusterView, id: GuestId) -> Option<String> {
     let is_unused = set.generation == 0 && !set.forced;
     let current = match is_unused {
         // Its volumes were local when it last ran.
-        true if has_run(&view.state, id) == Some(true) => BoardSet::of(set.first),
+        true if has_run(&view.state, id) => BoardSet::of(set.first),
         // They have yet to be created, which the guest says when it is started.
         true if missing == set.boards => return None,
         true if missing.has(set.first) && may_have_run(&view.state, id) => BoardSet(0),

@@ -333,7 +333,6 @@ fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
     let client = &mut rig.connect();
     assert_applied(client);
     assert_eq!(rig.volumes().len(), 3 * 2 * 2);
-    assert!(client.view().unwrap().state.is_version_8());
 
     let digest = publish(&rig, "next.tar", "v2");
     rig.edit(archive.to_str().unwrap(), "next.tar");
@@ -424,10 +423,9 @@ fn extents_and_mistakes_are_refused() {
 }
 
 #[test]
-fn a_first_container_without_a_check_is_still_shut_down_cleanly() {
+fn a_container_without_a_check_is_still_shut_down_cleanly() {
     let rig = Rig::real("");
     let (client, mut request) = (&mut rig.connect(), new_container(&rig, "app"));
-    assert!(!client.view().unwrap().state.is_version_8());
     request.policy.check = Some("none".into());
     create(client, &request);
     let view = client.view().unwrap();

@@ -82,7 +82,7 @@ fn packages_successors_clones_and_new_groups_have_them() {
 }
 
 #[test]
-fn the_first_use_needs_every_board() {
+fn a_policy_is_set_while_a_board_is_off() {
     let rig = Rig::with_pools();
     let client = &mut rig.connect();
     rig.power(BETA, false);
@@ -90,11 +90,10 @@ fn the_first_use_needs_every_board() {
         "name = 'db'",
         "name = 'db'\npriority = 7\nfailover_delay = '5s'",
     );
-    let error = apply(client, false).unwrap_err();
-    assert_eq!(error.code, Code::Unreachable);
-    assert!(error.message.contains("leave these keys out"), "{error}");
+    apply(client, false).unwrap();
     let state = client.view().unwrap().state;
-    assert!(!state.is_version_8() && state.guest(DB).unwrap().spec.priority == 100);
+    assert_eq!(state.guest(DB).unwrap().spec.priority, 7);
+    assert_eq!(state.guest_policy(DB).failover_delay_ms, 5_000);
 }
 
 #[test]

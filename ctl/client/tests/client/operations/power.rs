@@ -248,12 +248,11 @@ fn apply_reverses_an_order_in_place_and_creates_dependencies_first() {
 }
 
 #[test]
-fn a_board_that_is_down_does_not_block_the_first_use_of_version_7() {
+fn a_board_that_is_down_does_not_block_a_shutdown() {
     let fake = crate::fake::Fake::example();
     fake.cluster.lock().turn_off(GAMMA);
     fake.cluster.sleep(Duration::from_secs(2));
     let mut client = fake.connect();
-    assert!(client.view().unwrap().state.terms.version < 7);
     let request = request!("force_after_s": 1, "wait": "unlimited");
     let plan = plan_shutdown(&mut client, request).unwrap();
     assert_eq!(plan.execute(&mut client).unwrap().done.complete, Some(true));
