@@ -95,11 +95,6 @@ impl Advice {
         }
         quoted
     }
-
-    /// Whether `sentence` proposes this.
-    pub fn is_quoted_in(&self, sentence: &str) -> bool {
-        sentence.contains(&self.to_string())
-    }
 }
 
 impl ActionId {

@@ -26,7 +26,7 @@ pub fn view_with_devices(client: &mut Client, name: &str) -> Result<(ClusterView
     let guest = view.guest_named(name)?;
     for id in [guest].into_iter().chain(view.state.successor(guest)) {
         if view.state.device_spec(id).is_none() {
-            // In a cluster that an early release has founded, only the boards know those of a guest from a package.
+            // A converted state may lack those of a guest from a package, which the boards then know.
             let reported = client.device_spec(view.source, id)?;
             view.state.outfits[id.at()].gear =
                 Some(reported.unwrap_or_else(|| devices_of(&view.state, id)));

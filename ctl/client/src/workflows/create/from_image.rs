@@ -181,7 +181,7 @@ impl Prepared {
         };
         let alone = with_guest(empty, &table)?;
         let (files, policy, notes) = load_guest(client, alone.clone(), container)?;
-        check_guest(client, &view, &files.guest, &policy)?;
+        check_guest(client, &view, &files.guest)?;
         refuse_existing(&view, &disks, &files)?;
         if save {
             crate::workflows::kept_config::check_current(client, &view)?;

@@ -38,8 +38,6 @@ pub fn keep_for_server(client: &mut Client) -> Result<()> {
         false => try_keep(client, None),
     });
     match kept {
-        // An upgrade is in flight, and says enough.
-        Err(error) if error.code == Code::Unsupported => {}
         Err(error) if Folder(&client.config().path).ancestor_digest()?.is_some() => {
             return Err(error.map_message(|why| {
                 format!(
