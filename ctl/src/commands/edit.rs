@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use hearth_client::edit::{Edit, EditRequest, NewDisk, NewNic, Settings, is_in_file, plan_edit};
+use hearth_client::backup::plan_edit;
+use hearth_client::edit::{Edit, EditRequest, NewDisk, NewNic, Settings, is_in_file};
 use hearth_client::policy::{SetPolicyRequest, plan_set_policy};
 use hearth_client::{Client, Code, Plan as _, Result};
 use hearth_common::report::EXIT_CODES;

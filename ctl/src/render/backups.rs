@@ -4,9 +4,10 @@ use std::fmt;
 
 use hearth_client::Error;
 use hearth_client::backup::{
-    BackedUp, BackupList, FetchedFiles, FileKind, FileList, GuestBackup, PartVerified, Pruned,
-    Repaired, Restored, TrialResult, Tried, Verified, WrittenFiles,
+    BackedUp, BackupList, FetchedFiles, FileList, GuestBackup, PartVerified, Pruned, Repaired,
+    Restored, TrialResult, Tried, Verified, WrittenFiles,
 };
+use hearth_client::guest_files::FileKind;
 use hearth_client::kept_config::{Merged, Pulled};
 use hearth_client::words::listed;
 use hearth_pack::Size;

@@ -9,6 +9,7 @@ pub mod events;
 pub(crate) mod firmware;
 pub mod groups;
 pub mod guest_agent;
+pub mod guest_files;
 pub mod guests;
 pub(crate) mod load;
 pub mod lock;

@@ -6,10 +6,16 @@ use super::identity::Identity;
 use super::loss::Loss;
 use super::planned::Planned;
 use crate::cluster::pools::wait_for_uploads;
-use crate::{Client, ClusterView, Code, Environment, Error, Result};
+use crate::{Client, ClusterView, Code, Environment, Error, Plan, Preview, Result};
+
+/// The `Scope` of this crate's own requests.
+pub(crate) struct BuiltIn;
 
 /// Something that a caller can ask of the cluster.
-pub(crate) trait Request {
+///
+/// `Scope` is any private type of the implementing crate. It makes the implementation private, so that `Found` can be.
+#[expect(private_interfaces, reason = "other crates name a scope of their own")]
+pub trait Request<Scope = BuiltIn> {
     /// What the check has found out, and the change relies on.
     type Found;
     /// The answer.
@@ -18,7 +24,7 @@ pub(crate) trait Request {
     /// Makes every check that is possible beforehand, and changes nothing.
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)>;
 
-    /// Makes the change. If that has stages between which more can come to be lost, it [rechecks](recheck) the request
+    /// Makes the change. If that has stages between which more can come to be lost, it rechecks the request
     /// or [authorises](authorize) a stage against `approved`.
     fn run(
         &self,
@@ -31,7 +37,7 @@ pub(crate) trait Request {
     fn pin(&mut self, _: &Client, _: &Self::Found) {}
 
     /// Does what is too slow or too exclusive for planning. The result is kept until the execution ends.
-    fn before_execution(&self, _: &mut Client) -> Result<impl Sized + use<Self>> {
+    fn before_execution(&self, _: &mut Client) -> Result<impl Sized + use<Self, Scope>> {
         Ok(())
     }
 
@@ -43,17 +49,21 @@ pub(crate) trait Request {
 
 /// What a request would do.
 #[derive(Default)]
-pub(crate) struct Effects {
+pub struct Effects {
+    /// The changes, in order.
     pub steps: Vec<String>,
+    /// What would be lost for good.
     pub losses: Vec<Loss>,
     identity: Option<Identity>,
 }
 
 impl Effects {
+    /// A single step that destroys nothing.
     pub fn step(text: impl Into<String>) -> Self {
         Self::steps([text.into()])
     }
 
+    /// Steps that destroy nothing.
     pub fn steps(steps: impl IntoIterator<Item = String>) -> Self {
         Self {
             steps: Vec::from_iter(steps),
@@ -103,14 +113,14 @@ impl Effects {
 }
 
 /// Checks a request, and returns its plan.
-pub(crate) fn plan<R: Request>(client: &mut Client, mut request: R) -> Result<Planned<R>> {
+pub fn plan<S, R: Request<S>>(client: &mut Client, mut request: R) -> Result<Planned<R>> {
     let (effects, found) = request.check(client)?;
     request.pin(client, &found);
     Ok(effects.into_plan(request))
 }
 
 /// Checks a plan's request again, and runs it if the plan covers all that would now be lost.
-pub(crate) fn execute<R: Request>(client: &mut Client, plan: Planned<R>) -> Result<R::Output> {
+pub fn execute<S, R: Request<S>>(client: &mut Client, plan: Planned<R>) -> Result<R::Output> {
     execute_with(client, plan, |error| error)
 }
 
@@ -125,7 +135,7 @@ pub(crate) fn execute_checked<R: Request>(
     })
 }
 
-fn execute_with<R: Request>(
+fn execute_with<S, R: Request<S>>(
     client: &mut Client,
     plan: Planned<R>,
     explain: fn(Error) -> Error,
@@ -155,18 +165,44 @@ pub(crate) fn recheck<R: Request>(
     approved.cover(client, &actual).map(|()| found)
 }
 
-/// Implements [`Plan`](crate::Plan) for `Planned<REQUEST>`, or for a struct whose only field is a `Planned`.
+/// Makes `Planned<Self>` a [`Plan`]. Another crate could not implement that trait for it directly.
+pub trait Executable: Sized {
+    /// The answer of the execution.
+    type Output;
+
+    /// See [`Plan::preview`].
+    fn preview(plan: &Planned<Self>) -> Preview {
+        plan.to_preview()
+    }
+
+    /// See [`Plan::execute`].
+    fn execute(plan: Planned<Self>, client: &mut Client) -> Result<Self::Output>;
+}
+
+impl<R: Executable> Plan for Planned<R> {
+    type Output = R::Output;
+
+    fn preview(&self) -> Preview {
+        R::preview(self)
+    }
+
+    fn execute(self, client: &mut Client) -> Result<R::Output> {
+        R::execute(self, client)
+    }
+}
+
+/// Implements [`Plan`] for `Planned<REQUEST>`, or for a struct whose only field is a `Planned`.
+#[macro_export]
 macro_rules! impl_plan {
     (Planned<$request:ty> => $output:ty) => {
-        impl $crate::Plan for $crate::Planned<$request> {
+        impl $crate::executor::Executable for $request {
             type Output = $output;
 
-            fn preview(&self) -> $crate::Preview {
-                self.to_preview()
-            }
-
-            fn execute(self, client: &mut $crate::Client) -> $crate::Result<$output> {
-                $crate::plan::executor::execute(client, self)
+            fn execute(
+                plan: $crate::Planned<Self>,
+                client: &mut $crate::Client,
+            ) -> $crate::Result<$output> {
+                $crate::executor::execute(client, plan)
             }
         }
     };
@@ -187,7 +223,7 @@ macro_rules! impl_plan {
 pub(crate) use impl_plan;
 
 /// Fails if the execution has been cancelled, or the `planned` losses do not cover all `actual` ones.
-pub(crate) fn authorize(client: &Environment, planned: &[Loss], actual: &[Loss]) -> Result<()> {
+pub fn authorize(client: &Environment, planned: &[Loss], actual: &[Loss]) -> Result<()> {
     refuse_if_cancelled(client)?;
     match actual
         .iter()
@@ -215,6 +251,6 @@ pub(crate) fn stale_plan(effect: impl fmt::Display) -> Error {
 }
 
 /// The error for a request that is refused before anything has changed.
-pub(crate) fn refusal(code: Code, why: impl fmt::Display) -> Error {
+pub fn refusal(code: Code, why: impl fmt::Display) -> Error {
     code.error(format!("{why}. Nothing was changed"))
 }

@@ -1,7 +1,7 @@
 //! Changes in two steps: a plan that can be shown, and its execution.
 
 pub(crate) mod batch;
-pub(crate) mod executor;
+pub mod executor;
 mod identity;
 pub(crate) mod loss;
 pub(crate) mod planned;

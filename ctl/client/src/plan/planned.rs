@@ -32,7 +32,8 @@ impl<R> Planned<R> {
         }
     }
 
-    pub(crate) fn map_request<T>(self, convert: impl FnOnce(R) -> T) -> Planned<T> {
+    /// The same steps and losses for another form of the request.
+    pub fn map_request<T>(self, convert: impl FnOnce(R) -> T) -> Planned<T> {
         Planned {
             request: convert(self.request),
             steps: self.steps,

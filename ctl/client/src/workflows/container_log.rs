@@ -3,10 +3,10 @@
 use cluster_proto::service::jobs::ExportMode;
 
 use crate::operations::containers::{ContainerLog, LogReader, LogRequest, MAX_LOG_READ_BYTES};
+use crate::operations::guest_files::read_folder;
 use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::VolumeCopy;
 use crate::operations::volumes::download::{Dataset, Download};
-use crate::workflows::backup::read_folder;
 use crate::{Client, Code, Result};
 
 /// The init's folder on the data volume. It has a file for each segment of the log, named by its number.

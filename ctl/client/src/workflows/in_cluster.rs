@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::kept_config;
 use crate::{Client, Code, Result};
 
-pub use super::backup::claim::receive_claim;
+pub use super::backup_lock::claim::receive_claim;
 
 /// The server's folder in its guest, on the data volume.
 pub const FOLDER: &str = "/data";

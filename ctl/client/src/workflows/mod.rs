@@ -2,6 +2,7 @@
 
 pub mod apply;
 pub mod backup;
+pub mod backup_lock;
 pub mod bug_report;
 pub mod clone;
 pub mod compose;

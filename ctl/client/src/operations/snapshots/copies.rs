@@ -2,6 +2,10 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 pub use cluster_proto::replication::pool::BACKUP_PREFIX;
+
+/// Names the snapshots that a restore in place makes. Like a backup's, they hold nothing that exists only here, so a
+/// full pool or a later backup may delete them.
+pub const RESTORE_PREFIX: &str = "auto-backup-restore";
 use cluster_proto::replication::pool::DIVERGED_PREFIX;
 use cluster_proto::service::jobs::VolumeNames;
 use cluster_proto::state::types::{Phase, Volume, VolumeKind};

@@ -15,7 +15,6 @@ use super::contents::{Contents, FORMAT, StoredVolume};
 use super::restic::Restic;
 use super::site::Site;
 use super::stage::{Demand, Stage};
-use super::turns::Turn;
 use super::upload::{Attempts, Upload};
 use super::volume_reader::{Pace, VolumeReader};
 use crate::cluster::key_guard::is_key_volume;
@@ -24,6 +23,7 @@ use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::{Disk, disk, disks, no_disk, no_volume};
 use crate::operations::volumes::download::Dataset;
 use crate::operations::volumes::{template_copy, volume_name};
+use crate::workflows::backup_lock::Turn;
 use crate::{Client, ClusterView, Code, Result};
 
 /// While guests run, each read is followed by a pause of this share of its duration, in percent.

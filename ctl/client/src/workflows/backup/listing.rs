@@ -8,8 +8,8 @@ use std::os::unix::fs::FileExt as _;
 use std::time::SystemTime;
 
 use super::contents::{SEGMENT_BYTES, SEGMENTS_PER_FOLDER, StoredVolume};
-use super::fuse::{Body, Entry, FIXED_TIME};
 use crate::Result;
+use crate::operations::guest_files::fuse::{Body, Entry, FIXED_TIME};
 
 /// Up to this many segments of zeros in a row are one link.
 const ZERO_RUN_SEGMENTS: u32 = 16;

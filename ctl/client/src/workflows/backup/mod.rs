@@ -17,18 +17,15 @@
 
 mod browse;
 mod catalog;
-pub(crate) mod claim;
 mod contents;
 mod damage;
-mod fuse;
 mod job;
-mod key_file;
 mod left_out;
 mod listing;
 mod partial_trial;
 mod prune;
 mod record;
-pub(crate) mod rename;
+mod rename;
 mod repair;
 mod repository;
 mod reserve;
@@ -40,24 +37,23 @@ mod run;
 mod salvage;
 mod scratch;
 mod site;
-pub(crate) mod snapshot;
+mod snapshot;
 mod stage;
 mod store;
 mod stored;
 mod trial;
-mod turns;
 mod upload;
 mod verify;
 mod volume_reader;
 
 pub use crate::operations::backup_schedule as schedule;
-pub(crate) use browse::read_folder;
-pub use browse::{BackupFile, BrowseRequest, FetchedFiles, FileKind, FileList};
+pub use browse::{BackupFile, BrowseRequest, FetchedFiles, FileList};
 pub use catalog::{Backup, Selection};
 pub use jiff::tz::TimeZone;
 pub use left_out::LeftOutVolume;
 pub use prune::{PruneRequest, Pruned, check_may_prune, plan_prune};
 pub use record::{record_damage, record_removal};
+pub use rename::plan_edit;
 pub use repair::{RepairPlan, Repaired, plan_repair};
 pub use repository::GuestBackup;
 pub use restic::ssh::server_ssh_key;
@@ -71,5 +67,7 @@ pub use run::{BackedUp, BackupRequest, ScheduledBackups, plan_backup, plan_sched
 pub use stage::planned_passes;
 pub use store::{BackupList, Store, list};
 pub use trial::{ScheduledTrial, TrialRequest, TrialResult, Tried, plan_scheduled_trial};
-pub(crate) use turns::exclude_others;
 pub use verify::{Verified, VerifyRequest};
+
+/// Keeps this crate's implementations of [`Request`](crate::plan::executor::Request) private.
+struct Scope;

@@ -21,6 +21,7 @@ use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::operations::lock;
 use crate::plan::executor::{Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
+use crate::workflows::backup::Scope;
 use crate::{Client, Code, Loss, LossKind, Result, SnapshotName};
 
 /// The passes of a backup are abandoned when its last attempt began this many seconds ago.
@@ -94,7 +95,7 @@ pub(crate) struct Pruning {
 
 impl_plan!(Planned<PruneRequest> => Pruned);
 
-impl Request for PruneRequest {
+impl Request<Scope> for PruneRequest {
     type Found = Pruning;
     type Output = Pruned;
 

@@ -10,10 +10,19 @@ use super::catalog::{Backup, Catalog, record_time};
 use super::store::Store;
 use super::stored::Stored;
 use crate::plan::executor::refusal;
-use crate::{Client, Code, Result};
+use crate::workflows::edit::{Backups, EditRequest, EditWithBackups, plan_edit_with};
+use crate::{Client, Code, Planned, Result};
 
 /// The snapshots that one command line names.
 const BATCH: usize = 500;
+
+/// Plans a change of a guest. If that is a rename, its backups follow it.
+///
+/// # Errors
+/// Those of [`plan_edit_with`].
+pub fn plan_edit(client: &mut Client, request: &EditRequest) -> Result<Planned<EditWithBackups>> {
+    plan_edit_with(client, request, &Repositories)
+}
 
 impl Catalog {
     /// The backups of the guest that is called `name` and has this record, without those of earlier namesakes.
@@ -91,44 +100,52 @@ fn catalog(store: &Store, name: &str, record: BackupRecord) -> Result<Catalog> {
     })
 }
 
-/// How many backups the guest of that name and with that record has.
-pub fn count(client: &Client, name: &str, record: BackupRecord) -> Result<usize> {
-    Ok(catalog(&Store::of(client), name, record)?
-        .own(name, record)
-        .len())
-}
+/// The repositories in a client's configuration.
+struct Repositories;
 
-/// Gives those backups the `new` name. It can be repeated. The caller has excluded other backups.
-pub fn rename(client: &Client, (old, new): (&str, &str), record: BackupRecord) -> Result<()> {
-    let store = Store::of(client);
-    let before = catalog(&store, old, record)?;
-    let own = before.own(old, record);
-    for repository in BTreeSet::from_iter(own.iter().map(|it| &it.repository)) {
-        let here = Vec::from_iter(own.iter().filter(|it| it.repository == *repository));
-        let namesakes = before
-            .of(Some(new))
-            .filter(|it| it.repository == *repository);
-        let free = namesakes
-            .map(|it| it.number.saturating_add(1))
-            .max()
-            .unwrap_or(0);
-        let shift = free.saturating_sub(here.iter().map(|it| it.series).min().unwrap_or(0));
-        let tag = format!("{TAG}={new}:{shift}:{}", client.unix_ms());
-        client.step(format!("renaming the backups of {old} in {repository}"));
-        let restic = store.restic(repository)?;
-        for batch in here.chunks(BATCH) {
-            let ids = batch.iter().map(|it| it.id.as_str());
-            restic.run(&Vec::from_iter(
-                ["tag", "--add", &tag].into_iter().chain(ids),
-            ))?;
-        }
+impl Backups for Repositories {
+    fn count(&self, client: &Client, name: &str, record: BackupRecord) -> Result<usize> {
+        Ok(catalog(&Store::of(client), name, record)?
+            .own(name, record)
+            .len())
     }
-    // restic reports success even if it could not write a tagged snapshot, or remove the former one.
-    let is_left = |it: &Backup| own.iter().any(|own| own.id == it.id);
-    match own.is_empty() || !store.catalog()?.of(Some(old)).any(is_left) {
+
+    fn rename(
+        &self,
+        client: &Client,
+        (old, new): (&str, &str),
+        record: BackupRecord,
+    ) -> Result<()> {
+        let store = Store::of(client);
+        let before = catalog(&store, old, record)?;
+        let own = before.own(old, record);
+        for repository in BTreeSet::from_iter(own.iter().map(|it| &it.repository)) {
+            let here = Vec::from_iter(own.iter().filter(|it| it.repository == *repository));
+            let namesakes = before
+                .of(Some(new))
+                .filter(|it| it.repository == *repository);
+            let free = namesakes
+                .map(|it| it.number.saturating_add(1))
+                .max()
+                .unwrap_or(0);
+            let shift = free.saturating_sub(here.iter().map(|it| it.series).min().unwrap_or(0));
+            let tag = format!("{TAG}={new}:{shift}:{}", client.unix_ms());
+            client.step(format!("renaming the backups of {old} in {repository}"));
+            let restic = store.restic(repository)?;
+            for batch in here.chunks(BATCH) {
+                let ids = batch.iter().map(|it| it.id.as_str());
+                restic.run(&Vec::from_iter(
+                    ["tag", "--add", &tag].into_iter().chain(ids),
+                ))?;
+            }
+        }
+        // restic reports success even if it could not write a tagged snapshot, or remove the former one.
+        let is_left = |it: &Backup| own.iter().any(|own| own.id == it.id);
+        match own.is_empty() || !store.catalog()?.of(Some(old)).any(is_left) {
         true => Ok(()),
         false => Err(Code::Failed.error(format!(
             "restic could not rename all backups of {old}: the repository must allow writing and deleting"
         ))),
+    }
     }
 }

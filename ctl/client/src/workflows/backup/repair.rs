@@ -16,8 +16,9 @@ use super::repository::GuestBackup;
 use super::restic::is_damaged;
 use super::run::{BackedUp, BackupRequest, SITE, back_up, targets};
 use super::store::Store;
-use super::turns::{Exclusive, exclude_others};
 use crate::plan::executor::{self, Effects, Request};
+use crate::workflows::backup::Scope;
+use crate::workflows::backup_lock::{Exclusive, exclude_others};
 use crate::{Client, Plan, Planned, Preview, Result};
 
 /// What is damaged, and what a repair may cost.
@@ -110,7 +111,7 @@ impl Plan for RepairPlan {
     }
 }
 
-impl Request for RepairPlan {
+impl Request<Scope> for RepairPlan {
     type Found = ();
     type Output = Repaired;
 

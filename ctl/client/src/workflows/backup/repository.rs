@@ -8,10 +8,10 @@ use super::catalog::{Backup, Catalog, record_time};
 use super::job::{Job, Parent};
 use super::restic::Restic;
 use super::run::Occasion;
-use super::turns::Turn;
 use super::upload::Attempts;
 use super::{record, reserve, snapshot};
 use crate::operations::guest_agent::FreezeOutcome;
+use crate::workflows::backup_lock::Turn;
 use crate::workflows::managed::move_count;
 use crate::{Client, Code, Result};
 

@@ -16,6 +16,7 @@ use crate::cluster::submit::submit;
 use crate::operations::backup_schedule::CLOCK_TOLERANCE_S;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
+use crate::workflows::backup::Scope;
 use crate::{Client, Code, Result};
 
 const DAY_S: u64 = 86_400;
@@ -54,7 +55,7 @@ pub fn weekly_budget(client: &Client) -> u64 {
 
 impl_plan!(Planned<ScheduledVerification> => PartVerified);
 
-impl Request for ScheduledVerification {
+impl Request<Scope> for ScheduledVerification {
     type Found = ();
     type Output = PartVerified;
 

@@ -11,12 +11,13 @@ use super::repository::{GuestBackup, Repository};
 use super::schedule::is_backed_up;
 use super::schedule::is_scheduled;
 use super::store::{not_configured, policy_of};
-use super::turns::{Contender, Exclusive, exclude_others_as};
 use super::{record, trial};
 use crate::cluster::key_guard::Use;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
+use crate::workflows::backup::Scope;
+use crate::workflows::backup_lock::{Contender, Exclusive, exclude_others_as};
 use crate::{Client, Code, Error, Result};
 
 /// The key of the site's own backup in [`BackedUp::failed`].
@@ -56,7 +57,7 @@ pub fn plan_backup(client: &mut Client, request: &BackupRequest) -> Result<Plann
 
 impl_plan!(Planned<BackupRequest> => BackedUp);
 
-impl Request for BackupRequest {
+impl Request<Scope> for BackupRequest {
     type Found = Vec<(String, RepositoryConfig)>;
     type Output = BackedUp;
 
@@ -115,7 +116,7 @@ pub fn plan_scheduled_backups(
 
 impl_plan!(Planned<ScheduledBackups> => BackedUp);
 
-impl Request for ScheduledBackups {
+impl Request<Scope> for ScheduledBackups {
     type Found = Vec<(String, RepositoryConfig)>;
     type Output = BackedUp;
 

@@ -44,6 +44,12 @@ impl Scratch {
     }
 }
 
+impl AsRef<Path> for Scratch {
+    fn as_ref(&self) -> &Path {
+        self.path()
+    }
+}
+
 pub fn scratch_error(path: &Path, error: std::io::Error) -> Error {
     Error::file("write to", path, error).map_message(|why| {
         format!("{why}; HEARTH_SCRATCH names another folder for temporary files")

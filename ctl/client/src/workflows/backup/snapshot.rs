@@ -10,15 +10,12 @@ use storage::VolumeName;
 
 use super::restore::transfer::first_staging_name;
 use crate::operations::guest_agent::FreezeOutcome;
-use crate::operations::snapshots::copies::{BACKUP_PREFIX, GuestVolumes};
+use crate::operations::snapshots::copies::{BACKUP_PREFIX, GuestVolumes, RESTORE_PREFIX};
 use crate::operations::snapshots::take::{self, change_catalogs};
 use crate::operations::volumes::Disk;
 use crate::operations::volumes::catalog::check_not_paused;
 use crate::{Client, Code, Result};
 
-/// Names the snapshots that a restore in place makes. Like a backup's, they hold nothing that exists only here, so a
-/// full pool or a later backup may delete them.
-pub const RESTORE_PREFIX: &str = "auto-backup-restore";
 /// For how long backups leave an interrupted restore alone, in seconds. A board keeps its unfinished part as long.
 const RESUMABLE_S: u64 = 86_400;
 /// How long to wait for a guest that is starting, failing over or paused.

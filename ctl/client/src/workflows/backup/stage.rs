@@ -13,10 +13,10 @@ use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
 
-use super::fuse;
 use super::listing::{Content, Data, Item, Supplier};
 use super::restic::Restic;
 use super::scratch::{Scratch, scratch_error};
+use crate::operations::guest_files::fuse;
 use crate::{Code, Error, Result};
 
 /// The least that one pass reads through FUSE, and the most that it writes to a folder.

@@ -24,7 +24,6 @@ use super::restore::{stop, want};
 use super::rotation::weekly_budget;
 use super::store::{Store, policy_of};
 use super::stored::Stored;
-use super::turns::exclude_others;
 use crate::cluster::submit::submit;
 use crate::operations::guest_agent::is_answering;
 use crate::operations::guests::console::Console;
@@ -35,9 +34,11 @@ use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{disk, hosts};
 use crate::operations::volumes::{Disk, VolumeInfo, volume_name};
 use crate::operations::why;
-use crate::plan::executor::{self, Effects, Request, impl_plan};
+use crate::plan::executor::{self, Effects, Executable, Request, impl_plan};
 use crate::plan::planned::Planned;
-use crate::{Client, ClusterView, Code, Plan, Preview, Result};
+use crate::workflows::backup::Scope;
+use crate::workflows::backup_lock::exclude_others;
+use crate::{Client, ClusterView, Code, Preview, Result};
 
 /// What a pool must have left for a thin trial's writes, and at most for those of other guests, in bytes.
 const MARGIN_BYTES: u64 = 1 << 30;
@@ -84,19 +85,19 @@ pub struct Tried {
     pub reason: String,
 }
 
-impl Plan for Planned<TrialRequest> {
+impl Executable for TrialRequest {
     type Output = Tried;
 
-    fn preview(&self) -> Preview {
-        Preview::step(self.request.step())
+    fn preview(plan: &Planned<Self>) -> Preview {
+        Preview::step(plan.request.step())
     }
 
-    fn execute(self, client: &mut Client) -> Result<Tried> {
-        executor::execute(client, self)
+    fn execute(plan: Planned<Self>, client: &mut Client) -> Result<Tried> {
+        executor::execute(client, plan)
     }
 }
 
-impl Request for TrialRequest {
+impl Request<Scope> for TrialRequest {
     /// Its settings, and the time of the guest's last good backup.
     type Found = (TrialPolicy, u32);
     type Output = Tried;
@@ -131,7 +132,7 @@ pub fn plan_scheduled_trial(client: &mut Client, guest: String) -> Result<Planne
 
 impl_plan!(Planned<ScheduledTrial> => Tried);
 
-impl Request for ScheduledTrial {
+impl Request<Scope> for ScheduledTrial {
     type Found = (TrialPolicy, u32);
     type Output = Tried;
 

@@ -14,10 +14,10 @@ use super::restic::{Restic, is_damaged};
 use super::scratch::scratch_error;
 use super::stage::{Stage, incomplete};
 use super::stored::Stored;
-use super::turns::Turn;
 use super::volume_reader::{Pace, VolumeReader};
 use crate::operations::backup_schedule::REPAIR_ADVICE;
 use crate::operations::firmware::download::download_to;
+use crate::workflows::backup_lock::Turn;
 use crate::{Client, Code, Result};
 
 /// So much is read into memory instead of making a pass of it.

@@ -8,6 +8,7 @@ use super::record::record_damage;
 use super::store::Store;
 use super::stored::Stored;
 use crate::plan::executor::{Effects, Request, impl_plan};
+use crate::workflows::backup::Scope;
 use crate::{Client, Code, Result};
 
 /// Asks to verify backups.
@@ -78,7 +79,7 @@ impl Store {
 
 impl_plan!(Planned<VerifyRequest> => Verified);
 
-impl Request for VerifyRequest {
+impl Request<Scope> for VerifyRequest {
     type Found = ();
     type Output = Verified;
 

@@ -9,12 +9,12 @@ use hearth_pack::Size;
 use storage::VolumeName;
 
 use super::contents::{SEGMENT_BYTES, StoredVolume};
-use super::key_file::pause;
 use crate::base::clock::rough_duration;
 use crate::base::clock::{Deadline, Stopwatch};
 use crate::operations::volumes::block_repair::repair_from_copies;
 use crate::operations::volumes::disks::VolumeCopy;
 use crate::operations::volumes::download::{ChangedRange, Dataset, Download};
+use crate::workflows::backup_lock::pause;
 use crate::{Client, Code, Meter, Result};
 
 /// When a long backup first says how much time is left, and how often from then on.

@@ -10,6 +10,7 @@ use hearth_pack::container::{
 use hearth_pack::{FirmwareStore, FoundImage};
 use toml_edit::{DocumentMut, TableLike};
 
+use super::EditWithBackups;
 use super::container::ContainerTable;
 use super::request::{Edit, EditRequest, Settings};
 use crate::operations::containers::{definition, templates};
@@ -104,18 +105,18 @@ fn require_container(
 }
 
 /// An edit that changes nothing by itself.
-fn request(guest: &str) -> EditRequest {
+fn request(guest: &str) -> EditWithBackups {
     let edit = Edit::Set {
         settings: Settings::default(),
         kernel: None,
         initrd: None,
         env_file: None,
     };
-    EditRequest {
+    EditWithBackups::without_access(EditRequest {
         guest: guest.into(),
         edit,
         restart: false,
-    }
+    })
 }
 
 /// Makes the checks of [`swap_image`]. The guest may still run.

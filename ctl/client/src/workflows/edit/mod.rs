@@ -4,7 +4,9 @@
 //! way of any configuration: `hearth-pack` checks it, and [`apply`](crate::apply) compares it with the cluster. `file`
 //! carries the same difference into `cluster.toml`, if that has the guest. `show` answers with the table.
 //! `container` is the part of the table for a container, and `image` exchanges that one's image.
+//! `backups` is how a rename reaches the guest's backups.
 
+mod backups;
 mod container;
 mod editor;
 mod file;
@@ -26,15 +28,17 @@ use crate::operations::containers;
 use crate::operations::firmware::pins;
 use crate::operations::load::{check_known, record_pins, with_only_guest, without_lines};
 use crate::operations::lock;
-use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
+use crate::plan::executor::{self, Effects, Executable, Request, impl_plan, refusal};
 use crate::workflows::apply::{GuestChanges, PlannedChange};
 use crate::workflows::clone::addresses::random_mac;
-use crate::workflows::{backup, kept_config};
+use crate::workflows::{backup_lock, kept_config};
 use crate::{Client, ClusterView, Code, Planned, Result, WithCode as _};
+use backups::NoAccess;
 use editor::Editor;
 use file::FileEdit;
 use table::GuestTable;
 
+pub use backups::Backups;
 pub use file::is_in_file;
 pub use request::{ContainerChange, Edit, EditRequest, NO_ADDRESS, NewDisk, NewNic, Settings};
 pub use show::{DiskSettings, GuestSettings, NicSettings, show};
@@ -56,8 +60,20 @@ pub struct Edited {
 ///
 /// # Errors
 /// There is no such guest, Kubernetes or a group manages it, the result would be no valid guest or fit on no board, or
-/// the file has the guest and has mistakes.
+/// the file has the guest and has mistakes. A guest that has backups is renamed only by [`plan_edit_with`].
 pub fn plan_edit(client: &mut Client, request: &EditRequest) -> Result<Planned<EditRequest>> {
+    Ok(plan_edit_with(client, request, &NoAccess)?.map_request(|it| it.request))
+}
+
+/// Like [`plan_edit`], but a renamed guest's `backups` follow it.
+///
+/// # Errors
+/// Those of [`plan_edit`], or the backups cannot be reached.
+pub fn plan_edit_with(
+    client: &mut Client,
+    request: &EditRequest,
+    backups: &'static dyn Backups,
+) -> Result<Planned<EditWithBackups>> {
     let mut request = request.clone();
     // The execution has to give the NIC the address that the plan shows.
     if let Edit::AddNic(NewNic {
@@ -66,10 +82,24 @@ pub fn plan_edit(client: &mut Client, request: &EditRequest) -> Result<Planned<E
     {
         *mac = Some(random_mac()?.to_string());
     }
-    executor::plan(client, request)
+    executor::plan(client, EditWithBackups { request, backups })
 }
 
-impl_plan!(Planned<EditRequest> => Edited);
+/// An edit, and its way to the guest's backups.
+pub struct EditWithBackups {
+    request: EditRequest,
+    backups: &'static dyn Backups,
+}
+
+impl_plan!(Planned<EditWithBackups> => Edited);
+
+impl Executable for EditRequest {
+    type Output = Edited;
+
+    fn execute(plan: Planned<Self>, client: &mut Client) -> Result<Edited> {
+        executor::execute(client, plan.map_request(EditWithBackups::without_access))
+    }
+}
 
 /// A request that has passed all checks.
 pub(crate) struct Prepared {
@@ -84,7 +114,7 @@ pub(crate) struct Prepared {
     backups: Option<BackupRecord>,
 }
 
-impl Request for EditRequest {
+impl Request for EditWithBackups {
     type Found = Prepared;
     type Output = Edited;
 
@@ -94,7 +124,9 @@ impl Request for EditRequest {
 
     /// A backup in flight would end under the old name.
     fn before_execution(&self, client: &mut Client) -> Result<impl Sized + use<>> {
-        let exclusive = self.is_rename().then(|| backup::exclude_others(client));
+        let exclusive = self
+            .is_rename()
+            .then(|| backup_lock::exclude_others(client));
         exclusive.transpose()
     }
 
@@ -117,7 +149,7 @@ impl Request for EditRequest {
         // What lies outside the cluster comes first, since it can be put back.
         let change = |client: &mut Client| {
             if let Some(record) = backups {
-                backup::rename::rename(client, (old, new), record)?;
+                self.backups.rename(client, (old, new), record)?;
             }
             if let Some(mut lock) = lock.clone() {
                 lock.rename_guest(old, new).code(Code::Failed)?;
@@ -134,7 +166,7 @@ impl Request for EditRequest {
                 file.as_ref().map_or(Ok(()), FileEdit::undo)?;
                 lock.as_ref()
                     .map_or(Ok(()), |it| it.write(&client.config().path))?;
-                backups.map_or(Ok(()), |it| backup::rename::rename(client, (new, old), it))
+                backups.map_or(Ok(()), |it| self.backups.rename(client, (new, old), it))
             });
             if let Err(why) = undone
                 && (file.is_some() || backups.is_some())
@@ -165,18 +197,25 @@ impl Request for EditRequest {
     }
 }
 
-impl EditRequest {
+impl EditWithBackups {
+    fn without_access(request: EditRequest) -> Self {
+        Self {
+            request,
+            backups: &NoAccess,
+        }
+    }
+
     /// Checks the edit. With a `version`, a container also gets that image.
     fn prepare(
         &self,
         client: &mut Client,
         version: Option<&image::ImageVersion>,
     ) -> Result<(Effects, Prepared)> {
-        let is_in_file = is_in_file(client, &self.guest)?;
+        let is_in_file = is_in_file(client, &self.request.guest)?;
         if is_in_file || self.is_rename() {
             lock::rebuild_if_missing(client)?;
         }
-        let (view, guest) = view_with_devices(client, &self.guest)?;
+        let (view, guest) = view_with_devices(client, &self.request.guest)?;
         if let Some(why) = obstacle(&view, guest) {
             return Err(refusal(Code::Conflict, why));
         }
@@ -188,13 +227,13 @@ impl EditRequest {
             view: &view,
             guest,
         };
-        let mut after = editor.apply(&self.edit)?;
+        let mut after = editor.apply(&self.request.edit)?;
         if let Some((version, container)) = version.zip(after.container.as_mut()) {
             version.apply_to_guest(client, &mut container.known)?;
             after.follow_local_volumes(&view, guest);
         }
         let plan = plan_of(client, &view, &before, &after)?;
-        let changes = GuestChanges::of_edit(client, &view, plan, guest, self.restart)?;
+        let changes = GuestChanges::of_edit(client, &view, plan, guest, self.request.restart)?;
         let file = is_in_file.then(|| {
             // An update checks this before it begins. A later change on the page must not keep it from going back.
             if version.is_none() {
@@ -202,7 +241,7 @@ impl EditRequest {
             }
             FileEdit::prepare(client, &view, &before, &after)
         });
-        let is_revert = matches!(self.edit, Edit::Revert);
+        let is_revert = matches!(self.request.edit, Edit::Revert);
         let (file, remark) = match file.transpose() {
             // The mistake may be the very change that is to be dropped, such as a kernel that has been deleted.
             Err(error) if is_revert => (
@@ -216,7 +255,7 @@ impl EditRequest {
         let mut steps = Vec::from_iter(changes.lines(&view).iter().map(line));
         let record = view.state.backup_record(guest);
         let backup_count = match self.is_rename() {
-            true => backup::rename::count(client, &before.name, record)?,
+            true => self.backups.count(client, &before.name, record)?,
             false => 0,
         };
         if backup_count > 0 {
@@ -240,7 +279,7 @@ impl EditRequest {
     }
 
     fn is_rename(&self) -> bool {
-        matches!(self.edit, Edit::Rename(_))
+        matches!(self.request.edit, Edit::Rename(_))
     }
 
     /// Brings the client and the cluster's copy of the configuration up to date, and returns a new view.

@@ -15,9 +15,10 @@ use cluster_proto::service::volume_stream::is_zero;
 use hearth_common::private;
 use hearth_pack::Size;
 
-use super::debugfs::{Inode, MAX_FOLDER_ENTRIES, unreadable};
-use super::tree::{Node, Tree};
-use super::{FetchedFiles, FileKind, printable};
+use super::FetchedFiles;
+use crate::operations::guest_files::{
+    FileKind, Inode, MAX_FOLDER_ENTRIES, Node, Tree, printable, unreadable,
+};
 use crate::workflows::backup::scratch::Scratch;
 use crate::{Code, Environment, Error, Meter, Result};
 

@@ -1,14 +1,10 @@
 //! Lists and fetches single files from the ext4 file systems in a backup.
 //!
-//! `image` finds a file system, and presents it as a file whose segments are fetched when they are read. `debugfs`
-//! has e2fsprogs parse that, in a process of its own. `tree` gives the files the paths that their guest sees, and
-//! `extract` writes them. `live` reads a volume on the boards in the same way. All that a file system says is hostile.
+//! `partition` chooses a file system, whose segments are fetched when [`guest_files`](crate::operations::guest_files)
+//! reads them, and `extract` writes its files. All that a file system says is hostile.
 
-mod debugfs;
 mod extract;
-mod image;
-mod live;
-mod tree;
+mod partition;
 
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -16,12 +12,10 @@ use std::path::{Path, PathBuf};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use self::debugfs::FileSystem;
-pub(crate) use self::live::read_folder;
-use self::tree::Tree;
 use super::catalog::{Backup, Selection};
 use super::store::Store;
 use crate::Result;
+use crate::operations::guest_files::{FileKind, FileSystem, Tree, printable};
 
 /// Names a file or folder in a backup.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -50,21 +44,6 @@ impl BrowseRequest {
             path: path.into(),
         }
     }
-}
-
-/// The kind of a [`BackupFile`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum FileKind {
-    /// A regular file.
-    File,
-    /// A folder.
-    Folder,
-    /// A symbolic link.
-    Link,
-    /// A device, pipe or socket.
-    Other,
 }
 
 /// An entry of a folder in a backup. In its texts, control characters and bytes that are not UTF-8 are escaped.
@@ -189,25 +168,7 @@ impl Store {
         let (stored, warning) = self.find(&request.guest, 0, &request.backup)?;
         self.environment.notes(warning);
         let is_container = stored.site.guests[stored.position()?].is_container();
-        let file_system = FileSystem::open(|| image::Image::find(&stored, request))?;
+        let file_system = FileSystem::open(|| partition::find(&stored, request))?;
         Ok((stored.backup, Tree::new(file_system, is_container)?))
     }
-}
-
-/// A name as text that is safe on a terminal.
-fn printable(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            // The marks for right-to-left text could make one name look like another.
-            match character.is_control()
-                || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-            {
-                true => text.extend(character.escape_default()),
-                false => text.push(character),
-            }
-        }
-        text.extend(chunk.invalid().escape_ascii().map(char::from));
-    }
-    text
 }

@@ -27,8 +27,8 @@ use self::locks::LockWatch;
 pub use self::mount::Mounted;
 pub use self::process::Running;
 use self::process::{MAX_POLL_INTERVAL, Wait, cannot_run};
-use super::fuse::WORKING_DIRECTORY;
 use crate::operations::backup_schedule::REPAIR_ADVICE;
+use crate::operations::guest_files::fuse::WORKING_DIRECTORY;
 use crate::workflows::in_cluster::require_remote;
 use crate::{Code, Environment, Error, Progress, Result};
 

@@ -9,7 +9,7 @@ use hearth_common::private;
 
 use super::process::POLL_INTERVAL;
 use super::{Restic, Running, SHORT_ID_DIGITS};
-use crate::workflows::backup::fuse::DetachedMount;
+use crate::operations::guest_files::fuse::DetachedMount;
 
 /// What unmounts a FUSE file system, also for an ordinary user.
 const UNMOUNT_PROGRAMS: [&str; 2] = ["fusermount3", "fusermount"];

@@ -11,7 +11,7 @@ use crate::workflows::backup::catalog::Selection;
 use crate::workflows::backup::record::succeeded_at;
 use crate::workflows::backup::store::Store;
 use crate::workflows::backup::stored::Stored;
-use crate::workflows::backup::turns::{Contender, exclude_others_as};
+use crate::workflows::backup_lock::{Contender, exclude_others_as};
 use crate::{Client, ClusterView, Code, Result};
 
 /// A restore that has passed all checks. It replaces no guest, and overwrites no volume.

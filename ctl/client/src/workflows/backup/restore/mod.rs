@@ -32,16 +32,17 @@ use super::record;
 use super::schedule::is_backed_up;
 use super::store::Store;
 use super::stored::Stored;
-use super::turns::{Contender, exclude_others_as};
 use crate::cluster::key_guard::Use;
 use crate::cluster::submit::submit;
 use crate::operations::guests::lifecycle::{RUN_TIMEOUT, wait_running};
 use crate::operations::guests::stopping;
 use crate::operations::volumes::volume_name;
-use crate::plan::executor::{self, Effects, Request};
+use crate::plan::executor::{self, Effects, Executable, Request};
 use crate::plan::planned::Planned;
+use crate::workflows::backup::Scope;
+use crate::workflows::backup_lock::{Contender, exclude_others_as};
 use crate::workflows::clone::stays_stopped;
-use crate::{Client, Code, Loss, Plan, Preview, Result, Waited};
+use crate::{Client, Code, Loss, Result, Waited};
 use blueprint::Blueprint;
 use in_place::InPlace;
 use leftovers::Leftovers;
@@ -126,17 +127,13 @@ pub fn plan_restore(
     Ok(executor::plan(client, opened)?.map_request(|it| it.request))
 }
 
-impl Plan for Planned<RestoreRequest> {
+impl Executable for RestoreRequest {
     type Output = Restored;
 
-    fn preview(&self) -> Preview {
-        self.to_preview()
-    }
-
-    fn execute(self, client: &mut Client) -> Result<Restored> {
+    fn execute(plan: Planned<Self>, client: &mut Client) -> Result<Restored> {
         let _exclusive = exclude_others_as(client, Some(Contender::Restore))?;
-        let opened = OpenedBackup::open(client, &self.request)?;
-        executor::execute(client, self.map_request(|_| opened))
+        let opened = OpenedBackup::open(client, &plan.request)?;
+        executor::execute(client, plan.map_request(|_| opened))
     }
 }
 
@@ -161,7 +158,7 @@ impl OpenedBackup {
     }
 }
 
-impl Request for OpenedBackup {
+impl Request<Scope> for OpenedBackup {
     type Found = GuestRestore;
     type Output = Restored;
 

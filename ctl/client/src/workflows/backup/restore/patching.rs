@@ -11,12 +11,12 @@ use super::difference::{Baseline, Difference};
 use super::placement::Capacity;
 use super::transfer::first_staging_name;
 use crate::operations::boards::damage;
-use crate::operations::snapshots::copies::{BACKUP_PREFIX, GuestVolumes};
+use crate::operations::snapshots::copies::{BACKUP_PREFIX, GuestVolumes, RESTORE_PREFIX};
 use crate::operations::snapshots::rollback::roll_back_stopped;
 use crate::operations::snapshots::take::{discard, new_snapshot};
 use crate::operations::volumes::disks::disk_of;
 use crate::operations::volumes::{Disk, volume_name};
-use crate::workflows::backup::snapshot::{self, RESTORE_PREFIX, is_being_restored};
+use crate::workflows::backup::snapshot::{self, is_being_restored};
 use crate::workflows::backup::stored::{Stored, VolumeSource};
 use crate::{Client, Code, Result};
 

@@ -19,12 +19,13 @@ use crate::operations::snapshots::copies::GuestVolumes;
 use crate::operations::volumes::disks::{Disk, disk_of};
 use crate::plan::executor::{Effects, Request, authorize, impl_plan};
 use crate::plan::planned::Planned;
+use crate::workflows::backup::Scope;
 use crate::workflows::backup::catalog::{Backup, Catalog, Selection};
 use crate::workflows::backup::record;
 use crate::workflows::backup::site::Site;
 use crate::workflows::backup::store::Store;
 use crate::workflows::backup::stored::Stored;
-use crate::workflows::backup::turns::{Contender, exclude_others_as};
+use crate::workflows::backup_lock::{Contender, exclude_others_as};
 use crate::workflows::create::entry::Purpose;
 use crate::{Client, Code, Result};
 
@@ -91,7 +92,7 @@ pub fn plan_restore_site(
 
 impl_plan!(Planned<RestoreSiteRequest> => Restored);
 
-impl Request for RestoreSiteRequest {
+impl Request<Scope> for RestoreSiteRequest {
     type Found = SiteBackups;
     type Output = Restored;
 

@@ -20,6 +20,7 @@ use storage::VolumeName;
 use crate::cluster::submit::submit;
 use crate::operations::replicas::boards_of;
 use crate::operations::snapshots::copies::GuestVolumes;
+use crate::operations::snapshots::copies::RESTORE_PREFIX;
 use crate::operations::snapshots::rollback::roll_back_copy;
 use crate::operations::snapshots::take::{
     change_catalogs, check_not_started, discard, new_snapshot,
@@ -30,7 +31,6 @@ use crate::operations::volumes::import::{Change, Changes, Patch};
 use crate::operations::volumes::job::new_job_id;
 use crate::operations::volumes::volume_name;
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
-use crate::workflows::backup::snapshot::RESTORE_PREFIX;
 use crate::workflows::saved_guests::file::volumes::StoredVolume;
 use crate::{Client, ClusterView, Code, Result};
 

@@ -1,26 +1,21 @@
-//! Finds an ext4 file system in a backup, and presents it as a file for e2fsprogs.
+//! Finds an ext4 file system in a volume, and presents it as a file for e2fsprogs.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
-use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
-use hearth_common::private;
 use hearth_pack::content::ReadAt;
-use hearth_pack::{DiskImage, Size, boot};
+use hearth_pack::{DiskImage, boot};
 
-use super::BrowseRequest;
-use crate::cluster::words::listed;
-use crate::workflows::backup::contents::SEGMENT_BYTES;
-use crate::workflows::backup::fuse::{self, Body, DetachedMount, Entry};
-use crate::workflows::backup::scratch::{Scratch, scratch_error};
-use crate::workflows::backup::stored::{RandomAccess, Stored, VolumeSource};
+use super::fuse::{self, Body, DetachedMount, Entry};
 use crate::{Code, Error, Result};
 
-/// The name of the file in [`Image::folder`].
+/// The unit in which a volume is fetched.
+pub const SEGMENT_BYTES: u64 = 4 << 20;
+/// The name of the file that e2fsprogs reads.
 pub const FILE_NAME: &str = "disk";
 const CACHED_SEGMENTS: usize = 32;
 /// What a journal's replay writes is kept in memory, in pages of this size.
@@ -30,7 +25,7 @@ const SUPERBLOCK_OFFSET: u64 = 1024;
 
 /// What is needed of ext4's superblock.
 #[derive(Clone, Copy)]
-pub struct Superblock {
+pub(super) struct Superblock {
     bytes: u64,
     pub needs_replay: bool,
     /// False if e2fsck would look for the journal on this machine, or wait for the file system's other users.
@@ -100,21 +95,8 @@ pub trait Segments: Send {
     fn bytes(&self) -> u64;
     /// What is missing at the end of a segment reads as zeros.
     fn read(&self, number: u32) -> Result<Vec<u8>>;
+    /// Fails if the operation was cancelled.
     fn check_cancelled(&self) -> Result<()>;
-}
-
-impl Segments for RandomAccess {
-    fn bytes(&self) -> u64 {
-        self.source.volume.bytes
-    }
-
-    fn read(&self, number: u32) -> Result<Vec<u8>> {
-        RandomAccess::read(self, number)
-    }
-
-    fn check_cancelled(&self) -> Result<()> {
-        self.source.restic.check_cancelled()
-    }
 }
 
 /// A volume whose segments are fetched when they are read. Writes stay in memory.
@@ -211,11 +193,30 @@ fn pieces(
     })
 }
 
+/// A place in a volume that has an ext4 file system.
+#[derive(Clone, Copy)]
+pub struct Partition {
+    /// Counted from 1 at the start of the volume. It is 0 if the file system fills the volume.
+    pub number: usize,
+    /// Where it begins, in bytes.
+    pub offset: u64,
+    superblock: Superblock,
+}
+
+impl Partition {
+    /// The size of its file system.
+    pub fn bytes(&self) -> u64 {
+        self.superblock.bytes
+    }
+}
+
+/// A volume that is to be read. Clones share its cache.
 #[derive(Clone)]
-struct SharedVolume(Arc<Mutex<Volume>>);
+pub struct SharedVolume(Arc<Mutex<Volume>>);
 
 impl SharedVolume {
-    fn new(access: impl Segments + 'static) -> Self {
+    /// Fetches nothing yet.
+    pub fn new(access: impl Segments + 'static) -> Self {
         Self(Arc::new(Mutex::new(Volume {
             access: Box::new(access),
             cache: VecDeque::new(),
@@ -240,8 +241,8 @@ impl SharedVolume {
         result.map_err(|error| io::Error::other(volume.failure.insert(error).clone()))
     }
 
-    /// Its ext4 file systems: the number of the partition or 0, the offset, and the superblock.
-    fn file_systems(&self) -> Result<Vec<(usize, u64, Superblock)>> {
+    /// Finds its ext4 file systems.
+    pub fn partitions(&self) -> Result<Vec<Partition>> {
         let bytes = self.lock().bytes();
         let offsets = boot::volume_offsets(&mut DiskImage::from_reader(
             FILE_NAME,
@@ -252,7 +253,11 @@ impl SharedVolume {
         for (number, offset) in offsets.into_iter().enumerate().filter(|it| it.1 < bytes) {
             let mut block = [0; 1024];
             self.lock().read(&mut block, offset + SUPERBLOCK_OFFSET)?;
-            found.extend(Superblock::parse(&block).map(|it| (number, offset, it)));
+            found.extend(Superblock::parse(&block).map(|superblock| Partition {
+                number,
+                offset,
+                superblock,
+            }));
         }
         self.lock().failure.clone().map_or(Ok(found), Err)
     }
@@ -282,82 +287,53 @@ impl Body for SharedVolume {
 
 enum Location {
     Mounted(DetachedMount),
-    Copied(Scratch),
+    Copied(Box<dyn AsRef<Path> + Send>),
 }
 
-/// One file system, as a file that may be written without any effect on the backup.
+/// One file system, as a file that may be written without any effect on its volume.
 pub struct Image {
-    pub superblock: Superblock,
+    pub(super) superblock: Superblock,
     volume: SharedVolume,
     location: Location,
 }
 
 impl Image {
-    /// Finds the file system that `request` means.
-    pub fn find(stored: &Stored, request: &BrowseRequest) -> Result<Self> {
-        let (all, environment) = (&stored.contents.volumes, &stored.restic.environment);
-        let chosen = Vec::from_iter(
-            all.iter()
-                .filter(|it| request.volume.as_ref().is_none_or(|name| *name == it.name)),
-        );
-        let names = listed(&Vec::from_iter(all.iter().map(|it| it.name.clone())), "and");
-        if let Some(name) = request.volume.as_ref().filter(|_| chosen.is_empty()) {
-            return Err(Code::NotFound.error(format!(
-                "{} has no volume {name}; it has {names}",
-                stored.backup
-            )));
-        }
-        let guest = &stored.site.guests[stored.position()?];
-        let disks = chosen.len().saturating_sub(usize::from(
-            guest.is_container() || guest.machine.has_firmware(),
-        ));
-        for stored_volume in chosen {
-            let volume = SharedVolume::new(stored.source(stored_volume).random_access());
-            let mut found = volume.file_systems()?;
-            found.retain(|it| request.partition.is_none_or(|number| number == it.0));
-            let Some(&(number, offset, superblock)) = found.iter().max_by_key(|it| it.2.bytes)
-            else {
-                continue;
-            };
-            let name = &stored_volume.name;
-            if disks > 1 {
-                environment.note(format!(
-                    "this is volume {name}; --volume chooses among {names}"
-                ));
-            }
-            if found.len() > 1 {
-                let describe = found
-                    .iter()
-                    .map(|it| format!("{} ({})", it.0, Size(it.2.bytes)));
-                let partitions = listed(&Vec::from_iter(describe), "and");
-                environment.note(format!(
-                    "this is partition {number} of {name}; --partition chooses among {partitions}"
-                ));
-            }
-            volume.lock().start = offset;
-            let location = present(&stored.source(stored_volume), &volume)?;
-            return Ok(Self {
-                superblock,
-                volume,
-                location,
-            });
-        }
-        let (backup, guest) = (&stored.backup, &request.guest);
-        let what = match request.partition {
-            Some(number) => {
-                format!("no partition {number} with ext4. Without --partition, the largest is read")
-            }
-            None => "no ext4 file system".into(),
+    /// Presents one of the volume's partitions through FUSE. Returns `None` if that is missing.
+    pub fn mount(volume: &SharedVolume, partition: Partition) -> Option<Self> {
+        volume.lock().start = partition.offset;
+        let (bytes, body) = (volume.lock().bytes(), volume.clone());
+        let entry = Entry {
+            path: FILE_NAME,
+            bytes,
+            modified: SystemTime::UNIX_EPOCH,
+            link: None,
         };
-        let restore = format!("hearth backup restore {guest} --number {}", backup.number);
-        Err(Code::Unsupported.error(format!(
-            "{backup} has {what}. For other file systems, restore it as a new guest and copy the file from that \
-             (`{restore} --as {guest}-old`), or as a disk image (`{restore} --to {guest}.img`)"
-        )))
+        let mount = fuse::mount([entry].into_iter(), move |it| {
+            it.accept(Box::new(body.clone()))
+        });
+        Some(Self {
+            location: Location::Mounted(mount.ok()?),
+            superblock: partition.superblock,
+            volume: volume.clone(),
+        })
+    }
+
+    /// Uses a copy of the volume from the partition's offset on, which `folder` has as [`FILE_NAME`].
+    pub fn of_copy(
+        volume: SharedVolume,
+        partition: Partition,
+        folder: impl AsRef<Path> + Send + 'static,
+    ) -> Self {
+        volume.lock().start = partition.offset;
+        Self {
+            location: Location::Copied(Box::new(folder)),
+            superblock: partition.superblock,
+            volume,
+        }
     }
 
     /// The file system that fills a volume; `None` if that has no ext4.
-    pub fn of_volume(segments: impl Segments + 'static) -> Result<Option<Self>> {
+    pub(super) fn of_volume(segments: impl Segments + 'static) -> Result<Option<Self>> {
         let (volume, mut block) = (SharedVolume::new(segments), [0; 1024]);
         volume.lock().read(&mut block, SUPERBLOCK_OFFSET)?;
         let Some(superblock) = Superblock::parse(&block) else {
@@ -365,32 +341,33 @@ impl Image {
         };
         let no_fuse =
             || Code::Unsupported.error("reading a volume's files needs FUSE (`apt install fuse3`)");
-        Ok(Some(Self {
+        let whole = Partition {
+            number: 0,
+            offset: 0,
             superblock,
-            location: mount(&volume).ok_or_else(no_fuse)?,
-            volume,
-        }))
+        };
+        Self::mount(&volume, whole).ok_or_else(no_fuse).map(Some)
     }
 
     /// The size of the volume, from the start of the file system on.
-    pub fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.volume.lock().bytes()
     }
 
     /// The folder that has [`FILE_NAME`].
-    pub fn folder(&self) -> PathBuf {
+    pub(super) fn folder(&self) -> PathBuf {
         match &self.location {
             Location::Mounted(mount) => mount.path(),
-            Location::Copied(scratch) => scratch.path().into(),
+            Location::Copied(folder) => (**folder).as_ref().into(),
         }
     }
 
     /// From now on, only inodes that have been [revealed](Self::reveal) can be read. Nothing may be written any more.
-    pub fn hide_descriptors(&self) {
+    pub(super) fn hide_descriptors(&self) {
         self.volume.lock().hidden = self.superblock.spread;
     }
 
-    pub fn reveal(&self, inode: u32) {
+    pub(super) fn reveal(&self, inode: u32) {
         let run = self
             .superblock
             .spread
@@ -398,72 +375,12 @@ impl Image {
         self.volume.lock().revealed_runs.extend(run);
     }
 
-    /// Fails if the repository has, or the operation was cancelled.
-    pub fn check(&self) -> Result<()> {
+    /// Fails if a segment could not be fetched, or the operation was cancelled.
+    pub(super) fn check(&self) -> Result<()> {
         let volume = self.volume.lock();
         volume.access.check_cancelled()?;
         volume.failure.clone().map_or(Ok(()), Err)
     }
-}
-
-fn mount(volume: &SharedVolume) -> Option<Location> {
-    let (bytes, body) = (volume.lock().bytes(), volume.clone());
-    let entry = Entry {
-        path: FILE_NAME,
-        bytes,
-        modified: SystemTime::UNIX_EPOCH,
-        link: None,
-    };
-    let mount = fuse::mount([entry].into_iter(), move |it| {
-        it.accept(Box::new(body.clone()))
-    });
-    mount.ok().map(Location::Mounted)
-}
-
-/// Mounts the file system's bytes, or else copies them all.
-fn present(source: &VolumeSource, volume: &SharedVolume) -> Result<Location> {
-    if let Some(mounted) = source
-        .restic
-        .may_use_fuse()
-        .then(|| mount(volume))
-        .flatten()
-    {
-        return Ok(mounted);
-    }
-    let (scratch, volume) = (Scratch::new()?, volume.lock());
-    source.environment().note(format!(
-        "FUSE is turned off or missing (`apt install fuse3`), so all {} of {} are fetched",
-        Size(source.volume.data_bytes()),
-        source.volume.name
-    ));
-    copy(source, volume.start, &scratch.path().join(FILE_NAME))?;
-    Ok(Location::Copied(scratch))
-}
-
-/// Writes a volume from the offset `start` on to a sparse file.
-fn copy(source: &VolumeSource, start: u64, path: &Path) -> Result<()> {
-    let failed = |error| scratch_error(path, error);
-    let (file, mut segments) = (
-        private::options()
-            .create_new(true)
-            .open(path)
-            .map_err(failed)?,
-        source.segments(),
-    );
-    file.set_len(source.volume.bytes - start).map_err(failed)?;
-    let meter = source
-        .environment()
-        .meter(format!("fetching {}", source.volume.name));
-    while let Some((number, bytes)) = segments.next()? {
-        let offset = u64::from(number) * SEGMENT_BYTES;
-        let part = bytes
-            .get(start.saturating_sub(offset) as usize..)
-            .unwrap_or_default();
-        file.write_all_at(part, offset.saturating_sub(start))
-            .map_err(failed)?;
-        meter.show_part(offset, source.volume.bytes);
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -1,4 +1,9 @@
 //! Keeps other backups, restores and trials away, and has a long backup give way to them.
+//!
+//! On one machine the `key_file`'s lock does that, and between machines a `claim` in the server guest.
+
+pub(crate) mod claim;
+mod key_file;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -6,11 +11,11 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 
-use super::claim::{Claim, await_unclaimed};
-pub use super::key_file::Contender;
-use super::key_file::{KeyFile, WAITING_BYTE, pause, waiting_for_backup};
-use super::schedule;
+use self::claim::{Claim, await_unclaimed};
+pub use self::key_file::{Contender, pause};
+use self::key_file::{KeyFile, WAITING_BYTE, waiting_for_backup};
 use crate::base::clock::{Deadline, Stopwatch};
+use crate::operations::backup_schedule;
 use crate::{Client, Code, Result};
 
 /// A backup gives way to other backups once it has run for this long. It gives way to a restore at once.
@@ -152,7 +157,7 @@ fn due_guests(client: &mut Client, except: &BTreeSet<String>) -> Vec<String> {
     let Ok(view) = client.view() else {
         return Vec::new();
     };
-    let due = schedule::due(
+    let due = backup_schedule::due(
         &view.state,
         &client.outline.backup,
         client.unix_ms() / 1000,

@@ -8,9 +8,8 @@ use std::thread;
 
 use super::FileKind;
 use super::debugfs::FileSystem;
-use super::image::{Image, Segments};
+use super::image::{Image, SEGMENT_BYTES, Segments};
 use super::tree::Tree;
-use crate::workflows::backup::contents::SEGMENT_BYTES;
 use crate::{Code, Result};
 
 /// The most files of a folder that are read.

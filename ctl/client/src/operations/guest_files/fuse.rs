@@ -32,8 +32,11 @@ const ROOT: u64 = 1;
 
 /// A file or symbolic link. Its folders follow from its path.
 pub struct Entry<'a> {
+    /// Its path from the root.
     pub path: &'a str,
+    /// Its size.
     pub bytes: u64,
+    /// When it was last changed.
     pub modified: SystemTime,
     /// The target, if it is a link.
     pub link: Option<&'a str>,
@@ -44,6 +47,7 @@ pub trait Body: Send {
     /// Up to `length` bytes. They are fewer only at the end of the file.
     fn read_at(&mut self, offset: u64, length: usize) -> io::Result<Cow<'_, [u8]>>;
 
+    /// Writes all `bytes`. By default the file is read-only.
     fn write_at(&mut self, _bytes: &[u8], _offset: u64) -> io::Result<()> {
         Err(io::ErrorKind::ReadOnlyFilesystem.into())
     }
@@ -58,6 +62,7 @@ pub struct Opening {
 }
 
 impl Opening {
+    /// Lets the program open the file, which has these contents.
     pub fn accept(self, body: Box<dyn Body>) {
         let mut files = lock(&self.open_files);
         files.last_handle += 1;

@@ -22,8 +22,11 @@ pub const WAITING_BYTE: u8 = 3;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Contender {
+    /// A restore.
     Restore,
+    /// A backup that somebody has asked for.
     RequestedBackup,
+    /// A backup that is due.
     ScheduledBackup,
 }
 
@@ -111,7 +114,7 @@ pub fn waiting_for_backup(environment: Environment) -> impl FnMut() -> Result<()
     }
 }
 
-/// Fails if the operation is cancelled meanwhile.
+/// Sleeps, and fails if the operation is cancelled meanwhile.
 pub fn pause(environment: &Environment, duration: Duration) -> Result<()> {
     match environment.pause(duration) {
         true => Err(Code::Cancelled.error("cancelled")),

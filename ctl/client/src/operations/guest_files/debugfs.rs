@@ -10,9 +10,9 @@ use std::process::{Command, ExitStatus, Stdio};
 
 use hearth_pack::secret;
 
+use super::fuse::WORKING_DIRECTORY;
 use super::image::{FILE_NAME, Image};
 use super::{FileKind, printable};
-use crate::workflows::backup::fuse::WORKING_DIRECTORY;
 use crate::{Code, Error, Result, WithCode as _};
 
 /// Sets the limits of memory in KiB, of open files, of a file's size in blocks of 512 bytes, and of CPU seconds.
@@ -22,6 +22,7 @@ const CPU_SECONDS: u64 = 120;
 const BYTES_PER_CPU_SECOND: u64 = 4 << 20;
 /// The most that is read of a folder, or of the descriptions of some inodes.
 const MAX_OUTPUT_BYTES: u64 = 64 << 20;
+/// The most entries that are read of one folder.
 pub const MAX_FOLDER_ENTRIES: usize = 1 << 20;
 /// The most that debugfs may write to its standard error, in blocks of 512 bytes, and how much an error repeats.
 const MAX_ERROR_BLOCKS: &str = "2048";
@@ -32,7 +33,7 @@ const STAT_BATCH: usize = 256;
 /// e2fsck's exit codes from this one on mean that it has failed.
 const E2FSCK_FAILURE: i32 = 4;
 const ENCRYPTED_FLAG: u32 = 0x800;
-pub const ROOT_INODE: u32 = 2;
+pub(super) const ROOT_INODE: u32 = 2;
 
 /// What a folder says of one of its files.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,15 +42,20 @@ pub struct FolderEntry {
     pub name: Vec<u8>,
     /// `None` for a folder that exists only on the way to a container's volume.
     pub inode: Option<u32>,
+    /// Its kind.
     pub kind: FileKind,
 }
 
+/// What a file system says of one file.
 #[derive(Debug, PartialEq)]
 pub struct Inode {
+    /// Its number.
     pub number: u32,
+    /// Its kind.
     pub kind: FileKind,
     /// Without the bits for setuid, setgid and sticky.
     pub permissions: u32,
+    /// Its size.
     pub bytes: u64,
     /// In seconds since 1970.
     pub modified: u64,
@@ -58,6 +64,7 @@ pub struct Inode {
     short_target: Option<Vec<u8>>,
 }
 
+/// An ext4 file system, whose files are named by their inodes.
 pub struct FileSystem {
     image: Image,
     debugfs: PathBuf,
@@ -238,6 +245,7 @@ impl FileSystem {
         self.cat(inode, max_bytes, &mut append).map(|_| all)
     }
 
+    /// The target of a symbolic link.
     pub fn read_link(&self, inode: &Inode) -> Result<Vec<u8>> {
         inode.short_target.clone().map_or_else(
             || self.read_all(inode.number, inode.bytes.min(MAX_LINK_BYTES)),
@@ -246,7 +254,7 @@ impl FileSystem {
     }
 
     /// A folder's entries. Its blocks are read as they are, since debugfs' `ls` would also read each entry's inode.
-    pub fn entries(&self, folder: u32) -> Result<Vec<FolderEntry>> {
+    pub(super) fn entries(&self, folder: u32) -> Result<Vec<FolderEntry>> {
         let blocks = self.read_all(folder, MAX_OUTPUT_BYTES)?;
         let entries = parse_entries(&blocks).filter(|_| (blocks.len() as u64) < MAX_OUTPUT_BYTES);
         entries.ok_or_else(|| {

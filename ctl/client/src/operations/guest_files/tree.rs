@@ -16,7 +16,9 @@ const MAX_LINKS: usize = 40;
 
 type Names = Vec<Vec<u8>>;
 
+/// A file system, whose files are named by their paths.
 pub struct Tree {
+    /// What reads the files.
     pub file_system: FileSystem,
     root: Node,
     /// A container's volumes, by their paths.
@@ -28,10 +30,12 @@ pub struct Tree {
 #[derive(Clone)]
 pub struct Node {
     path: Names,
+    /// What its folder says of it.
     pub entry: FolderEntry,
 }
 
 impl Node {
+    /// An entry of this folder, with its path.
     pub fn child(&self, entry: FolderEntry) -> Self {
         Self {
             path: [&self.path[..], std::slice::from_ref(&entry.name)].concat(),
@@ -48,6 +52,7 @@ impl Node {
         })
     }
 
+    /// Its path, as text that is safe on a terminal.
     pub fn display(&self) -> String {
         format!("/{}", printable(&self.path.join(&b'/')))
     }
@@ -68,6 +73,7 @@ fn folder(name: &[u8], inode: Option<u32>) -> FolderEntry {
 }
 
 impl Tree {
+    /// With `is_container`, the file system is that of a container's data volume.
     pub fn new(file_system: FileSystem, is_container: bool) -> Result<Self> {
         let root = Node {
             path: Vec::new(),
@@ -100,7 +106,7 @@ impl Tree {
         Ok(Self { volumes, ..tree })
     }
 
-    pub fn children_at(&self, path: &[u8]) -> Result<Vec<FolderEntry>> {
+    pub(super) fn children_at(&self, path: &[u8]) -> Result<Vec<FolderEntry>> {
         let found = self
             .find(path)?
             .filter(|it| it.entry.kind == FileKind::Folder);
