@@ -13,9 +13,8 @@ use crate::guest_from_manifest::{
 };
 use crate::ids::GuestId;
 use crate::manifest::{
-    Backing, CommandLine, Disk, DiskSize, Guest, ImageNumber, MAX_DISKS, MAX_GUEST_DISKS,
-    MAX_GUEST_VOLUMES, Mac, MemoryMib, Name, Nic, NicRules, OutOfRange, Priority, ReplicaRules,
-    Serial, VcpuCount,
+    Backing, CommandLine, Disk, DiskSize, Guest, ImageNumber, MAX_GUEST_DISKS, MAX_GUEST_VOLUMES,
+    Mac, MemoryMib, Name, Nic, NicRules, OutOfRange, Priority, ReplicaRules, Serial, VcpuCount,
 };
 use crate::state::ClusterState;
 use crate::state::records::{Digest, GuestSpec, NO_IMAGE, Volume, VolumeKind};
@@ -80,9 +79,8 @@ pub fn guest_definition<const B: usize, const G: usize, const D: usize>(
         disks.push(disk).map_err(|_| DefinitionError::Disks)?;
         images.push(image).map_err(|_| DefinitionError::Disks)?;
     }
-    // Before version 7, other boards may be unable to run a guest with more disks, or to replicate its volumes.
     let volumes = images.iter().filter(|it| it.is_none()).count();
-    if volumes > MAX_GUEST_VOLUMES || (disks.len() > MAX_DISKS && !state.is_version_7()) {
+    if volumes > MAX_GUEST_VOLUMES {
         return Err(DefinitionError::Disks);
     }
     let machine = state.machine_options(id);
@@ -172,8 +170,8 @@ pub fn is_packed<const B: usize, const G: usize, const D: usize>(
         && volumes().all(|volume| disks().any(|disk| Some(volume) == disk.as_ref()))
 }
 
-/// Takes from a guest of a package what its cards may do, unless the cluster state knows of it: boards may be members
-/// that do not know such rules. Its NICs get the addresses that the cluster state has, whatever the package says.
+/// Resets the NIC rules of a packaged guest unless the cluster state has them, since a package may be newer than what
+/// was applied. Its NICs get the addresses that the cluster state has, whatever the package says.
 pub fn strip_uncommitted_rules<const B: usize, const G: usize, const D: usize>(
     packed: &mut Guest,
     state: &ClusterState<B, G, D>,
