@@ -229,15 +229,6 @@ impl<'a> DatasetInfo<'a> {
     pub fn metadata(&self) -> Metadata {
         Metadata::decode(&self.properties.metadata)
     }
-
-    /// Its properties with other metadata, for [`Pool::update`].
-    #[must_use]
-    pub fn with_metadata(&self, metadata: &Metadata) -> Properties {
-        Properties {
-            metadata: metadata.encode(),
-            ..self.properties.clone()
-        }
-    }
 }
 
 /// The dataset in this role.

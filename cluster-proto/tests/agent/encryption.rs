@@ -14,7 +14,6 @@ use test_kit::{BoardSpec, Cluster, Datagram, example_kernel, guest_spec};
 use super::WEB;
 
 const KIND: usize = 3;
-const SENDER: usize = 8;
 /// The name of a guest, which passes through a command and the log.
 const MARK: &str = "a-secret-name";
 const TIMEOUT: Span = Span::millis(5_000);
@@ -25,7 +24,7 @@ const TOOL: Endpoint = Endpoint {
 };
 
 /// The example cluster with these `encrypt` settings, just booted. Its network is recorded.
-fn boot(holders: &[usize], settings: [Option<bool>; 3]) -> Cluster {
+fn boot(holders: &[usize], settings: [bool; 3]) -> Cluster {
     let mut specs = BoardSpec::example(holders);
     for (spec, setting) in specs.iter_mut().zip(settings) {
         spec.encrypt = setting;
@@ -35,7 +34,7 @@ fn boot(holders: &[usize], settings: [Option<bool>; 3]) -> Cluster {
     cluster
 }
 
-fn running(settings: [Option<bool>; 3]) -> Cluster {
+fn running(settings: [bool; 3]) -> Cluster {
     let mut cluster = boot(&[0, 1, 2], settings);
     cluster.run_until("the guest", TIMEOUT, |it| it.owner(WEB).is_some());
     cluster
@@ -72,7 +71,7 @@ fn has_joined(cluster: &Cluster, board: u8) -> bool {
 
 #[test]
 fn commands_and_the_log_are_encrypted_without_being_asked_for() {
-    let mut cluster = running([Some(false); 3]);
+    let mut cluster = running([false; 3]);
     let frames = cluster.network.capture.clone().unwrap();
     assert!(
         frames
@@ -83,36 +82,10 @@ fn commands_and_the_log_are_encrypted_without_being_asked_for() {
 }
 
 #[test]
-fn only_what_concerns_an_older_board_is_in_the_clear() {
-    for is_required in [false, true] {
-        let mut cluster = running([Some(is_required), Some(is_required), None]);
-        cluster.run_until("its admission", TIMEOUT, |it| has_joined(it, 2));
-        assert!(readers_of_a_command(&mut cluster).contains(&2));
-        cluster.run(Span::millis(4_000));
-        for frame in captured(&mut cluster) {
-            let concerns_older = frame.board == Some(2) || frame.bytes[SENDER] == 2;
-            let is_secret = has_secrets(frame.bytes[KIND]);
-            assert_eq!(is_sealed(&frame.bytes), is_secret && !concerns_older);
-        }
-
-        cluster.specs[2].encrypt = Some(is_required);
-        cluster.boot(2);
-        cluster.run_until("its return", TIMEOUT, |it| has_joined(it, 2));
-        assert!(
-            cluster.boards[0]
-                .keyring
-                .support(BoardId(2))
-                .unwrap()
-                .encrypts()
-        );
-    }
-}
-
-#[test]
 fn a_stream_is_encrypted_if_either_end_wants_it() {
     let (_, kernel) = example_kernel();
     for (fetcher, holder) in [(false, false), (true, false), (false, true)] {
-        let mut cluster = boot(&[1], [Some(fetcher), Some(holder), Some(holder)]);
+        let mut cluster = boot(&[1], [fetcher, holder, holder]);
         (0..2).for_each(|board| cluster.enable_image_streams(board));
         cluster.run_until("the guest", TIMEOUT, |it| it.owner(WEB).is_some());
         assert!(cluster.boards[1].streamed_bytes > kernel.len() / 2);
@@ -126,7 +99,7 @@ fn a_stream_is_encrypted_if_either_end_wants_it() {
 #[test]
 fn an_older_tool_gets_no_answer_only_where_encryption_is_required() {
     for is_required in [false, true] {
-        let mut cluster = running([Some(is_required); 3]);
+        let mut cluster = running([is_required; 3]);
         let key = cluster.specs[0].setup.key;
         let mut tool = Client::new(
             ClusterKey::new(&key.key),
@@ -156,7 +129,7 @@ fn an_older_tool_gets_no_answer_only_where_encryption_is_required() {
 #[test]
 fn a_board_without_random_numbers_joins_in_the_clear_or_not_at_all() {
     for is_required in [false, true] {
-        let mut cluster = running([Some(is_required); 3]);
+        let mut cluster = running([is_required; 3]);
         cluster.specs[2].setup.is_random = false;
         cluster.boot(2);
         cluster.run(Span::millis(3_000));
@@ -172,9 +145,9 @@ fn a_board_without_random_numbers_joins_in_the_clear_or_not_at_all() {
 }
 
 #[test]
-fn a_tool_follows_a_board_through_a_reboot_a_rollback_and_an_upgrade() {
-    let mut cluster = running([Some(false); 3]);
-    for setting in [Some(false), Some(false), None, Some(false)] {
+fn a_tool_follows_a_board_through_reboots_and_changes_of_its_setting() {
+    let mut cluster = running([false; 3]);
+    for setting in [false, false, true, false] {
         cluster.specs[2].encrypt = setting;
         cluster.boot(2);
         cluster.messages.clear();
@@ -182,20 +155,16 @@ fn a_tool_follows_a_board_through_a_reboot_a_rollback_and_an_upgrade() {
             cluster.send_message(2, &ServiceMessage::AskHealth {});
             cluster.run(Span::millis(50));
         }
-        assert!(!cluster.messages.is_empty(), "{setting:?}");
+        assert!(!cluster.messages.is_empty(), "{setting}");
         let mut frames = captured(&mut cluster);
         frames.retain(|it| it.board.is_none() && has_secrets(it.bytes[KIND]));
-        assert!(
-            frames
-                .iter()
-                .all(|it| is_sealed(&it.bytes) == setting.is_some())
-        );
+        assert!(frames.iter().all(|it| is_sealed(&it.bytes)));
     }
 }
 
 #[test]
 fn recorded_and_damaged_frames_start_no_handshake() {
-    let mut cluster = running([Some(true); 3]);
+    let mut cluster = running([true; 3]);
     readers_of_a_command(&mut cluster);
     cluster.boot(2);
     cluster.run(Span::millis(1_000));
@@ -219,7 +188,7 @@ fn recorded_and_damaged_frames_start_no_handshake() {
 
 #[test]
 fn a_failover_needs_no_handshake() {
-    let mut cluster = running([Some(true); 3]);
+    let mut cluster = running([true; 3]);
     cluster.run(Span::millis(1_000));
     let owner = cluster.owner(WEB).unwrap();
     captured(&mut cluster);
@@ -245,8 +214,8 @@ fn exchange(cluster: &mut Cluster, frames: Vec<Vec<u8>>) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_siblings_old_answer_does_not_bring_an_older_board_back() {
-    let mut cluster = running([Some(false), Some(false), None]);
+fn a_siblings_old_answer_does_not_bring_a_former_setting_back() {
+    let mut cluster = running([false; 3]);
     let key = cluster.specs[0].setup.key;
     let mut idle = Client::new(
         ClusterKey::new(&key.key),
@@ -279,7 +248,7 @@ fn a_siblings_old_answer_does_not_bring_an_older_board_back() {
     let old_proof = read(&mut channel, &mut idle, &mut cluster, challenge);
     assert!(!old_proof.is_empty());
 
-    cluster.specs[2].encrypt = Some(false);
+    cluster.specs[2].encrypt = true;
     cluster.boot(2);
     let mut answers = greet(&mut channel, &mut busy, &mut cluster);
     while !answers.is_empty() {
@@ -288,7 +257,7 @@ fn a_siblings_old_answer_does_not_bring_an_older_board_back() {
     read(&mut channel, &mut idle, &mut cluster, old_proof);
     assert_eq!(
         channel.keyring().support(BoardId(2)),
-        Some(Support::Messages)
+        Some(Support::Streams)
     );
     assert!(channel.is_ready(BoardId(2)));
 }

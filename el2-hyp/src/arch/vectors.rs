@@ -42,17 +42,6 @@ pub unsafe fn set() {
     };
 }
 
-/// Has this core, and those that come up later, make a call of firmware at each exit of a guest:
-/// [`Mitigations::call`](crate::errata::spectre::Mitigations::call). Cores that need no call have vectors without one,
-/// so it costs them nothing.
-///
-/// # Safety
-/// SMC leads to firmware that has the call, and no other core is up.
-pub unsafe fn forget_at_exits(call: u32) {
-    // SAFETY: the caller's promise.
-    unsafe { set_exit_action(ExitAction::Call(call)) };
-}
-
 /// Has this core, and those that come up later, do `action` at each exit of a guest.
 ///
 /// # Safety

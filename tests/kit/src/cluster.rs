@@ -8,7 +8,6 @@ use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::Chunk;
 use cluster_proto::bulk::frame::peek;
 use cluster_proto::client::Reply;
-use cluster_proto::encryption::is_sealed;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, Incarnation, Micros, MigrationId, Span};
 use cluster_proto::node::Path;
 use cluster_proto::service::ServiceMessage;
@@ -129,14 +128,12 @@ impl Cluster {
         self.agents[board].boot(&spec.setup, self.now, |state| {
             state.clone_from(&spec.initial_state)
         });
-        if let Some(is_required) = spec.encrypt {
-            let seed = sha2::Sha256::digest(self.boots.to_le_bytes()).into();
-            let keyring = &self.boards[board].keyring;
-            self.agents[board].enable_encryption(&spec.setup, keyring, seed, is_required);
-        }
+        let seed = sha2::Sha256::digest(self.boots.to_le_bytes()).into();
+        let keyring = &self.boards[board].keyring;
+        self.agents[board].enable_encryption(&spec.setup, keyring, seed, spec.encrypt);
     }
 
-    /// Lets a board transfer images as bulk streams. Without this it uses pieces, like a board of an earlier release.
+    /// Lets a board transfer images as bulk streams. Without this it uses pieces.
     pub fn enable_image_streams(&mut self, board: usize) {
         let rings = vec![Chunk::EMPTY; size_of::<StreamRings>() / size_of::<Chunk>()].leak();
         self.agents[board].enable_image_streams(rings.try_into().expect("as many chunks"));
@@ -245,7 +242,7 @@ impl Cluster {
     fn deliver(&mut self, datagram: Datagram) {
         let bytes = &datagram.bytes;
         match datagram.board {
-            Some(board) if self.off.contains(&board) || self.is_ignored(board, bytes) => {}
+            Some(board) if self.off.contains(&board) => {}
             Some(board) if is_image_frame(bytes) => {
                 let now = self.now;
                 let (agent, mut host) = self.agent_and_host(board);
@@ -278,20 +275,6 @@ impl Cluster {
                 _ => {}
             },
         }
-    }
-
-    /// Whether the script has a board ignore this frame.
-    fn is_ignored(&self, board: usize, bytes: &[u8]) -> bool {
-        self.script.consoles.is_old && self.script.consoles.ignores(&self.readable(board, bytes))
-    }
-
-    /// A frame for a board as that board reads it: decrypted, if it is sealed and the board has the key.
-    #[must_use]
-    pub fn readable(&self, board: usize, bytes: &[u8]) -> Vec<u8> {
-        let mut buffer = [0; _];
-        let keyring = is_sealed(bytes).then_some(&self.boards[board].keyring);
-        let opened = keyring.and_then(|it| it.open_frame(bytes, &mut buffer));
-        opened.unwrap_or(bytes).to_vec()
     }
 
     fn poll_board(&mut self, board: usize) {

@@ -12,14 +12,11 @@ use cluster_proto::service::checkpoints::Checkpoints;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest};
 use cluster_proto::service::guest_health::Symptom;
 use cluster_proto::service::log::LogRing;
-use cluster_proto::wire::frame::{HEADER, is_service_message};
 
 use crate::FakeInit;
 
 /// What every guest has printed on its console.
 pub const CONSOLE_OUTPUT: &[u8] = b"Welcome\nlogin: ";
-/// The first kind of service message that release d9584c5 does not know.
-const FIRST_NEW_MESSAGE: u8 = 54;
 /// How many bytes a guest's console takes at once.
 const FIFO_BYTES: usize = 100;
 
@@ -156,8 +153,6 @@ pub struct Consoles {
     pub typed: Vec<u8>,
     /// How many more bytes guests read; `None` for no limit.
     pub input_budget: Option<usize>,
-    /// True if boards ignore the service messages that release d9584c5 does not know.
-    pub is_old: bool,
 }
 
 impl Consoles {
@@ -170,10 +165,6 @@ impl Consoles {
         self.input_budget = self.input_budget.map(|left| left - taken);
         self.typed.extend(&input[..taken]);
         taken
-    }
-
-    pub(crate) fn ignores(&self, frame: &[u8]) -> bool {
-        self.is_old && is_service_message(frame) && frame[HEADER] >= FIRST_NEW_MESSAGE
     }
 }
 

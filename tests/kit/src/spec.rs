@@ -53,8 +53,8 @@ pub struct BoardSpec {
     pub endpoint: Endpoint,
     /// Its node's settings. Each boot replaces the incarnation and the seed.
     pub setup: Setup,
-    /// Its `encrypt` setting; `None` makes it encrypt nothing, like a board of an earlier release.
-    pub encrypt: Option<bool>,
+    /// Its `encrypt` setting.
+    pub encrypt: bool,
     /// The cluster state before the first log entry.
     pub initial_state: Box<FullState>,
     /// The images of its package.
@@ -80,7 +80,7 @@ impl BoardSpec {
                 former_pace: settings.former_pace,
                 ..Setup::new(board, key, NOT_BOOTED)
             },
-            encrypt: Some(settings.encrypt),
+            encrypt: settings.encrypt,
             initial_state: Box::default(),
             images: BTreeMap::new(),
         };
@@ -129,7 +129,7 @@ impl BoardSpec {
                 capacity: capacity.clone(),
                 ..Setup::new(board, FrameKey::new(KEY, NAME), NOT_BOOTED)
             },
-            encrypt: Some(false),
+            encrypt: false,
             initial_state: state.clone(),
             images: BTreeMap::from_iter(held.has(board).then(|| (digest, kernel.clone()))),
         };

@@ -47,7 +47,7 @@ use channel::broken;
 pub use follower::Follower;
 pub use names::parse_name;
 pub(crate) use names::{SUCCESSOR_SUFFIX, successor_name, template_name};
-pub(crate) use release::{QUERIES_SINCE, require_services};
+pub(crate) use release::QUERIES_SINCE;
 pub use time_of_day::{ClusterTime, TimeSource};
 pub use view::{BoardReport, ClusterView};
 

@@ -8,10 +8,6 @@ use crate::{ClusterView, Code, Result};
 /// The first protocol version in which boards know the time of day, and answer queries about load, NICs and guests.
 pub const QUERIES_SINCE: u8 = 6;
 
-pub(crate) fn require_services(view: &ClusterView, what: &str) -> Result<()> {
-    view.require_version(7, what)
-}
-
 impl ClusterView {
     pub(crate) fn can_use(&self, version: u8) -> bool {
         self.state.terms.version >= version || self.require_version(version, "").is_ok()

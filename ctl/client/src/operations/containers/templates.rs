@@ -3,7 +3,6 @@
 use std::path::{self, Path};
 
 use cluster_proto::service::jobs::ImportTarget;
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_init_protocol::settings::Settings;
 use hearth_pack::DiskImage;
 use hearth_pack::container::{EMPTY_TEMPLATE, ENGINE_ARCHIVE, template_name};
@@ -13,20 +12,12 @@ use crate::operations::volumes::disks::{disks, mib, volume_name};
 use crate::operations::volumes::job::{Job, Task};
 use crate::operations::volumes::provision::Provision;
 use crate::operations::volumes::read::fill_temporary;
-use crate::{Client, ClusterView, Code, Error, Result, WithCode as _};
+use crate::{Client, Code, Error, Result, WithCode as _};
 
 /// The size of [`EMPTY_TEMPLATE`]. Its clones are larger.
 const EMPTY_BYTES: u64 = 1 << 20;
 /// What a pool must have left beside a template that it may never need. One that does need it gets it later.
 const SPARE_BYTES: u64 = 8 << 20;
-
-/// Checks that all boards know container guests.
-pub(crate) fn require_support(view: &ClusterView) -> Result<()> {
-    match view.state.is_version_8() {
-        true => Ok(()),
-        false => view.require_version(VERSION_8, "containers"),
-    }
-}
 
 /// An image whose path, if it is a file, starts in the working directory, as the configuration would name it.
 pub(crate) fn reference_text(client: &Client, typed: &str) -> Result<String> {

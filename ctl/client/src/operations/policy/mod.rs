@@ -7,14 +7,13 @@ use cluster_proto::limits::{
     CHECK_FAILURES_MAX, CHECK_INTERVAL_MAX_S, CHECK_STARTUP_MAX_S, FAILOVER_DELAY_MAX_MS,
 };
 use cluster_proto::state::types::{GuestCheck, GuestPolicy};
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack::policy::{probe, probe_text};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::Table;
 
+use crate::ClusterView;
 use crate::plan::difference;
-use crate::{ClusterView, Result};
 
 pub use change::{SetPolicyRequest, plan_set_policy};
 
@@ -164,15 +163,6 @@ pub(crate) fn time_text(ms: u32) -> String {
         0 => format!("{}s", ms / 1_000),
         _ => format!("{ms}ms"),
     }
-}
-
-/// Checks that all boards and witnesses support these settings.
-pub(crate) fn require_support(view: &ClusterView) -> Result<()> {
-    // A board that is too old for a cluster that uses them already is shut out anyway.
-    if view.state.is_version_8() {
-        return Ok(());
-    }
-    view.require_version(VERSION_8, "`failover_delay`, `check` and `rejoin_grace`")
 }
 
 /// The failover delay of a new guest that names none, and the sentence for the plan.

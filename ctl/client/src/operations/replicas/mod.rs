@@ -185,12 +185,12 @@ pub(crate) fn ask_resyncs(
             let ServiceMessage::Renewals { renewals } = message else {
                 return None;
             };
-            let renewals = whole::<Resyncs>(renewals).ok()?;
+            let resyncs = whole::<Resyncs>(renewals).ok()?;
             let shown = |it: &ResyncProgress| ResyncStatus {
                 percent: it.done / 10,
                 seconds_left: it.left_s,
             };
-            Some(renewals.iter().map(|it| (it.guest, shown(it))).collect())
+            Some(resyncs.iter().map(|it| (it.guest, shown(it))).collect())
         },
     )
 }

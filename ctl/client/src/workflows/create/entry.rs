@@ -203,7 +203,8 @@ impl<'a> GuestEntry<'a> {
         let volumes: Option<Vec<Volume>> = volumes.collect();
         let volumes =
             volumes.ok_or_else(|| Code::InvalidRequest.error("an image of a disk is missing"))?;
-        let (gear, default_gear) = (device_spec_of(self.guest), default_device_spec(&volumes));
+        let devices = device_spec_of(self.guest);
+        let has_usual_devices = devices == default_device_spec(&volumes);
         let described_home = BoardId(self.guest.first_board().0);
         for mut volume in volumes {
             if let Some(boards) = self
@@ -224,8 +225,11 @@ impl<'a> GuestEntry<'a> {
                 board: described_home,
             })?;
         }
-        if gear != default_gear {
-            submit(Operation::Equip { guest, gear })?;
+        if !has_usual_devices {
+            submit(Operation::Equip {
+                guest,
+                gear: devices,
+            })?;
         }
         if let Some(rules) = replica_rules(self.guest).filter(|it| *it != ReplicaRules::DEFAULT) {
             submit(Operation::SetRules { guest, rules })?;

@@ -159,9 +159,10 @@ fn announce(client: &mut Client, board: BoardId, package: PackageOutline) -> Res
 pub fn wait_for_voters(client: &mut Client, wanted: &FullClusterState) -> Result<Waited> {
     let wanted = wanted.seats.boards();
     wait_until(client, Some(VOTERS_TIMEOUT), &mut |view| {
-        let seats = &view.state.seats;
-        let voters: BoardSet = seats.members().map(|it| it.1).collect();
-        let has_changed = view.leader.is_some() && voters == wanted && seats.boards() == wanted;
+        let membership = &view.state.seats;
+        let voters: BoardSet = membership.members().map(|it| it.1).collect();
+        let has_changed =
+            view.leader.is_some() && voters == wanted && membership.boards() == wanted;
         Vec::from_iter((!has_changed).then(|| "waiting for the voters to change".to_string()))
     })
 }

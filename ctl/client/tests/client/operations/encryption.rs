@@ -10,7 +10,7 @@ use crate::fake::Fake;
 
 /// A cluster whose boards have these settings, and of which only the first `with_seed` have random numbers. If
 /// encryption is wanted, the configuration does not mention it.
-fn cluster_of(is_wanted: bool, settings: [Option<bool>; 3], with_seed: usize) -> Fake {
+fn cluster_of(is_wanted: bool, settings: [bool; 3], with_seed: usize) -> Fake {
     let fake = Fake::example();
     if is_wanted {
         let path = fake.folder.path().join("cluster.toml");
@@ -27,14 +27,14 @@ fn cluster_of(is_wanted: bool, settings: [Option<bool>; 3], with_seed: usize) ->
     fake
 }
 
-fn status_of(is_wanted: bool, settings: [Option<bool>; 3], is_last_random: bool) -> ClusterStatus {
+fn status_of(is_wanted: bool, settings: [bool; 3], is_last_random: bool) -> ClusterStatus {
     let fake = cluster_of(is_wanted, settings, if is_last_random { 3 } else { 2 });
     status::query(&mut fake.connect()).unwrap()
 }
 
 #[test]
 fn boards_that_all_lack_a_random_seed_name_the_way_out() {
-    let fake = cluster_of(true, [Some(true); 3], 0);
+    let fake = cluster_of(true, [true; 3], 0);
     let error = status::query(&mut fake.connect()).unwrap_err();
     assert!(
         error
@@ -47,14 +47,14 @@ fn boards_that_all_lack_a_random_seed_name_the_way_out() {
 
 #[test]
 fn streams_in_the_clear_are_a_trouble_only_if_encryption_is_wanted() {
-    let status = status_of(false, [Some(false); 3], true);
+    let status = status_of(false, [false; 3], true);
     assert!(status.well && status.in_the_clear[0].starts_with("guests' memory and disks"));
 
-    let status = status_of(true, [Some(true), Some(false), Some(false)], true);
+    let status = status_of(true, [true, false, false], true);
     assert_eq!(status.trouble_ids, [TroubleId::Unencrypted]);
     assert!(status.troubles[0].starts_with("two, three: packed without"));
 
-    let status = status_of(true, [Some(true); 3], true);
+    let status = status_of(true, [true; 3], true);
     assert!(status.well && status.in_the_clear.is_empty());
     assert!(
         status
@@ -66,11 +66,8 @@ fn streams_in_the_clear_are_a_trouble_only_if_encryption_is_wanted() {
 
 #[test]
 fn a_board_that_cannot_encrypt_is_named_with_the_reason() {
-    let status = status_of(true, [Some(true), None, Some(true)], true);
-    assert_eq!(status.troubles, status.in_the_clear);
-    assert!(status.troubles[0].starts_with("two: an earlier release cannot encrypt"));
-
-    let status = status_of(true, [Some(true); 3], false);
+    let status = status_of(true, [true; 3], false);
+    assert!(status.troubles.contains(&status.in_the_clear[0]));
     let board = &status.boards[2];
     assert_eq!(
         (board.answers, board.encryption),

@@ -265,7 +265,7 @@ fn a_server_needs_encryption_in_the_file_and_on_the_boards() {
     rig.edit("'home'", "'home', encrypt = false");
     for board in 0..3 {
         let mut cluster = rig.fake.cluster.lock();
-        cluster.specs[board].encrypt = Some(false);
+        cluster.specs[board].encrypt = false;
         cluster.boot(board);
         cluster.run(cluster_proto::ids::Span::millis(5_000));
     }

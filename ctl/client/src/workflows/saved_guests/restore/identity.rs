@@ -193,9 +193,15 @@ fn replace(
     }
     let unknown =
         || Code::Unreachable.error("no board reports which devices the guest has: try again");
-    let mut gear = device_spec(client, view, guest)?.ok_or_else(unknown)?;
-    gear.cards = wanted.addresses.iter().skip(1).copied().collect();
-    submit(client, Operation::Equip { guest: by, gear })?;
+    let mut devices = device_spec(client, view, guest)?.ok_or_else(unknown)?;
+    devices.cards = wanted.addresses.iter().skip(1).copied().collect();
+    submit(
+        client,
+        Operation::Equip {
+            guest: by,
+            gear: devices,
+        },
+    )?;
     let options = view.state.options[guest.at()].volumes.clone();
     if !options.is_empty() {
         submit(client, Operation::SetVolumeOptions { guest: by, options })?;

@@ -11,7 +11,6 @@ use cluster_proto::state::types::{
 use el2_hyp::device::virtio::DeviceId;
 use el2_hyp::device::virtio::block::Serial;
 use el2_hyp::record::header::{Header, VERSIONS};
-use hearth_convert::extents::table::UNIT_SECTORS;
 use hearth_pack::{FullClusterState, Size};
 
 use crate::cluster::devices::ram_mib;
@@ -22,6 +21,9 @@ use crate::operations::volumes::disks::hosts;
 use crate::workflows::saved_guests::file::Contents;
 use crate::workflows::saved_guests::file::devices::SavedDisk;
 use crate::{Client, ClusterView, Code, Result};
+
+/// The cluster state has the sizes of disks in whole MiB, and a record in sectors of 512 bytes.
+pub const SECTORS_PER_MIB: u64 = 2048;
 
 /// A record lists the digests of the kernel and the initrd, and then those of the disks.
 const FIRST_DISK_DIGEST: usize = 2;
@@ -183,7 +185,7 @@ fn disk_differences(
         {
             differences.push(Some(format!("{disk} was made from another image")));
         } else if volume.kind == VolumeKind::Ephemeral {
-            let mib = saved.sectors.div_ceil(UNIT_SECTORS);
+            let mib = saved.sectors.div_ceil(SECTORS_PER_MIB);
             let key = format!("`size` of {disk}");
             differences.push(difference(&key, mib, volume.size_mib.into()));
         }

@@ -94,7 +94,7 @@ pub struct Restored {
     pub epoch: u64,
     /// The size of its memory and device state in the file.
     pub bytes: u64,
-    /// What keeps the former contents of its volumes: `snapshot NAME`, or on extents the names of volumes.
+    /// What keeps the former contents of its volumes: `snapshot NAME`, or the names of shared volumes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept: Vec<String>,
     /// How long the restore took once the guest was stopped.

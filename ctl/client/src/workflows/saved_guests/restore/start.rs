@@ -7,10 +7,9 @@ use cluster_proto::bulk::Refusal;
 use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::{BoardId, Epoch, GuestId, MigrationId};
 use cluster_proto::state::types::{Operation, Origin, Outcome, Phase, Reason, Wanted};
-use hearth_convert::extents::table::UNIT_SECTORS;
 use hearth_pack::secret;
 
-use super::matching::{self, class};
+use super::matching::{self, SECTORS_PER_MIB, class};
 use super::stream::{self, SendError};
 use crate::cluster::submit::{refusal_code, submit};
 use crate::cluster::words;
@@ -64,7 +63,7 @@ impl Start<'_> {
                 // A disk over an image has the image's exact size only while the guest is as it was packed. After a
                 // rename the board builds it from the cluster state, which has whole MiB.
                 StartError::Send(SendError::Refused(Refusal::Other)) => {
-                    disks.iter().any(|it| it.sectors % UNIT_SECTORS != 0)
+                    disks.iter().any(|it| it.sectors % SECTORS_PER_MIB != 0)
                 }
                 _ => false,
             };
@@ -78,7 +77,7 @@ impl Start<'_> {
                     .map_message(|why| format!("{why}; {state}")));
             }
             for disk in &mut disks {
-                disk.sectors = disk.sectors.next_multiple_of(UNIT_SECTORS);
+                disk.sectors = disk.sectors.next_multiple_of(SECTORS_PER_MIB);
             }
         }
     }
