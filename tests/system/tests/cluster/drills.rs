@@ -41,15 +41,8 @@ const BALANCING: [&str; 3] = ["balance", "balance-full", "balance-loss"];
 const LIFETIME: [&str; 1] = ["lifetime"];
 const EAVESDROPPER: [&str; 1] = ["eavesdropper"];
 
-/// Upgrades from earlier releases, whose images and tools are compiled for that.
-const UPGRADES: [&str; 6] = [
-    "release-upgrade",
-    "release-upgrade-d9584c5",
-    "release-upgrade-9d2b74e",
-    "release-upgrade-657d8d4",
-    "release-container",
-    "release-encrypt",
-];
+/// Sites that are made by 0.3.0, whose image and tool are compiled for that.
+const RELEASED: [&str; 2] = ["release-container", "release-compose"];
 
 const SERVICES: [&str; 7] = [
     "service-failover",
@@ -94,8 +87,8 @@ fn guests_leave_busy_boards() {
 }
 
 #[test]
-fn clusters_of_every_release_are_upgraded() {
-    all_pass("drills_upgrades", &UPGRADES, &[]);
+fn containers_of_the_last_release_keep_their_data() {
+    all_pass("drills_released", &RELEASED, &[]);
 }
 
 #[test]
@@ -121,7 +114,7 @@ fn all_other_drills_pass() {
         &BALANCING,
         &LIFETIME,
         &EAVESDROPPER,
-        &UPGRADES,
+        &RELEASED,
         &SERVICES,
         &LIKE_A_PI,
     ];

@@ -1,4 +1,4 @@
-//! Encryption on boards that lack what it needs. The drills `eavesdropper` and `release-encrypt` cover the rest.
+//! Encryption on boards that lack what it needs. The drills `eavesdropper` and `encrypt-change` cover the rest.
 
 use std::fs;
 use std::time::Duration;
