@@ -94,6 +94,7 @@ state_8() {
     hearth guest set count --failover-delay 5s
     hearth migrate web --wait
     hearth protect web --on --wait
+    sed -i '/^name = "web"$/a protect = "memory"' cluster.toml
     exported=(copy:gamma tuesday:alpha)
 }
 
@@ -126,7 +127,7 @@ cp "$site/founding.toml" cluster.toml
 
 mkdir exported
 for volume in "${exported[@]}"; do
-    hearth volume export "${volume%:*}" "exported/${volume/:/.}.img" --board "${volume#*:}"
+    hearth volume export "${volume%:*}" "exported/${volume%:*}.img" --board "${volume#*:}"
 done
 (cd exported && sha256sum -- *) >"$site/SHA256SUMS"
 rm -rf "$site/answers"

@@ -136,9 +136,9 @@ fn its_pools_are_intact() {
             );
             answer(
                 &site,
-                &format!("volume export {board}.img twin-data twin.img --force"),
+                &format!("volume export {board}.img twin-data twin-data.img --force"),
             );
-            release.assert_checksum(&site, "twin.img");
+            release.assert_checksum(&site, "twin-data.img");
         }
         let listed = answer(&site, &format!("volume list {}", release.pools[2])).to_string();
         assert!(listed.contains("\"logs\""), "{listed}");
@@ -178,8 +178,11 @@ fn its_pools_grow() {
         assert!(after["free_bytes"].as_u64().unwrap() > 7 << 30, "{after}");
         assert_eq!(after["images"], before["images"]);
         answer(&site, "volume check alpha.img");
-        answer(&site, "volume export alpha.img twin-data twin.img --force");
-        release.assert_checksum(&site, "twin.img");
+        answer(
+            &site,
+            "volume export alpha.img twin-data twin-data.img --force",
+        );
+        release.assert_checksum(&site, "twin-data.img");
     }
 }
 

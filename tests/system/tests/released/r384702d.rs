@@ -1,52 +1,138 @@
-//! The site of release 384702d comes up after its power cut.
+//! What only the sites of 0.3.0 have. The drills `release-container` and `release-compose` cover its containers.
 
-use std::fs;
-use std::process::Command;
+use std::collections::BTreeMap;
 
 use hearth_client::edit::GuestSettings;
-use system::Cluster;
+use serde_json::Value;
+use system::{Cluster, json};
 
 use super::WITHIN;
-use super::site::Site;
+use super::site::{Site, are_stopped, items, text};
 
-const SITE: Site = Site {
-    commit: "384702d",
-    count: 74..=u64::MAX,
-    local: 75..=u64::MAX,
-    stopped: &["twin"],
-};
+/// A command that lists things, and what a power cut must not change about each of them.
+struct Listing {
+    command: &'static str,
+    /// The key of the answer's array.
+    key: &'static str,
+    pointers: &'static [&'static str],
+}
 
-/// `count` was to get the disk `count-extra` at its next start, and `web` more memory.
-fn applies_the_pending_changes(cluster: &Cluster) {
-    let settings = |guest: &str| cluster.query::<GuestSettings>(&["guest", "show", guest]);
-    for guest in ["count", "web"] {
-        let is_applied = || settings(guest).pending.is_empty();
-        assert!(cluster.until(WITHIN, is_applied), "{:?}", settings(guest));
+const LISTINGS: [Listing; 4] = [
+    Listing {
+        command: "guest",
+        key: "guests",
+        pointers: &[
+            "/wanted",
+            "/weight",
+            "/cpu_cap",
+            "/manager",
+            "/group",
+            "/policy",
+            "/protection/kind",
+            "/replicas/copies",
+        ],
+    },
+    Listing {
+        command: "service",
+        key: "services",
+        pointers: &[
+            "/address", "/mac", "/ports", "/check", "/manager", "/healthy",
+        ],
+    },
+    Listing {
+        command: "group",
+        key: "groups",
+        pointers: &["/addresses", "/min", "/max", "/manager", "/ready"],
+    },
+    Listing {
+        command: "image",
+        key: "images",
+        pointers: &["/id", "/bytes", "/boards"],
+    },
+];
+
+/// The same for `guest show`, whose values include a guest's pending changes.
+const SETTINGS: [&str; 7] = [
+    "/memory_mib",
+    "/vcpus",
+    "/command_line",
+    "/disks",
+    "/nics",
+    "/priority",
+    "/on_poweroff",
+];
+
+/// The same for each volume of a board.
+const VOLUME: [&str; 3] = ["/bytes", "/read_only", "/snapshots"];
+
+fn select<'a>(value: &'a Value, pointers: &[&str]) -> Vec<Option<&'a Value>> {
+    pointers.iter().map(|it| value.pointer(it)).collect()
+}
+
+/// These values of each element of the array under `key`, by the element's name.
+fn by_name<'a>(
+    value: &'a Value,
+    key: &str,
+    pointers: &[&str],
+) -> BTreeMap<&'a str, Vec<Option<&'a Value>>> {
+    let elements = items(value, key);
+    elements
+        .map(|it| (text(it, "name"), select(it, pointers)))
+        .collect()
+}
+
+/// Compares a site of `make-site.sh` with what 0.3.0 printed just before the power cut.
+pub fn matches_its_last_answers(site: Site, cluster: &Cluster) {
+    let released = |name: &str| json::parse::<Value>(site.answer(&format!("{name}.json")));
+    for Listing {
+        command,
+        key,
+        pointers,
+    } in LISTINGS
+    {
+        let (old, new) = (
+            released(&format!("{command}-list")),
+            cluster.query(&[command, "list"]),
+        );
+        assert_eq!(by_name(&new, key, pointers), by_name(&old, key, pointers));
     }
-    assert_eq!(settings("web").memory_mib, 48);
+    for guest in items(&released("guest-list"), "guests").map(|it| text(it, "name")) {
+        has_no_pending_changes(cluster, guest);
+        let (old, new) = (
+            released(&format!("guest-show-{guest}")),
+            cluster.query(&["guest", "show", guest]),
+        );
+        assert_eq!(select(&new, &SETTINGS), select(&old, &SETTINGS), "{guest}");
+    }
+    let (old, new): (_, Value) = (released("volume-list"), cluster.query(&["volume", "list"]));
+    assert_eq!(items(&new, "boards").len(), items(&old, "boards").len());
+    for (new, old) in items(&new, "boards").zip(items(&old, "boards")) {
+        assert_eq!(
+            by_name(new, "volumes", &VOLUME),
+            by_name(old, "volumes", &VOLUME),
+            "{}",
+            old["board"]
+        );
+    }
+}
+
+/// Changes that were pending at the power cut take effect at the guest's next start.
+pub fn has_no_pending_changes(cluster: &Cluster, guest: &str) -> GuestSettings {
+    let settings = || cluster.query::<GuestSettings>(&["guest", "show", guest]);
+    let is_applied = || settings().pending.is_empty();
+    assert!(cluster.until(WITHIN, is_applied), "{:?}", settings());
+    settings()
+}
+
+/// In the main site, `count` was to get the disk `count-extra` at its next start, and `web` more memory.
+pub fn has_all_that_it_held(site: Site, cluster: &Cluster) {
+    are_stopped(cluster, &["twin"]);
+    has_no_pending_changes(cluster, "count");
     assert!(
         cluster
             .good(&["guest", "show", "count"])
             .contains("count-extra")
     );
-}
-
-/// `gone-data` belonged to a guest that was deleted.
-fn keeps_the_volume_without_a_guest(cluster: &Cluster) {
-    cluster.good(&["volume", "export", "gone-data", "gone.img", "--board=alpha"]);
-    let sum = Command::new("sha256sum")
-        .arg("gone.img")
-        .current_dir(cluster.folder())
-        .output();
-    let line = String::from_utf8(sum.expect("sha256sum started").stdout).expect("text");
-    let sums = fs::read_to_string(SITE.file("SHA256SUMS")).expect("the checksums");
-    assert!(!line.is_empty() && sums.contains(&line), "{line}");
-}
-
-#[test]
-fn its_site_comes_up_with_all_that_it_held() {
-    let cluster = &SITE.comes_up("released_site_384702d");
-    applies_the_pending_changes(cluster);
-    keeps_the_volume_without_a_guest(cluster);
-    SITE.keeps_its_answers(cluster);
+    assert_eq!(has_no_pending_changes(cluster, "web").memory_mib, 48);
+    site.keeps_its_answers(cluster);
 }

@@ -1,39 +1,27 @@
-//! The site of release 657d8d4 comes up after its power cut. The drill `release-container` covers its container guests.
+//! What only the site of 0.2.0 has.
 
 use hearth_client::boards::media::{AttachedDisks, DiskUse};
 use hearth_client::edit::GuestSettings;
 use hearth_client::why::GuestExplanation;
 use system::Cluster;
 
-use super::WITHIN;
-use super::d9584c5::json;
-use super::shapes::missing_keys;
-use super::site::Site;
+use super::r384702d::has_no_pending_changes;
+use super::site::{Site, are_stopped};
 
-const SITE: Site = Site {
-    commit: "657d8d4",
-    count: 661..=u64::MAX,
-    local: 374..=u64::MAX,
-    stopped: &["twin", "later"],
-};
-
-fn settings(cluster: &Cluster, guest: &str) -> GuestSettings {
-    cluster.query(&["guest", "show", guest])
-}
-
-fn gamma_uses_its_ssd(cluster: &Cluster) {
+fn gamma_uses_its_ssd(site: Site, cluster: &Cluster) {
     let attached: AttachedDisks = cluster.query(&["board", "disks", "gamma"]);
     let roles = attached.disks.iter().map(|it| (it.name.as_str(), it.role));
     assert_eq!(
         Vec::from_iter(roles),
         [("card", DiskUse::Leftover), ("usb1", DiskUse::InUse)]
     );
-    SITE.keeps_answer(cluster, "board-disks.json", "board disks gamma");
+    site.keeps_answer(cluster, "board-disks.json", "board disks gamma");
 }
 
 /// `late` was renamed to `later`, and then got 32 MiB instead of 16.
 fn keeps_the_rename(cluster: &Cluster) {
-    assert_eq!(settings(cluster, "later").memory_mib, 32);
+    let later: GuestSettings = cluster.query(&["guest", "show", "later"]);
+    assert_eq!(later.memory_mib, 32);
     assert!(!cluster.run(&["guest", "show", "late"]).status.success());
 }
 
@@ -46,33 +34,16 @@ fn keeps_the_policies(cluster: &Cluster) {
     assert_eq!(policy("web").check.as_deref(), Some("tcp:80"));
 }
 
-/// `web` ran with 16 MiB until the power cut, and was to get 32 at its next start.
-fn applies_the_pending_change(cluster: &Cluster) {
-    let web = || settings(cluster, "web");
-    assert!(
-        cluster.until(WITHIN, || web().pending.is_empty()),
-        "{:?}",
-        web()
-    );
-    assert_eq!(web().memory_mib, 32);
-}
-
-/// The released answer of `guest show` has a pending change, so this makes another one.
-fn takes_a_further_change(cluster: &Cluster) {
-    let changed = json(cluster, "guest set web --memory 48M");
-    let missing = missing_keys(&SITE.answer("guest-set.json"), &changed);
-    assert!(missing.is_empty(), "{missing:?} in {changed}");
-    SITE.keeps_answer(cluster, "guest-show.json", "guest show web");
-}
-
-#[test]
-fn its_site_comes_up_with_all_that_it_held() {
-    let cluster = &SITE.comes_up("released_site_657d8d4");
-    gamma_uses_its_ssd(cluster);
+pub fn has_all_that_it_held(site: Site, cluster: &Cluster) {
+    are_stopped(cluster, &["twin", "later"]);
+    gamma_uses_its_ssd(site, cluster);
     keeps_the_rename(cluster);
     keeps_the_policies(cluster);
-    applies_the_pending_change(cluster);
-    SITE.keeps_its_answers(cluster);
-    SITE.restores_its_saved_guest(cluster);
-    takes_a_further_change(cluster);
+    // `web` ran with 16 MiB until the power cut.
+    assert_eq!(has_no_pending_changes(cluster, "web").memory_mib, 32);
+    site.keeps_its_answers(cluster);
+    site.restores_its_saved_guest(cluster);
+    // The released answer of `guest show` has a pending change, so this makes another one.
+    site.keeps_answer_once(cluster, "guest-set.json", "guest set web --memory 48M");
+    site.keeps_answer(cluster, "guest-show.json", "guest show web");
 }
