@@ -29,7 +29,7 @@ impl BoardImage {
     /// The image in the file `given`, or the one of this program.
     ///
     /// # Errors
-    /// It is not there, or no image for a board.
+    /// It is not there, no image for a board, or one of another protocol version.
     pub fn find(given: Option<&Path>) -> Result<Self, Failure> {
         let (bytes, shown) = match given {
             Some(path) => {
@@ -43,11 +43,12 @@ impl BoardImage {
                 (bytes.to_vec(), "hearth.img".into())
             }
         };
-        Self::new(bytes).ok_or_else(|| {
+        let image = Self::new(bytes).ok_or_else(|| {
             Failure::Trouble(format!(
                 "{shown} cannot be used: it is not an image that `scripts/build` makes (hearth.img)"
             ))
-        })
+        })?;
+        hearth_pack::check_protocol(&image.bytes, shown).map(|()| image)
     }
 
     fn new(bytes: Vec<u8>) -> Option<Self> {

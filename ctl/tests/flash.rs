@@ -1,13 +1,16 @@
 //! `hearth flash` as an operator's script sees it. What is on a card, another reader than ours says in `tests/system`.
 
+#[path = "volume/stored.rs"]
+mod stored;
+
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, PermissionsExt as _};
 use std::path::Path;
 use std::process::{Command, Output};
 
+use cluster_proto::wire::frame::VERSION;
 use disk_layout::partition::GROWTH_MARK;
 use disk_layout::slots::{BootChoice, BootSlots};
-use hearth_convert::extents::table::{Copies, Table};
 use serde_json::Value;
 
 /// A folder with a cluster of two boards and a witness, an image for boards, and files in place of the Raspberry Pi's
@@ -22,6 +25,8 @@ fn cluster() -> tempfile::TempDir {
     let mut image = vec![7; 100_000];
     image[16..24].copy_from_slice(&500_000_u64.to_le_bytes());
     image[56..60].copy_from_slice(b"ARM\x64");
+    image[80..84].copy_from_slice(b"PROT");
+    image[84] = VERSION;
     write("hearth.img", &image);
     for name in [
         "start4.elf",
@@ -122,12 +127,7 @@ fn the_same_files_make_the_same_card_with_room_for_volumes() {
         Some(BootChoice::Usual(0))
     );
 
-    let mut copies = Copies::default();
-    for (start, bytes) in copies.each_mut() {
-        one.read_exact_at(bytes, (first + start.0) * 512).unwrap();
-    }
-    assert_eq!(Table::whole_copies(&copies), 2);
-    assert!(Table::read(&copies, sectors).unwrap().volumes().is_empty());
+    assert!(run(folder.path(), "volume list one.img").contains("no volumes"));
 }
 
 #[test]
@@ -183,14 +183,9 @@ fn what_cannot_become_a_card_is_refused_with_what_to_do() {
 }
 
 #[test]
-fn a_card_gets_a_pool_only_with_an_image_that_reads_it() {
+fn a_card_gets_a_pool() {
     let folder = cluster();
     let arguments = ["--board", "alpha", "--format", "pool", "-o", "card.img"];
-    refused(folder.path(), &arguments, 3, "cannot read a pool");
-    let image = File::options()
-        .write(true)
-        .open(folder.path().join("hearth.img"));
-    image.unwrap().write_all_at(b"POOL", 72).unwrap();
     done(folder.path(), &arguments);
     for (line, says) in [
         ("list card.img", "in a pool"),
@@ -211,14 +206,70 @@ fn a_card_gets_a_pool_only_with_an_image_that_reads_it() {
     }
 }
 
-/// The same folder with an image that reads pools.
-fn cluster_with_pools() -> tempfile::TempDir {
+#[test]
+fn an_image_of_another_protocol_version_is_refused_before_anything_is_written() {
     let folder = cluster();
     let image = File::options()
         .write(true)
-        .open(folder.path().join("hearth.img"));
-    image.unwrap().write_all_at(b"POOL", 72).unwrap();
-    folder
+        .open(folder.path().join("hearth.img"))
+        .unwrap();
+    for (mark, version) in [
+        (b"PROT\x09", "9"),
+        (b"PROT\xff", "255"),
+        (&[0; 5], "7 or earlier"),
+    ] {
+        image.write_all_at(mark, 80).unwrap();
+        let why = format!("speaks protocol version {version}, and this tool version {VERSION}");
+        refused(
+            folder.path(),
+            &["--board", "alpha", "-o", "card.img"],
+            3,
+            &why,
+        );
+    }
+    assert!(
+        !folder.path().join("card.img").exists() && !folder.path().join("cluster.key").exists()
+    );
+}
+
+#[test]
+fn an_update_announces_the_conversion_of_extents_and_refuses_those_that_a_board_cannot_convert() {
+    let folder = cluster();
+    let folder = folder.path();
+    let update = ["--board", "alpha", "-o", "card.img", "--update"];
+    let answer = done(folder, &[&update[..4], &["--size", "3G"]].concat());
+    let first = answer["cards"][0]["partitions"][3]["first_sector"]
+        .as_u64()
+        .unwrap();
+    let card = open_card(folder);
+    card.write_all_at(&stored::small_disk(), first * 512)
+        .unwrap();
+    let answer = done(folder, &update);
+    assert!(
+        answer["cards"][0]["remarks"]
+            .to_string()
+            .contains("converts to a pool when it boots")
+    );
+    assert_eq!(answer["cards"][0]["kept"].as_array().unwrap().len(), 2);
+
+    // The partition has only the 8 MiB of those extents now.
+    card.write_all_at(&16_384_u32.to_le_bytes(), 446 + 3 * 16 + 12)
+        .unwrap();
+    fs::write(folder.join("kernel"), [2; 64]).unwrap();
+    let boot = answer["cards"][0]["partitions"][1]["first_sector"]
+        .as_u64()
+        .unwrap();
+    let before = read(&card, boot, 4 << 20);
+    refused(
+        folder,
+        &update,
+        3,
+        "Run `hearth volume convert card.img` first",
+    );
+    run(folder, "volume convert card.img --yes");
+    assert!(read(&open_card(folder), boot, 4 << 20) == before);
+    done(folder, &update);
+    assert!(run(folder, "volume check card.img").contains("web-data: ok"));
 }
 
 /// Runs another command, and returns what it prints.
@@ -251,12 +302,8 @@ fn read(card: &File, sector: u64, length: usize) -> Vec<u8> {
 
 #[test]
 fn only_an_image_without_a_size_asks_for_all_of_its_card() {
-    let folder = cluster_with_pools();
-    for (option, grows) in [
-        (["--size", "4G"], false),
-        (["--format", "extents"], false),
-        (["--format", "pool"], true),
-    ] {
+    let folder = cluster();
+    for (option, grows) in [(["--size", "4G"], false), (["--format", "pool"], true)] {
         let arguments = [
             &["--board", "alpha", "-o", "card.img", "--force"][..],
             &option,
@@ -269,7 +316,7 @@ fn only_an_image_without_a_size_asks_for_all_of_its_card() {
 
 #[test]
 fn a_card_that_was_copied_to_a_larger_one_grows_with_its_partition() {
-    let folder = cluster_with_pools();
+    let folder = cluster();
     let folder = folder.path();
     done(
         folder,
@@ -290,7 +337,7 @@ fn a_card_that_was_copied_to_a_larger_one_grows_with_its_partition() {
 
 #[test]
 fn an_update_replaces_what_boots_and_touches_nothing_else() {
-    let folder = cluster_with_pools();
+    let folder = cluster();
     let folder = folder.path();
     let update = ["--board", "alpha", "-o", "card.img", "--update"];
     refused(folder, &update, 3, "leave --update out");
@@ -340,7 +387,7 @@ fn an_update_replaces_what_boots_and_touches_nothing_else() {
 
 #[test]
 fn a_lost_partition_table_is_written_again() {
-    let folder = cluster_with_pools();
+    let folder = cluster();
     let folder = folder.path();
     let update = ["--board", "alpha", "-o", "card.img", "--update", "--adopt"];
     done(folder, &update[..4]);
@@ -355,7 +402,7 @@ fn a_lost_partition_table_is_written_again() {
 
 #[test]
 fn volumes_are_erased_or_given_to_another_board_only_by_name() {
-    let folder = cluster_with_pools();
+    let folder = cluster();
     let folder = folder.path();
     let [alpha, beta] = ["alpha", "beta"].map(|it| ["--board", it, "-o", "card.img", "--update"]);
     refused(
@@ -382,14 +429,6 @@ fn volumes_are_erased_or_given_to_another_board_only_by_name() {
         3,
         "would be erased: volume data (2 MiB). --update keeps",
     );
-
-    let image = fs::read(folder.join("hearth.img")).unwrap();
-    fs::write(
-        folder.join("hearth.img"),
-        [&image[..72], &image[76..]].concat(),
-    )
-    .unwrap();
-    refused(folder, &beta, 3, "cannot read its pool");
     let answer = done(folder, &[&beta[..4], &["--force"]].concat());
     assert_eq!(answer["cards"][0]["erased"][0], "volume data (2 MiB)");
 }

@@ -3,6 +3,9 @@
 //!
 //! The stand-in greets as QEMU's control does, says a line on its console, and echoes what is typed.
 
+#[path = "volume/stored.rs"]
+mod stored;
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Output, Stdio};
@@ -505,7 +508,7 @@ fn a_description_is_read_and_its_mistakes_are_placed() {
 fn keys_win_over_the_profile_and_only_a_model_sd_card_can_stall() {
     let labs = Labs::new("profile");
     let up = |keys: &str| {
-        let text = format!("[lab]\nprofile = 'pi4'\ndisk_size = '8M'\n{keys}");
+        let text = format!("[lab]\nprofile = 'pi4'\ndisk_size = '64M'\n{keys}");
         fs::write(labs.folder.path().join("lab.toml"), text).unwrap();
         let pid = &labs.up("a", &["lab.toml"])["boards"][0]["pid"];
         fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap()
@@ -526,7 +529,7 @@ fn keys_win_over_the_profile_and_only_a_model_sd_card_can_stall() {
     assert!(card["kind"] == "worn" && card["stalls"] == 1, "{card}");
     labs.good("a", &["kill", "board-1"]);
     assert!(labs.bad("a", &stall).contains("does not run"));
-    labs.good("a", &["restart", "board-1", "--disk-size", "16M"]);
+    labs.good("a", &["restart", "board-1", "--disk-size", "128M"]);
     assert_eq!(labs.good("a", &stall[..2])["kind"], "worn");
     labs.good("a", &["down"]);
 
@@ -555,29 +558,20 @@ fn a_tunnel_ends_with_its_holder() {
 }
 
 #[test]
-fn small_disks_follow_the_configuration_as_it_is_now() {
+fn disks_get_pools_whatever_their_size_and_follow_the_configuration() {
     let labs = Labs::new("disks");
     let path = |name: &str| labs.folder.path().join(name);
-    // The mark of an image that reads pools follows its header and ID.
-    fs::write(path("hearth.img"), [&[0; 72][..], b"POOL"].concat()).unwrap();
     fs::write(path("kernel"), [1; 4096]).unwrap();
-    let configure = |size: &str, thin: bool| {
+    let configure = |size: &str| {
         let text = format!(
             "cluster.name = 'home'\nlab.disk_size = '{size}'\n\
              board = [{{ name = 'alpha', address = '10.7.0.1/24' }}, {{ name = 'beta', address = '10.7.0.2/24' }}]\n\
              [[guest]]\nname = 'db'\nmemory = 16\nkernel = 'kernel'\n\
-             disk = [{{ volume = 'data', size = 8, thin = {thin} }}]"
+             disk = [{{ volume = 'data', size = 4 }}]"
         );
         fs::write(path("cluster.toml"), text).unwrap();
     };
     let words = [&labs.up_words("a")[..], &["cluster.toml"]].concat();
-    let notes_on_extents = || {
-        let output = labs.command("a", &words).output().unwrap();
-        assert!(output.status.success(), "{output:?}");
-        labs.good("a", &["down"]);
-        let notes = String::from_utf8(output.stderr).unwrap();
-        notes.matches("the new disks have extents").count()
-    };
     let disks = ["alpha.img", "beta.img"].map(path);
     let have_pools = || {
         disks.each_ref().map(|disk| {
@@ -586,25 +580,27 @@ fn small_disks_follow_the_configuration_as_it_is_now() {
         })
     };
 
-    configure("64M", false);
-    assert_eq!((notes_on_extents(), have_pools()), (1, [false; 2]));
-    // Disks that exist are neither changed nor mentioned again.
-    configure("32M", true);
-    assert_eq!((notes_on_extents(), have_pools()), (0, [false; 2]));
+    configure("8M");
+    fs::write(&disks[0], stored::small_disk()).unwrap();
+    fs::write(path("hearth.img"), [&[0; 80][..], b"PROT\x09"].concat()).unwrap();
+    assert!(labs.bad("a", &words).contains("speaks protocol version 9"));
+    assert!(fs::read(&disks[0]).unwrap() == stored::small_disk() && !disks[1].exists());
 
-    disks.iter().for_each(|it| fs::remove_file(it).unwrap());
-    assert!(labs.bad("a", &words).contains("too small for a pool"));
-    assert!(!disks.iter().any(|it| it.exists()));
-    configure("32M", false);
-    assert_eq!((notes_on_extents(), have_pools()), (1, [false; 2]));
+    fs::write(path("hearth.img"), "an image").unwrap();
+    let output = labs.command("a", &words).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    labs.good("a", &["down"]);
+    let notes = String::from_utf8(output.stderr).unwrap();
+    for note in [
+        "the disk of alpha had extents",
+        "the disk of beta has 64 MiB",
+    ] {
+        assert!(notes.contains(note), "{notes}");
+    }
+    assert_eq!(have_pools(), [true; 2]);
 
-    // The lab's folder still has the packages without a thin volume.
-    disks.iter().for_each(|it| fs::remove_file(it).unwrap());
-    configure("64M", true);
-    assert_eq!((notes_on_extents(), have_pools()), (0, [true; 2]));
-
-    // Disks with pools follow a larger size, and a restart can enlarge one of them.
-    configure("128M", true);
+    // Disks follow a larger size, and a restart can enlarge one of them.
+    configure("128M");
     labs.good("a", &words);
     let restart = |size| ["restart", "alpha", "--disk-size", size];
     labs.good("a", &restart("256M"));

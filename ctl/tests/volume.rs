@@ -2,25 +2,25 @@
 
 #[path = "volume/codes.rs"]
 mod codes;
-#[path = "volume/damage.rs"]
-mod damage;
+#[path = "volume/extents.rs"]
+mod extents;
 #[path = "volume/images.rs"]
 mod images;
 #[path = "volume/pool.rs"]
 mod pool;
+#[path = "volume/stored.rs"]
+mod stored;
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
 use std::process::{Command, Output};
 
-use cluster_proto::replication::ReplicaMetadata;
-use hearth_convert::extents::metadata::{MetadataTable, PAYLOAD_BYTES, REGION_BYTES, START};
-use hearth_convert::extents::table::{Copies, Table};
 use serde_json::Value;
-use storage::VolumeName;
 
 const MIB: u64 = 1 << 20;
+/// What the volumes of a disk of 64 MiB can occupy.
+const SMALLEST_CAPACITY: u64 = 587 * storage::CHUNK_BYTES as u64;
 
 fn hearth(folder: &Path, arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_hearth"));
@@ -50,40 +50,17 @@ fn refused(folder: &Path, arguments: &[&str], code: i32) -> String {
     text
 }
 
-/// A folder with a disk of 16 MiB that is ready for volumes.
+/// A folder with a pool on the smallest disk that can have one.
 fn ready() -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
-    let made = done(folder.path(), &["init", "disk.img", "--size", "16M"]);
-    assert_eq!(made["bytes"], 16 * MIB);
-    assert_eq!(made["free_bytes"], 15 * MIB);
+    let made = done(folder.path(), &["init", "disk.img", "--size", "64M"]);
+    assert_eq!(made["bytes"], 64 * MIB);
+    assert_eq!(made["free_bytes"], SMALLEST_CAPACITY);
     folder
 }
 
 fn pattern(length: u64) -> Vec<u8> {
     (1..=251_u8).cycle().take(length as usize).collect()
-}
-
-/// A disk of an earlier release, of which only the sectors that are not zeros are kept.
-#[test]
-fn a_released_disk_has_its_volumes() {
-    const SECTOR: usize = 512;
-    let release = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/releases/0dbbcd2");
-    let sectors = fs::read(release.join("disk.sectors")).unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let disk = File::create(folder.path().join("disk.img")).unwrap();
-    disk.set_len(8 * MIB).unwrap();
-    for (sector, at) in sectors.chunks_exact(SECTOR).zip([0, 1024, 2048]) {
-        disk.write_all_at(sector, at * SECTOR as u64).unwrap();
-    }
-    let listed = done(folder.path(), &["list", "disk.img"]);
-    assert_eq!(listed["volumes"][0]["name"], "web-data", "{listed}");
-    assert_eq!(listed["volumes"][1]["name"], "logs", "{listed}");
-    done(
-        folder.path(),
-        &["export", "disk.img", "web-data", "data.img"],
-    );
-    let data = fs::read(folder.path().join("data.img")).unwrap();
-    assert!(data.starts_with(b"hearth golden volume"));
 }
 
 #[test]
@@ -94,35 +71,39 @@ fn a_volume_is_made_listed_and_removed() {
         &["create", "disk.img", "web-data", "--size", "3000K"],
     );
     assert_eq!(made["volume"]["bytes"], 3 * MIB);
-    assert_eq!(made["volume"]["first_sector"], 2048);
     done(
         folder.path(),
         &["create", "disk.img", "seed", "--size", "1M", "--read-only"],
     );
     let list = done(folder.path(), &["list", "disk.img"]);
     assert_eq!(list["whole_copies"], 2);
-    assert_eq!(list["free_bytes"], 11 * MIB);
+    // Each volume also reserves a chunk for its checksums.
+    let reserved = |mib: u64| mib * MIB + storage::CHUNK_BYTES as u64;
+    assert_eq!(
+        list["free_bytes"],
+        SMALLEST_CAPACITY - reserved(3) - reserved(1)
+    );
     let names: Vec<_> = list["volumes"]
         .as_array()
         .unwrap()
         .iter()
         .map(|it| &it["name"])
         .collect();
-    assert_eq!(names, ["web-data", "seed"]);
+    assert_eq!(names, ["seed", "web-data"]);
     let text = hearth(folder.path(), &["list", "disk.img"]);
     let text = String::from_utf8_lossy(&text.stdout);
     assert!(
-        text.starts_with("disk.img: 16 MiB, 11 MiB free\n"),
+        text.starts_with("disk.img: 64 MiB, 32 MiB free in a pool\n"),
         "{text}"
     );
     assert!(
-        text.contains("  seed           1 MiB  from sector 8192, read-only\n"),
+        text.contains("  seed           1 MiB  0 MiB used, read-only\n"),
         "{text}"
     );
-    done(folder.path(), &["remove", "disk.img", "web-data"]);
+    done(folder.path(), &["remove", "disk.img", "web-data", "--yes"]);
     let list = done(folder.path(), &["list", "disk.img"]);
     assert_eq!(list["volumes"].as_array().unwrap().len(), 1);
-    assert_eq!(list["free_bytes"], 14 * MIB);
+    assert_eq!(list["free_bytes"], SMALLEST_CAPACITY - reserved(1));
 }
 
 /// The card that a board boots from keeps its other partitions.
@@ -130,7 +111,7 @@ fn a_volume_is_made_listed_and_removed() {
 fn volumes_live_in_a_partition_of_their_own() {
     let folder = tempfile::tempdir().unwrap();
     let card = File::create(folder.path().join("card.img")).unwrap();
-    card.set_len(32 * MIB).unwrap();
+    card.set_len(72 * MIB).unwrap();
     let mut record = [0; 512];
     record[510..].copy_from_slice(&[0x55, 0xaa]);
     // FAT from 1 MiB to 8 MiB, and something in it.
@@ -147,12 +128,12 @@ fn volumes_live_in_a_partition_of_their_own() {
     }
     // The rest of the card for volumes.
     record[466] = 0xda;
-    record[470..478].copy_from_slice(&[0, 0x40, 0, 0, 0, 0xc0, 0, 0]);
+    record[470..478].copy_from_slice(&[0, 0x40, 0, 0, 0, 0, 2, 0]);
     card.write_all_at(&record, 0).unwrap();
     let made = done(folder.path(), &["init", "card.img"]);
     assert_eq!(
         (&made["partition"], &made["bytes"]),
-        (&16384.into(), &(24 * MIB).into())
+        (&16384.into(), &(64 * MIB).into())
     );
     let image = pattern(2 * MIB);
     fs::write(folder.path().join("image"), &image).unwrap();
@@ -169,46 +150,24 @@ fn volumes_live_in_a_partition_of_their_own() {
     assert_eq!(all[..512], record);
     assert!(all[512..MIB as usize].iter().all(|&byte| byte == 0));
     assert!(all[MIB as usize..8 * MIB as usize] == pattern(7 * MIB));
-    assert!(all[9 * MIB as usize..11 * MIB as usize] == image);
+    done(folder.path(), &["export", "card.img", "data", "out"]);
+    assert!(fs::read(folder.path().join("out")).unwrap() == image);
     // All of it, if that is said.
     refused(folder.path(), &["init", "card.img", "--whole"], 3);
     let whole = done(folder.path(), &["init", "card.img", "--whole", "--force"]);
     assert_eq!(
         (&whole["partition"], &whole["bytes"]),
-        (&Value::Null, &(32 * MIB).into())
+        (&Value::Null, &(72 * MIB).into())
     );
     assert_eq!(
         done(folder.path(), &["list", "card.img"])["bytes"],
-        32 * MIB
+        72 * MIB
     );
     // Without a partition for volumes --force alone says it.
     record[466] = 0x83;
     card.write_all_at(&record, 0).unwrap();
     let whole = done(folder.path(), &["init", "card.img", "--force"]);
     assert_eq!(whole["partition"], Value::Null);
-}
-
-/// What the tool writes is what a board reads, with the same code.
-#[test]
-fn a_board_finds_the_volume() {
-    let folder = ready();
-    fs::write(folder.path().join("image"), pattern(5000)).unwrap();
-    done(
-        folder.path(),
-        &["create", "disk.img", "data", "--from", "image"],
-    );
-    let disk = File::open(folder.path().join("disk.img")).unwrap();
-    let mut copies = Copies::default();
-    for (start, bytes) in copies.each_mut() {
-        disk.read_exact_at(bytes, start.0 * 512).unwrap();
-    }
-    let table = Table::read(&copies, disk.metadata().unwrap().len() / 512).unwrap();
-    let volume = table.find(&VolumeName::new("data").unwrap()).unwrap();
-    let mut bytes = vec![0; MIB as usize];
-    disk.read_exact_at(&mut bytes, volume.extent().first().0 * 512)
-        .unwrap();
-    assert_eq!(bytes[..5000], pattern(5000));
-    assert!(bytes[5000..].iter().all(|&byte| byte == 0));
 }
 
 #[test]
@@ -228,7 +187,10 @@ fn images_go_in_and_out() {
     let text = refused(folder.path(), &["export", "disk.img", "data", "out"], 3);
     assert!(text.contains("out exists; --force replaces it"), "{text}");
     // Nothing of the former content shines through.
-    done(folder.path(), &["import", "disk.img", "data", "two"]);
+    done(
+        folder.path(),
+        &["import", "disk.img", "data", "two", "--yes"],
+    );
     done(
         folder.path(),
         &["export", "disk.img", "data", "out", "--force"],
@@ -240,44 +202,26 @@ fn images_go_in_and_out() {
     assert_eq!(names.len(), 4, "nothing is left beside: {names:?}");
 }
 
-/// A new volume does not show what another had in its place.
-/// Of a guest's replicated volumes none is what the cluster knows when one has other bytes. Another guest's stay what
-/// they are.
 #[test]
-fn an_import_ends_what_all_volumes_of_a_replica_are() {
+fn the_smallest_pool_holds_36_mib() {
     let folder = ready();
-    let mut marks = MetadataTable::NONE;
-    let path = folder.path().join("disk.img");
-    for (name, replica) in [("data", 5), ("log", 5), ("other", 6)] {
-        done(folder.path(), &["create", "disk.img", name, "--size", "1M"]);
-        let mark = ReplicaMetadata {
-            name: replica,
-            ..ReplicaMetadata::NONE
-        };
-        let mut says = [0; PAYLOAD_BYTES];
-        says[..ReplicaMetadata::BYTES].copy_from_slice(&mark.to_bytes());
-        let (sector, bytes) = marks
-            .write(&VolumeName::new(name).unwrap(), &says, |_| true)
-            .unwrap();
-        let disk = OpenOptions::new().write(true).open(&path).unwrap();
-        disk.write_all_at(&bytes, sector.0 * 512).unwrap();
-    }
-    fs::write(folder.path().join("new.img"), pattern(1000)).unwrap();
-    done(folder.path(), &["import", "disk.img", "data", "new.img"]);
-    let disk = File::open(&path).unwrap();
-    let places = START.map(|start| {
-        let mut place = [0; REGION_BYTES];
-        disk.read_exact_at(&mut place, start.0 * 512).unwrap();
-        place
-    });
-    let marks = MetadataTable::read([&places[0], &places[1]]);
-    let is_marked = |name| marks.find(&VolumeName::new(name).unwrap()).is_some();
-    assert_eq!(
-        ["data", "log", "other"].map(is_marked),
-        [false, false, true]
+    let image = pattern(36 * MIB);
+    fs::write(folder.path().join("image"), &image).unwrap();
+    done(
+        folder.path(),
+        &["create", "disk.img", "data", "--from", "image"],
     );
+    refused(
+        folder.path(),
+        &["create", "disk.img", "more", "--size", "1M"],
+        3,
+    );
+    done(folder.path(), &["check", "disk.img"]);
+    done(folder.path(), &["export", "disk.img", "data", "out"]);
+    assert!(fs::read(folder.path().join("out")).unwrap() == image);
 }
 
+/// A new volume does not show what another had in its place.
 #[test]
 fn a_new_volume_is_zeros() {
     let folder = ready();
@@ -286,7 +230,7 @@ fn a_new_volume_is_zeros() {
         folder.path(),
         &["create", "disk.img", "old", "--from", "secret"],
     );
-    done(folder.path(), &["remove", "disk.img", "old"]);
+    done(folder.path(), &["remove", "disk.img", "old", "--yes"]);
     done(
         folder.path(),
         &["create", "disk.img", "new", "--size", "5M"],
@@ -331,7 +275,7 @@ fn what_is_there_is_not_overwritten() {
     let text = refused(folder.path(), &["init", "other"], 3);
     assert!(text.contains("is not empty"), "{text}");
     assert!(fs::read(folder.path().join("other")).unwrap() == pattern(4 * MIB));
-    fs::write(folder.path().join("zeros"), vec![0; 4 * MIB as usize]).unwrap();
+    fs::write(folder.path().join("zeros"), vec![0; 64 * MIB as usize]).unwrap();
     done(folder.path(), &["init", "zeros"]);
 }
 
@@ -347,7 +291,17 @@ fn mistakes_are_told_with_what_to_do() {
     fs::write(folder.path().join("plain"), vec![0; 4 * MIB as usize]).unwrap();
     let cases: &[(&[&str], i32, &str)] = &[
         (&["init", "nowhere.img"], 3, "give --size"),
-        (&["init", "small.img", "--size", "1M"], 3, "at least 2 MiB"),
+        (
+            &["init", "small.img", "--size", "63M"],
+            3,
+            "at least 64 MiB",
+        ),
+        (&["init", "plain"], 3, "at least 64 MiB"),
+        (
+            &["init", "x.img", "--size=1G", "--format=extents"],
+            2,
+            "pool",
+        ),
         (
             &["init", "x.img", "--size", "8x"],
             2,
@@ -367,9 +321,9 @@ fn mistakes_are_told_with_what_to_do() {
         ),
         (&["create", "disk.img", "more"], 2, "--size"),
         (
-            &["create", "disk.img", "more", "--size", "12M"],
+            &["create", "disk.img", "more", "--size", "33M"],
             3,
-            "the longest free run is 11 MiB",
+            "has no space for it",
         ),
         (
             &[
@@ -402,43 +356,6 @@ fn mistakes_are_told_with_what_to_do() {
     }
     assert!(fs::read(folder.path().join("disk.img")).unwrap() == before);
     assert!(!folder.path().join("small.img").exists());
-}
-
-#[test]
-fn a_torn_copy_is_told_and_mended() {
-    let folder = ready();
-    done(
-        folder.path(),
-        &["create", "disk.img", "data", "--size", "1M"],
-    );
-    let disk = OpenOptions::new()
-        .write(true)
-        .open(folder.path().join("disk.img"))
-        .unwrap();
-    disk.write_all_at(&[0xff; 100], 200).unwrap();
-    let list = done(folder.path(), &["list", "disk.img"]);
-    assert_eq!(
-        (&list["whole_copies"], &list["volumes"][0]["name"]),
-        (&1.into(), &"data".into())
-    );
-    let text = hearth(folder.path(), &["list", "disk.img"]);
-    assert!(String::from_utf8_lossy(&text.stdout).contains("is torn"));
-    done(
-        folder.path(),
-        &["create", "disk.img", "more", "--size", "1M"],
-    );
-    assert_eq!(
-        done(folder.path(), &["list", "disk.img"])["whole_copies"],
-        2
-    );
-    for offset in [200, 512 * 1024 + 200] {
-        disk.write_all_at(&[0xff; 100], offset).unwrap();
-    }
-    let text = refused(folder.path(), &["list", "disk.img"], 3);
-    assert!(
-        text.contains("both copies") && text.contains("init --force"),
-        "{text}"
-    );
 }
 
 #[test]

@@ -12,10 +12,14 @@ pub mod snapshot;
 pub mod table;
 pub mod verify;
 
+mod copy;
+mod offline;
 mod plan;
 mod request;
 mod trust;
 
+pub use copy::{CopyError, CopyPlan};
+pub use offline::{ExtentDisk, Segment};
 pub use plan::{Plan, erase_stale_label, needed_bytes};
 pub use request::Request;
 pub use trust::VolumeUses;

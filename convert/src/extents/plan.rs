@@ -60,6 +60,29 @@ pub fn erase_stale_label(device: &mut dyn Device, table: &Table) -> storage::Res
     }
 }
 
+/// What each volume becomes in a pool, and where it lies among the extents.
+#[cold]
+pub(super) fn old_volumes(table: &Table, replicas: &MetadataTable, random: u64) -> Vec<OldVolume> {
+    let mut volumes = Vec::new();
+    for volume in table.volumes() {
+        let offset = bytes_of(volume.extent()).start;
+        // No other volume has started with these contents, and an ID of 0 would claim that it started empty.
+        let mut metadata = Metadata {
+            is_read_only: volume.is_read_only(),
+            id: random ^ offset | 1,
+            ..Metadata::NEW
+        };
+        if let Some(payload) = replicas.find(volume.name()) {
+            metadata.replication[..PAYLOAD_BYTES].copy_from_slice(payload);
+        }
+        let blocks = (length_of(volume.extent()) / BLOCK_BYTES as u64) as u32;
+        let properties =
+            Role::Volume(volume.name().as_str()).properties(Kind::Reserved, blocks, &metadata);
+        volumes.push(OldVolume { properties, offset });
+    }
+    volumes
+}
+
 /// A conversion that is possible.
 pub struct Plan<'a> {
     table: &'a Table,
@@ -142,23 +165,7 @@ impl<'a> Plan<'a> {
         random: u64,
         on_progress: &mut dyn FnMut(u64),
     ) -> storage::Result<()> {
-        let mut volumes = Vec::new();
-        for volume in self.table.volumes() {
-            let offset = bytes_of(volume.extent()).start;
-            // No other volume has started with these contents, and an ID of 0 would claim that it started empty.
-            let mut metadata = Metadata {
-                is_read_only: volume.is_read_only(),
-                id: random ^ offset | 1,
-                ..Metadata::NEW
-            };
-            if let Some(payload) = replicas.find(volume.name()) {
-                metadata.replication[..PAYLOAD_BYTES].copy_from_slice(payload);
-            }
-            let blocks = (length_of(volume.extent()) / BLOCK_BYTES as u64) as u32;
-            let properties =
-                Role::Volume(volume.name().as_str()).properties(Kind::Reserved, blocks, &metadata);
-            volumes.push(OldVolume { properties, offset });
-        }
+        let volumes = old_volumes(self.table, replicas, random);
         let journal =
             JOURNAL_START.map(|it| it.0 * SECTOR_BYTES..(it.0 + JOURNAL_SECTORS) * SECTOR_BYTES);
         let mut page = vec![[0; BLOCK_BYTES]];

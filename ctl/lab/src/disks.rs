@@ -1,18 +1,18 @@
-//! Chooses the format of the disks that a lab creates, tells the operator if it is extents, and enlarges disks.
+//! Creates, enlarges and converts the disks of a lab.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 
-use cluster_proto::limits::{BASE_GUESTS, BASE_REPLICAS, BASE_VOLUMES};
 use hearth_common::report::Failure;
-use hearth_common::source::Source;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
-use hearth_pack::{DiskFormat, Size};
-
-use super::resume::PackageInfo;
+use hearth_pack::{Conversion, Size};
 
 /// A disk's size is a multiple of this.
 const SECTOR_BYTES: u64 = 512;
+/// A pool's own 28 MiB are a noticeable part of a smaller disk, so such a disk is made large enough for its volumes.
+const SMALL_DISK_BYTES: u64 = 256 << 20;
+/// What a small volume needs for its checksums, and for rounding its size.
+const OVERHEAD_PER_VOLUME: u64 = 2 << 20;
 
 /// The disk of a board for which none is named.
 ///
@@ -73,64 +73,60 @@ pub fn follow_size(board: &str, path: &Path, bytes: u64) -> Result<Option<String
     )))
 }
 
-/// What a new disk is for.
-pub struct NewDisk<'a> {
-    pub bytes: u64,
-    /// False if the boards' image is of a release without pools.
-    pub image_reads_pools: bool,
-    /// The cluster's configuration.
-    pub cluster: Option<&'a Path>,
-    /// The package with which its board starts.
-    pub package: Option<&'a Path>,
+/// Creates the disk of `board` with an empty pool. Returns a note if it has more than the configured `bytes`.
+///
+/// # Errors
+/// It cannot be written.
+pub fn create(
+    board: &str,
+    path: &Path,
+    bytes: u64,
+    cluster: Option<&Path>,
+) -> Result<Option<String>, Failure> {
+    let size = match bytes < SMALL_DISK_BYTES {
+        true => Disk::bytes_to_hold(cluster.map_or(0, reserved_bytes).min(bytes)).max(bytes),
+        false => bytes,
+    };
+    Disk::make_ready(path, size)?;
+    Ok((size > bytes).then(|| {
+        format!(
+            "the disk of {board} has {}, since {} are too few for a pool with its volumes",
+            Size(size),
+            Size(bytes)
+        )
+    }))
 }
 
-impl NewDisk<'_> {
-    /// Returns its format, and a note for the operator if that is extents.
-    ///
-    /// # Errors
-    /// The configuration needs a pool, and the disk is too small for one.
-    pub fn choose_format(&self) -> Result<(DiskFormat, Option<String>), Failure> {
-        let (size, least) = (Size(self.bytes), Size(DiskFormat::Pool.min_bytes()));
-        let extents = |why: String| {
-            let note = format!(
-                "the new disks have extents, so they hold no snapshots of guests, templates or thin volumes, and \
-                 cannot be backed up. {why}"
-            );
-            Ok((DiskFormat::Extents, Some(note)))
-        };
-        if !self.image_reads_pools {
-            return extents("The boards' image cannot read pools".into());
-        }
-        if DiskFormat::default_for(self.bytes) == DiskFormat::Pool {
-            return Ok((DiskFormat::Pool, None));
-        }
-        match self.pool_need() {
-            Some(_) if self.bytes >= least.0 => Ok((DiskFormat::Pool, None)),
-            Some(need) => Err(Failure::Trouble(format!(
-                "disks of {size} are too small for a pool, which this configuration needs for {need}. \
-                 Set `disk_size` or --disk-size to at least {least}"
-            ))),
-            None => extents(format!(
-                "For pools, delete them and set `disk_size` or --disk-size to at least {}",
-                Size(DiskFormat::DEFAULT_POOL_FROM_BYTES)
-            )),
-        }
-    }
+/// The space that a configuration's volumes reserve. A mistake in it is left to those who report it with its line.
+fn reserved_bytes(cluster: &Path) -> u64 {
+    let volumes = hearth_pack::whole(cluster).map(|it| it.0.new_volumes());
+    let reserved = volumes
+        .unwrap_or_default()
+        .into_iter()
+        .filter(|it| !it.thin);
+    reserved.map(|it| it.bytes + OVERHEAD_PER_VOLUME).sum()
+}
 
-    /// What the configuration needs a pool for. A mistake in it is left to those who report it with its line.
-    fn pool_need(&self) -> Option<String> {
-        if let Some(package) = self.package.and_then(PackageInfo::read) {
-            if package.has_pool_volumes {
-                return Some("thin volumes or templates".into());
-            }
-            if package.state.disks.has_raised_limits {
-                return Some(format!(
-                    "more than {BASE_GUESTS} guests, {BASE_VOLUMES} disks or {BASE_REPLICAS} replicas on a board"
-                ));
-            }
-        }
-        let outline = hearth_pack::outline(&Source::read(self.cluster?).ok()?).ok()?;
-        (!outline.backup.repositories().is_empty()).then(|| "backups".into())
+/// Converts the disk of `board` by copying, if it has extents that the board cannot convert when it boots. Returns a
+/// note if it has extents.
+///
+/// # Errors
+/// Only the operator can convert it, or the copy has failed. The disk is unchanged then.
+pub fn convert_extents(board: &str, path: &Path) -> Result<Option<String>, Failure> {
+    // A disk that another lab uses cannot be opened for writing.
+    let disk = Disk::open(path, Access::Write, VolumeRegion::Found).ok();
+    let Some(conversion) = disk.and_then(Conversion::of) else {
+        return Ok(None);
+    };
+    let shown = path.display();
+    match conversion.obstacle() {
+        None => Ok(Some(format!("the disk of {board} has extents, which the board converts to a pool when it boots"))),
+        Some(why) if conversion.may_be_outdated() || !path.is_file() => Err(Failure::Trouble(format!(
+            "the disk of {board} has extents that the board cannot convert: {why}. Run `hearth volume convert {shown}`"
+        ))),
+        Some(_) => conversion.replace_file().map(|()| {
+            Some(format!("the disk of {board} had extents: {shown} is now a larger copy, with its volumes in a pool"))
+        }),
     }
 }
 
@@ -145,51 +141,14 @@ mod tests {
 cluster.name = 'home'
 board = [{ name = 'alpha', address = '10.7.0.1/24' }, { name = 'beta', address = '10.7.0.2/24' }]
 ";
-    const THIN: &str = "disk = [{ volume = 'data', size = 8, thin = true }]";
-
-    /// Chooses for a cluster with the guest `db`, whose table continues with `lines`.
-    fn choose(
-        mib: u64,
-        image_reads_pools: bool,
-        lines: &str,
-    ) -> Result<(DiskFormat, Option<String>), String> {
-        let folder = tempfile::tempdir().unwrap();
-        let [cluster, package, kernel] =
-            ["cluster.toml", "alpha.cpio", "kernel"].map(|it| folder.path().join(it));
-        fs::write(kernel, [1; 4096]).unwrap();
-        let guest = "[[guest]]\nname = 'db'\nmemory = 16\nkernel = 'kernel'";
-        fs::write(&cluster, format!("{CLUSTER}{guest}\n{lines}")).unwrap();
-        hearth_pack::run(&hearth_pack::Arguments {
-            cluster: cluster.clone(),
-            output: package.clone(),
-            board: Some("alpha".into()),
-            key: None,
-        })
-        .unwrap();
-        let disk = NewDisk {
-            bytes: mib * MIB,
-            image_reads_pools,
-            cluster: Some(&cluster),
-            package: Some(&package),
-        };
-        disk.choose_format().map_err(|failure| match failure {
-            Failure::Trouble(why) => why,
-            other => panic!("{other:?}"),
-        })
-    }
 
     #[test]
     fn only_a_smaller_disk_with_a_pool_follows_the_configured_size() {
         let folder = tempfile::tempdir().unwrap();
-        for (name, format, mib) in [
-            ("pool", DiskFormat::Pool, 128),
-            ("extents", DiskFormat::Extents, 64),
-        ] {
-            let path = folder.path().join(name);
-            Disk::make(&path, 64 * MIB)
-                .unwrap()
-                .initialise(format)
-                .unwrap();
+        let [pool, blank] = ["pool", "blank"].map(|it| folder.path().join(it));
+        Disk::make_ready(&pool, 64 * MIB).unwrap();
+        Disk::make(&blank, 64 * MIB).unwrap();
+        for (path, mib) in [(pool, 128), (blank, 64)] {
             let notes = [32, 128, 128].map(|it| follow_size("alpha", &path, it * MIB).unwrap());
             assert_eq!(notes.map(|it| it.is_some()), [false, mib == 128, false]);
             assert!(
@@ -214,44 +173,29 @@ board = [{ name = 'alpha', address = '10.7.0.1/24' }, { name = 'beta', address =
     }
 
     #[test]
-    fn a_small_disk_gets_extents_and_a_note() {
-        let replicated = "disk = [{ volume = 'data', size = 8, copies = 2 }]";
-        for mib in [32, 255] {
-            let (format, note) = choose(mib, true, replicated).unwrap();
-            assert_eq!(format, DiskFormat::Extents);
-            assert!(note.unwrap().contains("at least 256"));
-        }
-        assert_eq!(choose(256, true, replicated), Ok((DiskFormat::Pool, None)));
-    }
-
-    #[test]
-    fn a_configuration_that_needs_a_pool_gets_one_or_is_refused() {
-        let guest = |n| format!("[[guest]]\nname = 'g{n}'\nmemory = 16\nkernel = 'kernel'\n");
-        let many = String::from_iter((0..BASE_GUESTS).map(guest));
-        let clone = "disk = [{ volume = 'data', template = 'debian', thin = false }]";
-        let group = "[[group]]\nname = 'web'\nsize = 1\nmemory = 16\nkernel = 'kernel'\n\
-                     disk = [{ volume = 'root', template = 'debian' }]";
-        for (lines, need) in [
-            (THIN, "thin volumes"),
-            (clone, "templates"),
-            (group, "templates"),
-            (&many, "more than 64 guests"),
-            ("[backup]\nrepository = 'backups'", "backups"),
-            ("[guest.backup]\nrepository = 'backups'", "backups"),
+    fn a_small_disk_is_made_large_enough_for_a_pool_with_its_volumes() {
+        let folder = tempfile::tempdir().unwrap();
+        let [cluster, kernel, disk] =
+            ["cluster.toml", "kernel", "alpha.img"].map(|it| folder.path().join(it));
+        fs::write(kernel, [1; 4096]).unwrap();
+        for (disk_mib, volume, expected_mib) in [
+            (8, "size = 4", 64),
+            (64, "size = 30", 64),
+            (64, "size = 60", 92),
+            (64, "size = 60, thin = true", 64),
+            (256, "size = 250", 256),
         ] {
-            assert_eq!(choose(64, true, lines), Ok((DiskFormat::Pool, None)));
-            let refusal = choose(63, true, lines).unwrap_err();
-            assert!(
-                refusal.contains(need) && refusal.contains("at least 64"),
-                "{refusal}"
+            let guest = "[[guest]]\nname = 'db'\nmemory = 16\nkernel = 'kernel'";
+            let text = format!("{CLUSTER}{guest}\ndisk = [{{ volume = 'data', {volume} }}]");
+            fs::write(&cluster, text).unwrap();
+            let note = create("alpha", &disk, disk_mib * MIB, Some(&cluster)).unwrap();
+            assert_eq!(
+                disk.metadata().unwrap().len(),
+                expected_mib * MIB,
+                "{volume}"
             );
+            assert_eq!(note.is_some(), expected_mib > disk_mib);
+            fs::remove_file(&disk).unwrap();
         }
-    }
-
-    #[test]
-    fn an_image_without_pools_gets_extents_whatever_the_configuration_needs() {
-        let (format, note) = choose(1024, false, THIN).unwrap();
-        assert_eq!(format, DiskFormat::Extents);
-        assert!(note.unwrap().contains("cannot read pools"));
     }
 }

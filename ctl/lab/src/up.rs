@@ -5,15 +5,12 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use crate::carried;
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_common::private;
 use hearth_common::process;
 use hearth_common::report::{Answer, Failure};
 use hearth_common::source::resolve;
 use hearth_common::state;
 use hearth_common::terminal::EscapeKey;
-use hearth_pack::DiskFormat;
-use hearth_pack::disk::Disk;
 use hearth_pack::{self as pack, Size};
 use lab_clock::Pace;
 use serde_json::Value;
@@ -22,7 +19,7 @@ use super::address::{network, parse_mac};
 use super::configuration::{
     BoardTable, Cluster, ClusterBoard, FORMAT, LabTable, describe, read_cluster, tables,
 };
-use super::disks::{NewDisk, default_disk, follow_size};
+use super::disks::{self, convert_extents, default_disk, follow_size};
 use super::plan::{
     BoardKind, BoardPlan, Emulated, GuestPlan, Machine, Plan, Witness, mac, second_mac,
 };
@@ -275,13 +272,11 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         staging: staging.path(),
         repacked: Vec::new(),
         guests: Vec::new(),
-        disk_note: None,
     };
     let mut boards = Vec::new();
     for (place, table) in tables.iter().enumerate() {
         boards.push(making.board(place, table)?);
     }
-    pack::print_notes(making.disk_note);
     pack::print_notes(match choose_packages(&folder, &making.repacked, arguments.yes)? {
         Start::FoundedAgain(note) => Some(note),
         Start::Outdated if !arguments.is_applied_later => Some(
@@ -289,6 +284,15 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         ),
         Start::Outdated | Start::Current => None,
     });
+    // This comes last, so that a lab which is refused has changed no disk's format.
+    for board in &boards {
+        if let BoardKind::Emulated(Emulated {
+            disk: Some(disk), ..
+        }) = &board.what
+        {
+            pack::print_notes(convert_extents(&board.name, disk)?);
+        }
+    }
     let subnet = address.map_or(Subnet::of_board(named.network), |(own, prefix)| Subnet {
         own,
         prefix,
@@ -358,8 +362,6 @@ struct Making<'a> {
     staging: &'a Path,
     repacked: Vec<Repacked>,
     guests: Vec<GuestPlan>,
-    /// What the operator should know about the disks that were created.
-    disk_note: Option<String>,
 }
 
 impl Making<'_> {
@@ -381,8 +383,6 @@ impl Making<'_> {
             (self.repacked.get_mut(next), &plan.what)
         {
             (repacked.disk, repacked.mac) = (board.data_disk().cloned(), plan.mac);
-            let image = fs::read(&board.kernel);
-            repacked.has_old_image = image.is_ok_and(|it| !pack::speaks_protocol(&it, VERSION_8));
         }
         Ok(plan)
     }
@@ -430,15 +430,16 @@ impl Making<'_> {
         let (kernel, initrd) = match self.path(&table.kernel) {
             Some(kernel) => (kernel, self.path(&table.initrd)),
             None => {
+                let image = self.checked_image()?;
                 let package = match given(&self.arguments.package).or(self.path(&table.package)) {
                     Some(package) => Some(package),
                     None => self.pack(name)?,
                 };
-                (self.image()?, package)
+                (image, package)
             }
         };
         let own = self.path(&table.disk);
-        let disk = self.disk(name, given(&self.arguments.disk).or(own), initrd.as_deref())?;
+        let disk = self.disk(name, given(&self.arguments.disk).or(own))?;
         let files = [Some(&kernel), initrd.as_ref(), disk.as_ref()];
         for file in files.into_iter().flatten() {
             File::open(file).map_err(|error| Failure::file("read", file, error))?;
@@ -463,32 +464,13 @@ impl Making<'_> {
     }
 
     /// A board's disk, which is made if it is to be.
-    fn disk(
-        &mut self,
-        name: &str,
-        named: Option<PathBuf>,
-        package: Option<&Path>,
-    ) -> Result<Option<PathBuf>, Failure> {
+    fn disk(&self, name: &str, named: Option<PathBuf>) -> Result<Option<PathBuf>, Failure> {
         let Some(size) = self.arguments.disk_size.or(self.lab.disk_size) else {
             return Ok(named);
         };
         let path = named.map_or_else(|| default_disk(self.base, name), Ok)?;
         if !path.exists() {
-            let image = self.named_image().and_then(|it| fs::read(it).ok());
-            // A board that was just packed still has its previous package under that name.
-            let repacked = self
-                .repacked
-                .iter()
-                .find(|it| Some(&*it.package) == package);
-            let disk = NewDisk {
-                bytes: size,
-                image_reads_pools: image.is_none_or(|it| DiskFormat::Pool.is_read_by(&it)),
-                cluster: self.cluster,
-                package: repacked.map(|it| &*it.staged).or(package),
-            };
-            let (format, note) = disk.choose_format()?;
-            Disk::make(&path, size)?.initialise(format)?;
-            self.disk_note = note.or(self.disk_note.take());
+            pack::print_notes(disks::create(name, &path, size, self.cluster)?);
         }
         pack::print_notes(follow_size(name, &path, size)?);
         Ok(Some(path))
@@ -502,6 +484,13 @@ impl Making<'_> {
     /// The file that a path in the configuration means.
     fn path(&self, configured: &Option<PathBuf>) -> Option<PathBuf> {
         configured.as_ref().map(|path| resolve(self.base, path))
+    }
+
+    /// The boards' image, unless it could not talk with this tool.
+    fn checked_image(&self) -> Result<PathBuf, Failure> {
+        let path = self.image()?;
+        let image = fs::read(&path).map_err(|error| Failure::file("read", &path, error))?;
+        pack::check_protocol(&image, path.display()).map(|()| path)
     }
 
     fn image(&self) -> Result<PathBuf, Failure> {
@@ -551,7 +540,6 @@ impl Making<'_> {
             staged,
             disk: None,
             mac: [0; 6],
-            has_old_image: false,
         });
         Ok(Some(output))
     }

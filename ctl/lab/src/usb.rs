@@ -28,7 +28,7 @@ pub enum DiskBus {
 pub fn make_ssd(folder: &Path, board: &str, bytes: u64) -> Result<PathBuf, Failure> {
     let path = folder.join(format!("{board}.ssd.img"));
     if !path.exists() {
-        Disk::make(&path, bytes)?;
+        Disk::make(&path, bytes.max(Disk::MIN_BYTES))?;
     }
     Ok(path)
 }

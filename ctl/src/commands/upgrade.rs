@@ -16,7 +16,6 @@ use hearth_pack as pack;
 use super::confirm::{Prompt, confirmed, lines};
 use super::execute::run_plan;
 use super::server::find_archive;
-use super::volume::convert;
 use super::{Output, Target, cancel_on_interrupt};
 use crate::always_waits::AlwaysWaits;
 use crate::flash::{self, Firmware};
@@ -114,7 +113,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     })
 }
 
-/// Updates the server guest, and offers to convert the disks. That cannot be undone, so `--yes` does not answer for it.
+/// Updates the server guest once all boards are upgraded.
 fn conclude(client: &mut Client, arguments: &Arguments, mut report: Upgraded) -> Result<Output> {
     let mut has_failed = !report.complete && !arguments.dry_run;
     if !has_failed
@@ -123,14 +122,6 @@ fn conclude(client: &mut Client, arguments: &Arguments, mut report: Upgraded) ->
     {
         has_failed = true;
         report.next.push(format!("{SERVER_IS_LEFT}: {why}"));
-    }
-    if report.offers_conversion()
-        && !arguments.yes
-        && !arguments.dry_run
-        && let Some(converted) = convert::offer(client)?
-    {
-        has_failed |= !converted.complete;
-        report.add_conversion(&converted);
     }
     Ok(Output::of(&report).failed_if(has_failed))
 }
@@ -169,14 +160,6 @@ impl BootFiles {
 impl UpgradeHost for BootFiles {
     fn image_id(&self) -> u64 {
         self.image.id
-    }
-
-    fn speaks(&self, version: u8) -> bool {
-        pack::speaks_protocol(&self.image.bytes, version)
-    }
-
-    fn reads_pools(&self) -> bool {
-        pack::DiskFormat::Pool.is_read_by(&self.image.bytes)
     }
 
     fn pack(&self, board: &str, to: &Path) -> Result<()> {

@@ -43,7 +43,7 @@ pub struct SdCard {
     /// True if the volumes get all of the card that this image is written to, at its first boot.
     pub(super) grows: bool,
     /// What the operator should know of the cluster's files, and of the firmware's.
-    remarks: Vec<String>,
+    pub(super) remarks: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]

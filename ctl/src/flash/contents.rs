@@ -9,9 +9,8 @@ use std::path::Path;
 use disk_layout::partition::GROWTH_MARK;
 use disk_layout::slots::{BootChoice, CHOICE_BYTES};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
-use hearth_convert::extents::table::{DATA_START, Table};
-use hearth_pack::DiskFormat;
 use storage::label::PoolLabel;
+use storage::relocation::LABEL_AREA_BYTES;
 
 use super::fat::{self, Entry};
 use super::firmware::{self, Firmware};
@@ -73,23 +72,12 @@ impl Contents<'_> {
     ///
     /// # Errors
     /// What the system says.
-    pub fn write(
-        &self,
-        image: &File,
-        layout: &Layout,
-        format: Option<DiskFormat>,
-        grows: bool,
-    ) -> io::Result<Vec<Range<u64>>> {
-        let volume_bytes = layout.volumes.sectors() * SECTOR_BYTES;
-        let format = format.unwrap_or(DiskFormat::default_for(volume_bytes));
+    pub fn write(&self, image: &File, layout: &Layout, grows: bool) -> io::Result<Vec<Range<u64>>> {
         let mut written = self.write_file_systems(image, layout)?;
         written.insert(0, 0..WIPED_BYTES);
-        written.push(range(
-            layout.volumes,
-            init_volumes(image, layout.volumes, format)?,
-        ));
+        written.push(range(layout.volumes, init_volumes(image, layout.volumes)?));
         image.write_all_at(&layout.record(self.id), 0)?;
-        if grows && format == DiskFormat::Pool {
+        if grows {
             image.write_all_at(&GROWTH_MARK, 0)?;
         }
         Ok(written)
@@ -135,32 +123,19 @@ fn range(extent: Extent, length: u64) -> Range<u64> {
     start..start + length
 }
 
-/// Writes an empty table of volumes, or the blank label of a pool that the board formats when it first boots. Returns
-/// how many bytes of the partition have a meaning then.
-fn init_volumes(image: &File, extent: Extent, format: DiskFormat) -> io::Result<u64> {
+/// Writes the blank label of a pool that the board formats when it first boots. Returns how many bytes of the
+/// partition have a meaning then.
+fn init_volumes(image: &File, extent: Extent) -> io::Result<u64> {
     let no_space = || io::Error::other("the SD card has no space for volumes");
     let (start, bytes) = (
         extent.first().0 * SECTOR_BYTES,
         extent.sectors() * SECTOR_BYTES,
     );
-    match format {
-        DiskFormat::Pool => {
-            let label = PoolLabel::blank(bytes, start).ok_or_else(no_space)?;
-            // A blank label at the end could outlive its pool's on a partition that is enlarged.
-            let [_tail, at_start @ ..] = label.copies(bytes, disk_layout::checksum);
-            for (offset, copy) in at_start {
-                image.write_all_at(&copy, start + offset)?;
-            }
-        }
-        DiskFormat::Extents => {
-            for copy in Table::new(extent.sectors())
-                .ok_or_else(no_space)?
-                .commit_pair()
-            {
-                image.write_all_at(&copy.bytes[..], start + copy.start.0 * SECTOR_BYTES)?;
-            }
-        }
+    let label = PoolLabel::blank(bytes, start).ok_or_else(no_space)?;
+    // A blank label at the end could outlive its pool's on a partition that is enlarged.
+    let [_tail, at_start @ ..] = label.copies(bytes, disk_layout::checksum);
+    for (offset, copy) in at_start {
+        image.write_all_at(&copy, start + offset)?;
     }
-    // That includes the journal of a disk with extents, which must be empty.
-    Ok(DATA_START.0 * SECTOR_BYTES)
+    Ok(LABEL_AREA_BYTES)
 }

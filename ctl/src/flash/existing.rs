@@ -6,11 +6,14 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
 use cluster_proto::package::disk_id;
+use disk_layout::mbr;
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error};
+use hearth_convert::extents::table::TableError;
+use hearth_pack::Conversion;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 
-use super::layout::{Layout, SIGNATURE};
+use super::layout::Layout;
 use crate::volume;
 
 /// What a partition with a pool or with extents begins with.
@@ -25,7 +28,7 @@ fn lost_layout(mut card: &File) -> Option<Layout> {
         let mut magic = [0; VOLUMES_MAGIC.len()];
         card.read_exact_at(&mut magic, offset).is_ok() && magic == VOLUMES_MAGIC
     };
-    let has_table = first_sector.ends_with(&SIGNATURE) || starts_volumes(0);
+    let has_table = mbr::has_signature(&first_sector) || starts_volumes(0);
     Layout::recover(bytes, starts_volumes).filter(|_| !has_table)
 }
 
@@ -34,9 +37,6 @@ fn lost_layout(mut card: &File) -> Option<Layout> {
 pub struct Volumes {
     /// Each with its size, and the templates likewise.
     pub names: Vec<String>,
-    pub has_pool: bool,
-    /// They are on a USB disk, to which the card points.
-    pub have_moved: bool,
     /// No board has booted from the card, and it has no volumes.
     is_unused: bool,
 }
@@ -47,24 +47,22 @@ impl Volumes {
         if File::open(path).is_ok_and(|it| lost_layout(&it).is_some()) {
             return Self {
                 names: vec!["the volumes behind its lost partition table".into()],
-                has_pool: true,
-                have_moved: false,
                 is_unused: false,
             };
         }
         let Ok(disk) = Disk::open(path, Access::Read, VolumeRegion::Found) else {
             return Self::default();
         };
-        let (label, have_moved) = (disk.pool_label(), disk.has_moved());
+        let label = disk.pool_label();
         let names = match volume::list_of(&disk) {
-            _ if have_moved => vec!["the link to its USB disk".into()],
+            _ if disk.has_moved() => vec!["the link to its USB disk".into()],
             Ok(list) => list.summaries(),
-            Err(_) => Vec::from_iter(label.iter().map(|_| "a pool that cannot be read".into())),
+            Err(_) if label.is_some() => vec!["a pool that cannot be read".into()],
+            Err(_) if matches!(disk.extents(), Err(TableError::None)) => Vec::new(),
+            Err(_) => vec!["volumes that this release cannot read".into()],
         };
         Self {
             names,
-            has_pool: label.is_some(),
-            have_moved,
             is_unused: label.is_some_and(|it| it.is_blank()),
         }
     }
@@ -77,6 +75,27 @@ impl Volumes {
                 self.names.join(", ")
             )
         })
+    }
+}
+
+/// Says what a board will do with the extents of an updated card, if that has any.
+///
+/// # Errors
+/// It could not convert them, and so would lose the use of its volumes.
+pub fn at_next_boot(path: &Path) -> Result<Option<String>, Error> {
+    let disk = Disk::open(path, Access::Read, VolumeRegion::Found).ok();
+    let Some(conversion) = disk.and_then(Conversion::of) else {
+        return Ok(None);
+    };
+    let shown = path.display();
+    match conversion.obstacle() {
+        None => Ok(Some(format!(
+            "note: {shown} has extents, which its board converts to a pool when it boots. That cannot be undone"
+        ))),
+        Some(why) => Err(Code::NoSpace.error(format!(
+            "{shown} has extents that its board cannot convert: {why}. Nothing was written. Run `hearth volume convert \
+             {shown}` first"
+        ))),
     }
 }
 
@@ -134,7 +153,7 @@ impl WrittenCard {
                  writes the table again and keeps its volumes"
             ));
         };
-        let is_of = |board: &str| Layout::id(first_sector) == disk_id(cluster, board);
+        let is_of = |board: &str| mbr::disk_id(first_sector) == disk_id(cluster, board);
         if is_of(board) || volumes.is_unused {
             return Ok(());
         }

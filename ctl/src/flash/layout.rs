@@ -1,9 +1,10 @@
 //! Where on a card everything is.
 
+use disk_layout::mbr;
 use disk_layout::partition::{self, FirstSector, PARTITION_TYPE};
 use disk_layout::slots::{BOOT_TYPE, BootSlots};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
-use hearth_convert::extents::table::{MIN_DISK_SECTORS, UNIT_SECTORS};
+use storage::label::MIN_DISK_BYTES;
 
 /// Everything begins and ends on a multiple of this: cards erase in blocks of 4 MiB and less.
 const ALIGN: u64 = 4 << 20;
@@ -17,14 +18,6 @@ const BOOT_MAX: u64 = 2 << 30;
 const CARD_MIN: u64 = 2 << 30;
 /// What a partition table can tell the place of.
 const CARD_MAX: u64 = u32::MAX as u64 * SECTOR_BYTES / ALIGN * ALIGN;
-
-/// Bytes of the first sector: the disk's number, the table's entries, and the end.
-const DISK_ID: usize = 440;
-const ENTRIES: usize = 446;
-const ENTRY_BYTES: usize = 16;
-pub const SIGNATURE: [u8; 2] = [0x55, 0xaa];
-/// Cylinder, head and sector of what lies beyond their reach.
-const NO_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
 
 /// FAT32 takes less than this fraction of a partition to boot from.
 const BOOT_PER_OVERHEAD: u64 = 256;
@@ -53,7 +46,7 @@ impl Layout {
         let boot_bytes = (2 * content).max(BOOT_MIN).next_multiple_of(ALIGN);
         let boot_at = ALIGN + START_BYTES;
         let volumes_at = boot_at + 2 * boot_bytes;
-        let least = volumes_at + (MIN_DISK_SECTORS + UNIT_SECTORS) * SECTOR_BYTES;
+        let least = volumes_at + MIN_DISK_BYTES;
         let least = least.max(CARD_MIN + ALIGN).next_multiple_of(ALIGN);
         let extent =
             |at: u64, length: u64| Extent::new(Sector(at / SECTOR_BYTES), length / SECTOR_BYTES);
@@ -99,20 +92,8 @@ impl Layout {
         bytes - bytes / BOOT_PER_OVERHEAD
     }
 
-    /// The [number](cluster_proto::package::disk_id) in a card's first sector.
-    pub fn id(first: &FirstSector) -> u32 {
-        u32::from_le_bytes([0, 1, 2, 3].map(|at| first[DISK_ID + at]))
-    }
-
-    /// Changes that number.
-    pub fn set_id(first: &mut FirstSector, id: u32) {
-        first[DISK_ID..DISK_ID + 4].copy_from_slice(&id.to_le_bytes());
-    }
-
     /// The card's first sector, with the partitions and a number for the disk.
-    pub fn record(&self, id: u32) -> [u8; SECTOR_BYTES as usize] {
-        let mut sector = [0; SECTOR_BYTES as usize];
-        Self::set_id(&mut sector, id);
+    pub fn record(&self, id: u32) -> FirstSector {
         let [first, second] = self.boot;
         let partitions = [
             (BOOT_TYPE, self.start),
@@ -120,19 +101,8 @@ impl Layout {
             (BOOT_TYPE, second),
             (PARTITION_TYPE, self.volumes),
         ];
-        let entries = sector[ENTRIES..].chunks_exact_mut(ENTRY_BYTES);
-        for (entry, (kind, extent)) in entries.zip(partitions) {
-            // Both fit: the card ends before `CARD_MAX`.
-            let [at, length] =
-                [extent.first().0, extent.sectors()].map(|it| (it as u32).to_le_bytes());
-            entry[1..4].copy_from_slice(&NO_CHS);
-            entry[4] = kind;
-            entry[5..8].copy_from_slice(&NO_CHS);
-            entry[8..12].copy_from_slice(&at);
-            entry[12..].copy_from_slice(&length);
-        }
-        sector[510..].copy_from_slice(&SIGNATURE);
-        sector
+        // All of them fit: the card ends before `CARD_MAX`.
+        mbr::encode(id, &partitions)
     }
 }
 

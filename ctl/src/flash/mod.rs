@@ -20,13 +20,13 @@ use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use cluster_proto::package::disk_id;
-use cluster_proto::wire::frame::VERSION_8;
+use disk_layout::mbr;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_client::{Code, Error};
 use hearth_common::private;
 use hearth_common::report::EXIT_CODES;
 use hearth_common::source::Source;
-use hearth_pack::{self as pack, DiskFormat, Packed, Size};
+use hearth_pack::{self as pack, Packed, Size};
 use tempfile::TempDir;
 
 use crate::always_waits::AlwaysWaits;
@@ -70,9 +70,9 @@ pub struct Arguments {
     /// The image's size, as 16G or 4096M. By default it has 4G, and its pool fills the SD card at the first boot.
     #[arg(long, value_parser = Size::parse, conflicts_with = "to")]
     size: Option<u64>,
-    /// How the SD card keeps volumes; by default as for `hearth volume init`.
-    #[arg(long)]
-    format: Option<DiskFormat>,
+    /// How the SD card keeps volumes. There is only one format.
+    #[arg(id = "format", long = "format", value_name = "FORMAT", value_parser = ["pool"])]
+    _format: Option<String>,
     /// Write to the SD card in this device, /dev/sdX or the like. Without --update, everything on it is lost.
     #[arg(long, value_name = "DISK", conflicts_with = "output")]
     to: Option<PathBuf>,
@@ -113,7 +113,7 @@ impl Arguments {
             update: false,
             adopt: false,
             size: None,
-            format: None,
+            _format: None,
             to: None,
             yes: false,
             fixed: false,
@@ -163,21 +163,11 @@ pub fn run(arguments: &Arguments) -> Result<Flashed, Error> {
         (_, Some(file)) => targets.push((arguments.board.clone(), image_at(file)?)),
         (None, None) => return Err(Code::InvalidRequest.error("give -o or --to")),
     }
-    let image = BoardImage::find(arguments.image.as_deref())?;
-    let format = match arguments.format {
-        format if DiskFormat::Pool.is_read_by(&image.bytes) => format,
-        Some(DiskFormat::Pool) => {
-            return Err(
-                Code::Unsupported.error("this image cannot read a pool; leave --format out")
-            );
-        }
-        _ => Some(DiskFormat::Extents),
-    };
-    let image = image.with_memory();
+    let image = BoardImage::find(arguments.image.as_deref())?.with_memory();
     let firmware = Firmware::find(arguments.firmware.as_deref())?;
     let cards = targets
         .into_iter()
-        .map(|(board, target)| make(arguments, board, target, &image, &firmware, format));
+        .map(|(board, target)| make(arguments, board, target, &image, &firmware));
     Ok(Flashed::new(cards.collect::<Result<_, _>>()?))
 }
 
@@ -237,7 +227,6 @@ fn make(
     target: Target,
     image: &[u8],
     firmware: &Firmware,
-    format: Option<DiskFormat>,
 ) -> Result<SdCard, Error> {
     let scratch = target.scratch()?;
     let package = scratch.path().join("boot.cpio");
@@ -266,6 +255,7 @@ fn make(
     let content = contents.length().map_err(trouble)?;
     let (volumes, remark) = (Volumes::of(target.path()), firmware.remark());
     if arguments.update {
+        let at_boot = existing::at_next_boot(target.path())?;
         let (path, layout) = update(
             arguments,
             target,
@@ -275,14 +265,14 @@ fn make(
             &volumes,
         )?;
         let mut card = SdCard::new(path, &packed, &layout, content, remark);
+        card.remarks.extend(at_boot);
         (card.updated, card.kept) = (true, volumes.names);
         return Ok(card);
     }
     let layout = Layout::new(target.bytes(), content).map_err(|least| target.too_small(least))?;
-    let grows =
-        arguments.to.is_none() && arguments.size.is_none() && format != Some(DiskFormat::Extents);
+    let grows = arguments.to.is_none() && arguments.size.is_none();
     let path = target.fill(&scratch, (board, &volumes), |file| {
-        contents.write(file, &layout, format, grows)
+        contents.write(file, &layout, grows)
     })?;
     let mut card = SdCard::new(path, &packed, &layout, content, remark);
     (card.grows, card.erased) = (grows, volumes.names);
@@ -306,13 +296,6 @@ fn update(
         card.check_owner((&packed.cluster, &packed.board), &boards, volumes)
             .map_err(|why| refusal(Code::Conflict, why))?;
     }
-    if volumes.has_pool && !DiskFormat::Pool.is_read_by(contents.image)
-        || volumes.have_moved && !pack::speaks_protocol(contents.image, VERSION_8)
-    {
-        let why =
-            "this image cannot read its pool, so the board would lose its volumes; use a later one";
-        return Err(refusal(Code::Unsupported, why.into()));
-    }
     if bytes > card.layout.boot_capacity() {
         let why = format!(
             "the files have {}, and its boot partition takes {}: put large disks on volumes (docs/how-to/volumes.md)",
@@ -324,7 +307,7 @@ fn update(
     let mut first_sector = card
         .first_sector
         .unwrap_or_else(|| card.layout.record(contents.id));
-    Layout::set_id(&mut first_sector, contents.id);
+    mbr::set_disk_id(&mut first_sector, contents.id);
     let adopted = (Some(first_sector) != card.first_sector).then_some(&first_sector[..]);
     let path = target.update(scratch, &packed.board, adopted, |file| {
         contents.write_file_systems(file, &card.layout)

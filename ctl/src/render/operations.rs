@@ -9,7 +9,8 @@ use hearth_client::ids::ManagerId;
 use hearth_client::migrate::MigrationReport;
 use hearth_client::restore::Restored;
 use hearth_client::save::SaveReport;
-use hearth_client::upgrade::{Converted, PoolGrown, Upgraded};
+use hearth_client::upgrade::{PoolGrown, Upgraded};
+use hearth_client::volumes::convert::Converted;
 
 use super::{Render, write_lines};
 

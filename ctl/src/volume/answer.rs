@@ -3,10 +3,11 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use el2_hyp::volume::{Extent, SECTOR_BYTES};
-use hearth_convert::extents::table::{Table, Volume};
+use el2_hyp::volume::SECTOR_BYTES;
+use hearth_convert::extents::ExtentDisk;
+use hearth_convert::extents::table::{Condition, DATA_START, Volume};
+use hearth_pack::Size;
 use hearth_pack::disk::Disk;
-use hearth_pack::{DiskFormat, Size};
 use serde::Serialize;
 use storage::dataset_info::{self, Role};
 use storage::label::PoolLabel;
@@ -16,7 +17,15 @@ use super::bytes::length;
 use crate::render::write_lines;
 
 /// The other reason why a block of an extent can fail its checksum.
-const STALE_CHECKSUMS: &str = ", or were written just before the board lost power";
+const STALE_CHECKSUMS: &str = ", or were written by a standalone board";
+
+/// How a disk keeps its volumes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum DiskFormat {
+    Pool,
+    Extents,
+}
 
 /// What was done.
 #[derive(Debug, Serialize)]
@@ -215,17 +224,21 @@ impl From<&Volume> for VolumeInfo {
 }
 
 impl VolumeList {
-    /// The volumes of `table`, in the order in which they lie.
-    pub fn new(disk: &Disk, table: &Table, whole_copies: usize) -> Self {
+    /// The volumes of a disk with extents, in the order in which they lie.
+    pub fn of_extents(disk: &Disk, extents: &ExtentDisk) -> Self {
+        let table = &extents.table;
         let mut volumes: Vec<VolumeInfo> = table.volumes().iter().map(Into::into).collect();
         volumes.sort_by_key(|volume| volume.first_sector);
-        let free: u64 = table.free().iter().map(Extent::sectors).sum();
+        let used = DATA_START.0 + volumes.iter().map(|it| it.sectors).sum::<u64>();
         Self {
             disk: disk.path().to_path_buf(),
             partition: disk.partition().map(|first| first.0),
             bytes: table.disk_sectors() * SECTOR_BYTES,
-            free_bytes: free * SECTOR_BYTES,
-            whole_copies,
+            free_bytes: table.disk_sectors().saturating_sub(used) * SECTOR_BYTES,
+            whole_copies: match extents.condition {
+                Condition::Paired | Condition::Unpaired => 2,
+                Condition::OneDamaged | Condition::MaybeOutdated => 1,
+            },
             volumes,
             format: DiskFormat::Extents,
             images: Vec::new(),
@@ -250,7 +263,7 @@ impl VolumeList {
             disk: disk.path().to_path_buf(),
             partition: disk.partition().map(|first| first.0),
             format: DiskFormat::Pool,
-            bytes: disk.sectors() * SECTOR_BYTES,
+            bytes: disk.bytes(),
             free_bytes: label.capacity_bytes(),
             whole_copies: 2,
             volumes: Vec::new(),
@@ -278,10 +291,10 @@ impl VolumeList {
 }
 
 impl CheckReport {
-    pub fn new(disk: &Disk, format: DiskFormat) -> Self {
+    pub fn new(disk: &Disk) -> Self {
         Self {
             disk: disk.path().to_path_buf(),
-            format,
+            format: DiskFormat::Pool,
             problems: Vec::new(),
             unverified_bytes: 0,
             volumes: Vec::new(),
@@ -356,14 +369,22 @@ impl fmt::Display for VolumeList {
             write!(f, ", partition from sector {first}")?;
         }
         let has_pool = self.format == DiskFormat::Pool;
-        let place = if has_pool { " in a pool" } else { "" };
-        writeln!(f, ": {bytes}, {free} free{place}")?;
-        if self.whole_copies < 2 {
-            let damage = match has_pool {
-                true => "a copy of the label is damaged or missing",
-                false => "one of the table's two copies is torn or damaged",
-            };
-            writeln!(f, "{damage}; the next change or boot repairs it")?;
+        let place = if has_pool {
+            "in a pool"
+        } else {
+            "among extents"
+        };
+        writeln!(f, ": {bytes}, {free} free {place}")?;
+        if !has_pool {
+            writeln!(
+                f,
+                "boards no longer use extents; `hearth volume convert {disk}` makes a pool of them"
+            )?;
+        } else if self.whole_copies < 2 {
+            writeln!(
+                f,
+                "a copy of the label is damaged or missing; the next change or boot repairs it"
+            )?;
         }
         let widest = self.volumes.iter().map(|volume| volume.name.len()).max();
         for volume in &self.volumes {
@@ -414,17 +435,12 @@ impl fmt::Display for CheckReport {
         };
         writeln!(f, "{}: {verdict}", self.disk.display())?;
         write_lines(f, "  ", &self.problems)?;
-        let doubt = if self.format == DiskFormat::Pool {
-            ""
-        } else {
-            STALE_CHECKSUMS
-        };
         for volume in &self.volumes {
             let (name, count) = (&volume.name, volume.damaged_blocks.len());
             match volume.damaged_blocks.first() {
                 Some(first) => writeln!(
                     f,
-                    "  {name}: {count} blocks are damaged{doubt}; the first is at byte {first}"
+                    "  {name}: {count} blocks are damaged; the first is at byte {first}"
                 )?,
                 None => writeln!(f, "  {name}: ok")?,
             }

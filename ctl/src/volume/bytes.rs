@@ -9,11 +9,10 @@ use hearth_client::{Code, Error};
 use hearth_common::private::PartialFile;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
-use hearth_convert::extents::checksums::BLOCK_BYTES;
 use hearth_pack::DiskImage;
 use hearth_pack::disk::Disk;
-use storage::VolumeName;
 use storage::requests::MAX_TRANSFER_BYTES;
+use storage::{BLOCK_BYTES, VolumeName};
 
 /// How much is copied at a time.
 const CHUNK: usize = 1 << 20;
@@ -22,38 +21,10 @@ const START: usize = 1 << 20;
 
 /// Whether the start of the disk is zeros.
 pub fn starts_with_zeros(disk: &Disk) -> Result<bool, Failure> {
-    let there = (disk.sectors() * SECTOR_BYTES).min(START as u64);
+    let there = disk.bytes().min(START as u64);
     let mut start = vec![0; there as usize];
     disk.read(0, &mut start)?;
     Ok(is_zero(&start))
-}
-
-/// Fills `extent` with `image`, and zeros behind.
-pub fn fill(disk: &Disk, extent: Extent, image: Option<&mut DiskImage>) -> Result<(), Failure> {
-    let start = extent.first().0 * SECTOR_BYTES;
-    let copied = image.as_ref().map_or(0, |image| image.length());
-    let cleared = disk.clear_at_once(start, length(extent));
-    let bar = Bar::new("writing");
-    let total = if cleared { copied } else { length(extent) };
-    let mut buffer = vec![0; CHUNK];
-    if let Some(image) = image {
-        for (at, chunk) in chunks(copied) {
-            let bytes = &mut buffer[..chunk];
-            image.read_at(bytes, at)?;
-            if !(cleared && is_zero(bytes)) {
-                disk.write(start + at, bytes)?;
-            }
-            bar.show_part(at, total);
-        }
-    }
-    if !cleared {
-        buffer.fill(0);
-        for (at, chunk) in chunks(length(extent) - copied) {
-            disk.write(start + copied + at, &buffer[..chunk])?;
-            bar.show_part(copied + at, total);
-        }
-    }
-    disk.sync()
 }
 
 /// What an export does about a damaged block.
@@ -61,9 +32,7 @@ pub fn fill(disk: &Disk, extent: Extent, image: Option<&mut DiskImage>) -> Resul
 pub enum OnDamage {
     /// It fails, and leaves no file.
     Refuse,
-    /// It copies a block that fails its checksum, but fails on one that cannot be read.
-    Warn,
-    /// It also goes on past a block that cannot be read, and leaves zeros there.
+    /// It copies a block that fails its checksum, and leaves zeros for one that cannot be read.
     Salvage,
 }
 
@@ -72,9 +41,7 @@ pub trait Contents {
     fn length(&self) -> u64;
 
     /// The first offset from this one on that may hold data.
-    fn skip_holes(&mut self, offset: u64) -> Result<u64, Error> {
-        Ok(offset)
-    }
+    fn skip_holes(&mut self, offset: u64) -> Result<u64, Error>;
 
     /// Fills `bytes`, and returns the offsets of the damaged blocks among them.
     fn read(&mut self, offset: u64, bytes: &mut [u8]) -> Result<Vec<u64>, Error>;
@@ -126,35 +93,53 @@ pub fn export(
     on_damage: OnDamage,
     path: &Path,
 ) -> Result<Vec<u64>, Error> {
-    let cannot_write = |error| Failure::file("write", path, error);
-    let mut partial = PartialFile::create(path)?;
-    let (file, _) = partial.file()?;
-    file.set_len(contents.length()).map_err(cannot_write)?;
-    let damaged = scan(contents, |at, bytes, first_damaged| {
-        if let Some(first) = first_damaged.filter(|_| on_damage == OnDamage::Refuse) {
-            return Err(Code::Damaged.error(format!(
-                    "the block at byte {first} of volume {name} is damaged, and no file was written; --salvage copies the volume as it is"
-                )));
+    let mut file = ExportFile::create(path, contents.length())?;
+    let blocks = scan(contents, |at, bytes, first_damaged| {
+        match first_damaged.filter(|_| on_damage == OnDamage::Refuse) {
+            Some(first) => Err(damaged(name, *first)),
+            None => file.write(at, bytes),
         }
+    })?;
+    file.finish().map(|()| blocks)
+}
+
+/// The error of an export that has met a damaged block.
+pub fn damaged(name: &VolumeName, offset: u64) -> Error {
+    Code::Damaged.error(format!(
+        "the block at byte {offset} of volume {name} is damaged, and no file was written; --salvage copies the volume as it is"
+    ))
+}
+
+/// The sparse file of an export. It gets its name only when it is finished.
+pub struct ExportFile<'a> {
+    path: &'a Path,
+    partial: PartialFile,
+}
+
+impl<'a> ExportFile<'a> {
+    pub fn create(path: &'a Path, length: u64) -> Result<Self, Error> {
+        let mut partial = PartialFile::create(path)?;
+        let sized = partial.file()?.0.set_len(length);
+        sized.map_err(|error| Failure::file("write", path, error))?;
+        Ok(Self { path, partial })
+    }
+
+    pub fn write(&mut self, offset: u64, bytes: &[u8]) -> Result<(), Error> {
         if !is_zero(bytes) {
-            file.write_all_at(bytes, at).map_err(cannot_write)?;
+            let written = self.partial.file()?.0.write_all_at(bytes, offset);
+            written.map_err(|error| Failure::file("write", self.path, error))?;
         }
         Ok(())
-    })?;
-    partial.finish()?;
-    Ok(damaged)
+    }
+
+    pub fn finish(self) -> Result<(), Error> {
+        Ok(self.partial.finish()?)
+    }
 }
 
 /// Bytes of an extent.
 pub fn length(extent: Extent) -> u64 {
     extent.sectors() * SECTOR_BYTES
-}
-
-/// Where each chunk of `length` bytes begins, and its length.
-fn chunks(length: u64) -> impl Iterator<Item = (u64, usize)> {
-    (0..length)
-        .step_by(CHUNK)
-        .map(move |at| (at, (length - at).min(CHUNK as u64) as usize))
 }
 
 /// Comparing slices is much faster than looking at each byte.

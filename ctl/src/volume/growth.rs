@@ -7,14 +7,14 @@ use disk_layout::{DiskGrowth, checksum};
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error, Result, WithCode as _};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
-use hearth_pack::{DiskFormat, Size, secret};
+use hearth_pack::{Size, secret};
 use storage::OpenMode;
 use storage::label::PoolLabel;
 
 use super::answer::Done;
 use super::inputs::open_disk;
 use super::pool_disk::{PoolDisk, explain};
-use super::{needs_pool, prepare};
+use super::{open_pool, prepare};
 
 /// A growth that has passed all checks.
 pub struct PoolGrowth {
@@ -28,8 +28,7 @@ pub struct PoolGrowth {
 impl PoolGrowth {
     /// Returns `None` if the pool cannot gain anything.
     pub fn plan(path: &Path, size: Option<u64>) -> Result<Option<Self>> {
-        let disk = open_disk(path, Access::Write)?;
-        let label = label_of(&disk)?;
+        let (disk, label) = open_pool(path, Access::Write)?;
         if !label.is_blank() {
             PoolDisk::open(&disk, &label, OpenMode::ReadOnly)?;
         }
@@ -75,8 +74,7 @@ impl PoolGrowth {
         // Closing any descriptor of a file gives up its lock, so this one outlives the others.
         let file = OpenOptions::new().write(true).open(path);
         let file = file.map_err(|error| Error::file("open", path, error))?;
-        let disk = open_disk(path, Access::Write)?;
-        let label = label_of(&disk)?;
+        let (disk, label) = open_pool(path, Access::Write)?;
         if let Some(size) = self.size {
             let enlarged = file
                 .metadata()
@@ -94,7 +92,7 @@ impl PoolGrowth {
 
         let enlarged = open_disk(path, Access::Write)?;
         if label.is_blank() {
-            enlarged.initialise(DiskFormat::Pool)?;
+            enlarged.initialise()?;
         } else {
             let (id, mut device) = (
                 secret::random_number().code(Code::Failed)?,
@@ -106,14 +104,6 @@ impl PoolGrowth {
                 .map_err(|it| explain(path, &mut device, it))?;
         }
         prepare::list(&enlarged).map(Done::Grown)
-    }
-}
-
-fn label_of(disk: &Disk) -> Result<PoolLabel> {
-    match disk.pool_label() {
-        Some(label) => Ok(label),
-        // Listing explains a disk that has no extents either.
-        None => prepare::list(disk).and(Err(needs_pool(disk.path(), "growing"))),
     }
 }
 

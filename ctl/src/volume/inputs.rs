@@ -1,4 +1,4 @@
-//! What the offline commands are given, and the errors about it that both formats share.
+//! What the offline commands are given, and the errors about it.
 
 use std::path::Path;
 

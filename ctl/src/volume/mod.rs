@@ -1,8 +1,8 @@
 //! Volumes on the disk of a board that is off, or on an image of such a disk.
 //!
-//! Each command here opens the disk, and passes it to [`extents`] or [`pool`], which use the boards' own code for those
-//! formats. [`prepare`] initialises and converts disks, [`growth`] enlarges pools, and [`bytes`] copies volumes'
-//! contents.
+//! Each command here opens the disk, and passes it to [`pool`], which uses the boards' own code. [`prepare`]
+//! initialises disks, [`growth`] enlarges pools, and [`bytes`] copies volumes' contents. [`extents`] lists, exports and
+//! converts disks in the format before pools.
 
 mod answer;
 mod bytes;
@@ -17,22 +17,20 @@ use std::path::Path;
 
 use hearth_client::{Code, Error, Result};
 use hearth_common::whole::refuse_existing;
-use hearth_pack::disk::Access;
+use hearth_pack::disk::{Access, Disk};
 use storage::VolumeName;
+use storage::label::PoolLabel;
 
 pub use answer::Done;
+pub use extents::ConversionPlan;
 pub use growth::PoolGrowth;
 use inputs::open_disk;
 pub use inputs::{ExportOptions, NewVolume};
-pub use prepare::{Conversion, init, list as list_of};
+pub use prepare::{init, list as list_of};
 
 pub fn create(path: &Path, new: &NewVolume<'_>) -> Result<Done> {
-    let disk = open_disk(path, Access::Write)?;
-    match disk.pool_label() {
-        Some(label) => pool::create(&disk, &label, new),
-        None if new.is_thin => Err(needs_pool(path, "--thin")),
-        None => extents::create(&disk, new),
-    }
+    let (disk, label) = open_pool(path, Access::Write)?;
+    pool::create(&disk, &label, new)
 }
 
 pub fn list(path: &Path) -> Result<Done> {
@@ -40,24 +38,18 @@ pub fn list(path: &Path) -> Result<Done> {
 }
 
 pub fn repair_table(path: &Path) -> Result<Done> {
-    let disk = open_disk(path, Access::Write)?;
-    match disk.pool_label() {
-        Some(label) => pool::repair(&disk, &label),
-        None => extents::repair_table(&disk),
-    }
+    let (disk, label) = open_pool(path, Access::Write)?;
+    pool::repair(&disk, &label)
 }
 
-/// On a pool, `accepts` is shown what would be lost. Returns `None` if it declines.
+/// `accepts` is shown what would be lost. Returns `None` if it declines.
 pub fn remove(
     path: &Path,
     name: &VolumeName,
     accepts: impl FnOnce(&[String]) -> Result<bool>,
 ) -> Result<Option<Done>> {
-    let disk = open_disk(path, Access::Write)?;
-    match disk.pool_label() {
-        Some(label) => pool::remove(&disk, &label, name, accepts),
-        None => extents::remove(&disk, name).map(Some),
-    }
+    let (disk, label) = open_pool(path, Access::Write)?;
+    pool::remove(&disk, &label, name, accepts)
 }
 
 /// Asks as [`remove`] does.
@@ -67,11 +59,8 @@ pub fn import(
     image: &hearth_pack::ImageSource,
     accepts: impl FnOnce(&[String]) -> Result<bool>,
 ) -> Result<Option<Done>> {
-    let disk = open_disk(path, Access::Write)?;
-    match disk.pool_label() {
-        Some(label) => pool::import(&disk, &label, name, image, accepts),
-        None => extents::import(&disk, name, image).map(Some),
-    }
+    let (disk, label) = open_pool(path, Access::Write)?;
+    pool::import(&disk, &label, name, image, accepts)
 }
 
 pub fn export(path: &Path, name: &VolumeName, options: &ExportOptions<'_>) -> Result<Done> {
@@ -80,23 +69,22 @@ pub fn export(path: &Path, name: &VolumeName, options: &ExportOptions<'_>) -> Re
         .map_err(|it| Error::from(it).with_code(Code::AlreadyExists))?;
     match disk.pool_label() {
         Some(label) => pool::export(&disk, &label, name, options),
-        None if options.snapshot.is_some() => Err(needs_pool(path, "--snapshot")),
+        None if options.snapshot.is_some() => Err(extents::needs_pool(&disk)),
         None => extents::export(&disk, name, options),
     }
 }
 
 /// Reads everything on a disk, and changes nothing.
 pub fn check(path: &Path) -> Result<Done> {
-    let disk = open_disk(path, Access::Read)?;
-    match disk.pool_label() {
-        Some(label) => pool::check(&disk, &label).map(Done::Checked),
-        None => extents::check(&disk).map(Done::Checked),
-    }
+    let (disk, label) = open_pool(path, Access::Read)?;
+    pool::check(&disk, &label).map(Done::Checked)
 }
 
-fn needs_pool(path: &Path, option: &str) -> Error {
-    let disk = path.display();
-    Code::Unsupported.error(format!(
-        "{option} needs a pool, and {disk} has none; `hearth volume convert {disk}` makes one"
-    ))
+/// Opens a disk that must have a pool.
+fn open_pool(path: &Path, access: Access) -> Result<(Disk, PoolLabel)> {
+    let disk = open_disk(path, access)?;
+    let label = disk
+        .pool_label()
+        .ok_or_else(|| extents::needs_pool(&disk))?;
+    Ok((disk, label))
 }

@@ -3,12 +3,9 @@
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::tombstones::Tombstones;
-use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Result, WithCode as _};
-use hearth_convert::extents::metadata::PAYLOAD_BYTES;
-use hearth_convert::extents::table::UNIT_SECTORS;
 use hearth_pack::disk::Disk;
-use hearth_pack::{DiskFormat, DiskImage, Size, secret};
+use hearth_pack::{DiskImage, Size, secret};
 use storage::VolumeName;
 use storage::dataset_info::{self, Metadata, Role};
 use storage::label::PoolLabel;
@@ -22,6 +19,8 @@ use super::bytes::{self, OnDamage, for_each_data_chunk};
 use super::inputs::{ExportOptions, NewVolume, name_taken, no_volume, open_image_for};
 use super::pool_disk::{PoolDisk, VerifiedChunks};
 
+/// A new volume's size is rounded up to a multiple of this.
+const SIZE_UNIT_BYTES: u64 = 1 << 20;
 /// An import allows for this fraction of its data, and [`MIN_TREE_BYTES`], as tree nodes.
 const DATA_PER_TREE: u64 = 128;
 const MIN_TREE_BYTES: u64 = 512 << 10;
@@ -102,7 +101,7 @@ pub fn create(disk: &Disk, label: &PoolLabel, new: &NewVolume<'_>) -> Result<Don
         return Err(name_taken(disk.path(), name));
     }
     delete_incomplete(open, name)?;
-    let blocks = (size.next_multiple_of(UNIT_SECTORS * SECTOR_BYTES) / BLOCK_BYTES as u64) as u32;
+    let blocks = (size.next_multiple_of(SIZE_UNIT_BYTES) / BLOCK_BYTES as u64) as u32;
     let kind = if new.is_thin {
         Kind::Thin
     } else {
@@ -251,7 +250,7 @@ fn detach_siblings(open: &mut PoolDisk<'_>, name: &VolumeName) -> Result<()> {
     let siblings = open.pool().datasets().filter(is_sibling);
     let changed: Vec<_> = siblings.map(|it| (it.id, it.metadata())).collect();
     for (id, mut metadata) in changed {
-        metadata.replication[..PAYLOAD_BYTES].fill(0);
+        metadata.replication[..Lineage::OFFSET].fill(0);
         open.call(|pool, _| pool.set_metadata(id, &metadata.encode()))?;
     }
     Ok(())
@@ -330,7 +329,7 @@ fn losses(open: &PoolDisk<'_>) -> Vec<String> {
 }
 
 pub fn check(disk: &Disk, label: &PoolLabel) -> Result<CheckReport> {
-    let mut report = CheckReport::new(disk, DiskFormat::Pool);
+    let mut report = CheckReport::new(disk);
     if label.is_blank() {
         return Ok(report);
     }

@@ -9,7 +9,7 @@ use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::volumes::ContentId;
 use hearth_client::{Code, Error, Result};
 use hearth_pack::disk::{Disk, PoolDevice};
-use hearth_pack::{DiskFormat, DiskImage, print_notes};
+use hearth_pack::{DiskImage, print_notes};
 use storage::dataset_info::IMPORT_POSITION;
 use storage::label::PoolLabel;
 use storage::requests::{Client, OnFailure, Requests, Sectors};
@@ -83,7 +83,7 @@ impl<'a> PoolDisk<'a> {
     /// Opens a pool for changes, and repairs its label. A new card's pool is formatted first.
     pub fn open_to_write(disk: &'a Disk, label: &PoolLabel) -> Result<Self> {
         if label.is_blank() {
-            disk.initialise(DiskFormat::Pool)?;
+            disk.initialise()?;
         }
         let label = &disk.pool_label().unwrap_or_else(|| label.clone());
         let mut open = Self::open(disk, label, OpenMode::ReadWrite)?;

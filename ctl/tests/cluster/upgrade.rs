@@ -3,13 +3,9 @@
 pub mod released;
 mod seeds;
 
-use std::fs::{self, File};
-use std::io::Write as _;
-use std::process::Stdio;
+use std::fs;
 
-use cluster_proto::state::types::Class;
-use nix::pty::openpty;
-use test_kit::Disk;
+use cluster_proto::wire::frame::VERSION;
 
 use super::boards::Boards;
 use super::{NAMES, THREE};
@@ -23,6 +19,8 @@ fn image_with_id(boards: &Boards, id: u8) -> String {
     let mut image = [0; 128];
     image[56..60].copy_from_slice(b"ARM\x64");
     image[64] = id;
+    image[80..84].copy_from_slice(b"PROT");
+    image[84] = VERSION;
     let file = boards.path("other.img");
     fs::write(&file, image).unwrap();
     file.display().to_string()
@@ -80,38 +78,13 @@ fn turning_encryption_on_or_off_is_reason_enough_to_repack() {
 }
 
 #[test]
-fn disks_are_converted_only_if_somebody_at_a_terminal_accepts_the_offer() {
-    let (folder, disks) = (tempfile::tempdir().unwrap(), NAMES.map(|_| Disk::default()));
-    let without_guests = THREE.split("[[guest]]").next().unwrap();
-    let boards = Boards::with_disks(folder, without_guests, &NAMES, disks.into(), Class::NONE);
-    boards.well();
-    let running = image_with_id(&boards, 0);
-    let upgrade = |option, typed: &str| {
-        let terminal = openpty(None, None).unwrap();
-        let mut keyboard = File::from(terminal.master);
-        writeln!(keyboard, "{typed}").unwrap();
-        let mut command = boards.command(&["upgrade", "--image", &running, option]);
-        command
-            .stdin(terminal.slave)
-            .stdout(Stdio::piped())
-            .stderr(Stdio::null());
-        (command.spawn().unwrap(), keyboard)
-    };
-    let is_converting = || {
-        NAMES
-            .iter()
-            .any(|name| boards.disk(name, |it| it.wants_conversion))
-    };
-    for (option, typed) in [("--yes", "y"), ("--dry-run", "y"), ("--json", "n")] {
-        let (tool, _keyboard) = upgrade(option, typed);
-        let answer = String::from_utf8(tool.wait_with_output().unwrap().stdout).unwrap();
-        assert!(
-            answer.contains("hearth volume convert") && !is_converting(),
-            "{answer}"
-        );
-    }
-    let (mut tool, _keyboard) = upgrade("--json", "y");
-    boards.eventually(&["status"], |_| is_converting());
-    tool.kill().unwrap();
-    tool.wait().unwrap();
+fn an_image_of_another_protocol_version_is_refused() {
+    let boards = Boards::start(THREE, &NAMES, &[]);
+    let path = image(&boards);
+    let mut image = fs::read(&path).unwrap();
+    image[84] = VERSION + 1;
+    fs::write(&path, image).unwrap();
+    let refusal = boards.says(3, &["upgrade", "--image", &path, "--yes"]);
+    let versions = format!("version {}, and this tool version {VERSION}", VERSION + 1);
+    assert!(refusal.contains(&versions), "{refusal}");
 }

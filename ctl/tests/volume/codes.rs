@@ -15,7 +15,7 @@ fn errors_have_the_code_of_their_cause() {
         ("volume init disk.img", "already_exists"),
         ("volume create disk.img data --size 1M", "already_exists"),
         ("volume export disk.img data short.img", "already_exists"),
-        ("volume create disk.img more --size 8M", "no_space"),
+        ("volume create disk.img more --size 30M", "no_space"),
         ("volume list short.img", "damaged"),
         ("flash cluster.toml -o disk.img", "already_exists"),
         ("flash cluster.toml -o none/card.img", "not_found"),

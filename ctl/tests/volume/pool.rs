@@ -1,5 +1,6 @@
-//! The offline commands on a pool, and the conversion to one.
+//! The offline commands on a pool.
 
+use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
 use disk_layout::checksum;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
@@ -14,11 +15,11 @@ use super::*;
 struct Folder(tempfile::TempDir);
 
 impl Folder {
-    fn new(format: &str) -> Self {
+    fn new() -> Self {
         let folder = Self(tempfile::tempdir().unwrap());
         assert_eq!(
-            folder.done(&format!("init disk.img --size 64M --format {format}"))["format"],
-            format
+            folder.done("init disk.img --size 64M --format pool")["format"],
+            "pool"
         );
         assert!(folder.disk().metadata().unwrap().blocks() * 512 <= 96 << 10);
         folder.put(
@@ -113,7 +114,7 @@ impl Folder {
 
 #[test]
 fn volumes_are_reserved_or_thin_and_give_their_space_back() {
-    let folder = Folder::new("pool");
+    let folder = Folder::new();
     folder.assert_holds("data", "data.raw");
     let before = folder.done("list disk.img");
     assert_eq!(before["volumes"][0]["used_bytes"], 128 << 10);
@@ -151,7 +152,7 @@ fn volumes_are_reserved_or_thin_and_give_their_space_back() {
 
 #[test]
 fn a_snapshot_outlives_an_import_and_is_not_removed_unasked() {
-    let folder = Folder::new("pool");
+    let folder = Folder::new();
     folder.snapshot("data");
     let listed = json!([{"name": "monday", "id": "000000000000001f", "time": 5, "bytes": 4 * MIB}]);
     assert_eq!(
@@ -182,7 +183,7 @@ fn a_snapshot_outlives_an_import_and_is_not_removed_unasked() {
 
 #[test]
 fn volumes_with_the_same_image_share_a_lineage_so_that_a_resync_keeps_neither() {
-    let folder = Folder::new("pool");
+    let folder = Folder::new();
     folder.put("new.raw", b"new");
     let version = |volume: &str| {
         let path = folder.0.path().join("disk.img");
@@ -201,7 +202,7 @@ fn volumes_with_the_same_image_share_a_lineage_so_that_a_resync_keeps_neither() 
 
 #[test]
 fn a_rotten_block_is_found_and_exported_only_on_request() {
-    let folder = Folder::new("pool");
+    let folder = Folder::new();
     folder.rot(|block| block == [0xab; 4096]);
     let before = folder.get("disk.img");
     assert_eq!(
@@ -223,7 +224,7 @@ fn a_rotten_block_is_found_and_exported_only_on_request() {
 
 #[test]
 fn a_check_names_every_dataset_that_shares_a_rotten_block() {
-    let folder = Folder::new("pool");
+    let folder = Folder::new();
     folder.snapshot("data");
     folder.done("check disk.img");
     folder.rot(|block| block == [0xab; 4096]);
@@ -234,7 +235,7 @@ fn a_check_names_every_dataset_that_shares_a_rotten_block() {
 
 #[test]
 fn volumes_are_salvaged_from_a_pool_that_does_not_open() {
-    let folder = Folder::new("pool");
+    let folder = Folder::new();
     // The pages of the allocation bitmap, in which chunk 16 is the first that is used.
     folder
         .rot(|block| block[..2] == [0, 0] && block[2] & 3 == 3 && block[128..] == [0; 4096 - 128]);
@@ -245,28 +246,16 @@ fn volumes_are_salvaged_from_a_pool_that_does_not_open() {
 }
 
 #[test]
-fn a_pool_without_its_first_labels_is_no_empty_disk_unless_it_was_replaced() {
-    let folder = Folder::new("pool");
-    let wipe = || {
-        folder
-            .disk()
-            .write_all_at(&vec![0; MIB as usize], 0)
-            .unwrap()
-    };
-    wipe();
+fn a_pool_without_its_first_labels_is_no_empty_disk() {
+    let folder = Folder::new();
+    folder
+        .disk()
+        .write_all_at(&vec![0; MIB as usize], 0)
+        .unwrap();
     assert_eq!(folder.fails("init disk.img", 3)["code"], "already_exists");
     assert_eq!(folder.done("list disk.img")["whole_copies"], 1);
     assert_eq!(folder.done("repair-table disk.img")["whole_copies"], 2);
     folder.assert_holds("data", "data.raw");
-    assert_eq!(
-        folder.done("init disk.img --force --format extents")["format"],
-        "extents"
-    );
-    wipe();
-    assert_eq!(
-        folder.done("init disk.img --format pool")["volumes"],
-        json!([])
-    );
     assert_eq!(
         folder.fails("init small.img --size 63M --format pool", 3)["code"],
         "no_space"
@@ -274,47 +263,62 @@ fn a_pool_without_its_first_labels_is_no_empty_disk_unless_it_was_replaced() {
     assert!(!folder.0.path().join("small.img").exists());
 }
 
+/// Of a guest's replicated volumes none is what the cluster knows when one has other bytes.
 #[test]
-fn a_disk_is_converted_once_it_has_the_space_and_the_operator_agrees() {
-    let folder = Folder::new("extents");
+fn an_import_ends_the_replica_of_its_volume_and_no_other() {
+    let folder = Folder::new();
+    folder.done("create disk.img log --size 1M");
+    folder.done("create disk.img other --size 1M");
+    let open = || {
+        let disk = Disk::open(
+            &folder.0.path().join("disk.img"),
+            Access::Write,
+            VolumeRegion::Found,
+        )
+        .unwrap();
+        let pool = disk
+            .pool_label()
+            .unwrap()
+            .open(&mut disk.device(), checksum)
+            .unwrap();
+        (disk, pool)
+    };
+    let (disk, mut pool) = open();
+    for (volume, name) in [("data", 5), ("log", 5), ("other", 6)] {
+        let found = pool.find(volume).unwrap();
+        let (id, mut metadata) = (found.id, found.metadata());
+        let replica = ReplicaMetadata {
+            name,
+            ..ReplicaMetadata::NONE
+        };
+        metadata.replication[..ReplicaMetadata::BYTES].copy_from_slice(&replica.to_bytes());
+        pool.set_metadata(id, &metadata.encode()).unwrap();
+    }
+    pool.seal(pool.end());
+    Requests::new(pool, checksum).run(&mut disk.device());
+    drop(disk);
+    folder.done("import disk.img data data.raw --yes");
+    let (_disk, pool) = open();
+    let replica =
+        |volume| ReplicaMetadata::read(&pool.find(volume).unwrap().metadata().replication);
     assert_eq!(
-        folder.fails("create disk.img big --size 30M --thin", 3)["code"],
-        "unsupported"
+        ["data", "log", "other"].map(|it| replica(it).map_or(0, |it| it.name)),
+        [0, 0, 6]
     );
-    folder.done("create disk.img big --size 30M");
-    assert_eq!(
-        folder.fails("convert disk.img --yes", 3)["code"],
-        "no_space"
-    );
-    folder.done("remove disk.img big");
-    let before = folder.get("disk.img");
-    assert_eq!(folder.done("check disk.img")["unverified_bytes"], 4 * MIB);
-    assert_eq!(
-        folder.fails("convert disk.img", 3)["code"],
-        "confirmation_required"
-    );
-    folder.done("convert disk.img --dry-run --yes");
-    assert!(folder.get("disk.img") == before);
-    assert_eq!(folder.done("convert disk.img --yes")["format"], "pool");
-    folder.done("convert disk.img");
-    assert_eq!(folder.done("check disk.img")["unverified_bytes"], MIB);
-    folder.assert_holds("data", "data.raw");
 }
 
 #[test]
 fn an_unreadable_image_leaves_the_volume_as_it_was() {
-    for format in ["pool", "extents"] {
-        let folder = Folder::new(format);
-        // Only the second half is unreadable, so an import that began would overwrite the first.
-        folder.put("cut.qcow2", &test_kit::truncated_qcow2());
-        folder.fails("import disk.img data cut.qcow2 --yes", 3);
-        folder.assert_holds("data", "data.raw");
-    }
+    let folder = Folder::new();
+    // Only the second half is unreadable, so an import that began would overwrite the first.
+    folder.put("cut.qcow2", &test_kit::truncated_qcow2());
+    folder.fails("import disk.img data cut.qcow2 --yes", 3);
+    folder.assert_holds("data", "data.raw");
 }
 
 #[test]
 fn an_import_needs_space_for_both_contents() {
-    let folder = Folder::new("pool");
+    let folder = Folder::new();
     let free = folder.done("list disk.img")["free_bytes"].as_u64().unwrap();
     folder.done(&format!(
         "create disk.img ballast --size {}M",
@@ -330,7 +334,7 @@ fn an_import_needs_space_for_both_contents() {
 
 #[test]
 fn a_killed_import_leaves_the_old_contents_or_the_new() {
-    let folder = Folder::new("pool");
+    let folder = Folder::new();
     folder.put("new.raw", &vec![7; 4 * MIB as usize]);
     let (original, disk) = (folder.get("disk.img"), folder.0.path().join("disk.img"));
     let mut killed = 0;

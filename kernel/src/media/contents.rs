@@ -1,6 +1,4 @@
 //! Says what is on a disk, from its first sectors and those of its partitions. They may hold anything.
-//!
-//! Source: the UEFI Specification 2.10, chapter 5, for both kinds of partition table.
 
 use alloc::format;
 use alloc::string::String;
@@ -9,6 +7,7 @@ use core::ops::Range;
 
 use disk_layout::partition::{self, FirstSector};
 use disk_layout::slots::BootSlots;
+use disk_layout::{gpt, mbr};
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_convert::extents::table::COPY_START;
 use storage::label::{PoolLabel, tail_offset};
@@ -41,9 +40,7 @@ const SIGNATURES: [(usize, &[u8], &str); 13] = [
     (32769, b"CD001", "ISO 9660"),
     (65600, b"_BHRfS_M", "Btrfs"),
 ];
-const MBR_SIGNATURE: Range<usize> = 440..444;
-const MBR_ENTRIES: Range<usize> = 446..510;
-const MBR_ENTRY_BYTES: usize = 16;
+/// Where a usual GPT has its entries. No others are read.
 const GPT_ENTRY_BYTES: usize = 128;
 const GPT_ENTRIES: Range<usize> = 2 * SECTOR..2 * SECTOR + 128 * GPT_ENTRY_BYTES;
 const _: () = assert!(LABEL_AREA_BYTES as usize <= BUFFER_BYTES);
@@ -63,15 +60,9 @@ pub struct Contents {
     pub digest: u32,
 }
 
-fn number(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .rfold(0, |sum, byte| sum << u8::BITS | u64::from(*byte))
-}
-
 /// The number by which `hearth flash` names a board, if a disk of so many sectors has boot partitions.
 pub fn flashed_for(first: &FirstSector, sectors: u64) -> Option<u32> {
-    BootSlots::find(first, sectors).map(|_| number(&first[MBR_SIGNATURE]) as u32)
+    BootSlots::find(first, sectors).map(|_| mbr::disk_id(first))
 }
 
 /// True if a partition has any copy of a label, a redirect or a volume table.
@@ -93,20 +84,16 @@ fn file_system(start: &[u8]) -> &'static str {
 /// Each partition's first sector and its number of sectors.
 fn partitions(first: &FirstSector, start: &[u8]) -> Vec<(u64, u64)> {
     let mut all = Vec::new();
-    if start[SECTOR..].starts_with(b"EFI PART") {
+    if start[SECTOR..].starts_with(gpt::MAGIC) {
         for entry in start[GPT_ENTRIES]
             .chunks(GPT_ENTRY_BYTES)
-            .filter(|it| it[..16] != [0; 16])
+            .filter_map(gpt::Entry::read)
         {
-            let (first, last) = (number(&entry[32..40]), number(&entry[40..48]));
-            all.push((first, last.saturating_add(1).saturating_sub(first)));
+            all.push((entry.first, entry.end.saturating_sub(entry.first)));
         }
-    } else if partition::has_partitions(first) {
-        for entry in first[MBR_ENTRIES]
-            .chunks(MBR_ENTRY_BYTES)
-            .filter(|it| it[4] != 0)
-        {
-            all.push((number(&entry[8..12]), number(&entry[12..])));
+    } else if mbr::is_table(first) {
+        for entry in mbr::entries(first).filter(|it| it.is_used()) {
+            all.push((entry.first, entry.sectors));
         }
     }
     all

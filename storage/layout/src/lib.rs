@@ -1,6 +1,6 @@
 //! A board's disk around its pool, for boards and the tool alike.
 //!
-//! - [`partition`]: finds the partition that holds the pool.
+//! - [`mbr`] and [`gpt`]: the two kinds of partition table. [`partition`]: finds the partition that holds the pool.
 //! - [`slots`]: the partitions that a board boots from. [`log_file`]: the file in which it leaves its log.
 //! - `growth`: a pool and its partition take the rest of their disk.
 #![cfg_attr(not(test), no_std)]
@@ -8,8 +8,10 @@
 
 extern crate alloc;
 
+pub mod gpt;
 mod growth;
 pub mod log_file;
+pub mod mbr;
 pub mod partition;
 pub mod slots;
 

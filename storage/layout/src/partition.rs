@@ -1,15 +1,14 @@
 //! Where on a disk the volumes are: all of it, or one partition.
 //!
-//! The card that a board boots from has partitions, and the table of volumes would destroy them. There the volumes are
-//! in the first partition of the type [`PARTITION_TYPE`], and their table counts its sectors from the partition's
-//! start. A disk without partitions is the volumes' as a whole.
-//!
-//! Source: the UEFI Specification 2.10, section 5.2.1 (the legacy MBR).
+//! The card that a board boots from has partitions, and a pool's label would destroy them. There the pool is in the
+//! first partition of the type [`PARTITION_TYPE`], and counts its sectors from the partition's start. A disk without
+//! partitions is the pool's as a whole.
 
 use core::fmt;
-use core::ops::Range;
 
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
+
+use crate::mbr::{self, Entry, PROTECTIVE_TYPE};
 
 /// A smaller partition holds no volume in any format.
 const MIN_DISK_SECTORS: u64 = 4096;
@@ -18,23 +17,6 @@ const MIN_DISK_SECTORS: u64 = 4096;
 /// unasked, and no system mounts it.
 pub const PARTITION_TYPE: u8 = 0xda;
 
-/// Where the master boot record has its table, bytes of an entry, and entries.
-const TABLE: usize = 446;
-const ENTRY_BYTES: usize = 16;
-const ENTRIES: usize = 4;
-/// An entry's flag, type, first sector and sectors.
-const FLAG: usize = 0;
-const TYPE: usize = 4;
-const FIRST: usize = 8;
-const SECTORS: usize = 12;
-/// The last two bytes.
-const SIGNATURE: [u8; 2] = [0x55, 0xaa];
-
-/// An entry's last cylinder, head and sector, and their value for what lies beyond their reach.
-const LAST_CHS: Range<usize> = 5..8;
-const NO_CHS: [u8; 3] = [0xfe, 0xff, 0xff];
-/// The type of the entry that stands for a GPT, which has a second table at the disk's end.
-const GPT_TYPE: u8 = 0xee;
 /// An enlarged partition ends on an erase block of 4 MiB.
 const ERASE_SECTORS: u64 = (4 << 20) / SECTOR_BYTES;
 /// A first sector that starts with this, in the place of boot code, asks a board to take all of the disk for volumes.
@@ -74,10 +56,7 @@ impl fmt::Display for PartitionError {
 
 /// Whether a disk that begins like this has partitions.
 pub fn has_partitions(first: &FirstSector) -> bool {
-    // A file system's own first sector has the signature, too, and code where the table would be.
-    first.ends_with(&SIGNATURE)
-        && entries(first).all(|entry| entry[FLAG] & 0x7f == 0)
-        && entries(first).any(|entry| entry[TYPE] != 0)
+    mbr::is_table(first) && mbr::entries(first).any(|it| it.is_used())
 }
 
 /// The place for volumes on a disk of `sectors` that begins like this.
@@ -88,9 +67,10 @@ pub fn find(first: &FirstSector, sectors: u64) -> Result<Extent, PartitionError>
     if !has_partitions(first) {
         return Extent::new(Sector(0), sectors).ok_or(PartitionError::Small);
     }
-    let entry = entries(first).find(|entry| entry[TYPE] == PARTITION_TYPE);
+    let entry = mbr::entries(first).find(|it| it.kind == PARTITION_TYPE);
     let entry = entry.ok_or(PartitionError::NoPartition)?;
-    extent(entry, sectors)
+    entry
+        .extent(sectors)
         .filter(|it| it.sectors() >= MIN_DISK_SECTORS)
         .ok_or(PartitionError::Unfit)
 }
@@ -101,43 +81,24 @@ pub fn enlarge(first: &FirstSector, sectors: u64) -> Option<FirstSector> {
     let old = find(first, sectors)
         .ok()
         .filter(|_| has_partitions(first))?;
-    let index = entries(first).position(|entry| entry[TYPE] == PARTITION_TYPE)?;
-    let is_out_of_the_way = |(at, entry): (usize, &[u8])| match entry[TYPE] {
+    let index = mbr::entries(first).position(|it| it.kind == PARTITION_TYPE)?;
+    let is_out_of_the_way = |(at, entry): (usize, Entry)| match entry.kind {
         0 => true,
-        GPT_TYPE => false,
-        _ => at == index || extent(entry, old.first().0).is_some(),
+        // A GPT has a second table at the disk's end.
+        PROTECTIVE_TYPE => false,
+        _ => at == index || entry.extent(old.first().0).is_some(),
     };
     let end = sectors.min(u32::MAX.into()) / ERASE_SECTORS * ERASE_SECTORS;
     let length = end.saturating_sub(old.first().0);
-    if length <= old.sectors() || !entries(first).enumerate().all(is_out_of_the_way) {
+    if length <= old.sectors() || !mbr::entries(first).enumerate().all(is_out_of_the_way) {
         return None;
     }
     let mut enlarged = *first;
     if first.starts_with(&GROWTH_MARK) {
         enlarged[..GROWTH_MARK.len()].fill(0);
     }
-    let entry = &mut enlarged[TABLE + index * ENTRY_BYTES..][..ENTRY_BYTES];
-    entry[LAST_CHS].copy_from_slice(&NO_CHS);
-    entry[SECTORS..].copy_from_slice(&(length as u32).to_le_bytes());
+    mbr::resize(&mut enlarged, index, length as u32);
     Some(enlarged)
-}
-
-/// The type of an entry's partition; 0 if there is none.
-pub(super) fn kind(entry: &[u8]) -> u8 {
-    entry[TYPE]
-}
-
-/// The place of an entry's partition, if it lies on a disk of `sectors` and behind its first one.
-pub(super) fn extent(entry: &[u8], sectors: u64) -> Option<Extent> {
-    let number = |at: usize| u64::from(u32::from_le_bytes([0, 1, 2, 3].map(|n| entry[at + n])));
-    let (first, length) = (number(FIRST), number(SECTORS));
-    let fits = first > 0 && first + length <= sectors;
-    Extent::new(Sector(first), length).filter(|_| fits)
-}
-
-/// The table's entries.
-pub(super) fn entries(first: &FirstSector) -> impl Iterator<Item = &[u8]> {
-    first[TABLE..].chunks_exact(ENTRY_BYTES).take(ENTRIES)
 }
 
 #[cfg(test)]
@@ -145,6 +106,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::mbr::{ENTRIES, ENTRY_BYTES, FIRST, FLAG, SECTORS, SIGNATURE, TABLE, TYPE};
 
     /// A first sector with partitions: type, first sector, sectors.
     fn record(partitions: &[(u8, u32, u32)]) -> FirstSector {
@@ -170,7 +132,10 @@ mod tests {
         assert_eq!(enlarged(&[VOLUMES], 1 << 40), Some((1 << 32) - 2 * 8192));
         assert_eq!(enlarged(&[VOLUMES], 81_919), None);
         assert_eq!(enlarged(&[VOLUMES, (0x83, 80_000, 1)], 100_000), None);
-        assert_eq!(enlarged(&[(GPT_TYPE, 1, 33), VOLUMES], 100_000), None);
+        assert_eq!(
+            enlarged(&[(PROTECTIVE_TYPE, 1, 33), VOLUMES], 100_000),
+            None
+        );
         assert_eq!(enlarged(&[], 100_000), None);
     }
 

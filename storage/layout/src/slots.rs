@@ -8,7 +8,8 @@
 //! Source: the Raspberry Pi's documentation, `autoboot.txt`; the FAT specification (Microsoft, 2000) for where a file
 //! system's first file lies.
 
-use crate::partition::{self, FirstSector, entries, extent, kind};
+use crate::mbr;
+use crate::partition::{self, FirstSector};
 use el2_hyp::volume::{Extent, Sector};
 
 /// A file system that loaders read: FAT32, found by sector numbers.
@@ -87,10 +88,8 @@ impl BootSlots {
         if !partition::has_partitions(first) {
             return None;
         }
-        let mut found = entries(first).map(|entry| {
-            let place = extent(entry, sectors);
-            place.filter(|_| kind(entry) == BOOT_TYPE)
-        });
+        let mut found =
+            mbr::entries(first).map(|it| it.extent(sectors).filter(|_| it.kind == BOOT_TYPE));
         let mut next = || found.next().flatten();
         let all = [next()?, next()?, next()?];
         // Writing to one never reaches another, nor the volumes.

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-use cluster_proto::wire::frame::NEWEST;
+use cluster_proto::wire::frame::VERSION;
 use test_boards::DISK_KERNEL;
 use test_images::Image;
 use toml_edit::{DocumentMut, Item, Table, value};
@@ -120,8 +120,7 @@ pub fn write_downloads() {
     image[56..60].copy_from_slice(b"ARM\x64");
     // The ID that the rig's boards report.
     image[64] = 1;
-    image[72..76].copy_from_slice(b"POOL");
-    image[80..85].copy_from_slice(&[b'P', b'R', b'O', b'T', NEWEST]);
+    image[80..85].copy_from_slice(&[b'P', b'R', b'O', b'T', VERSION]);
     write(BOARD_IMAGE, image);
 }
 

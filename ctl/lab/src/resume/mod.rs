@@ -15,8 +15,7 @@ use hearth_common::report::Failure;
 use hearth_pack::FullClusterState;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 
-use package::Journal;
-pub use package::PackageInfo;
+use package::{Journal, PackageInfo};
 
 /// The files in a lab's folder that describe the last configuration which its cluster got in full.
 pub struct AppliedConfiguration(PathBuf);
@@ -104,8 +103,6 @@ pub struct Repacked {
     pub disk: Option<PathBuf>,
     /// The address of its NIC.
     pub mac: [u8; 6],
-    /// True if its image is of a release that binds a journal to its package.
-    pub has_old_image: bool,
 }
 
 /// What such a board has.
@@ -121,7 +118,7 @@ impl Repacked {
             let disk = Disk::open(path, Access::Read, VolumeRegion::Found).ok()?;
             Journal::new(disk.journal_areas().ok()?)
         };
-        let package = |path| PackageInfo::read_for(path, self.mac, self.has_old_image);
+        let package = |path| PackageInfo::read(path, self.mac);
         Some(Inspected {
             old: package(&self.package),
             new: package(&self.staged)?,

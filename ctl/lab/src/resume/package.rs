@@ -32,20 +32,13 @@ pub struct PackageInfo {
     pub setup: BoardSetup,
     /// The initial cluster state.
     pub state: Box<FullClusterState>,
-    /// True if a volume is thin, or the clone of a template.
-    pub has_pool_volumes: bool,
     /// What its board marks its journal with. A standalone board keeps none.
     pub owner: Option<JournalOwner>,
 }
 
 impl PackageInfo {
-    /// Returns `None` if the file is missing or damaged.
-    pub fn read(path: &Path) -> Option<Self> {
-        Self::read_for(path, [0; 6], false)
-    }
-
-    /// The same for a board with this NIC, whose image may be of a release that binds a journal to its package.
-    pub fn read_for(path: &Path, nic: [u8; 6], has_old_image: bool) -> Option<Self> {
+    /// Reads the package of a board with this NIC. Returns `None` if the file is missing or damaged.
+    pub fn read(path: &Path, nic: [u8; 6]) -> Option<Self> {
         let bytes = fs::read(path).ok()?;
         let package = Package::parse(&bytes)
             .ok()
@@ -68,25 +61,24 @@ impl PackageInfo {
                 ..package.settings()
             },
         };
-        let has_pool_volumes = (package.manifest().volume_options().flatten())
-            .any(|it| it.is_thin || it.template.is_some());
         let (digest, mac) = (
             state.package_digest(),
             package.board().mac.map_or(nic, Mac::octets),
         );
-        let owner = match has_old_image {
-            true => {
-                let tag = FrameKey::new(setup.key, setup.cluster.as_str()).cluster;
-                JournalOwner::of_one_package(journal_area::owner(tag, setup.board, digest, mac))
-            }
-            false => JournalOwner::of(&package, digest, mac)?,
-        };
+        let owner = JournalOwner::of(&package, digest, mac)?;
         Some(Self {
             setup,
             state,
-            has_pool_volumes,
             owner: (!package.manifest().is_standalone()).then_some(owner),
         })
+    }
+
+    /// What a release that binds a journal to its package marks it with.
+    #[cfg(test)]
+    pub fn owner_of_earlier_release(&self, mac: [u8; 6]) -> JournalOwner {
+        let tag = FrameKey::new(self.setup.key, self.setup.cluster.as_str()).cluster;
+        let digest = self.state.package_digest();
+        JournalOwner::of_one_package(journal_area::owner(tag, self.setup.board, digest, mac))
     }
 
     pub fn is_standalone(&self) -> bool {

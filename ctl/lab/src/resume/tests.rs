@@ -3,7 +3,7 @@ use cluster_proto::journal_area::{self, AREA_BYTES, JournalWriter, SECTOR_BYTES}
 use cluster_proto::limits::{BOARDS as MAX_BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{Effect, FrameKey, Node, Setup, Sink};
 use cluster_proto::wire::auth::ClusterKey;
-use hearth_pack::{self as pack, DiskFormat};
+use hearth_pack as pack;
 
 use super::*;
 
@@ -33,17 +33,19 @@ impl Lab {
         let path = |name| folder.path().join(name);
         fs::write(path("kernel"), [1; 4096]).unwrap();
         let disk = Disk::make(&path("disk"), 256 << 20).unwrap();
-        disk.initialise(DiskFormat::Pool).unwrap();
+        disk.initialise().unwrap();
         let alpha = [Repacked {
             package: path("old"),
             staged: path("new"),
             disk: Some(path("disk")),
             mac: [2; 6],
-            has_old_image: false,
         }];
         let lab = Self { folder, alpha };
         lab.pack("web", BOARDS);
-        let package = PackageInfo::read_for(&lab.alpha[0].staged, [2; 6], has_old_journal).unwrap();
+        let mut package = PackageInfo::read(&lab.alpha[0].staged, [2; 6]).unwrap();
+        if has_old_journal {
+            package.owner = Some(package.owner_of_earlier_release([2; 6]));
+        }
         assert_eq!(lab.up(), Ok(Start::Current));
         let (mut staging, mut buffer) = (vec![0; AREA_BYTES], vec![0; AREA_BYTES]);
         let newest = journal_area::find([&mut staging, &mut buffer], 0).1;
@@ -95,7 +97,7 @@ impl Lab {
             key: None,
         })
         .unwrap();
-        PackageInfo::read(&self.alpha[0].staged).unwrap()
+        PackageInfo::read(&self.alpha[0].staged, [0; 6]).unwrap()
     }
 
     fn apply(&self, guest: &str, boards: &str) {

@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use hearth_common::report::Failure;
-use hearth_pack::DiskFormat;
-use hearth_pack::disk::{Access, Disk, VolumeRegion};
+use hearth_pack::disk::Disk;
 use nix::sys::signal::Signal;
 
 use super::super::board::Board;
@@ -102,7 +101,7 @@ impl Supervisor<'_> {
     }
 }
 
-/// A board whose disks lie beside those of `model`. Missing ones are created empty, with the same size and format.
+/// A board whose disks lie beside those of `model`. Missing ones are created empty, with the same size.
 fn board_like(model: &Emulated, name: &str) -> Result<Emulated, Failure> {
     let measure = |file: &Path| match file.metadata() {
         Ok(metadata) => Ok((file.with_file_name(""), metadata.len())),
@@ -111,13 +110,9 @@ fn board_like(model: &Emulated, name: &str) -> Result<Emulated, Failure> {
     let mut board = model.clone();
     if let Some(model) = &model.disk {
         let (folder, bytes) = measure(model)?;
-        let format = match Disk::open(model, Access::Read, VolumeRegion::Found) {
-            Ok(model) if model.pool_label().is_some() || model.has_moved() => DiskFormat::Pool,
-            _ => DiskFormat::default_for(bytes),
-        };
         let disk = board.disk.insert(default_disk(&folder, name)?);
         if !disk.exists() {
-            Disk::make(disk, bytes)?.initialise(format)?;
+            Disk::make_ready(disk, bytes)?;
         }
     }
     if let Some(model) = &model.ssd {

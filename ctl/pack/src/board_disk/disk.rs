@@ -5,20 +5,23 @@ use std::io::{Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use cluster_proto::journal_area::{AREA_BYTES, LARGE_AREA_BYTES};
+use cluster_proto::journal_area::LARGE_AREA_BYTES;
 use disk_layout::checksum;
 use disk_layout::partition::{self, PartitionError};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_common::private;
 use hearth_common::report::Failure;
-use hearth_convert::extents::table::{COPY_START, JOURNAL_START, MIN_DISK_SECTORS, Table};
-use rustix::fs::{FallocateFlags, FlockOperation, fallocate, fcntl_lock};
-use storage::label::{PoolLabel, tail_offset};
+use hearth_convert::extents::table::{COPY_START, JOURNAL_SECTORS, JOURNAL_START};
+use rustix::fs::{FlockOperation, fcntl_lock};
+use storage::label::{MIN_DISK_BYTES, PoolLabel, tail_offset};
 use storage::relocation::Redirect;
-use storage::{Device, DiskError};
+use storage::{Device, DiskError, ERASE_BYTES};
 
 use crate::formats::content::{START_BYTES, not_raw};
-use crate::{DiskFormat, Size, secret};
+use crate::{Size, secret};
+
+/// How much of a disk's other partitions is copied at a time.
+const COPY_BYTES: u64 = 1 << 20;
 
 /// What is to be done with a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +51,9 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// The size of the smallest disk, or partition for volumes.
+    pub const MIN_BYTES: u64 = MIN_DISK_BYTES;
+
     /// The disk at `path`, which exists.
     pub fn open(path: &Path, access: Access, room: VolumeRegion) -> Result<Self, Failure> {
         let write = access == Access::Write;
@@ -56,38 +62,42 @@ impl Disk {
         Self::new(file, path, access, room)
     }
 
-    /// A new image file of `bytes` without volumes, in the [default format](DiskFormat::default_for).
+    /// A new image file of `bytes` with an empty pool.
     pub fn make_ready(path: &Path, bytes: u64) -> Result<(), Failure> {
-        Self::make(path, bytes)?.initialise(DiskFormat::default_for(bytes))
+        Self::make(path, bytes)?.initialise()
     }
 
-    /// Gives the disk an empty pool or table, and an empty journal. Whatever it held is lost.
+    /// Gives the disk an empty pool and an empty journal. Whatever it held is lost.
     ///
     /// # Errors
-    /// It cannot be written, or is smaller than [`DiskFormat::min_bytes`].
-    pub fn initialise(&self, format: DiskFormat) -> Result<(), Failure> {
-        let too_small =
-            || Failure::Trouble(format!("{} is too small for volumes", self.path.display()));
+    /// It cannot be written, or is smaller than [`Self::MIN_BYTES`].
+    pub fn initialise(&self) -> Result<(), Failure> {
+        let label = PoolLabel::new(self.bytes(), self.at(0), random_id()?);
+        let label = label.ok_or_else(|| too_small(&self.path))?;
         let mut device = self.device();
-        match format {
-            DiskFormat::Pool => {
-                let id = secret::random_number().map_err(|it| Failure::Trouble(it.to_string()))?;
-                let label = PoolLabel::new(device.bytes(), self.at(0), id).ok_or_else(too_small)?;
-                label
-                    .format(&mut device, checksum)
-                    .map_err(|it| device.failure(it))
-            }
-            DiskFormat::Extents => {
-                self.initialise_extents(Table::new(self.sectors()).ok_or_else(too_small)?)
-            }
-        }
+        label
+            .format(&mut device, checksum)
+            .map_err(|it| device.failure(it))
+    }
+
+    /// The size of the smallest image file whose pool holds `bytes` of volumes. That is meant for small disks.
+    pub fn bytes_to_hold(bytes: u64) -> u64 {
+        let holds =
+            |size: u64| PoolLabel::blank(size, 0).is_some_and(|it| it.capacity_bytes() >= bytes);
+        let mut sizes = (Self::MIN_BYTES..storage::MAX_POOL_BYTES).step_by(ERASE_BYTES as usize);
+        sizes
+            .find(|it| holds(*it))
+            .unwrap_or(storage::MAX_POOL_BYTES)
     }
 
     /// Reads the two areas of the board's journal.
     pub fn journal_areas(&self) -> Result<[Vec<u8>; 2], Failure> {
         let (offsets, bytes) = match self.pool_label() {
             Some(label) => (label.journal_offsets(), LARGE_AREA_BYTES),
-            None => (JOURNAL_START.map(|it| it.0 * SECTOR_BYTES), AREA_BYTES),
+            None => (
+                JOURNAL_START.map(|it| it.0 * SECTOR_BYTES),
+                (JOURNAL_SECTORS * SECTOR_BYTES) as usize,
+            ),
         };
         let mut areas = [vec![0; bytes], vec![0; bytes]];
         for (offset, area) in offsets.into_iter().zip(&mut areas) {
@@ -121,14 +131,8 @@ impl Disk {
 
     /// A new image file of `bytes`, full of holes. It goes away again if it cannot be a disk.
     pub fn make(path: &Path, bytes: u64) -> Result<Self, Failure> {
-        let least = MIN_DISK_SECTORS * SECTOR_BYTES;
-        if bytes < least {
-            let what = format!(
-                "{} are too few for a disk; give at least {}",
-                Size(bytes),
-                Size(least)
-            );
-            return Err(Failure::Trouble(what));
+        if bytes < Self::MIN_BYTES {
+            return Err(too_small(path));
         }
         let file = private::create_new(path).map_err(|error| Failure::file("make", path, error))?;
         file.set_len(bytes / SECTOR_BYTES * SECTOR_BYTES)
@@ -137,6 +141,46 @@ impl Disk {
                 Failure::file("make", path, error)
             })?;
         Self::new(file, path, Access::Write, VolumeRegion::Whole)
+    }
+
+    /// A new image file with this disk's other partitions, and at least `bytes` for volumes.
+    pub(super) fn make_like(&self, path: &Path, bytes: u64) -> Result<Self, Failure> {
+        if self.partition().is_none() {
+            return Self::make(path, bytes);
+        }
+        let mut first = [0; SECTOR_BYTES as usize];
+        let read = self.file.read_exact_at(&mut first, 0);
+        read.map_err(|error| Failure::file("read", &self.path, error))?;
+        let end = self
+            .at(bytes.max(self.bytes() + ERASE_BYTES))
+            .next_multiple_of(ERASE_BYTES);
+        let table = partition::enlarge(&first, end / SECTOR_BYTES).ok_or_else(|| {
+            let shown = self.path.display();
+            Failure::Trouble(format!(
+                "the partition for volumes of {shown} cannot be enlarged, since another one follows it. Prepare a second \
+                 disk, and name it in `hearth volume convert {shown} --to`"
+            ))
+        })?;
+        let whole = Self::make(path, end)?;
+        // If the removal fails too, the first error says more.
+        self.copy_other_partitions(&whole)
+            .and_then(|()| whole.write(0, &table))
+            .and_then(|()| Self::new(whole.file, path, Access::Write, VolumeRegion::Found))
+            .inspect_err(|_| _ = std::fs::remove_file(path))
+    }
+
+    /// Copies what lies before the partition for volumes to a new image file, which keeps its holes.
+    fn copy_other_partitions(&self, to: &Self) -> Result<(), Failure> {
+        let (mut buffer, zeros) = (vec![0; COPY_BYTES as usize], vec![0; COPY_BYTES as usize]);
+        for offset in (0..self.at(0)).step_by(COPY_BYTES as usize) {
+            let bytes = &mut buffer[..(self.at(0) - offset).min(COPY_BYTES) as usize];
+            let read = self.file.read_exact_at(bytes, offset);
+            read.map_err(|error| Failure::file("read", &self.path, error))?;
+            if !zeros.starts_with(bytes) {
+                to.write(offset, bytes)?;
+            }
+        }
+        Ok(())
     }
 
     fn new(
@@ -176,13 +220,6 @@ impl Disk {
         self.place.first().0 * SECTOR_BYTES + offset
     }
 
-    /// Makes a range zeros without writing them, where the system can: a hole in a file, a discard that zeros on a
-    /// device.
-    pub fn clear_at_once(&self, offset: u64, length: u64) -> bool {
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        fallocate(&self.file, flags, self.at(offset), length).is_ok()
-    }
-
     /// As the operator named it.
     pub fn path(&self) -> &Path {
         &self.path
@@ -191,6 +228,11 @@ impl Disk {
     /// How many sectors it has.
     pub fn sectors(&self) -> u64 {
         self.place.sectors()
+    }
+
+    /// How many bytes it has.
+    pub fn bytes(&self) -> u64 {
+        self.sectors() * SECTOR_BYTES
     }
 
     /// Fills `bytes` from the byte at `offset` on.
@@ -216,7 +258,7 @@ impl Disk {
     /// # Errors
     /// Its format, and how to convert it.
     pub fn check_raw(&self) -> Result<(), Failure> {
-        let length = (self.sectors() * SECTOR_BYTES).min(START_BYTES as u64);
+        let length = self.bytes().min(START_BYTES as u64);
         let mut start = vec![0; length as usize];
         self.read(0, &mut start)?;
         match not_raw(&start, &self.path) {
@@ -224,6 +266,18 @@ impl Disk {
             None => Ok(()),
         }
     }
+}
+
+/// An ID for a new pool.
+pub(super) fn random_id() -> Result<u64, Failure> {
+    secret::random_number().map_err(|it| Failure::Trouble(it.to_string()))
+}
+
+fn too_small(path: &Path) -> Failure {
+    let (shown, least) = (path.display(), Size(Disk::MIN_BYTES));
+    Failure::Trouble(format!(
+        "{shown} is too small for a pool. Use a disk of at least {least}"
+    ))
 }
 
 /// A [`Disk`] that keeps the system's last error, of which a pool learns nothing.
@@ -250,7 +304,7 @@ impl PoolDevice<'_> {
 
 impl Device for PoolDevice<'_> {
     fn bytes(&self) -> u64 {
-        self.disk.sectors() * SECTOR_BYTES
+        self.disk.bytes()
     }
 
     fn has_write_cache(&self) -> bool {

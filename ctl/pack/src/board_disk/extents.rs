@@ -1,109 +1,233 @@
-//! The volume table of a [`Disk`] with extents, the format before pools.
+//! A [`Disk`] with extents, the format before pools, and its conversion.
 
-use disk_layout::checksum;
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, chown};
+use std::path::{Path, PathBuf};
+
 use el2_hyp::volume::SECTOR_BYTES;
+use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
-use hearth_convert::extents::metadata::REGION_BYTES;
-use hearth_convert::extents::table::{
-    Condition, Copies, JOURNAL_SECTORS, JOURNAL_START, MIN_DISK_SECTORS, Table, TableError,
-};
-use storage::label::PoolLabel;
+use hearth_convert::extents::table::{Condition, TableError};
+use hearth_convert::extents::{CopyError, CopyPlan, ExtentDisk, Plan, VolumeUses, needed_bytes};
+use storage::ERASE_BYTES;
 
-use super::disk::Disk;
+use super::disk::{Disk, random_id};
+use crate::Size;
 
 impl Disk {
-    /// Gives the disk this table and an empty journal.
-    pub(super) fn initialise_extents(&self, mut table: Table) -> Result<(), Failure> {
-        let mut device = self.device();
-        PoolLabel::erase_tail(&mut device, checksum).map_err(|it| device.failure(it))?;
-        self.clear_journal()?;
-        self.commit(&mut table)
+    /// Reads its extents. It must have no [pool](Self::pool_label).
+    pub fn extents(&self) -> Result<ExtentDisk, TableError> {
+        ExtentDisk::read(&mut self.device())
     }
 
-    /// Erases the board's persistent state and replica metadata. Areas of zeros are not written, so that a new image
-    /// stays sparse.
-    fn clear_journal(&self) -> Result<(), Failure> {
-        // The replica metadata follows each journal area.
-        let mut area = vec![0; JOURNAL_SECTORS as usize * SECTOR_BYTES as usize + REGION_BYTES];
-        for start in JOURNAL_START {
-            let offset = start.0 * SECTOR_BYTES;
-            self.read(offset, &mut area)?;
-            if area.iter().any(|&byte| byte != 0) {
-                area.fill(0);
-                self.write(offset, &area)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Both copies of the table, as they are. One that cannot be read is zeros, as are both on a disk that is too
-    /// small.
-    ///
-    /// # Errors
-    /// Neither can be read.
-    pub fn copies(&self) -> Result<Copies, Failure> {
-        let mut copies = Copies::default();
-        if self.sectors() >= MIN_DISK_SECTORS {
-            let mut failed_before = false;
-            for (start, bytes) in copies.each_mut() {
-                if let Err(failure) = self.read(start.0 * SECTOR_BYTES, bytes) {
-                    bytes.fill(0);
-                    if std::mem::replace(&mut failed_before, true) {
-                        return Err(failure);
-                    }
-                }
-            }
-        }
-        Ok(copies)
-    }
-
-    /// The table of volumes.
-    ///
-    /// # Errors
-    /// There is none, or none that is known to be current.
-    pub fn table(&self) -> Result<Table, Failure> {
+    /// Words why the disk has neither a pool nor extents, and what to do.
+    pub fn unusable(&self, error: TableError) -> Failure {
         let shown = self.path().display();
-        match self.inspect_table()? {
-            (_, Condition::MaybeOutdated) => Err(Failure::Trouble(format!(
-                "{shown}: one copy of the table of volumes is damaged, and the other may lack the last change; \
-                 `hearth volume list {shown}` shows it, and `hearth volume repair-table {shown}` accepts it"
-            ))),
-            (table, _) => Ok(table),
+        if let (TableError::None, Err(failure)) = (error, self.check_raw()) {
+            return failure;
         }
+        if self.has_moved() {
+            return Failure::Trouble(format!(
+                "{shown}: its volumes have moved to its board's USB disk; name that disk instead"
+            ));
+        }
+        Failure::Trouble(match error {
+            TableError::None => {
+                format!("{shown} has no pool; create one with `hearth volume init {shown}`")
+            }
+            TableError::Version(_) => {
+                format!(
+                    "{shown} is in a format that this release does not know; use the `hearth` that made it"
+                )
+            }
+            TableError::Disk(_) => {
+                format!("{shown}: {error}; the file was cut short; copy it again, whole")
+            }
+            _ => format!(
+                "{shown}: {error}; `hearth volume init --force {shown}` creates a pool without the volumes"
+            ),
+        })
+    }
+}
+
+/// A disk with extents that is to get a pool. It keeps the disk locked, if that was opened for writing.
+pub struct Conversion {
+    disk: Disk,
+    extents: ExtentDisk,
+}
+
+impl Conversion {
+    /// Takes a disk and its [extents](Disk::extents).
+    pub fn new(disk: Disk, extents: ExtentDisk) -> Self {
+        Self { disk, extents }
     }
 
-    /// The table of volumes, even if it may be outdated, and the state of its copies.
-    pub fn inspect_table(&self) -> Result<(Table, Condition), Failure> {
-        let shown = self.path().display();
-        Table::inspect(&self.copies()?, self.sectors()).map_err(|error| {
-            if let (TableError::None, Err(failure)) = (&error, self.check_raw()) {
-                return failure;
-            }
-            if self.has_moved() {
-                return Failure::Trouble(format!(
-                    "{shown}: its volumes have moved to its board's USB disk; name that disk instead"
-                ));
-            }
-            let help = match error {
-                TableError::None => format!("make it ready with `hearth volume init {shown}`"),
-                TableError::Version(_) => "use the `hearth` that made it".into(),
-                TableError::Disk(_) => "the file was cut short; copy it again, whole".into(),
-                _ => format!(
-                    "`hearth volume init --force {shown}` makes a new one, without the volumes"
-                ),
-            };
-            Failure::Trouble(format!("{shown}: {error}; {help}"))
+    /// Returns `None` unless the disk has extents.
+    pub fn of(disk: Disk) -> Option<Self> {
+        let extents = disk
+            .extents()
+            .ok()
+            .filter(|_| disk.pool_label().is_none())?;
+        Some(Self::new(disk, extents))
+    }
+
+    /// The disk.
+    pub fn disk(&self) -> &Disk {
+        &self.disk
+    }
+
+    /// What it holds.
+    pub fn extents(&self) -> &ExtentDisk {
+        &self.extents
+    }
+
+    /// True if its table may lack the last change. Only the operator can accept that.
+    pub fn may_be_outdated(&self) -> bool {
+        self.extents.condition == Condition::MaybeOutdated
+    }
+
+    /// The plan for a conversion in place. An outdated table may call a volume's sectors free, so it gets none.
+    fn plan(&self) -> Option<Plan<'_>> {
+        let plan = Plan::new(&self.extents.table, self.disk.region());
+        plan.ok().filter(|_| !self.may_be_outdated())
+    }
+
+    /// Why it cannot be converted in place, which is the only way for a board.
+    pub fn obstacle(&self) -> Option<String> {
+        if self.may_be_outdated() {
+            return Some(
+                "one copy of its table is damaged, and the other may lack the last change".into(),
+            );
+        }
+        self.plan().is_none().then(|| {
+            format!(
+                "it lacks the space for a pool, which takes {} in one piece and the last {} of a disk of at least {}",
+                Size(self.needed_bytes()),
+                Size(ERASE_BYTES),
+                Size(Disk::MIN_BYTES)
+            )
         })
     }
 
-    /// Writes both copies of the table, one after the other; when this returns, the change counts.
-    pub fn commit(&self, table: &mut Table) -> Result<(), Failure> {
-        // What the table speaks of is on the disk before it does.
-        self.sync()?;
-        for write in table.commit_pair() {
-            self.write(write.start.0 * SECTOR_BYTES, &write.bytes[..])?;
-            self.sync()?;
-        }
-        Ok(())
+    /// The free space that a conversion in place takes at most.
+    pub fn needed_bytes(&self) -> u64 {
+        needed_bytes(&self.extents.table, self.disk.region())
     }
+
+    fn volume_bytes(&self) -> u64 {
+        let volumes = self.extents.table.volumes().iter();
+        volumes.map(|it| it.extent().sectors() * SECTOR_BYTES).sum()
+    }
+
+    fn refusal(&self, why: &str) -> Failure {
+        Failure::Trouble(format!(
+            "{} cannot be converted: {why}",
+            self.disk.path().display()
+        ))
+    }
+
+    /// The size of a volume partition that holds these volumes in a pool, and has `spare` bytes left.
+    pub fn target_bytes(&self, spare: u64) -> Result<u64, Failure> {
+        CopyPlan::target_bytes(&self.extents.table, spare).ok_or_else(|| {
+            self.refusal("its volumes exceed the largest pool; export some of them instead")
+        })
+    }
+
+    /// The size of a volume partition whose pool has as much free space as the extents have.
+    pub fn equivalent_bytes(&self) -> Result<u64, Failure> {
+        self.target_bytes(self.disk.bytes() - self.volume_bytes())
+            .or_else(|_| self.target_bytes(0))
+    }
+
+    /// Gives the disk a pool around its volumes.
+    ///
+    /// # Errors
+    /// There is an [obstacle](Self::obstacle), or the disk has failed. It then has its extents or the whole pool.
+    pub fn in_place(&self) -> Result<(), Failure> {
+        let plan = self
+            .plan()
+            .ok_or_else(|| self.refusal(&self.obstacle().unwrap_or_default()))?;
+        // The label replaces one copy of the table at a time, so either must be enough.
+        for write in self.extents.table.clone().commit_pair() {
+            self.disk
+                .write(write.start.0 * SECTOR_BYTES, &write.bytes[..])?;
+            self.disk.sync()?;
+        }
+        let (mut device, bar, total) = (
+            self.disk.device(),
+            Bar::new("converting"),
+            self.volume_bytes(),
+        );
+        let (uses, mut progress) = (VolumeUses::default(), |done| bar.show_part(done, total));
+        plan.execute(
+            &mut device,
+            &self.extents.replicas,
+            uses,
+            random_id()?,
+            &mut progress,
+        )
+        .map_err(|error| device.failure(error))
+    }
+
+    /// Copies the volumes and the journal into a new pool on `target`. The disk itself is only read.
+    ///
+    /// # Errors
+    /// The target is too small, or either disk has failed.
+    pub fn copy_to(&self, target: &Disk) -> Result<(), Failure> {
+        let Some(plan) = CopyPlan::new(&self.extents, target.region()) else {
+            let (shown, least) = (target.path().display(), Size(self.target_bytes(0)?));
+            return Err(self.refusal(&format!(
+                "{shown} is too small; use a disk of at least {least}"
+            )));
+        };
+        let (mut from, mut to) = (self.disk.device(), target.device());
+        let (bar, total) = (Bar::new("copying"), self.volume_bytes());
+        let copied = plan.execute(&mut from, &mut to, random_id()?, &mut |done| {
+            bar.show_part(done, total)
+        });
+        copied.map_err(|error| match error {
+            CopyError::Target(error) => to.failure(error),
+            CopyError::Source(entry) => self.refusal(&format!(
+                "volume {} is unreadable in part. `hearth volume export --salvage` saves the rest",
+                self.extents.table.volumes()[entry].name()
+            )),
+        })
+    }
+
+    /// Copies an image file to a new, larger one at `path`, which gets the same partitions.
+    ///
+    /// # Errors
+    /// Those of [`Self::copy_to`]. No file is left then.
+    pub fn copy_to_new_file(&self, path: &Path) -> Result<(), Failure> {
+        let target = self.disk.make_like(path, self.equivalent_bytes()?)?;
+        // If the removal fails too, the first error says more.
+        self.copy_to(&target)
+            .inspect_err(|_| _ = fs::remove_file(path))
+    }
+
+    /// Replaces an image file by such a copy, in one step.
+    ///
+    /// # Errors
+    /// Those of [`Self::copy_to`]. The file is unchanged then.
+    pub fn replace_file(&self) -> Result<(), Failure> {
+        let failed = |error| Failure::file("replace", self.disk.path(), error);
+        // A link must lead to the new file afterwards.
+        let path = self.disk.path().canonicalize().map_err(failed)?;
+        let (old, temporary) = (path.metadata().map_err(failed)?, temporary_path(&path));
+        // An interrupted conversion has left it. The disk's lock rules out one that still runs.
+        let _ = fs::remove_file(&temporary);
+        self.copy_to_new_file(&temporary)?;
+        // Only root can give the file away, and others have made it as their own.
+        let _ = chown(&temporary, Some(old.uid()), Some(old.gid()));
+        fs::set_permissions(&temporary, old.permissions())
+            .and_then(|()| fs::rename(&temporary, &path))
+            .and_then(|()| fs::File::open(path.with_file_name(""))?.sync_all())
+            .map_err(failed)
+    }
+}
+
+fn temporary_path(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".converting");
+    name.into()
 }

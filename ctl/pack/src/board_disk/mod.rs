@@ -1,5 +1,4 @@
-//! A board's disk that is attached to this machine, and the ways in which it can keep volumes.
+//! A board's disk that is attached to this machine.
 
 pub mod disk;
-pub(crate) mod disk_format;
-mod extents;
+pub(crate) mod extents;

@@ -3,7 +3,8 @@
 use hearth_client::apply::{Applied, ApplyRequest, plan_apply, plan_replace_board};
 use hearth_client::boards::failover::plan_reform;
 use hearth_client::boards::key;
-use hearth_client::upgrade::{Converted, UpgradeRequest, Upgraded, plan_convert, plan_upgrade};
+use hearth_client::upgrade::{UpgradeRequest, Upgraded, plan_upgrade};
+use hearth_client::volumes::convert::{ConvertRequest, Converted, confirm_pools};
 use hearth_client::{Code, Done, lock, server_guest};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -54,7 +55,7 @@ pub fn routes() -> Vec<Route> {
             .summary("Upgrade the boards"),
         route("convert_disks", "POST /cluster/convert")
             .task(Cluster(Admin), convert)
-            .summary("Convert the boards' disks to pools"),
+            .summary("Confirm that the boards' disks have pools"),
         route("reform", "POST /cluster/reform")
             .task(Cluster(Admin), |job, request| {
                 let plan = plan_reform(&mut job.client, &request)?;
@@ -141,13 +142,8 @@ fn upgrade(job: &mut Job, upgrade: Upgrade) -> ApiResult<Upgraded> {
     Ok(plan.execute(&mut job.client, &*host)?)
 }
 
-fn convert(job: &mut Job, request: hearth_client::upgrade::ConvertRequest) -> ApiResult<Converted> {
-    let plan = plan_convert(&mut job.client, &request)?;
-    if plan.report.complete {
-        return Ok(plan.report);
-    }
-    job.require_review();
-    job.run(plan)
+fn convert(job: &mut Job, request: ConvertRequest) -> ApiResult<Converted> {
+    Ok(confirm_pools(&mut job.client, &request)?)
 }
 
 fn renew_key(job: &mut Job, Nothing {}: Nothing) -> ApiResult<Done> {

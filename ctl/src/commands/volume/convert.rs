@@ -1,38 +1,38 @@
 //! `hearth volume convert`.
 
-use std::io::{IsTerminal as _, stdin};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
-use hearth_client::upgrade::{ConvertRequest, Converted, plan_convert};
-use hearth_client::{Client, Plan as _, Result};
+use hearth_client::Result;
+use hearth_client::volumes::convert::{ConvertRequest, confirm_pools};
 
 use super::operands::existing_disk;
 use crate::always_waits::AlwaysWaits;
-use crate::commands::confirm::{Prompt, confirmed, lines, show};
-use crate::commands::execute::{declined, run_plan};
+use crate::commands::confirm::{Prompt, confirmed, show};
+use crate::commands::execute::declined;
 use crate::commands::{Output, Target};
-use crate::volume::Conversion;
+use crate::volume::ConversionPlan;
 
 const PROMPT: Prompt = Prompt {
     question: "Convert?",
     unattended: "--yes converts, --dry-run only shows the plan",
 };
 
-const OFFER: Prompt = Prompt {
-    question: "The upgrade is complete. Also convert these disks to pools, for snapshots and checksums?",
-    ..PROMPT
-};
-const ANSWER_POLL: Duration = Duration::from_millis(100);
-
-/// Turn disks with extents into pools, in place. This cannot be undone.
+/// Give a pool to a disk with extents, the format before pools, while its board is off.
 ///
-/// In a running cluster one board after another is drained and restarted, while guests keep running. No data is copied,
-/// and a power cut leaves either the extents or the pool. Exit code 1: a disk still has extents.
+/// The volumes stay in place if there is space for the pool. Otherwise they are copied: an image file is replaced by a
+/// larger one, and a device needs --to. An interruption leaves either the extents or the whole pool.
+///
+/// Boards convert their disks when they boot, so without a DISK this only confirms that they have pools.
 #[derive(clap::Args)]
 pub struct Convert {
     /// The disk, if its board is off.
     disk: Option<PathBuf>,
+    /// Copy the volumes and the journal to a pool on this disk or in this new file, and leave DISK as it is.
+    #[arg(long, value_name = "OTHER", requires = "disk")]
+    to: Option<PathBuf>,
+    /// Continue even though the disk of --to is not empty. Its volumes, or whatever begins there, are lost.
+    #[arg(long, requires = "to")]
+    force: bool,
     /// Only this board; may be given several times.
     #[arg(
         long = "board",
@@ -53,28 +53,6 @@ pub struct Convert {
     target: Target,
 }
 
-/// Asks an operator at a terminal whether to convert the cluster's disks, if that is possible now, and does it.
-pub fn offer(client: &mut Client) -> Result<Option<Converted>> {
-    if !stdin().is_terminal() {
-        return Ok(None);
-    }
-    // If something is in the way, the command that the upgrade's answer names explains it.
-    let plan = plan_convert(client, &ConvertRequest::default()).ok();
-    let Some(plan) = plan.filter(|it| !it.report.complete) else {
-        return Ok(None);
-    };
-    // Since the upgrade, Ctrl-C only cancels the client, and would not end a prompt on this thread.
-    let steps = lines(plan.preview());
-    let prompt = std::thread::spawn(move || confirmed(&steps, OFFER, false));
-    while !prompt.is_finished() {
-        if client.pause(ANSWER_POLL) {
-            return Ok(None);
-        }
-    }
-    let is_accepted = matches!(prompt.join(), Ok(Ok(true)));
-    is_accepted.then(|| run_plan(client, plan)).transpose()
-}
-
 impl Convert {
     pub fn run(&self) -> Result<Output> {
         if let Some(disk) = &self.disk {
@@ -83,32 +61,23 @@ impl Convert {
         let request = ConvertRequest {
             boards: self.boards.clone(),
         };
-        self.target.change(|client| {
-            let plan = plan_convert(client, &request)?;
-            if plan.report.complete || !self.accepts(&lines(plan.preview()))? {
-                return Ok(Output::of(&plan.report));
-            }
-            let report = run_plan(client, plan)?;
-            Ok(Output::of(&report).failed_if(!report.complete))
-        })
+        self.target
+            .change(|client| Ok(Output::of(&confirm_pools(client, &request)?)))
     }
 
     fn run_offline(&self, disk: &Path) -> Result<Output> {
-        match Conversion::plan(disk)? {
-            None => Ok(Output::message(format!(
+        let Some(plan) = ConversionPlan::new(disk, self.to.as_deref(), self.force)? else {
+            return Ok(Output::message(format!(
                 "{} has a pool already",
                 disk.display()
-            ))),
-            Some(it) if self.accepts(&it.steps()?)? => it.execute().map(Output::displayed),
-            Some(_) => Ok(declined()),
-        }
-    }
-
-    fn accepts(&self, steps: &[String]) -> Result<bool> {
+            )));
+        };
+        let steps = plan.steps()?;
         if self.dry_run {
-            show(steps);
-            return Ok(false);
+            show(&steps);
+        } else if confirmed(&steps, PROMPT, self.yes)? {
+            return plan.execute().map(Output::displayed);
         }
-        confirmed(steps, PROMPT, self.yes)
+        Ok(declined())
     }
 }

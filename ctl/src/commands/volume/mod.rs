@@ -1,7 +1,7 @@
 //! `hearth volume`. Most of its commands work either on a running cluster, through the client library, or on the disk
 //! of a board that is off, through [`crate::volume`].
 
-pub(super) mod convert;
+mod convert;
 mod diff;
 mod operands;
 mod replicas;
@@ -16,7 +16,7 @@ use hearth_client::volumes::{
 };
 use hearth_client::{Planned, Result, Wait};
 use hearth_common::report::EXIT_CODES;
-use hearth_pack::{DiskFormat, Size};
+use hearth_pack::Size;
 use hearth_pack::{ImageSource, disk::VolumeRegion};
 use storage::VolumeName;
 
@@ -72,11 +72,9 @@ enum Command {
     Diff(diff::Diff),
     Check(Check),
     Grow(Grow),
-    /// Rewrite both copies of a disk's volume table from the intact one, while its board is off.
+    /// Rewrite the damaged copies of a pool's label and tables, while its board is off.
     ///
-    /// A board does this by itself when it boots, unless the damaged copy may have held a later change. Then look at
-    /// `hearth volume list DISK` first: a volume that was created, grown or restored last may be missing or show old
-    /// data. Replicated volumes are resynced from another copy afterwards. On a pool this repairs the label.
+    /// A board does this by itself when it boots.
     RepairTable {
         /// The disk.
         disk: PathBuf,
@@ -120,7 +118,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
     }
 }
 
-/// Prepare a disk for volumes: a new image file, or an existing file or block device.
+/// Create a pool on a disk of at least 64 MiB: a new image file, or an existing file or block device.
 #[derive(clap::Args)]
 struct Init {
     /// The disk.
@@ -128,9 +126,9 @@ struct Init {
     /// Create a sparse image file of this size.
     #[arg(long, value_parser = Size::parse)]
     size: Option<u64>,
-    /// How the disk keeps its volumes; by default in a pool, unless it has less than 256 MiB.
-    #[arg(long)]
-    format: Option<DiskFormat>,
+    /// How the disk keeps its volumes. There is only one format.
+    #[arg(id = "format", long = "format", value_name = "FORMAT", value_parser = ["pool"])]
+    _format: Option<String>,
     /// Continue even though the disk is not empty. Its volumes, or whatever begins there, are lost; so are all
     /// partitions, if none of them is for volumes.
     #[arg(long)]
@@ -147,7 +145,7 @@ impl Init {
             (false, true) => VolumeRegion::Forced,
             (false, false) => VolumeRegion::Found,
         };
-        offline::init(&self.disk, self.size, region, self.format, self.force).map(Output::displayed)
+        offline::init(&self.disk, self.size, region, self.force).map(Output::displayed)
     }
 }
 
@@ -305,8 +303,8 @@ impl Snapshot {
 
 /// Verify a volume against its checksums, and repair bad blocks from other copies. Exit code 1: there was damage.
 ///
-/// Each board with a pool scrubs its copy and its snapshots. While a guest runs, its copies are also compared with
-/// each other; only that works on a disk with extents.
+/// Each board scrubs its copy and its snapshots. While a guest runs, its copies are also compared with
+/// each other.
 #[derive(clap::Args)]
 struct Check {
     /// The volume. Its guest's other replicated volumes are compared too. Or a disk whose board is off, which is only
@@ -349,14 +347,13 @@ impl Check {
 
 /// Make a volume larger. The new part holds zeros.
 ///
-/// If all copies are in pools, its guest may run and sees the new size at once. With extents, stop the guest first.
-/// The other copies are then resynced from one of them, so run `hearth volume check` before that.
+/// Its guest may run, and sees the new size at once.
 #[derive(clap::Args)]
 struct Grow {
     /// The volume.
     #[arg(value_parser = volume_name)]
     name: VolumeName,
-    /// Its new size. An extent that has no space after it is copied, which takes this much free space.
+    /// Its new size.
     #[arg(long, value_parser = Size::parse)]
     size: u64,
     #[command(flatten)]

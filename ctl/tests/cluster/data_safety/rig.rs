@@ -92,6 +92,8 @@ pub fn write_files(folder: &Path) -> Class {
     let mut image = [0; 128];
     image[56..60].copy_from_slice(b"ARM\x64");
     image[64] = 1;
+    image[80..84].copy_from_slice(b"PROT");
+    image[84] = cluster_proto::wire::frame::VERSION;
     fs::write(folder.join("hearth.img"), image).unwrap();
     let mut xz = Command::new("xz");
     let saved = xz.arg("-dc").arg(release.join("count.hearth.xz")).output();

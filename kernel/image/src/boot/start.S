@@ -19,10 +19,9 @@ _head:
 .global _image_id
 _image_id:
     .quad 0                     // scripts/build writes the beginning of the image's SHA-256 here
-    .ascii "POOL"               // tells `hearth upgrade` that the image reads storage pools,
-    .long 1                     // up to this version of their format
-    .ascii "PROT"               // and that it knows the cluster's protocol,
-    .long {PROTOCOL}            // up to this version
+    .quad 0                     // reserved
+    .ascii "PROT"               // tells the tool which version of the cluster's protocol the image speaks
+    .long {PROTOCOL}
 
 // SCTLR_EL2 with everything off: RES1 bits of Armv8.0.
 .equ SCTLR_OFF, 0x30c50830

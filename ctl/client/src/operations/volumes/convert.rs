@@ -1,12 +1,61 @@
-//! What operators are told about converting a disk to a pool. [`crate::upgrade::plan_convert`] does it.
+//! Answers a request to convert running boards' disks. Boards do that when they boot, so nothing is left to do.
 
 use cluster_proto::service::datasets::{ConvertObstacle, DiskReport};
 use hearth_pack::Size;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-use crate::Code;
+use super::disks::{board_ids, hosts};
+use crate::{Client, Result};
 
-/// The last line of every conversion's plan.
-pub const IRREVERSIBLE: &str = "this cannot be undone, and earlier releases cannot read a pool";
+/// Asks that boards' disks have pools.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields, default)]
+pub struct ConvertRequest {
+    /// Only these boards; otherwise all.
+    pub boards: Vec<String>,
+}
+
+/// What was found.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Converted {
+    /// A summary.
+    pub done: String,
+    /// True, since no running board uses extents.
+    pub complete: bool,
+    /// Always empty.
+    pub boards: Vec<String>,
+    /// Always empty.
+    pub converted: Vec<String>,
+}
+
+/// Says which of the requested boards have a pool.
+///
+/// # Errors
+/// A named board does not exist, or the cluster does not answer.
+pub fn confirm_pools(client: &mut Client, request: &ConvertRequest) -> Result<Converted> {
+    let (view, named) = (client.view()?, board_ids(client, &request.boards)?);
+    let boards = if named.is_empty() {
+        hosts(&view)
+    } else {
+        named
+    };
+    let lines = boards.into_iter().map(|board| {
+        let name = view.board_name(board);
+        match view.state.disks.pools.has(board) {
+            true => format!("{name} has a pool"),
+            false => {
+                format!("{name} has no disk in use; if it should, see `hearth board log {name}`")
+            }
+        }
+    });
+    Ok(Converted {
+        done: Vec::from_iter(lines).join("\n"),
+        complete: true,
+        boards: Vec::new(),
+        converted: Vec::new(),
+    })
+}
 
 /// Why a board's disk cannot be converted, if that is so.
 pub fn obstacle_text(report: &DiskReport) -> Option<String> {
@@ -17,7 +66,7 @@ pub fn obstacle_text(report: &DiskReport) -> Option<String> {
 }
 
 /// Words an obstacle on a disk whose conversion needs `needed_bytes`.
-pub fn obstacle_reason(obstacle: ConvertObstacle, needed_bytes: u64) -> String {
+fn obstacle_reason(obstacle: ConvertObstacle, needed_bytes: u64) -> String {
     let needed = Size(needed_bytes);
     match obstacle {
         ConvertObstacle::TooSmall => {
@@ -37,16 +86,5 @@ pub fn obstacle_reason(obstacle: ConvertObstacle, needed_bytes: u64) -> String {
             "the board has too little memory for a pool of this size".into()
         }
         ConvertObstacle::Failed => "the last attempt has failed; see `hearth board log`".into(),
-    }
-}
-
-/// The code with which a conversion is refused for this obstacle.
-pub fn obstacle_code(obstacle: ConvertObstacle) -> Code {
-    match obstacle {
-        ConvertObstacle::TooSmall | ConvertObstacle::NoSpace | ConvertObstacle::EndInUse => {
-            Code::NoSpace
-        }
-        ConvertObstacle::Misaligned | ConvertObstacle::NoMemory => Code::Unsupported,
-        ConvertObstacle::Unwritable | ConvertObstacle::Failed => Code::Failed,
     }
 }

@@ -23,7 +23,7 @@ pub struct RunningImage {
     pub claimant: Option<u64>,
 }
 
-/// Asks which image a board runs, without claiming it. Older releases do not answer.
+/// Asks which image a board runs, without claiming it. Returns `None` if it does not answer.
 pub fn running_image(client: &mut Client, board: BoardId) -> Result<Option<RunningImage>> {
     query(client, board, 0, 0)
 }

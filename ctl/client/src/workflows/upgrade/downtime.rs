@@ -5,7 +5,6 @@ use cluster_proto::placement::{
     Verdict, failover_targets, fits_elsewhere, pinned_by_volume, verdict_live,
 };
 use cluster_proto::state::types::{Reason, Wanted};
-use cluster_proto::wire::frame::SERVICES_SINCE;
 use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -21,8 +20,7 @@ identifiers! {
     DowntimeKind {
         /// All guests pause, since there is no quorum without the board.
         ClusterPause = "cluster_pause",
-        /// All guests reboot, since that board also forgets its votes: it has no disk, or an earlier release gets
-        /// another configuration.
+        /// All guests reboot, since that board also forgets its votes: it has no disk.
         ClusterReset = "cluster_reset",
         /// A guest cannot leave the board, so it is shut down and boots again.
         GuestRestart = "guest_restart",
@@ -68,7 +66,7 @@ pub(super) fn predict(
     state: &FullClusterState,
     board: &OutdatedBoard,
 ) -> Vec<Downtime> {
-    let (limit_s, keeps_journal, board) = (board.limit_s, board.keeps_journal, board.id());
+    let (limit_s, board) = (board.limit_s, board.id());
     let name = view.board_name(board);
     let until = format!("until {name} is back (one boot, which may take up to {limit_s} s)");
     let mut all = Vec::new();
@@ -77,20 +75,16 @@ pub(super) fn predict(
         all.push(Downtime { kind, guest, text });
     };
     if is_indispensable(view, board) {
-        if keeps_journal && has_journal(view, board) {
+        if has_journal(view, board) {
             let text = format!("all guests pause {until}: there is no quorum without it");
             // The guests of a single board are off meanwhile, and each is named below.
             if state.board_set().len() > 1 {
                 add(DowntimeKind::ClusterPause, None, text);
             }
         } else {
-            let why = match keeps_journal {
-                true => "it reports no disk for its votes",
-                false => "its release forgets its votes with a new configuration",
-            };
             let text = format!(
                 "all guests pause {until}, and then reboot as after a power cut: there is no quorum without it, and \
-                 {why}. Shut down first those that must end cleanly"
+                 it reports no disk for its votes. Shut down first those that must end cleanly"
             );
             add(DowntimeKind::ClusterReset, None, text);
         }
@@ -102,15 +96,12 @@ pub(super) fn predict(
         let (runs, guest) = (guest.wanted == Wanted::Running, &guest.spec);
         let is_here = runs && view.owner(id) == Some(board);
         if is_here && (is_crowded || is_stuck(view, state, id, board)) {
-            let mut text = format!(
+            let text = format!(
                 "guest {} loses its memory ({} MiB) and is off {until}: {}",
                 guest.name,
                 view.ram_mib(id),
                 why_stuck(view, state, id, board)
             );
-            if state.terms.version < SERVICES_SINCE {
-                text += ". Its plug is pulled, so run `sync` in it or shut it down first";
-            }
             add(DowntimeKind::GuestRestart, Some(id), text);
         } else if is_here && !can_migrate(state, id, board) && resync_targets(view, id).is_empty() {
             let text = format!(
@@ -189,8 +180,7 @@ fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: B
 
 fn has_journal(view: &ClusterView, board: BoardId) -> bool {
     let disk = view.report(board).and_then(|it| it.disk());
-    disk.is_some_and(|it| it.has_pool || it.has_extents)
-        || view.state.board(board).is_some_and(|it| it.witness)
+    disk.is_some_and(|it| it.has_pool) || view.state.board(board).is_some_and(|it| it.witness)
 }
 
 fn has_image_only_on(view: &ClusterView, guest: GuestId, board: BoardId) -> bool {

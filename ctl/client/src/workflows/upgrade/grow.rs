@@ -3,13 +3,13 @@
 use std::slice;
 use std::time::Duration;
 
-use cluster_proto::service::datasets::{DiskFormat, GROWTH_SINCE};
+use cluster_proto::service::datasets::DiskFormat;
 use cluster_proto::service::jobs::JobTask;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::convert::{check_images, report_of, restart_for};
+use super::disk_restart::{check_images, report_of, restart_for};
 use super::downtime::Downtime;
 use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_downtime};
 use super::readiness::silent_text;
@@ -61,7 +61,7 @@ pub struct GrowPoolPlan {
 /// Plans to grow a pool.
 ///
 /// # Errors
-/// The board is silent, has no pool, runs an earlier release, or lacks the memory; a board runs an image on trial; or
+/// The board is silent, has no pool, or lacks the memory; a board runs an image on trial; or
 /// the restart would cost the quorum because a voter is missing.
 pub fn plan_grow_pool(client: &mut Client, request: &GrowPoolRequest) -> Result<GrowPoolPlan> {
     Ok(GrowPoolPlan {
@@ -125,22 +125,9 @@ fn survey(client: &mut Client, request: &GrowPoolRequest) -> Result<Survey> {
     if view.report(id).is_none() {
         return Err(refusal(Code::Unreachable, silent_text(&view, id)));
     }
-    if !view.supports(id, GROWTH_SINCE) {
-        let why = format!(
-            "{name} runs an earlier release, whose pools do not grow; run `hearth upgrade` first"
-        );
-        return Err(refusal(Code::Unsupported, why));
-    }
     let disk = report_of(client, &view, id)?;
-    match disk.format {
-        DiskFormat::Pool => {}
-        DiskFormat::None => return Err(no_disk(&view, id)),
-        DiskFormat::Extents => {
-            let why = format!(
-                "the disk of {name} has extents, which do not grow; run `hearth volume convert --board {name}` first"
-            );
-            return Err(refusal(Code::Unsupported, why));
-        }
+    if disk.format != DiskFormat::Pool {
+        return Err(no_disk(&view, id));
     }
     let pool = pool_report(client, &view, id)?.ok_or_else(|| unresponsive(client, id))?;
     if pool.growth_lacks_memory {

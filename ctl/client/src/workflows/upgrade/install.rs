@@ -1,7 +1,6 @@
 //! Replaces a board's boot package while it runs. There is no trial boot, so the image has to be the one that it runs.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::wire::frame::VERSION_8;
 
 use super::claim::{UpgradeClaim, already_claimed, running_image};
 use super::loader::{Loader, UpgradeHost};
@@ -32,7 +31,7 @@ impl<'a> Installer<'a> {
             return Err(already_claimed());
         }
         let has_image = running.is_some_and(|it| it.id == host.image_id());
-        let can_install = outdated.witness || has_image && view.supports(board, VERSION_8);
+        let can_install = outdated.witness || has_image;
         if !can_install {
             let name = &outdated.name;
             let why =

@@ -12,16 +12,6 @@ pub trait UpgradeHost {
     /// The ID that a board reports when it runs the new image.
     fn image_id(&self) -> u64;
 
-    /// False if the new image is known to predate storage pools.
-    fn reads_pools(&self) -> bool {
-        true
-    }
-
-    /// False if the new image is known to predate that version of the cluster's protocol.
-    fn speaks(&self, _version: u8) -> bool {
-        true
-    }
-
     /// Writes the boot package of `board` to the file `to`.
     fn pack(&self, board: &str, to: &Path) -> Result<()>;
 

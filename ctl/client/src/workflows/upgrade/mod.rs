@@ -2,12 +2,12 @@
 //!
 //! `outdated` finds the boards that need it, `downtime` says what their restarts cost, and `readiness` when they are
 //! safe. `claim` keeps other clients from upgrading at the same time. `rollout` takes each board through its restart.
-//! A `loader` boots a board on trial; `sd_card` is the one for real boards. `convert` uses the same rolling restart to
-//! give boards' disks a pool, `grow` to enlarge one, and `use_disk` to move one. `install` replaces a package without
-//! any restart.
+//! A `loader` boots a board on trial; `sd_card` is the one for real boards. `grow` uses the same rolling restart to
+//! enlarge a board's pool, and `use_disk` to move one; `disk_restart` has what they share. `install` replaces a package
+//! without any restart.
 
 mod claim;
-mod convert;
+mod disk_restart;
 mod downtime;
 mod founding;
 mod grow;
@@ -22,7 +22,6 @@ mod use_disk;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack as pack;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -43,7 +42,6 @@ use outdated::{UpgradeGoal, check_accepted, check_restartable, predict_downtime}
 use rollout::{End, NewImage, RollingRestart, Rollout, loader_for};
 use sd_card::check_package;
 
-pub use convert::{ConvertPlan, ConvertRequest, Converted, ExtentDisk, plan_convert};
 pub use downtime::{Downtime, DowntimeKind};
 pub use grow::{GrowPoolPlan, GrowPoolRequest, PoolGrown, plan_grow_pool};
 pub(crate) use install::Installer;
@@ -123,11 +121,7 @@ pub fn plan_upgrade(
     let found = Outdated::find(client, request, host)?;
     client.notes(found.configuration.images.notes());
     found.check(client, host)?;
-    let mut plan = found.plan(request, host);
-    if plan.report.complete {
-        plan.report.next.extend(convert::offer(client));
-    }
-    Ok(plan)
+    Ok(found.plan(request, host))
 }
 
 impl UpgradePlan {
@@ -209,10 +203,7 @@ impl UpgradePlan {
             names => format!("upgraded: {}", names.join(", ")),
         };
         match end {
-            End::Done => {
-                report.complete = found.silent.is_empty();
-                report.next.extend(convert::offer(client));
-            }
+            End::Done => report.complete = found.silent.is_empty(),
             End::Stopped(why) => {
                 report.done = format!("{why}. The upgrade stops here; {}", report.done)
             }
@@ -236,8 +227,6 @@ struct Outdated {
     configuration: pack::Plan,
     /// The digest that boards report for a package of that configuration.
     package: u64,
-    /// The protocol version that the cluster and the configuration need.
-    needed_version: u8,
     boards: Vec<OutdatedBoard>,
     /// What the operator has to do by hand, such as restarting a witness.
     next: Vec<String>,
@@ -268,7 +257,6 @@ impl Outdated {
             image: host.image_id(),
             package: wanted.package_digest(),
             configuration: &configuration,
-            keeps_journals: host.speaks(VERSION_8),
             without_key: client.without_new_key()?.unwrap_or_default(),
             all: request.all,
             limit_s: request.trial_timeout_s,
@@ -305,7 +293,6 @@ impl Outdated {
             next.push("failover is off everywhere: `hearth arm` turns it on".into());
         }
         Ok(Self {
-            needed_version: view.state.terms.version.max(wanted.terms.version),
             view,
             configuration,
             package,
@@ -340,17 +327,6 @@ impl Outdated {
         }
         restartable?;
         server_guest::refuse_unencrypted_upgrade(client, &self.view)?;
-        if !host.speaks(self.needed_version) {
-            let why = "this image is too old to join the cluster, which uses features of a later release, such as \
-                       `failover_delay` or `check`; use a later one";
-            return Err(refusal(Code::Unsupported, why));
-        }
-        if !host.speaks(VERSION_8) {
-            use_disk::refuse_downgrade(client, &self.view, &self.boards)?;
-        }
-        if !host.reads_pools() {
-            convert::refuse_downgrade(client, &self.view, &self.boards)?;
-        }
         // The images are all but a few KiB of a package. Its exact size is checked before each board is drained.
         let bytes = self.configuration.images.total_bytes();
         self.boards

@@ -3,7 +3,6 @@
 use std::fmt;
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack::FullClusterState;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -35,9 +34,6 @@ pub struct OutdatedBoard {
     /// How many seconds it may take to come back.
     #[serde(skip)]
     pub(super) limit_s: u64,
-    /// Earlier releases bind a journal to its package and key.
-    #[serde(skip)]
-    pub(super) keeps_journal: bool,
 }
 
 impl OutdatedBoard {
@@ -51,7 +47,6 @@ impl OutdatedBoard {
             why_ids: Vec::new(),
             downtime: Vec::new(),
             limit_s: 0,
-            keeps_journal: true,
         }
     }
 
@@ -78,8 +73,6 @@ impl fmt::Display for OutdatedBoard {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum UpgradeReason {
-    /// Its release is too old to report its image.
-    OlderRelease,
     /// It runs another image.
     OtherImage,
     /// Its boot package is of another configuration.
@@ -104,7 +97,6 @@ impl UpgradeReason {
 
     fn text(self) -> &'static str {
         match self {
-            Self::OlderRelease => "has an older release",
             Self::OtherImage => "has another image",
             Self::OtherConfiguration => "was packed from another configuration",
             Self::FormerKey => "has the former key",
@@ -121,8 +113,6 @@ pub struct UpgradeGoal<'a> {
     pub package: u64,
     /// The settings, which that digest leaves out.
     pub configuration: &'a hearth_pack::Plan,
-    /// True if the new image keeps the journal of another package.
-    pub keeps_journals: bool,
     /// While the cluster's key is changed, the boards that do not answer under the new one.
     pub without_key: Vec<String>,
     /// Count up-to-date boards as outdated too.
@@ -141,11 +131,8 @@ impl UpgradeGoal<'_> {
     ) -> Option<OutdatedBoard> {
         let entry = view.state.board(board)?;
         let (name, mut why) = (entry.name.to_string(), Vec::new());
-        match image {
-            _ if entry.witness => {}
-            None => why.push(UpgradeReason::OlderRelease),
-            Some(image) if image != self.image => why.push(UpgradeReason::OtherImage),
-            Some(_) => {}
+        if !entry.witness && image != Some(self.image) {
+            why.push(UpgradeReason::OtherImage);
         }
         let package = view.report(board).map(|it| it.status.manifest);
         if package.is_some_and(|it| it != self.package)
@@ -163,8 +150,6 @@ impl UpgradeGoal<'_> {
         if entry.drained {
             why.push(UpgradeReason::Drained);
         }
-        let keeps_any_journal = self.keeps_journals && view.supports(board, VERSION_8);
-        let has_same_package = package == Some(self.package) && !self.without_key.contains(&name);
         Some(OutdatedBoard {
             name,
             number: board.0,
@@ -173,7 +158,6 @@ impl UpgradeGoal<'_> {
             why_ids: why,
             downtime: Vec::new(),
             limit_s: self.limit_s,
-            keeps_journal: keeps_any_journal || has_same_package,
         })
     }
 }

@@ -36,7 +36,7 @@ const ROLLBACK_TIMEOUT: Duration = Duration::from_secs(420);
 /// The advice if a restart would cause downtime that the operator has not accepted.
 const NEW_PLAN: &str = "Repeat the command for a plan that includes this";
 
-/// An upgrade or a conversion, for the executor. Its plan names downtime, and no losses.
+/// An upgrade or a change of a disk, for the executor. Its plan names downtime, and no losses.
 pub struct RollingRestart<'a, Found, Output> {
     pub check: &'a dyn Fn(&mut Client) -> Result<Found>,
     pub run: &'a dyn Fn(&mut Client, Found) -> Result<Output>,
@@ -117,7 +117,7 @@ pub fn loader_for<'a>(
     }
     host.external_loader().ok_or_else(|| {
         Code::Unsupported.error(format!(
-            "{} cannot be upgraded over the network: it has an older release, or does \
+            "{} cannot be upgraded over the network: it does \
              not boot from an SD card of `hearth flash`. So {BY_HAND}",
             board.name
         ))
@@ -436,14 +436,6 @@ impl Rollout<'_> {
             ),
         };
         self.client.cancel_token().reset();
-        // A lab's board does not know that it is on trial, so the cluster may have begun to use a newer protocol.
-        if self.client.view().is_ok_and(|it| it.shuts_out(id, &view)) {
-            loader.commit(self.client, board)?;
-            return Ok(End::Stopped(format!(
-                "{why}: {name} keeps the new image, because the cluster now uses a protocol version that its old \
-                 image lacks"
-            )));
-        }
         self.client
             .step(format!("{name}: goes back to its old image"));
         loader.roll_back(self.client, board)?;

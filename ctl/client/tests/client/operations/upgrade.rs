@@ -1,4 +1,4 @@
-//! Rolling restarts: upgrades and conversions.
+//! Rolling restarts: upgrades, and the growth of pools.
 
 use std::cell::RefCell;
 use std::fs::{self, File};
@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use cluster_proto::service::datasets::ConvertObstacle;
 use cluster_proto::service::guest_health::Symptom;
 use cluster_proto::state::types::{BackupRecord, Operation, TrialOutcome, Wanted};
 use hearth_client::boards::drain::{plan_drain, undrain};
@@ -14,9 +13,10 @@ use hearth_client::boards::failover::set_armed;
 use hearth_client::create::plan_create;
 use hearth_client::ids::TroubleId;
 use hearth_client::upgrade::{
-    DowntimeKind, Loader, OutdatedBoard, UpgradeHost, UpgradePlan, UpgradeReason, plan_convert,
-    plan_grow_pool, plan_upgrade,
+    DowntimeKind, Loader, OutdatedBoard, UpgradeHost, UpgradePlan, UpgradeReason, plan_grow_pool,
+    plan_upgrade,
 };
+use hearth_client::volumes::convert::confirm_pools;
 use hearth_client::{Client, Code, Plan as _, Result, status};
 use test_kit::BoardSpec;
 
@@ -51,14 +51,6 @@ impl<'a> Host<'a> {
 impl UpgradeHost for Host<'_> {
     fn image_id(&self) -> u64 {
         self.image
-    }
-
-    fn speaks(&self, version: u8) -> bool {
-        self.image == 0 || version < 8
-    }
-
-    fn reads_pools(&self) -> bool {
-        self.image == 0
     }
 
     fn pack(&self, board: &str, to: &Path) -> Result<()> {
@@ -247,8 +239,6 @@ fn a_pool_grows_while_its_drained_board_restarts() {
         );
     }
 
-    rig.disk(GAMMA, |it| it.pool = None);
-    assert_fails(plan_grow_pool(client, request), Code::Unsupported);
     assert_fails(
         plan_grow_pool(client, request!("board": "delta")),
         Code::NotFound,
@@ -256,60 +246,14 @@ fn a_pool_grows_while_its_drained_board_restarts() {
 }
 
 #[test]
-fn a_conversion_restarts_a_drained_board_and_ends_the_way_back() {
-    let rig = Arc::new(Rig::start());
+fn a_request_to_convert_running_boards_says_that_they_have_pools() {
+    let rig = Rig::with_pools();
     let client = &mut rig.connect();
-    let request = request!("boards": ["gamma"]);
-    let set_obstacle = |it| {
-        rig.fake.cluster.lock().boards[GAMMA]
-            .disk
-            .as_mut()
-            .unwrap()
-            .convert_obstacle = it
-    };
-    let losses = stored(plan_convert(client, request)).preview().destroys;
-    assert!(losses[0].starts_with("guest files"), "{losses:?}");
-    rig.want(FILES, Wanted::Stopped);
-    set_obstacle(Some(ConvertObstacle::NoSpace));
-    assert_fails(plan_convert(client, request), Code::NoSpace);
-    let without_gamma = stored(plan_convert(client, request!()));
-    set_obstacle(None);
-    assert_fails(without_gamma.execute(client), Code::StalePlan);
-    let up_to_date = stored(plan_upgrade(client, request!(), &Host::new(&rig, 0)));
-    assert!(up_to_date.report.next[0].contains("hearth volume convert"));
-
-    for succeeds in [false, true] {
-        let shared = rig.clone();
-        rig.at("gamma is not in the cluster yet", move |_| {
-            let mut cluster = shared.fake.cluster.lock();
-            assert_eq!(
-                cluster.state().boards().filter(|it| it.1.drained).count(),
-                1
-            );
-            let disk = cluster.boards[GAMMA].disk.as_mut().unwrap();
-            assert!(std::mem::take(&mut disk.wants_conversion));
-            disk.pool = succeeds.then(Default::default);
-            cluster.boot(GAMMA);
-        });
-        let report = stored(stored(plan_convert(client, request)).execute(client));
-        assert_eq!(
-            (report.complete, report.converted.len()),
-            (succeeds, succeeds.into()),
-            "{report:?}"
-        );
-        assert!(
-            rig.fake
-                .cluster
-                .lock()
-                .state()
-                .boards()
-                .all(|it| !it.1.drained)
-        );
-    }
-    assert!(stored(plan_convert(client, request)).report.complete);
+    let report = stored(confirm_pools(client, request!("boards": ["gamma"])));
+    assert_eq!((report.complete, &*report.done), (true, "gamma has a pool"));
     assert_fails(
-        plan_upgrade(client, request!(), &Host::new(&rig, 1)),
-        Code::Unsupported,
+        confirm_pools(client, request!("boards": ["delta"])),
+        Code::NotFound,
     );
 }
 
@@ -383,7 +327,6 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
         error.message.contains("Bring gamma back, or remove"),
         "{error}"
     );
-    assert_fails(plan_convert(client, request!()), Code::Conflict);
     rig.power(GAMMA, true);
     stored(plan_upgrade(client, request, &host));
 
@@ -403,8 +346,11 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
         ["alpha", "beta"].map(|it| (it, DowntimeKind::ClusterPause, None))
     );
 
-    // An earlier release discards the journal of another package.
-    let host = Host::new(&rig, 1);
+    // Boards without disks keep no journal.
+    for board in [ALPHA, BETA] {
+        rig.fake.cluster.lock().boards[board].disk = None;
+    }
+    rig.settle();
     let plan = stored(plan_upgrade(&mut rig.client(), request, &host));
     assert_eq!(
         cluster_downtime(&plan),
@@ -426,17 +372,6 @@ fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
             .contains("found the cluster again, without guest extra"),
         "{error}"
     );
-}
-
-#[test]
-fn an_image_that_could_not_join_is_refused() {
-    let rig = Rig::start();
-    let (client, old) = (&mut rig.connect(), Host::new(&rig, 1));
-    stored(plan_upgrade(client, request!(), &old));
-    client
-        .propose(Operation::SetRejoinGrace { grace_ms: 0 })
-        .unwrap();
-    assert_fails(plan_upgrade(client, request!(), &old), Code::Unsupported);
 }
 
 #[test]

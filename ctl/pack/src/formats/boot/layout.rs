@@ -3,14 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use disk_layout::partition::FirstSector;
+use disk_layout::{gpt, mbr};
+
 use super::reader::{Reader, SECTOR_BYTES, Unreadable, number};
 
-const GPT_MAGIC: &[u8] = b"EFI PART";
 const LARGE_SECTOR_BYTES: u64 = 4096;
-const MBR_ENTRIES: std::ops::Range<usize> = 446..510;
-const MBR_ACTIVE: u8 = 0x80;
-const MBR_PROTECTIVE: u8 = 0xee;
-const MBR_EXTENDED: [u8; 3] = [0x05, 0x0f, 0x85];
 /// Texts in the boot code of GRUB, SYSLINUX, ISOLINUX and Windows. Code alone proves nothing, since `parted` writes
 /// some on every architecture.
 const BIOS_LOADER_TEXTS: [&[u8]; 4] = [
@@ -49,8 +47,8 @@ impl Layout {
             return Ok(layout);
         }
         layout.volumes.insert(0);
-        let has_gpt = reader.has(SECTOR_BYTES, GPT_MAGIC)?;
-        layout.has_large_sectors = !has_gpt && reader.has(LARGE_SECTOR_BYTES, GPT_MAGIC)?;
+        let has_gpt = reader.has(SECTOR_BYTES, gpt::MAGIC)?;
+        layout.has_large_sectors = !has_gpt && reader.has(LARGE_SECTOR_BYTES, gpt::MAGIC)?;
         layout.read_mbr(&reader.sector(0)?, has_gpt);
         if has_gpt {
             layout.read_gpt(reader)?;
@@ -62,46 +60,35 @@ impl Layout {
         Ok(layout)
     }
 
-    fn read_mbr(&mut self, sector: &[u8], has_gpt: bool) {
-        if !sector.ends_with(&[0x55, 0xaa]) {
+    fn read_mbr(&mut self, sector: &FirstSector, has_gpt: bool) {
+        if !mbr::has_signature(sector) {
             return;
         }
         self.has_bios_loader = BIOS_LOADER_TEXTS
             .iter()
             .any(|text| sector.windows(text.len()).any(|it| it == *text));
-        // A file system's boot sector has the same signature, and code in place of the entries.
-        let is_table = !has_gpt
-            && sector[MBR_ENTRIES]
-                .chunks(16)
-                .all(|it| it[0] & !MBR_ACTIVE == 0);
-        for entry in sector[MBR_ENTRIES].chunks(16) {
-            if is_table && ![0, MBR_PROTECTIVE].contains(&entry[4]) {
-                self.end = self
-                    .end
-                    .max((number(&entry[8..12]) + number(&entry[12..])) * SECTOR_BYTES);
+        let is_table = !has_gpt && mbr::is_table(sector);
+        for entry in mbr::entries(sector) {
+            if is_table && entry.is_used() && entry.kind != mbr::PROTECTIVE_TYPE {
+                self.end = self.end.max((entry.first + entry.sectors) * SECTOR_BYTES);
             }
-            match entry[4] {
+            match entry.kind {
                 0 => {}
                 // The firmware would fall back to the GPT's backup.
-                MBR_PROTECTIVE => self.is_complete &= has_gpt || self.has_large_sectors,
+                mbr::PROTECTIVE_TYPE => self.is_complete &= has_gpt || self.has_large_sectors,
                 // Logical partitions are not read. Debian's BIOS installations have one, for swap.
-                kind if MBR_EXTENDED.contains(&kind) => self.is_complete &= self.has_bios_loader,
-                _ => self.volumes.extend([number(&entry[8..12]) * SECTOR_BYTES]),
+                _ if entry.is_extended() => self.is_complete &= self.has_bios_loader,
+                _ => self.volumes.extend([entry.first * SECTOR_BYTES]),
             }
         }
     }
 
     fn read_gpt(&mut self, reader: &mut Reader<'_>) -> Result<(), Unreadable> {
-        let header = reader.sector(SECTOR_BYTES)?;
-        let table = number(&header[72..80]).saturating_mul(SECTOR_BYTES);
-        let (count, entry_bytes) = (number(&header[80..84]), number(&header[84..88]));
-        for index in 0..count {
-            let entry = reader.sector(table.saturating_add(index * entry_bytes))?;
-            if entry[..16] != [0; 16] {
-                let sectors = number(&entry[40..48]).saturating_add(1);
-                self.end = self.end.max(sectors.saturating_mul(SECTOR_BYTES));
+        for offset in gpt::entry_offsets(&reader.sector(SECTOR_BYTES)?) {
+            if let Some(entry) = gpt::Entry::read(&reader.sector(offset)?) {
+                self.end = self.end.max(entry.end.saturating_mul(SECTOR_BYTES));
                 self.volumes
-                    .insert(number(&entry[32..40]).saturating_mul(SECTOR_BYTES));
+                    .insert(entry.first.saturating_mul(SECTOR_BYTES));
             }
         }
         Ok(())

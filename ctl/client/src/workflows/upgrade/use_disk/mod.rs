@@ -8,20 +8,19 @@ use std::slice;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::datasets::DiskFormat;
-use cluster_proto::service::media::{DiskChange, PoolSource, Reply, Request};
+use cluster_proto::service::media::{DiskChange, PoolSource};
 use cluster_proto::state::types::VolumeKind;
-use cluster_proto::wire::frame::VERSION_8;
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::convert::{check_images, report_of};
+use super::disk_restart::{check_images, report_of};
 use super::downtime::Downtime;
 use super::grow::RESTART_TIMEOUT;
 use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_downtime};
 use super::rollout::RollingRestart;
 use crate::operations::boards::media::{
-    AttachedDisk, AttachedDisks, CARD, DiskUse, ask, attached_disks,
+    AttachedDisk, AttachedDisks, CARD, DiskUse, attached_disks,
 };
 use crate::operations::volumes::catalog::read_pool;
 use crate::operations::volumes::disks;
@@ -297,9 +296,6 @@ fn choose_source(
         )),
         (_, UseDiskMode::Empty) => Ok(PoolSource::Empty),
         (_, UseDiskMode::Move) => match list.needed_bytes {
-            None if list.in_use().is_some() => Err(format!(
-                "the disk of {board} has extents, which cannot move: run `hearth volume convert --board {board}` first"
-            )),
             None => Err(format!(
                 "{board} has no working disk to copy. Attach its own again, or add --empty to start without volumes"
             )),
@@ -395,29 +391,4 @@ fn sole_copies(view: &ClusterView, board: BoardId) -> Vec<String> {
         );
     }
     losses
-}
-
-/// Refuses to give these boards an image without USB if one of them has its pool there.
-pub(super) fn refuse_downgrade(
-    client: &mut Client,
-    view: &ClusterView,
-    boards: &[OutdatedBoard],
-) -> Result<()> {
-    for board in boards
-        .iter()
-        .filter(|it| !it.witness && view.supports(it.id(), VERSION_8))
-    {
-        match ask(client, board.id(), Request::Bus { id: 0 }) {
-            Ok(Reply::Bus { is_usb: true }) => {
-                let why = format!(
-                    "this image cannot use the USB disk of {}, which has its volumes; use a later one",
-                    board.name
-                );
-                return Err(refusal(Code::Unsupported, why));
-            }
-            Err(error) if error.code != Code::Unsupported => return Err(error),
-            _ => {}
-        }
-    }
-    Ok(())
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_proto::service::media::{PoolSource, Reply, Request};
 use hearth_pack::{Size, secret};
 
-use super::super::convert::{BUSY_TIMEOUT, report_of};
+use super::super::disk_restart::{BUSY_TIMEOUT, report_of};
 use super::super::downtime::Downtime;
 use super::super::grow::RESTART_TIMEOUT;
 use super::super::rollout::{End, Rollout, has_rejoined, unchanged};
