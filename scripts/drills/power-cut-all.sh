@@ -7,7 +7,7 @@ disks=$(mktemp -d)
 trap 'hearth lab down; rm -r "$disks"' EXIT
 export HEARTH_CLUSTER=three.toml
 
-for board in alpha beta gamma; do hearth volume init "$disks/$board.img" --size 8M; done
+for board in alpha beta gamma; do hearth volume init "$disks/$board.img" --size 64M; done
 hearth lab up three.toml --smp 1 --memory 512 --disk "$disks/{board}.img"
 hearth drill watch web --service 10.7.0.11:7007
 hearth drill until web --members 3 --running --led

@@ -2,73 +2,41 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use crate::cluster::{BOARDS, Cluster};
 use crate::disk::{Disk, name_on_bus};
 use crate::programs::hearth;
-use crate::{Package, json, paths, seed};
+use crate::{Package, json, paths};
 
-/// How a disk keeps its volumes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    /// In a storage pool.
-    Pool,
-    /// In contiguous extents, as on the disks of `d9584c5`.
-    Extents,
-}
-
-impl Format {
-    /// The format for a scenario that must pass with both: extents if the seed is a multiple of three.
-    pub fn of_run() -> Self {
-        if seed().is_multiple_of(3) {
-            Self::Extents
-        } else {
-            Self::Pool
-        }
-    }
-
-    /// The option of `hearth volume init`.
-    pub fn option(self) -> &'static str {
-        match self {
-            Self::Pool => "--format=pool",
-            Self::Extents => "--format=extents",
-        }
-    }
-}
+const BLOCK_BYTES: usize = 4096;
+const MIN_DISK_MIB: u32 = 64;
 
 /// What the disks of a new cluster are like.
 #[derive(Clone, Copy, Debug)]
 pub struct Disks<'a> {
-    /// The format of each.
-    pub format: Format,
     /// The size of each.
     pub mib: u32,
-    /// An image from which the first two boards get the volume `data`.
+    /// An image from which the first boards get the volume `data`.
     pub contents: Option<&'a Path>,
-    /// A sector that the second board [fails to read](Disk::arguments).
-    pub bad_sector: Option<u64>,
-    /// The image that the boards boot, if it is not this checkout's.
-    pub release: Option<&'a Path>,
+    /// How many boards get it.
+    pub copies: usize,
+    /// What a block of it starts with that the second board [fails to read](Disk::arguments).
+    pub bad_block: Option<&'a str>,
     /// The cores of each board.
     pub cores: u8,
 }
 
 impl Disks<'_> {
     /// Empty disks with space for `mib` of volumes, and little more.
-    pub fn holding(mib: u32, format: Format) -> Self {
-        let overhead = match format {
-            Format::Pool => 56 + mib / 8,
-            Format::Extents => 16,
-        };
+    pub fn holding(mib: u32) -> Self {
         Self {
-            format,
-            mib: mib + overhead,
+            mib: (mib + 56 + mib / 8).max(MIN_DISK_MIB),
             contents: None,
-            bad_sector: None,
-            release: None,
+            copies: 2,
+            bad_block: None,
             cores: 1,
         }
     }
@@ -83,15 +51,16 @@ impl Cluster {
     pub fn on_disks(test: &str, package: &Package, memory: u32, disks: Disks<'_>) -> Self {
         let cluster = Self::new(&name_on_bus(test), package);
         let mut lab = String::from("[lab]\ncluster = \"cluster.toml\"\n");
-        for board in BOARDS {
-            let contents = disks.contents.filter(|_| board != BOARDS[2]);
+        for (index, board) in BOARDS.into_iter().enumerate() {
+            let contents = disks.contents.filter(|_| index < disks.copies);
             cluster.gets_disk(board, Disks { contents, ..disks });
-            let bad_sector = disks.bad_sector.filter(|_| board == BOARDS[1]);
+            let bad_block = disks.bad_block.filter(|_| board == BOARDS[1]);
+            let bad_sector = bad_block.map(|it| cluster.blocks_with(board, it)[0] / 512);
             let arguments = cluster.disk(board).arguments(board, bad_sector);
             lab += &format!("\n[[board]]\nname = {board:?}\nqemu = {arguments:?}\n");
         }
         fs::write(cluster.folder().join("lab.toml"), lab).expect("the lab's description");
-        let image = disks.release.map_or_else(paths::image, Path::to_owned);
+        let image = paths::image();
         let (image, memory) = (
             format!("--image={}", image.display()),
             format!("--memory={memory}"),
@@ -118,7 +87,7 @@ impl Cluster {
         // There may be none yet.
         let _ = fs::remove_file(disk.image());
         let size = format!("--size={}M", like.mib);
-        hearth(&["volume", "init", &disk.image(), &size, like.format.option()]);
+        hearth(&["volume", "init", &disk.image(), &size]);
         if let Some(contents) = like.contents {
             let from = format!("--from={}", contents.display());
             hearth(&["volume", "create", &disk.image(), "data", &from]);
@@ -146,53 +115,53 @@ impl Cluster {
             .clone()
     }
 
+    /// The offsets of the blocks of a board's disk that start with `text`. There must be one.
+    #[track_caller]
+    fn blocks_with(&self, board: &str, text: &str) -> Vec<u64> {
+        let bytes = fs::read(self.disk(board).image()).expect("the disk");
+        let blocks = (0..).step_by(BLOCK_BYTES).zip(bytes.chunks(BLOCK_BYTES));
+        let found = Vec::from_iter(
+            blocks
+                .filter(|it| it.1.starts_with(text.as_bytes()))
+                .map(|it| it.0),
+        );
+        assert!(!found.is_empty(), "{board} has no block with {text}");
+        found
+    }
+
     /// Damages every block that starts with `text`, wherever the disk keeps it.
     ///
     /// # Panics
     /// If there is none.
     #[track_caller]
     pub fn damages_blocks_with(&self, board: &str, text: &str) {
-        let path = self.disk(board).image();
-        let bytes = fs::read(&path).expect("the disk");
-        let blocks = (0..).step_by(4096).zip(bytes.chunks(4096));
-        let found: Vec<_> = blocks
-            .filter(|it| it.1.starts_with(text.as_bytes()))
-            .collect();
-        assert!(!found.is_empty(), "{board} has no block with {text}");
-        let disk = File::options().write(true).open(path).expect("the disk");
-        for (offset, _) in found {
+        let disk = File::options()
+            .write(true)
+            .open(self.disk(board).image())
+            .expect("the disk");
+        for offset in self.blocks_with(board, text) {
             disk.write_all_at(board.as_bytes(), offset)
                 .expect("it is written");
         }
     }
+}
 
-    /// Writes over a block of 4 KiB of the volume `data` on a disk with extents. Each board gets other bytes.
-    ///
-    /// # Panics
-    /// If the disk has no such volume.
-    #[track_caller]
-    pub fn damages(&self, board: &str, block: u64) {
-        self.damages_volume(board, "data", block);
-    }
+/// What a block of a [`marked_image`] starts with.
+pub fn mark(block: u64) -> String {
+    format!("block-{block}-of-data\n")
+}
 
-    /// The same for any volume.
-    ///
-    /// # Panics
-    /// If the disk has no such volume.
-    #[track_caller]
-    pub fn damages_volume(&self, board: &str, volume: &str, block: u64) {
-        let disk = self.disk(board).image();
-        let listed = self.good(&["volume", "list", &disk, "--json"]);
-        let volumes: Vec<Value> = json::field(listed, "/volumes");
-        let found = volumes.iter().find(|it| it["name"] == volume);
-        let first = found
-            .and_then(|it| it["first_sector"].as_u64())
-            .expect("the volume is there");
-        let disk = File::options().write(true).open(disk);
-        let written = disk.and_then(|disk| {
-            disk.write_all_at(&[board.as_bytes()[0]; 4096], first * 512 + block * 4096)?;
-            disk.sync_all()
-        });
-        written.expect("it is written");
+/// An image of 4 MiB whose blocks can be found on a disk by their [marks](mark).
+///
+/// # Panics
+/// If it cannot be written.
+pub fn marked_image(test: &str) -> PathBuf {
+    let mut bytes = vec![0; 4 << 20];
+    for (number, block) in (0..).zip(bytes.chunks_mut(BLOCK_BYTES)) {
+        let mark = mark(number);
+        block[..mark.len()].copy_from_slice(mark.as_bytes());
     }
+    let path = paths::results().join(test).with_extension("marked");
+    fs::write(&path, bytes).expect("it is written");
+    path
 }

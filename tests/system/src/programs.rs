@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use crate::paths;
@@ -23,19 +23,6 @@ pub fn outside_cargo(program: impl AsRef<OsStr>) -> Command {
 /// A command for the file of this name in `scripts/`, run [`outside_cargo`].
 pub fn script(name: &str) -> Command {
     outside_cargo(paths::project().join("scripts").join(name))
-}
-
-/// The image of a released commit, which is built if need be.
-///
-/// # Panics
-/// If it cannot be built.
-pub fn release_image(commit: &str) -> PathBuf {
-    let built = script("lib/release")
-        .arg(commit)
-        .output()
-        .expect("the script starts");
-    assert!(built.status.success(), "{built:?}");
-    String::from_utf8_lossy(&built.stdout).trim().into()
 }
 
 /// Runs a command of the operator's tool.

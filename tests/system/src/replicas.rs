@@ -8,7 +8,7 @@ use std::time::Duration;
 use hearth_client::replicas::SyncState;
 
 use crate::cluster::{BOARDS, Cluster};
-use crate::cluster_disks::{Disks, Format};
+use crate::cluster_disks::{Disks, mark, marked_image};
 use crate::{Guest, Package};
 
 /// The guest of these clusters.
@@ -24,6 +24,32 @@ fn package_of(guest: Guest) -> Package {
 }
 
 impl Cluster {
+    /// Starts a cluster whose guest runs a shell, and has `copies` of a [marked](marked_image) volume. The second board
+    /// fails to read `bad_block`.
+    ///
+    /// # Panics
+    /// If the guest does not come up with its copies in sync.
+    #[track_caller]
+    pub fn with_marked_volume(test: &str, copies: u8, bad_block: Option<u64>) -> Self {
+        let guest = Guest::debian_on("root.ext4", GUEST, "shell").quick();
+        let (image, bad_block) = (marked_image(test), bad_block.map(mark));
+        let disks = Disks {
+            contents: Some(&image),
+            copies: copies.into(),
+            bad_block: bad_block.as_deref(),
+            ..Disks::holding(16)
+        };
+        let cluster = Self::on_disks(
+            test,
+            &package_of(guest.volume_on("data", copies)),
+            640,
+            disks,
+        );
+        cluster.is_in_sync();
+        cluster.wait_for_line(cluster.owner(GUEST), "hearth-guest: vdb has");
+        cluster
+    }
+
     /// A cluster for a guest `db` that has an empty volume of so many MiB on two boards. It runs. Each board has
     /// `memory` MiB.
     ///
@@ -47,12 +73,7 @@ impl Cluster {
         volume: u32,
     ) -> Self {
         let package = with(package_of(guest.volume_on_two("data")));
-        let cluster = Self::on_disks(
-            test,
-            &package,
-            memory,
-            Disks::holding(volume, Format::of_run()),
-        );
+        let cluster = Self::on_disks(test, &package, memory, Disks::holding(volume));
         // Its guest waits for the volume, so the cluster knows which two boards are to have it.
         cluster.wait_for_reason("data is not on alpha and beta yet");
         let size = format!("{volume}M");
@@ -80,17 +101,11 @@ impl Cluster {
     /// # Panics
     /// If it does not come up.
     #[track_caller]
-    pub fn with_replicas_of(
-        test: &str,
-        guest: Guest,
-        memory: u32,
-        image: &Path,
-        format: Format,
-    ) -> Self {
+    pub fn with_replicas_of(test: &str, guest: Guest, memory: u32, image: &Path) -> Self {
         let bytes = fs::metadata(image).expect("an image").len();
         let disks = Disks {
             contents: Some(image),
-            ..Disks::holding(bytes.div_ceil(1 << 20) as u32, format)
+            ..Disks::holding(bytes.div_ceil(1 << 20) as u32)
         };
         let cluster = Self::on_disks(
             test,

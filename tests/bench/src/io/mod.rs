@@ -25,7 +25,7 @@ const LIFE: Duration = Duration::from_secs(900);
 const FRAMES: u32 = 4_096;
 const BLOCKS: u32 = 2_048;
 /// The board's disk and the guest's volume on it, MiB.
-const DISK_MIB: u64 = 80;
+const DISK_MIB: u64 = crate::disk::DISK_BYTES >> 20;
 /// The same as an SD card: the smallest that QEMU takes for one of more than 2 GB.
 const CARD_MIB: u64 = 4096;
 const VOLUME_MIB: u64 = 64;
@@ -268,18 +268,18 @@ struct Disk {
 }
 
 impl Disk {
-    fn blank(name: &str, mib: u64) -> Self {
+    /// The volume is filled, since a pool does not read what was never written.
+    fn new(name: &str, mib: u64) -> Self {
         let path = paths::results().join(name).with_extension("img");
         let file = File::create(&path).expect("a disk");
         file.set_len(mib << 20).expect("a disk");
-        Self { path }
-    }
-
-    /// With the volume in an extent.
-    fn new(name: &str, mib: u64) -> Self {
-        let disk = Self::blank(name, mib);
-        disk.volume(&["init", "--format=extents"]);
-        disk.volume(&["create", "data", "--size", &format!("{VOLUME_MIB}M")]);
+        let (disk, data) = (Self { path }, crate::disk::filling(VOLUME_MIB));
+        disk.volume(&["init"]);
+        disk.volume(&[
+            "create",
+            "data",
+            &format!("--from={}", data.path().display()),
+        ]);
         disk
     }
 

@@ -41,7 +41,7 @@ const DISK_TURNS: usize = 3;
 const NETWORK_SECONDS: u32 = 2;
 const DISK_SECONDS: u32 = 1;
 /// The board's disk and the volume on it, MiB.
-const DISK_MIB: u64 = 192;
+const DISK_MIB: u64 = 256;
 const VOLUME_MIB: u64 = 160;
 const VOLUME: &str = "data";
 
@@ -263,9 +263,15 @@ fn word(line: &str, find: impl Fn(&str) -> Option<&str>) -> f64 {
 fn format_disk(path: &Path) -> io::Result<()> {
     fs::write(path, vec![0x5a; (DISK_MIB << 20) as usize])?;
     File::open(path)?.sync_all()?;
+    // A pool does not read what was never written.
+    let data = crate::disk::filling(VOLUME_MIB);
     for words in [
         vec!["init", "--force"],
-        vec!["create", VOLUME, "--size", &format!("{VOLUME_MIB}M")],
+        vec![
+            "create",
+            VOLUME,
+            &format!("--from={}", data.path().display()),
+        ],
     ] {
         let output = Command::new(paths::tool())
             .args(["volume", words[0]])

@@ -42,18 +42,14 @@ pub const CLUSTER: Workload = workload("cluster", ALL_BUT_DMA, cluster);
 /// A guest sends and receives frames through the GENET driver.
 pub const GENET: Workload = workload("genet", &["dma"], genet);
 /// A guest writes and reads a volume in a pool on an SD card with ADMA2.
-pub const SD_POOL: Workload = workload("sd_pool", &["dma"], |run| sd_card(run, "pool"));
-/// The same with extents, where the controller accesses the guest's own memory.
-pub const SD_EXTENTS: Workload = workload("sd_extents", &["dma"], |run| sd_card(run, "extents"));
+pub const SD_POOL: Workload = workload("sd_pool", &["dma"], sd_card);
 /// A guest writes and reads a volume in a pool on a USB disk, whose controller reaches all memory.
-pub const USB_POOL: Workload = workload("usb_pool", &["dma"], |run| usb_disk(run, "pool", 1 << 32));
-/// The same with extents, and a controller that reaches so little that most data is bounced.
-pub const USB_EXTENTS: Workload = workload("usb_extents", &["dma"], |run| {
-    usb_disk(run, "extents", 16 << 20)
-});
+pub const USB_POOL: Workload = workload("usb_pool", &["dma"], |run| usb_disk(run, 1 << 32));
+/// The same with a controller that reaches so little that most data is bounced.
+pub const USB_BOUNCED: Workload = workload("usb_bounced", &["dma"], |run| usb_disk(run, 16 << 20));
 
 /// All workloads.
-pub const WORKLOADS: [Workload; 10] = [
+pub const WORKLOADS: [Workload; 9] = [
     LIFECYCLE,
     RASPI4B,
     DEBIAN,
@@ -61,9 +57,8 @@ pub const WORKLOADS: [Workload; 10] = [
     CLUSTER,
     GENET,
     SD_POOL,
-    SD_EXTENTS,
     USB_POOL,
-    USB_EXTENTS,
+    USB_BOUNCED,
 ];
 
 impl Run {
@@ -98,14 +93,12 @@ impl Run {
 struct Disk(String);
 
 impl Disk {
-    fn new(run: &Run, size: &str, format: &str) -> Self {
+    fn new(run: &Run, size: &str) -> Self {
         let path: PathBuf = paths::results().join(&run.name).with_extension("img");
         // A run that was killed has left its disk.
         let _ = fs::remove_file(&path);
         let disk = Self(path.display().to_string());
-        hearth(&[
-            "volume", "init", &disk.0, "--size", size, "--format", format,
-        ]);
+        hearth(&["volume", "init", &disk.0, "--size", size]);
         disk
     }
 
@@ -185,7 +178,7 @@ fn debian(run: &Run) {
 }
 
 fn firmware(run: &Run) {
-    let disk = Disk::new(run, "256M", "pool");
+    let disk = Disk::new(run, "256M");
     disk.create("root", &path_option("from", &uefi::small_disk()));
     disk.create("root-efivars", "--size=1M");
     let virtio = disk
@@ -242,9 +235,9 @@ fn genet(run: &Run) {
     board.power_off();
 }
 
-fn sd_card(run: &Run, format: &str) {
+fn sd_card(run: &Run) {
     // The smallest that QEMU takes for an SDHC card. It is full of holes.
-    let disk = Disk::new(run, "4G", format);
+    let disk = Disk::new(run, "4G");
     disk.create("data", "--size=16M");
     let card = disk.arguments("-device sdhci-pci,sd-spec-version=3 -device sd-card,drive=disk");
     let guest = Guest::bare_metal("io", 1).with("blocks=512").volume("data");
@@ -255,8 +248,8 @@ fn sd_card(run: &Run, format: &str) {
     hearth(&["volume", "check", &disk.0]);
 }
 
-fn usb_disk(run: &Run, format: &str, reach: u64) {
-    let disk = Disk::new(run, "256M", format);
+fn usb_disk(run: &Run, reach: u64) {
+    let disk = Disk::new(run, "256M");
     disk.create("data", "--size=16M");
     let devices = disk.arguments(
         "-device qemu-xhci,addr=1 -device usb-hub,port=1 -device usb-storage,drive=disk,serial=ours,port=1.1 \

@@ -38,7 +38,7 @@ fn a_control_is_caught() {
 
 #[test]
 fn the_drivers_of_a_raspberry_pi_break_no_rule() {
-    for workload in [silicon::RASPI4B, silicon::GENET, silicon::SD_EXTENTS] {
+    for workload in [silicon::RASPI4B, silicon::GENET, silicon::SD_POOL] {
         has_no_violation(workload);
     }
 }
@@ -46,7 +46,7 @@ fn the_drivers_of_a_raspberry_pi_break_no_rule() {
 #[test]
 fn a_usb_disk_breaks_no_rule() {
     has_no_violation(silicon::USB_POOL);
-    has_no_violation(silicon::USB_EXTENTS);
+    has_no_violation(silicon::USB_BOUNCED);
 }
 
 #[test]

@@ -45,7 +45,7 @@ fn events_have_their_time_and_it_does_not_go_back_when_all_boards_restart() {
     for board in BOARDS {
         // One of an earlier run is made anew.
         let _ = std::fs::remove_file(disk(board));
-        cluster.good(&["volume", "init", &disk(board), "--size", "8M"]);
+        cluster.good(&["volume", "init", &disk(board), "--size", "64M"]);
     }
     let options = ["--smp", "1", "--memory", "512", "--folder", "lab"];
     let disks = disk("{board}");

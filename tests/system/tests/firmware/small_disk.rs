@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use system::cluster::BOARDS;
-use system::cluster_disks::{Disks, Format};
+use system::cluster_disks::Disks;
 use system::console::Console;
 use system::replicas::GUEST;
 use system::uefi::{self, path_option};
@@ -60,7 +60,7 @@ fn with_small_disk(guest: Guest) -> Guest {
 #[test]
 fn a_disk_image_boots_and_keeps_its_variables_through_a_migration_and_a_failover() {
     let package = Package::default().on(&BOARDS);
-    let cluster = &Cluster::on_disks("firmware", &package, 512, Disks::holding(128, Format::Pool));
+    let cluster = &Cluster::on_disks("firmware", &package, 512, Disks::holding(128));
     let image = path_option("image", &uefi::small_disk());
     cluster.good(&[
         "guest",

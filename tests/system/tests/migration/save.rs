@@ -389,7 +389,7 @@ fn a_renamed_guest_of_a_new_cluster_goes_on_from_the_file() {
     let cluster = Cluster::new(test, &Package::of([guest]).on(&BOARDS));
     fs::write(&image, vec![7; 70_000]).expect("an image");
     let board = system::paths::image().display().to_string();
-    let options = ["--disk-size=32M", "--smp=1", "--memory=512"];
+    let options = ["--disk-size=64M", "--smp=1", "--memory=512"];
     let up = [&["up", "--folder=lab", "--image", &board], &options[..]].concat();
     cluster.good(&up);
     cluster.wait_for_line("alpha", "[former] COUNT 5");

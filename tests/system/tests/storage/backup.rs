@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use system::cluster::BOARDS;
-use system::cluster_disks::{Disks, Format};
+use system::cluster_disks::Disks;
 use system::console::Console;
 use system::replicas::{GUEST, WHOLE};
 use system::{Cluster, Guest, Package, paths, saw, seed};
@@ -19,7 +19,7 @@ const TRIAL_LINE: &str = "trial_line = 'starts it again'";
 fn start(test: &str) -> (Cluster, Console) {
     let guest = Guest::debian_on("fio.ext4", GUEST, "shell").quick().nic();
     let guest = guest.with_volumes_on("alpha").volume_on("data", 2);
-    let cluster = Cluster::with_volume(test, guest, 768, 32, Disks::holding(128, Format::Pool));
+    let cluster = Cluster::with_volume(test, guest, 768, 32, Disks::holding(128));
     let shell = Console::of_shell(&cluster, GUEST);
     cluster.is_in_sync();
     (cluster, shell)
@@ -174,7 +174,7 @@ fn a_backup_follows_a_discard_a_rollback_a_migration_a_forced_copy_and_a_reform(
         cluster.run(&reform)
     );
     for board in others {
-        cluster.gets_disk(board, Disks::holding(128, Format::Pool));
+        cluster.gets_disk(board, Disks::holding(128));
         cluster.good(&["lab", "restart", board]);
     }
     // The other copy is gone, so only the operator can say that this one counts.
@@ -216,7 +216,7 @@ fn a_backup_goes_to_s3_and_comes_back() {
         "backup_s3",
         &Package::of([guest]).on(&BOARDS),
         512,
-        Disks::holding(64, Format::Pool),
+        Disks::holding(64),
     );
     let (data, image) = (
         cluster.folder().join("s3"),

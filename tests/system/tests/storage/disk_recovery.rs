@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::json;
 use system::cluster::BOARDS;
-use system::cluster_disks::{Disks, Format};
+use system::cluster_disks::Disks;
 use system::monitor::Monitor;
 use system::programs::hearth;
 use system::replicas::{GUEST, WHOLE};
@@ -23,12 +23,12 @@ const RECOVERED: &str = "the disk had failed and is in use again";
 fn start(monitor: &Monitor) -> Writer {
     let package = Package::of([Writer::guest().volume_on_two("data").named(GUEST)]);
     let cluster = Cluster::new(NAME, &package.on(&BOARDS).patient(FAILOVER_TIMEOUT_MS));
-    cluster.gets_disk("alpha", Disks::holding(128, Format::Pool));
+    cluster.gets_disk("alpha", Disks::holding(128));
     let card = cluster.disk("beta").image();
     // There may be none yet.
     let _ = fs::remove_file(&card);
     // This is the smallest size that QEMU takes for an SDHC card. The file is sparse.
-    hearth(&["volume", "init", &card, "--size=4G", Format::Pool.option()]);
+    hearth(&["volume", "init", &card, "--size=4G"]);
     let arguments = [
         cluster.disk("alpha").arguments("alpha", None),
         [&pi::lab_arguments(NAME, &card)[..], &monitor.arguments()].concat(),

@@ -21,7 +21,7 @@ impl Disk {
         // An earlier run that was killed may have left one.
         let _ = fs::remove_file(&path);
         let disk = Self(path);
-        hearth(&["volume", "init", disk.path(), "--size", "96M"]);
+        hearth(&["volume", "init", disk.path(), "--size", "128M"]);
         hearth(&["volume", "create", disk.path(), "data", "--size", "64M"]);
         disk
     }

@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 use system::cluster::BOARDS;
-use system::cluster_disks::{Disks, Format};
+use system::cluster_disks::Disks;
 use system::console::Console;
 use system::replicas::{GUEST, WHOLE};
 use system::{Cluster, Guest, Package, json, paths, seed};
@@ -15,7 +15,7 @@ const MIB: u64 = 1 << 20;
 fn start(test: &str, copies: u8) -> (Cluster, Console) {
     let guest = Guest::debian_on("fio.ext4", GUEST, "shell").quick();
     let guest = guest.with_volumes_on("alpha").volume_on("data", copies);
-    let cluster = Cluster::with_volume(test, guest, 768, 32, Disks::holding(96, Format::Pool));
+    let cluster = Cluster::with_volume(test, guest, 768, 32, Disks::holding(96));
     let shell = Console::of_shell(&cluster, GUEST);
     if copies > 1 {
         cluster.is_in_sync();
@@ -103,7 +103,7 @@ fn an_encrypted_volume_is_replicated_by_the_second_core_through_a_move_and_a_pow
     let package = Package::of([guest.named(GUEST)]).on(&BOARDS).encrypted();
     let disks = Disks {
         cores: 2,
-        ..Disks::holding(96, Format::Pool)
+        ..Disks::holding(96)
     };
     let cluster = &Cluster::on_disks("pool_encrypted", &package, 768, disks);
     cluster.good(&["drill", "until", GUEST, "--led", "--members", "3"]);
@@ -186,12 +186,7 @@ fn a_replicated_volume_is_trimmed_and_grows_under_its_file_system() {
 fn a_guest_boots_from_a_template_and_its_clone_goes_its_own_way() {
     let idle = || Guest::bare_metal("answer", 1).nic();
     let package = Package::of([idle()]).on(&BOARDS);
-    let cluster = &Cluster::on_disks(
-        "pool_clones",
-        &package,
-        1024,
-        Disks::holding(256, Format::Pool),
-    );
+    let cluster = &Cluster::on_disks("pool_clones", &package, 1024, Disks::holding(256));
     cluster.settles("answer");
     cluster.good(&[
         "image",

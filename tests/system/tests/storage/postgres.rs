@@ -9,7 +9,7 @@ use std::thread;
 
 use system::client::Connection;
 use system::cluster::BOARDS;
-use system::cluster_disks::{Disks, Format};
+use system::cluster_disks::Disks;
 use system::postgres::Session;
 use system::programs::{fsck, hearth};
 use system::replicas::{GUEST, WHOLE};
@@ -203,10 +203,10 @@ struct Scene {
 }
 
 impl Scene {
-    fn new(test: &str, format: Format) -> Self {
+    fn new(test: &str) -> Self {
         let guest = Guest::debian_on("postgres.ext4", GUEST, "postgres");
         let guest = guest.quick().with("hearth.ip=10.7.0.11/24").nic();
-        let cluster = Cluster::with_replicas_of(test, guest, 768, &database(), format);
+        let cluster = Cluster::with_replicas_of(test, guest, 768, &database());
         let forward = cluster.good(&["lab", "forward", "127.0.0.1:0", "10.7.0.11:5432"]);
         let mut scene = Self {
             forward,
@@ -331,7 +331,7 @@ fn what_postgresql_has_committed_outlives_its_boards() {
     let kills = campaign::kills(1);
     let both = kills / BOTH_EVERY;
     let power_cuts = both.div_ceil(2) as u64;
-    let mut scene = Scene::new(name, Format::of_run());
+    let mut scene = Scene::new(name);
     scene.cluster.is_in_sync();
     for _ in 0..kills {
         scene.outlives(Loss::Owner);
@@ -365,7 +365,7 @@ fn what_postgresql_has_committed_outlives_its_boards() {
 fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
     let name = "postgres_protected";
     let kills = campaign(PROTECTED.0, PROTECTED.1);
-    let mut scene = Scene::new(name, Format::of_run());
+    let mut scene = Scene::new(name);
     let mut session = Session::new(scene.connects()).expect("a session");
     let (cluster, client, seed) = (&scene.cluster, &mut scene.client, scene.seed);
     cluster.good(&["protect", GUEST, "--on", "--no-wait"]);
@@ -392,7 +392,7 @@ fn the_clients_of_a_protected_postgresql_notice_a_pause_and_no_more() {
 /// A snapshot keeps what PostgreSQL overwrites, and other volumes leave no space for that.
 #[test]
 fn postgresql_waits_on_full_pools_and_loses_nothing() {
-    let mut scene = Scene::new("postgres_full", Format::Pool);
+    let mut scene = Scene::new("postgres_full");
     let mut session = Session::new(scene.connects()).expect("a session");
     let (cluster, client) = (&scene.cluster, &mut scene.client);
     cluster.is_in_sync();
@@ -429,7 +429,7 @@ fn postgresql_waits_on_full_pools_and_loses_nothing() {
 
 #[test]
 fn postgresql_is_backed_up_under_load_and_comes_up_on_a_new_cluster() {
-    let mut scene = Scene::new("postgres_backup", Format::Pool);
+    let mut scene = Scene::new("postgres_backup");
     let mut session = Session::new(scene.connects()).expect("a session");
     scene.cluster.is_in_sync();
     scene.cluster.gets_repository("");
@@ -450,7 +450,7 @@ fn postgresql_is_backed_up_under_load_and_comes_up_on_a_new_cluster() {
     } = scene;
     drop((session, cluster));
 
-    let disks = Disks::holding(96, Format::Pool);
+    let disks = Disks::holding(96);
     let new = Cluster::on_disks(
         "postgres_restored",
         &Package::default().on(&BOARDS),

@@ -4,32 +4,26 @@
 use std::fs;
 use std::time::Duration;
 
-use hearth_client::volumes::CheckReport;
 use system::campaign::{campaign, kills, some};
 use system::cluster::BOARDS;
-use system::cluster_disks::{Disks, Format};
+use system::cluster_disks::{Disks, mark};
 use system::replicas::{GUEST, WHOLE};
 use system::writer::Writer;
-use system::{Cluster, Guest, json, saw, seed};
+use system::{Cluster, Guest, saw, seed};
 
 /// Of the volume, and of a board, MiB.
 const VOLUME: u32 = 32;
 const MEMORY: u32 = 640;
 
 /// Disks with space for four volumes.
-fn disks(format: Format) -> Disks<'static> {
-    Disks::holding(4 * VOLUME, format)
-}
-
-/// Disks on which a test knows where each block of a volume lies.
-fn extents() -> Disks<'static> {
-    Disks::holding(16, Format::Extents)
+fn disks() -> Disks<'static> {
+    Disks::holding(4 * VOLUME)
 }
 
 /// Its volume has these keys, too.
-fn writer(name: &str, keys: &str, format: Format) -> Writer {
+fn writer(name: &str, keys: &str) -> Writer {
     let guest = Writer::guest().volume_on_two("data").key_of_device(keys);
-    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, disks(format));
+    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, disks());
     let writer = Writer { cluster };
     writer.settles();
     writer
@@ -87,7 +81,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
     let name = "replicas_three";
     let guest = Writer::guest().volume_on("data", 3);
     let guest = guest.key_of_device("min_copies = 2");
-    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, disks(Format::of_run()));
+    let cluster = Cluster::with_volume(name, guest, MEMORY, VOLUME, disks());
     let (writer, kills) = (Writer { cluster }, kills(1));
     let cluster = &writer.cluster;
     let compared = || cluster.printed_by_guest(" KiB that were sent, and ");
@@ -153,11 +147,7 @@ fn a_volume_on_three_boards_keeps_two_copies_when_its_owner_is_lost() {
 /// Nobody gives an order. The guest may not go on with one copy, and waits for the new one.
 #[test]
 fn a_lost_copy_is_made_anew_by_itself() {
-    let writer = writer(
-        "replicas_lost",
-        "min_copies = 2\nreplace_after = 8",
-        Format::of_run(),
-    );
+    let writer = writer("replicas_lost", "min_copies = 2\nreplace_after = 8");
     let [owner, other] = first_two(&writer.cluster);
     writer.bears(|cluster| {
         cluster.good(&["lab", "kill", other]);
@@ -169,19 +159,22 @@ fn a_lost_copy_is_made_anew_by_itself() {
         assert_eq!(writer.flushes(), flushes, "it goes on with one copy");
         cluster.wait_for_reason(&format!("in sync on {owner} and gamma"));
     });
-    // The next disk of that board is too small, so the first board has its turn again.
+    // The next disk of that board is too full, so the first board has its turn again.
     writer.bears(|cluster| {
         cluster.good(&["lab", "restart", other]);
         cluster.settles(GUEST);
         cluster.good(&["lab", "kill", "gamma"]);
-        cluster.gets_disk("gamma", Disks::holding(0, Format::Extents));
+        cluster.gets_disk("gamma", Disks::holding(0));
+        let disk = cluster.disk("gamma");
+        cluster.good(&["volume", "create", &disk.image(), "filler", "--size=16M"]);
+        disk.is_ready();
         cluster.good(&["lab", "restart", "gamma"]);
         cluster.wait_for_reason("in sync on alpha and beta");
     });
     // That one's has room, and no volume.
     writer.bears(|cluster| {
         cluster.good(&["lab", "kill", other]);
-        cluster.gets_disk(other, disks(Format::of_run()));
+        cluster.gets_disk(other, disks());
         cluster.good(&["lab", "restart", other]);
         cluster.wait_for_line(other, "disk: volume data is made");
     });
@@ -197,7 +190,7 @@ fn a_lost_copy_is_made_anew_by_itself() {
 /// board is lost.
 #[test]
 fn a_copy_in_trouble_costs_no_write() {
-    let writer = writer("replicas_trouble", "patience = 2", Format::of_run());
+    let writer = writer("replicas_trouble", "patience = 2");
     let troubles: [fn(&Cluster, &str); 3] = [
         |cluster, other| {
             cluster.good(&["lab", "faults", other, "--from", "--cut"]);
@@ -213,7 +206,7 @@ fn a_copy_in_trouble_costs_no_write() {
         },
         |cluster, other| {
             cluster.good(&["lab", "kill", other]);
-            cluster.gets_disk(other, disks(Format::of_run()));
+            cluster.gets_disk(other, disks());
             cluster.good(&["lab", "faults", other, "--to", "--rate", "10mbit"]);
             cluster.good(&["lab", "restart", other]);
             cluster.wait_for_reason(" % done");
@@ -234,7 +227,7 @@ fn a_copy_in_trouble_costs_no_write() {
 }
 
 /// Its memory and its volume are of one moment, so its file system stays sound.
-fn goes_back_to_its_file(writer: &Writer, format: Format) {
+fn goes_back_to_its_file(writer: &Writer) {
     let cluster = &writer.cluster;
     writer.bears(|it| drop(it.good(&["guest", "save", GUEST, "--force"])));
     let restore = ["guest", "restore", GUEST, "--from", "db.hearth", "--force"];
@@ -247,20 +240,15 @@ fn goes_back_to_its_file(writer: &Writer, format: Format) {
     let listed = cluster.good(&["volume", "list"]);
     let has = |name| listed.contains(name);
     assert!(!has("saving") && !has("restoring"), "{listed}");
-    let kept = match format {
-        Format::Pool => cluster
-            .good(&["guest", "snapshot", GUEST, "--list"])
-            .contains("before-restore-1"),
-        Format::Extents => has("data-before-1"),
-    };
-    assert!(kept, "{listed}");
+    let snapshots = cluster.good(&["guest", "snapshot", GUEST, "--list"]);
+    assert!(snapshots.contains("before-restore-1"), "{snapshots}");
     fs::remove_file(cluster.folder().join("db.hearth")).expect("it was made");
 }
 
 #[test]
 fn a_guest_is_saved_from_its_pools_and_restored_to_them() {
-    let writer = writer("replicas_saved_pool", "", Format::Pool);
-    goes_back_to_its_file(&writer, Format::Pool);
+    let writer = writer("replicas_saved_pool", "");
+    goes_back_to_its_file(&writer);
     writer.settles();
     let [owner, _] = first_two(&writer.cluster);
     writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
@@ -269,24 +257,12 @@ fn a_guest_is_saved_from_its_pools_and_restored_to_them() {
 }
 
 #[test]
-fn a_guest_is_saved_with_its_copies_and_they_grow() {
-    let writer = writer("replicas_saved", "", Format::Extents);
-    goes_back_to_its_file(&writer, Format::Extents);
-    writer.settles();
-    let [owner, _] = first_two(&writer.cluster);
-    writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
-    writer.cluster.good(&["lab", "restart", owner]);
-    writer.settles();
+fn a_copy_that_was_away_grows_by_itself() {
+    let writer = writer("replicas_grown", "");
     let cluster = &writer.cluster;
-    // The one copy has to go to another place for it. The other one's board is away, and has it grow by itself.
     let [owner, other] = first_two(cluster);
-    cluster.good(&["volume", "remove", "data-before-1", "--yes"]);
-    cluster.good(&[
-        "volume", "create", "behind", "--size", "33M", "--board", owner,
-    ]);
     writer.bears(|it| _ = it.loses_power(&[other], seed()));
     let grow = ["volume", "grow", "data", "--size", "40M"];
-    assert_eq!(cluster.run(&grow).status.code(), Some(3), "its guest runs");
     writer.outlives(|cluster| {
         cluster.good(&["guest", "stop", GUEST, "--wait"]);
         let said = cluster.good(&grow);
@@ -306,13 +282,7 @@ fn a_guest_is_saved_with_its_copies_and_they_grow() {
 #[test]
 fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
     let guest = Writer::guest().with_volumes_on("alpha").volume("data");
-    let cluster = Cluster::with_volume(
-        "replicas_local",
-        guest,
-        MEMORY,
-        VOLUME,
-        disks(Format::of_run()),
-    );
+    let cluster = Cluster::with_volume("replicas_local", guest, MEMORY, VOLUME, disks());
     let writer = Writer { cluster };
     let cluster = &writer.cluster;
     writer.writes();
@@ -324,7 +294,7 @@ fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
         let said = cluster.good(&["apply", "--dry-run"]);
         assert!(said.contains("matches its configuration"), "{said}");
     }
-    goes_back_to_its_file(&writer, Format::of_run());
+    goes_back_to_its_file(&writer);
     let owner = cluster.owner(GUEST);
     writer.bears(|it| drop(it.good(&["volume", "copies", "data", "2"])));
     writer.outlives(|it| _ = it.loses_power(&[owner], seed()));
@@ -334,117 +304,46 @@ fn a_local_volume_moves_with_its_guest_is_saved_and_gets_a_second_copy() {
 
 #[test]
 fn what_a_disk_cannot_read_or_has_lost_comes_from_the_other_copy() {
-    /// Of the volume, and where that begins on its disks.
-    const SECTOR: u64 = 4_000;
-    const FIRST: u64 = 2_048;
-    /// Blocks that the guest writes as a whole, and in part, and two that it never does.
-    const WHOLE: u64 = 100;
-    const PART: u64 = 200;
-    const UNUSED: [u64; 2] = [300, 301];
-    let guest = Guest::debian_on("root.ext4", GUEST, "shell")
-        .quick()
-        .volume_on_two("data");
-    let cluster = Cluster::with_volume(
-        "replicas_unread",
-        guest,
-        MEMORY,
-        4,
-        Disks {
-            bad_sector: Some(FIRST + SECTOR),
-            ..extents()
-        },
-    );
-    let types = |line: &str, answer: &str| {
-        let owner = cluster.owner(GUEST);
-        cluster.good(&["lab", "type", owner, &format!(r"\x1dn{line}\n")]);
-        cluster.wait_for_line(owner, answer);
-    };
-    cluster.is_in_sync();
-    let [owner, other] = first_two(&cluster);
-    cluster.wait_for_line(owner, "hearth-guest: vdb has");
-    // After two more rounds the block is known to be on both disks, so nobody reads it when the other board is back.
-    for (round, sector) in [(1, SECTOR), (2, WHOLE * 8), (3, 0)] {
-        let write = format!("echo kept $((6 * 7)) | dd of=/dev/vdb seek={sector} conv=fsync");
-        types(
-            &format!("{write}; echo round $(({round}))"),
-            &format!("round {round}"),
-        );
-        cluster.sleep(Duration::from_secs(6));
+    const UNREADABLE: u64 = 500;
+    const DAMAGED: u64 = 100;
+    let cluster = Cluster::with_marked_volume("replicas_unread", 2, Some(UNREADABLE));
+    if cluster.owner(GUEST) != "beta" {
+        cluster.good(&["migrate", GUEST, "--to", "beta", "--wait"]);
     }
-    cluster.good(&["lab", "kill", other]);
-    cluster.wait_for_reason("1 of 2 copies");
-    cluster.good(&["lab", "restart", other]);
-    cluster.is_in_sync();
-    cluster.good(&["migrate", GUEST, "--wait"]);
-    types(
-        &format!("dd if=/dev/vdb skip={SECTOR} count=1 | head -n 1"),
-        "kept 42",
-    );
-    let log = cluster.log(other);
-    assert!(
-        log.contains("is damaged, and was repaired from another copy")
-            && !log.contains("I/O error"),
-        "{log}"
-    );
-
-    // That board has restarted since the block was written, so its disk has kept the checksum.
-    cluster.damages(other, WHOLE);
-    let reads = |block, answer: &str, wanted: &str| {
-        let line = format!(
-            "echo {answer} $(dd if=/dev/vdb bs=4096 skip={block} count=1 | tr -d '\\\\0' | wc -c)"
-        );
-        types(&line, &format!("{answer} {wanted}"));
-    };
-    reads(WHOLE, "it has", "8");
+    reads_mark(&cluster, UNREADABLE);
+    cluster.wait_for_line("beta", "is damaged, and was repaired from another copy");
+    cluster.damages_blocks_with("beta", &mark(DAMAGED));
+    reads_mark(&cluster, DAMAGED);
     cluster.wait_for_line(
-        other,
+        "beta",
         "409600 of volume data is damaged, and was repaired from another copy",
     );
-    let check = |more: &[&str]| {
-        let said = cluster.run(&[&["volume", "check", "data", "--json"], more].concat());
-        let report: CheckReport = json::parse(said.stdout);
-        [
-            report.differing_blocks,
-            report.right_blocks,
-            report.wrong_blocks,
-        ]
-    };
-    assert_eq!(check(&[]), [0, 0, 0]);
+    let log = cluster.log("beta");
+    assert!(!log.contains("I/O error"), "{log}");
+    cluster.good(&["volume", "check", "data"]);
+}
 
-    let write = format!(
-        "dd if=/dev/zero of=/dev/vdb bs=4096 count=1 oflag=direct,seek_bytes seek={} conv=fsync",
-        PART * 4096 + 512
-    );
-    types(&format!("{write} && echo round $((4))"), "round 4");
-    cluster.damages(other, UNUSED[0]);
-    cluster.damages(owner, UNUSED[1]);
-    cluster.damages(owner, PART);
-    assert_eq!(check(&[]), [3, 2, 0]);
-    assert_eq!(check(&["--repair"]), [1, 0, 0]);
-    reads(UNUSED[0], "and that", "0");
-    assert_eq!(check(&[]), [0, 0, 0]);
+/// Has the guest read a block of its marked volume.
+fn reads_mark(cluster: &Cluster, block: u64) {
+    let owner = cluster.owner(GUEST);
+    let read =
+        format!(r"\x1dndd if=/dev/vdb bs=4096 skip={block} count=1 iflag=direct | head -n 1\n");
+    cluster.good(&["lab", "type", owner, &read]);
+    cluster.wait_for_line(owner, mark(block).trim());
 }
 
 #[test]
 fn a_block_that_two_disks_have_lost_comes_from_the_third() {
     const BLOCK: u64 = 100;
-    let guest = Guest::debian_on("root.ext4", GUEST, "shell")
-        .quick()
-        .volume_on("data", 3);
-    let cluster = Cluster::with_volume("replicas_third", guest, MEMORY, 4, extents());
-    cluster.is_in_sync();
+    let cluster = Cluster::with_marked_volume("replicas_third", 3, None);
     let owner = cluster.owner(GUEST);
-    cluster.wait_for_line(owner, "hearth-guest: vdb has");
     let others: Vec<_> = BOARDS.into_iter().filter(|it| *it != owner).collect();
     let check =
         || String::from_utf8(cluster.run(&["volume", "check", "data"]).stdout).expect("text");
-    cluster.damages(owner, BLOCK);
-    cluster.damages(others[0], BLOCK);
-    let read = format!(
-        r"\x1dnecho it has $(dd if=/dev/vdb bs=4096 skip={BLOCK} count=1 | tr -d '\\0' | wc -c) bytes\n"
-    );
-    cluster.good(&["lab", "type", owner, &read]);
-    cluster.wait_for_line(owner, "it has 0 bytes");
+    for board in [owner, others[0]] {
+        cluster.damages_blocks_with(board, &mark(BLOCK));
+    }
+    reads_mark(&cluster, BLOCK);
     let found = check();
     assert!(
         found.contains(&format!("the disk of {} had lost 4 KiB", others[0])),
@@ -462,7 +361,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
     let guest = Guest::debian_on("root.ext4", GUEST, "shell")
         .quick()
         .volume_on_two("data");
-    let cluster = Cluster::with_volume("replicas_good_copy", guest, MEMORY, 4, extents());
+    let cluster = Cluster::with_volume("replicas_good_copy", guest, MEMORY, 4, Disks::holding(16));
     let starts = || BOARDS.map(|it| cluster.log(it).matches("hearth-guest: vdb has").count());
     let restarts = |trouble: &dyn Fn()| {
         let before = starts();
@@ -507,7 +406,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
     restarts(&|| {
         all("kill");
         fs::copy(&card, &standby).expect("it is copied");
-        cluster.damages(owner, BLOCK);
+        cluster.damages_blocks_with(owner, "old\n");
         all("restart");
     });
     cluster.is_in_sync();
@@ -531,7 +430,7 @@ fn the_good_copy_wins_after_a_power_cut_and_over_an_old_card() {
     let [owner, other] = first_two(&cluster);
     cluster.good(&["lab", "kill", other]);
     cluster.wait_for_reason("1 of 2 copies");
-    cluster.damages(owner, BLOCK);
+    cluster.damages_blocks_with(owner, "new\n");
     reads("alone", "");
     cluster.good(&["lab", "restart", other]);
     cluster.is_in_sync();

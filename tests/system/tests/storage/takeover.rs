@@ -1,103 +1,67 @@
-//! Disks with extents become pools under a guest that writes. In a long run, release `d9584c5` has written them.
+//! A booting board converts the extents that release `d9584c5` has written.
 
-use std::fs;
+use std::fs::{self, File};
+use std::process::Command;
+use std::time::Duration;
 
-use system::cluster::BOARDS;
-use system::cluster_disks::{Disks, Format};
-use system::programs::release_image;
-use system::replicas::{GUEST, WHOLE};
-use system::writer::Writer;
-use system::{Cluster, campaign, json, paths, saw, seed};
+use system::disk::Disk;
+use system::programs::hearth;
+use system::{Board, Guest, Machine, Package, paths, saw};
 
-fn export(cluster: &Cluster, volume: &str) -> Vec<u8> {
-    cluster.good(&["volume", "export", volume, "out.img", "--force"]);
-    fs::read(cluster.folder().join("out.img")).expect("it was written")
+const NAME: &str = "takeover";
+const LIMIT: Duration = Duration::from_secs(240);
+/// The stored disk has 32 MiB, and a pool needs more.
+const DISK_BYTES: u64 = 128 << 20;
+
+fn stored_disk() -> Disk {
+    let disk = Disk::of(&paths::results(), NAME);
+    let image = File::create(disk.image()).expect("a file");
+    let stored = paths::project().join("tests/releases/d9584c5/alpha.img.xz");
+    let mut xz = Command::new("xz");
+    xz.arg("-dc")
+        .arg(stored)
+        .stdout(image.try_clone().expect("a descriptor"));
+    assert!(xz.status().expect("xz started").success());
+    image.set_len(DISK_BYTES).expect("a larger file");
+    disk.is_ready();
+    disk
 }
 
-fn upgrades(writer: &Writer) {
-    let image = format!("--image={}", paths::image().display());
-    for board in BOARDS {
-        writer.bears(|cluster| {
-            cluster.good(&["drain", board, "--wait", "--timeout=120"]);
-            cluster.loses_power(&[board], seed());
-            cluster.good(&["lab", "restart", board, &image]);
-            cluster.is_in_sync();
-            cluster.settles(GUEST);
-            cluster.good(&["undrain", board]);
-        });
-        writer.settles();
-    }
+/// Boots a board until its guest has its volume.
+fn boot(disk: &Disk) -> Board {
+    let guest = Guest::bare_metal("io", 1).with("blocks=16").volume("data");
+    let package = Package::of([guest]).pack(NAME);
+    let modern = ["-global", "virtio-mmio.force-legacy=false"].map(String::from);
+    let arguments = [&modern[..], &disk.arguments(NAME, None)].concat();
+    let mut board = Board::boot_with(NAME, Machine::virt(1), Some(&package), &arguments);
+    board.expect("IO ready", LIMIT);
+    board
+}
+
+fn export(disk: &Disk) -> Vec<u8> {
+    let file = format!("{}.data", disk.image());
+    hearth(&["volume", "export", &disk.image(), "data", &file, "--force"]);
+    fs::read(file).expect("it was written")
+}
+
+/// Only a disk with a pool can be checked.
+fn has_sound_pool(disk: &Disk) -> bool {
+    let mut check = Command::new(paths::tool());
+    let output = check.args(["volume", "check", &disk.image()]).output();
+    output.expect("hearth started").status.success()
 }
 
 #[test]
-fn extents_become_pools_though_the_power_fails_half_way() {
-    let name = "takeover";
-    let release = campaign(None, Some("d9584c5")).map(release_image);
-    let disks = Disks {
-        release: release.as_deref(),
-        ..Disks::holding(240, Format::Extents)
-    };
-    let cluster = Cluster::with_volume(name, Writer::guest().volume_on_two("data"), 640, 32, disks);
-    let writer = Writer { cluster };
-    let cluster = &writer.cluster;
-    writer.settles();
-    cluster.good(&["volume", "snapshot", "data", "monday"]);
-    let monday = export(cluster, "monday");
-    if release.is_some() {
-        assert_eq!(
-            cluster.run(&["volume", "convert", "--yes"]).status.code(),
-            Some(3),
-            "the boards are old"
-        );
-        upgrades(&writer);
-    }
+fn extents_become_a_pool_though_the_power_fails_half_way() {
+    let disk = stored_disk();
+    let before = export(&disk);
+    // This kills the board.
+    drop(boot(&disk));
+    let requests = disk.requests_before(b"HEARTHLB");
+    disk.rewinds_to(requests / 2);
+    assert!(!has_sound_pool(&disk) && export(&disk) == before);
 
-    let disk = cluster.disk("alpha");
-    cluster.good(&["drain", "alpha", "--wait", "--timeout=120"]);
-    cluster.good(&["volume", "convert", "--board=alpha", "--yes"]);
-    cluster.good(&["lab", "kill", "alpha"]);
-    // The conversion lies between the board's request to itself and the pool's labels.
-    let [request, labels] = [b"HEARTHCV", b"HEARTHLB"].map(|magic| disk.requests_before(magic));
-    disk.rewinds_to(request.midpoint(labels));
-    let offline = cluster.good(&["volume", "list", &disk.image(), "--json"]);
-    assert_eq!(json::field::<String>(offline, "/format"), "extents");
-    cluster.good(&["lab", "restart", "alpha"]);
-    cluster.good(&["undrain", "alpha"]);
-    writer.settles();
-    assert_eq!(
-        cluster.listed_disk("alpha")["format"],
-        "pool",
-        "the board tries again by itself"
-    );
-
-    writer.bears(|it| _ = it.good(&["volume", "convert", "--yes"]));
-    for (index, board) in BOARDS.iter().enumerate() {
-        assert_eq!(cluster.listed_disk(board)["format"], "pool");
-        let key = format!("/boards/{index}/storage/unverified_bytes");
-        let is_summed = || json::field::<u64>(cluster.run(&["status", "--json"]).stdout, &key) == 0;
-        assert!(
-            cluster.until(WHOLE, is_summed),
-            "{}",
-            cluster.good(&["status"])
-        );
-    }
-    assert!(
-        export(cluster, "monday") == monday,
-        "the snapshot has changed"
-    );
-    writer.settles();
-    cluster.good(&["guest", "snapshot", GUEST, "converted"]);
-    let files = writer.outlives(|cluster| {
-        cluster.loses_power(&BOARDS, seed());
-        BOARDS
-            .iter()
-            .for_each(|it| _ = cluster.good(&["lab", "restart", it]));
-    });
-    writer.settles();
-    fs::remove_file(cluster.ends_with_equal_copies()).expect("it was made");
-    saw!(
-        name,
-        "the power failed after half of {} requests; {files} files are on both pools",
-        labels - request
-    );
+    boot(&disk).power_off();
+    assert!(has_sound_pool(&disk) && export(&disk) == before);
+    saw!(NAME, "the power failed after half of {requests} requests");
 }

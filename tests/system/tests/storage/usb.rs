@@ -19,19 +19,14 @@ struct Disk {
 }
 
 impl Disk {
-    fn new(test: &'static str, size: &str, format: &str) -> Self {
+    fn with_pool(test: &'static str) -> Self {
         let path = paths::results().join(test).with_extension("img");
         // A run that was killed has left its disk.
         let _ = fs::remove_file(&path);
         let path = path.display().to_string();
-        hearth(&["volume", "init", &path, "--size", size, "--format", format]);
+        hearth(&["volume", "init", &path, "--size=256M"]);
+        hearth(&["volume", "create", &path, "data", "--size=8M"]);
         Self { test, path }
-    }
-
-    fn with_pool(test: &'static str) -> Self {
-        let disk = Self::new(test, "256M", "pool");
-        hearth(&["volume", "create", &disk.path, "data", "--size=8M"]);
-        disk
     }
 
     /// Boots a board with this disk as the drive `disk`, and a guest that has the volume `data`.
@@ -89,21 +84,20 @@ fn a_late_disk_is_found_behind_a_root_port_and_two_hubs() {
 }
 
 #[test]
-fn a_volume_beyond_two_tebibytes_is_written_in_its_place() {
-    const FILLER_GIB: u64 = 2049;
-    let disk = Disk::new("usb_large", "2050G", "extents");
-    hearth(&[
-        "volume",
-        "create",
-        &disk.path,
-        "filler",
-        &format!("--size={FILLER_GIB}G"),
-    ]);
-    hearth(&["volume", "create", &disk.path, "data", "--size=8M"]);
+fn a_sector_beyond_two_tebibytes_is_written_in_its_place() {
+    const BYTES: u64 = 2050 << 30;
+    let disk = Disk::with_pool("usb_large");
+    let file = File::options()
+        .read(true)
+        .write(true)
+        .open(&disk.path)
+        .unwrap();
+    // A board moves the pool's third label to the end of a disk that has become larger.
+    file.set_len(BYTES).unwrap();
     let is_written = || {
-        let (file, mut bytes) = (File::open(&disk.path).unwrap(), vec![0; 32 << 20]);
-        file.read_exact_at(&mut bytes, FILLER_GIB << 30).unwrap();
-        bytes != vec![0; bytes.len()]
+        let mut sector = [0; 512];
+        file.read_exact_at(&mut sector, BYTES - 512).unwrap();
+        sector.windows(8).any(|it| it == b"HEARTHLB")
     };
     assert!(!is_written());
     let devices =

@@ -1,13 +1,11 @@
 //! Volumes of a cluster that runs: made of images, copied while their guest writes, written to files and back.
 
 use std::fs::{self, File};
-use std::os::unix::fs::FileExt as _;
 use std::process::Command;
 use std::time::Duration;
 
 use system::cluster::BOARDS;
-use system::cluster_disks::{Disks, Format};
-use system::disk::Disk;
+use system::cluster_disks::{Disks, mark};
 use system::writer::Writer;
 use system::{Cluster, Guest, Package, paths, saw};
 
@@ -45,7 +43,7 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     let cluster = Cluster::new(name, &Package::of([database("data")]).on(&BOARDS));
     let file = |file: &str| cluster.folder().join(file);
     for board in BOARDS {
-        cluster.gets_disk(board, Disks::holding(240, Format::of_run()));
+        cluster.gets_disk(board, Disks::holding(240));
     }
     let data = File::create(file("data.img")).and_then(|data| data.set_len(DATA));
     data.expect("a file of zeros");
@@ -105,12 +103,8 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
     assert!(same.status.success(), "{same:?}");
     let twice = |name| ["volume", "create", name, "--size", "1M", "--copies", "2"];
     let made = cluster.good(&twice("ahead"));
-    // Of pools, those with the most free space come first. Disks with extents keep their order.
-    let expected = match Format::of_run() {
-        Format::Pool => "on gamma and",
-        Format::Extents => "on alpha and beta",
-    };
-    assert!(made.contains(expected), "{made}");
+    // The pools with the most free space come first.
+    assert!(made.contains("on gamma and"), "{made}");
     let refused = cluster.run(&twice("again"));
     assert_eq!(refused.status.code(), Some(3), "gamma has one: {refused:?}");
 
@@ -165,20 +159,9 @@ fn volumes_are_made_of_images_and_copied_while_their_guest_writes() {
 }
 
 #[test]
-fn no_backup_copies_a_damaged_block_without_a_word() {
-    let guest = Guest::debian_on("root.ext4", "db", "shell")
-        .quick()
-        .volume_on_two("data");
-    let cluster = Cluster::with_volume(
-        "volumes_damage",
-        guest,
-        640,
-        4,
-        Disks::holding(16, Format::Extents),
-    );
-    cluster.is_in_sync();
-    let owner = cluster.owner("db");
-    cluster.wait_for_line(owner, "hearth-guest: vdb has");
+fn no_export_copies_a_damaged_block_without_a_word() {
+    const BLOCK: u64 = 140;
+    let cluster = Cluster::with_marked_volume("volumes_damage", 2, None);
     let fails = |words: &str, code, with: &str| {
         let output = cluster.run(&words.split(' ').collect::<Vec<_>>());
         let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -187,76 +170,23 @@ fn no_backup_copies_a_damaged_block_without_a_word() {
             "{words}: {said}"
         );
     };
-    let exports_zeros = |volume| {
-        cluster.good(&["volume", "export", volume, "out.img", "--force"]);
-        let exported = fs::read(cluster.folder().join("out.img")).expect("it was written");
-        assert!(exported == vec![0; 4 << 20], "{volume} has other bytes");
-    };
-    // The owner's copy is repaired from the other one first.
-    cluster.damages(owner, 130);
     cluster.good(&["volume", "snapshot", "data", "monday"]);
-    exports_zeros("monday");
+    cluster.good(&["guest", "stop", "db", "--wait"]);
 
     // One copy is damaged while the guest is stopped: the other one is read.
-    cluster.good(&["guest", "stop", "db", "--wait"]);
-    cluster.damages(BOARDS[0], 140);
-    exports_zeros("data");
-    let place = "4 KiB at byte 573440 of volume data";
-    fails("status --check", 1, place);
+    cluster.damages_blocks_with(BOARDS[0], &mark(BLOCK));
+    cluster.good(&["volume", "export", "data", "out.img", "--force"]);
+    let exported = fs::read(cluster.folder().join("out.img")).expect("it was written");
+    assert!(exported[BLOCK as usize * 4096..].starts_with(mark(BLOCK).as_bytes()));
 
-    // Both are, and the volume has moved behind its snapshot with its checksums.
-    cluster.damages(BOARDS[1], 140);
+    // Both are, also after the volume has grown, and so is the snapshot that shares the block.
+    for board in &BOARDS[..2] {
+        cluster.damages_blocks_with(board, &mark(120));
+    }
+    let place = "4 KiB at byte 491520 of volume";
     fails("volume export data out.img --force", 3, place);
     cluster.good(&["volume", "grow", "data", "--size", "5M"]);
     fails("volume export data out.img --force", 3, place);
     fails("volume export data out.img --force --salvage", 1, place);
-    cluster.good(&["guest", "start", "db", "--wait"]);
-    let boots = || {
-        BOARDS
-            .map(|it| cluster.log(it))
-            .concat()
-            .matches("hearth-guest: vdb has")
-            .count()
-    };
-    assert!(cluster.until(WHOLE, || boots() > 1));
-    cluster.is_in_sync();
-    let resynced = || cluster.run(&["volume", "check", "data"]).status.code() != Some(3);
-    assert!(cluster.until(WHOLE, resynced));
-    cluster.damages(BOARDS[0], 120);
-    cluster.damages(BOARDS[1], 120);
-    let place = "4 KiB at byte 491520 of volume data";
-    fails("volume snapshot data tuesday", 3, place);
-    fails("guest save db --force", 3, place);
-    fails(
-        "volume snapshot data monday",
-        3,
-        &format!("{owner} has a volume monday"),
-    );
-
-    // The snapshot's checksums outlive a power cut, and so does the table the loss of its first copy.
-    cluster.good(&["lab", "kill", owner]);
-    cluster.damages_volume(owner, "monday", 7);
-    let disk = File::options()
-        .write(true)
-        .open(Disk::of(cluster.folder(), owner).image());
-    disk.and_then(|disk| disk.write_all_at(&[0; 512], 0))
-        .expect("it is written");
-    cluster.good(&["lab", "restart", owner]);
-    cluster.settles("db");
-    fails(
-        "volume export monday out.img --force",
-        3,
-        "4 KiB at byte 28672 of volume monday",
-    );
-    fails(
-        "events",
-        0,
-        "one copy of the volume table or of its pool's metadata, and repaired it",
-    );
-    cluster.good(&["volume", "remove", "monday", "--yes"]);
-    fails(
-        "events",
-        0,
-        "volume monday, which has since been overwritten or removed",
-    );
+    fails("volume export monday out.img --force", 3, place);
 }
