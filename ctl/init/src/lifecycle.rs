@@ -6,7 +6,6 @@ use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::settings::Settings;
 use hearth_init_protocol::{EXIT_PREFIX, FAILURE_PREFIX, OUTPUT_PREFIX};
 
@@ -123,16 +122,15 @@ impl Guest {
     fn run_container(&self) -> io::Result<Option<u8>> {
         let mut spec = Spec::new(storage::mount_image()?, &self.settings)?;
         let root = Root::assemble(&spec)?;
-        let extras = Extras::of(&self.settings);
         let shares = Shares::prepare(
             storage::ROOT.as_ref(),
-            &extras.shares,
+            &self.settings.shares,
             &mut spec.entrypoint.env,
         )?;
         let shares = Arc::new(shares);
         if spec.is_compose {
             let instructions = Instructions {
-                update: extras.update,
+                update: self.settings.update.clone(),
                 secrets: masked_values(&self.settings),
             };
             engine::prepare(&instructions, &shares)?;

@@ -13,17 +13,18 @@ use hearth_init_protocol::project::Order;
 use hearth_init_protocol::report::Report;
 use hearth_init_protocol::settings::Settings;
 use hearth_init_protocol::share::Share;
-use hearth_init_protocol::stream::{Reply, Request, decode, encode};
+use hearth_init_protocol::stream::{Reply, Request};
 use libfuzzer_sys::fuzz_target;
 
 const SYNC: &[u8] = b"\xff{\"execute\":\"guest-sync-delimited\",\"arguments\":{\"id\":7}}\n";
 
 fn check_messages(text: &str) {
-    if let Some(request) = decode::<Request>(text) {
-        assert_eq!(decode(&encode(&request).unwrap()), Some(request));
+    if let Some(request) = Request::decode(text) {
+        assert_eq!(Request::decode(&request.encode().unwrap()), Some(request));
     }
-    if let Some(reply) = decode::<Reply>(text) {
-        assert_eq!(decode(&encode(&reply).unwrap()), Some(reply));
+    // A long report is shortened when it is encoded.
+    if let Some(reply) = Reply::decode(text).filter(|it| !matches!(it, Reply::Report(_))) {
+        assert_eq!(Reply::decode(&reply.encode().unwrap()), Some(reply));
     }
 }
 
@@ -33,10 +34,9 @@ fn check_compose(bytes: &[u8], text: &str) {
         assert!(Order::decode(&order.encode()) == Ok(order));
     }
     let report = serde_json::from_slice::<Report>(bytes).ok();
-    if let Some(message) = report.and_then(Report::encode) {
-        assert!(Report::decode(&message).is_some());
+    if let Some(message) = report.and_then(|it| Reply::Report(it).encode()) {
+        assert!(Reply::decode(&message).is_some());
     }
-    let _ = Report::decode(text);
 }
 
 fn check_agent(bytes: &[u8]) {

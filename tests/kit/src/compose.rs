@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::project::{Bundle, FileChanges, MISTAKE, NOTHING_NEW, Order, Source};
 use hearth_init_protocol::report::{EngineReport, ProjectReport, ServiceReport, ServiceState};
+use hearth_init_protocol::settings::Settings;
 
 use crate::CommandResult;
 
@@ -67,10 +67,10 @@ impl FakeCompose {
         engine
     }
 
-    pub(crate) fn fails_trial(&self, guest: &str, extras: &Extras) -> bool {
+    pub(crate) fn fails_trial(&self, guest: &str, settings: &Settings) -> bool {
         self.new_images_work == Some(false)
-            && extras.update.is_some()
-            && extras.update.as_ref() == self.staged.get(guest)
+            && settings.update.is_some()
+            && settings.update.as_ref() == self.staged.get(guest)
     }
 
     pub(crate) fn obey(&mut self, guest: &str, input: &[u8]) -> CommandResult {

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::Micros;
-use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::project::PROGRAM;
-use hearth_init_protocol::report::{self, Report};
+use hearth_init_protocol::report::Report;
 use hearth_init_protocol::settings::Settings;
 use hearth_init_protocol::stream::{
-    self, Changes, Command, Health, LogPage, LogStart, MAX_DATA_BYTES, Output, Reply, Request,
-    State, Transfer,
+    Changes, Command, Health, LogPage, LogStart, MAX_DATA_BYTES, Output, Reply, Request, State,
+    Transfer,
 };
 use hearth_init_protocol::{EXIT_PREFIX, OUTPUT_PREFIX};
 
@@ -89,10 +88,6 @@ impl FakeContainer {
         }
     }
 
-    fn is_compose(&self) -> bool {
-        Extras::of(&self.settings).is_compose
-    }
-
     fn entry<T: Copy>(&self, map: &BTreeMap<String, T>) -> Option<T> {
         map.get(&self.name)
             .or(map.get(&self.settings.digest))
@@ -116,7 +111,7 @@ impl FakeInit {
     pub fn exit_output(&self, container: &FakeContainer) -> Option<String> {
         let fails_trial = self
             .compose
-            .fails_trial(&container.name, &Extras::of(&container.settings));
+            .fails_trial(&container.name, &container.settings);
         let code = container.entry(&self.exits).or(fails_trial.then_some(1))?;
         let tail = String::from_utf8_lossy(&self.log[self.tail_offset(LAST_LINES)..]);
         let lines = String::from_iter(tail.lines().flat_map(|it| [OUTPUT_PREFIX, it, "\r\n"]));
@@ -125,18 +120,18 @@ impl FakeInit {
 
     /// The answer to `hearth-stream`.
     pub fn answer(&mut self, container: &FakeContainer, message: &str, now: Micros) -> String {
-        if message == report::request() {
-            let mut report = self
-                .reports
-                .get(&container.name)
-                .cloned()
-                .unwrap_or_default();
-            report.engine = container
-                .is_compose()
-                .then(|| self.compose.report(&container.name));
-            return report.encode().expect("the report fits");
-        }
-        let reply = match stream::decode(message).expect("a request") {
+        let reply = match Request::decode(message).expect("a request") {
+            Request::Report => Reply::Report(Report {
+                engine: container
+                    .settings
+                    .is_compose
+                    .then(|| self.compose.report(&container.name)),
+                ..self
+                    .reports
+                    .get(&container.name)
+                    .cloned()
+                    .unwrap_or_default()
+            }),
             Request::Log(start) => Reply::Log(self.log_page(start)),
             Request::Start(command) => {
                 if self.commands.iter().all(|it| it.command.id != command.id) {
@@ -180,7 +175,7 @@ impl FakeInit {
                 volumes: container.settings.volumes.clone(),
             }),
         };
-        stream::encode(&reply).expect("the reply fits")
+        reply.encode().expect("the reply fits")
     }
 
     fn tail_offset(&self, lines: u32) -> usize {

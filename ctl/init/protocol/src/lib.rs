@@ -3,20 +3,14 @@
 //! [`image`] is what the image's volume says about itself, [`settings`] what the operator has added, and [`stream`]
 //! carries `exec` and `logs`. A guest keeps its init when the tool is upgraded, so these formats only ever grow.
 //!
-//! The hidden modules are no part of the library's API. [`extras`] has further settings, among them each [`share`].
-//! The init describes its guest in a [`report`], and a Compose [`project`] travels as a bundle of files.
+//! The settings name each [`share`]. The init describes its guest in a [`report`], and a Compose [`project`] travels as
+//! a bundle of files.
 
-#[doc(hidden)]
 pub mod clock;
-#[doc(hidden)]
-pub mod extras;
 pub mod image;
-#[doc(hidden)]
 pub mod project;
-#[doc(hidden)]
 pub mod report;
 pub mod settings;
-#[doc(hidden)]
 pub mod share;
 pub mod stream;
 

@@ -1,18 +1,12 @@
 //! What an init says about its guest's space, memory, shares and Compose projects.
-//!
-//! The released [`Request`](crate::stream::Request) and [`Reply`](crate::stream::Reply) may gain no variant. So these
-//! messages begin with a number that no variant has, and an older init answers that it does not know the request.
 
 use serde::{Deserialize, Serialize};
 
-use crate::stream::{self, MAX_DATA_BYTES};
-
-const TAG: u8 = 64;
+use crate::stream::MAX_DATA_BYTES;
 
 /// The state of a container guest. The tool must not trust it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Report {
     /// The time since the guest has booted.
     pub uptime_s: u64,
@@ -31,7 +25,6 @@ pub struct Report {
 /// The state of a Compose guest's engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct EngineReport {
     /// Docker has started, so `projects` is known.
     pub is_ready: bool,
@@ -46,7 +39,6 @@ pub struct EngineReport {
 /// The state of one project.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ProjectReport {
     /// Its name.
     pub name: String,
@@ -106,18 +98,13 @@ impl ServiceState {
     }
 }
 
-/// The message that asks for a [`Report`].
-pub fn request() -> String {
-    stream::encode(&TAG).expect("one byte fits")
-}
-
 impl Report {
-    /// The answer to that. It leaves services out until it fits.
-    pub fn encode(mut self) -> Option<String> {
+    /// The report as JSON. It leaves services out until it fits into a message.
+    pub(crate) fn into_json(mut self) -> Option<String> {
         loop {
             let json = serde_json::to_string(&self).ok()?;
             if json.len() <= MAX_DATA_BYTES {
-                return stream::encode(&(TAG, json));
+                return Some(json);
             }
             let projects = &mut self.engine.as_mut()?.projects;
             let candidates = projects.iter_mut().filter_map(|project| {
@@ -139,12 +126,6 @@ impl Report {
             }
         }
     }
-
-    /// Reads what [`Self::encode`] wrote.
-    pub fn decode(text: &str) -> Option<Self> {
-        let (_, json) = stream::decode::<(u8, String)>(text).filter(|it| it.0 == TAG)?;
-        serde_json::from_str(&json).ok()
-    }
 }
 
 #[cfg(test)]
@@ -153,10 +134,14 @@ mod tests {
     use crate::stream::{Reply, Request};
 
     #[test]
-    fn released_messages_are_not_mistaken_for_these() {
-        assert_eq!(stream::decode::<Request>(&request()), None);
-        let refusal = stream::encode(&Reply::Failed("{}".into())).unwrap();
-        assert_eq!(Report::decode(&refusal), None);
+    fn reports_keep_the_encoding_that_existing_guests_know() {
+        assert_eq!(Request::Report.encode().as_deref(), Some("QA=="));
+        assert_eq!(Request::decode("QA=="), Some(Request::Report));
+        // The tag, the length, and `{}`.
+        let report = Reply::Report(Report::default());
+        assert_eq!(Reply::decode("QAJ7fQ=="), Some(report));
+        let refusal = Reply::Failed("{}".into());
+        assert_eq!(Reply::decode(&refusal.encode().unwrap()), Some(refusal));
     }
 
     #[test]
@@ -179,8 +164,11 @@ mod tests {
             engine: Some(engine),
             ..Report::default()
         };
-        let engine = Report::decode(&report.encode().unwrap()).unwrap().engine;
-        let project = &engine.unwrap().projects[0];
+        let Some(Reply::Report(report)) = Reply::decode(&Reply::Report(report).encode().unwrap())
+        else {
+            panic!("the reply is no report");
+        };
+        let project = &report.engine.unwrap().projects[0];
         assert_eq!(project.services[0].state, ServiceState::Unhealthy);
         assert_eq!(project.services.len() + project.omitted as usize, 300);
     }

@@ -22,7 +22,6 @@ pub enum Protocol {
 
 /// `nfs://HOST/PATH` or `smb://[USER@]HOST/SHARE[/PATH]`, either with `?OPTION&OPTION=VALUE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Share {
     /// What the URL begins with.
     pub protocol: Protocol,

@@ -6,6 +6,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::report::Report;
+
 /// The longest message, as text.
 pub const MAX_MESSAGE_BYTES: usize = 16_000;
 /// The most input, output, log or paths in one message.
@@ -14,6 +16,8 @@ pub const MAX_DATA_BYTES: usize = 11 << 10;
 pub const MAX_COMMANDS: usize = 8;
 /// A command is killed when nobody has asked about it for so long.
 pub const COMMAND_LEASE_MS: u64 = 60_000;
+/// The tag of [`Request::Report`] and [`Reply::Report`]. All other variants are tagged by their position.
+const REPORT_TAG: u8 = 64;
 
 /// What the tool asks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +34,9 @@ pub enum Request {
     Changes,
     /// Answered by [`Reply::State`].
     State,
+    /// Answered by [`Reply::Report`], or by [`Reply::Failed`] if the guest has the init of 0.2.0.
+    #[serde(skip)]
+    Report,
 }
 
 /// Where reading the log begins.
@@ -103,6 +110,9 @@ pub enum Reply {
     Changes(Changes),
     /// What the container does.
     State(State),
+    /// The state of the whole guest. It travels as JSON, so that it can gain fields.
+    #[serde(skip)]
+    Report(Report),
 }
 
 /// A part of the container's output, in which secrets are masked.
@@ -167,14 +177,48 @@ pub enum Health {
     Unhealthy,
 }
 
-/// A message as Base64 text; `None` if that would exceed [`MAX_MESSAGE_BYTES`].
-pub fn encode(message: &impl Serialize) -> Option<String> {
+impl Request {
+    /// The message as Base64 text; `None` if that would exceed [`MAX_MESSAGE_BYTES`].
+    pub fn encode(&self) -> Option<String> {
+        match self {
+            Self::Report => encode(&REPORT_TAG),
+            other => encode(other),
+        }
+    }
+
+    /// Reads what [`Self::encode`] wrote.
+    pub fn decode(text: &str) -> Option<Self> {
+        match decode::<u8>(text)? {
+            REPORT_TAG => Some(Self::Report),
+            _ => decode(text),
+        }
+    }
+}
+
+impl Reply {
+    /// The message as Base64 text; `None` if that would exceed [`MAX_MESSAGE_BYTES`].
+    pub fn encode(&self) -> Option<String> {
+        match self {
+            Self::Report(report) => encode(&(REPORT_TAG, report.clone().into_json()?)),
+            other => encode(other),
+        }
+    }
+
+    /// Reads what [`Self::encode`] wrote.
+    pub fn decode(text: &str) -> Option<Self> {
+        decode(text).or_else(|| {
+            let (_, json) = decode::<(u8, String)>(text).filter(|it| it.0 == REPORT_TAG)?;
+            serde_json::from_str(&json).ok().map(Self::Report)
+        })
+    }
+}
+
+fn encode(message: &impl Serialize) -> Option<String> {
     let mut buffer = [0; MAX_MESSAGE_BYTES / 4 * 3];
     Some(STANDARD.encode(postcard::to_slice(message, &mut buffer).ok()?))
 }
 
-/// Reads what [`encode`] wrote.
-pub fn decode<T: DeserializeOwned>(text: &str) -> Option<T> {
+fn decode<T: DeserializeOwned>(text: &str) -> Option<T> {
     if text.len() > MAX_MESSAGE_BYTES {
         return None;
     }

@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use hearth_init_protocol::stream::{self, Changes, Health, Reply, Request, State};
+use hearth_init_protocol::stream::{Changes, Health, Reply, Request, State};
 use nix::poll::{PollFd, PollFlags, ppoll};
 use serde_json::{Value, json};
 
@@ -108,18 +108,15 @@ impl Agent {
             "hearth-health" => Ok(json!(self.state().map_or(Health::Starting, |it| {
                 it.health.unwrap_or(Health::Healthy)
             }))),
-            "hearth-stream" if arguments["data"] == hearth_init_protocol::report::request() => {
-                Ok(json!(self.reporter.report(&self.data).encode()))
-            }
             "hearth-stream" => {
-                let reply = match arguments["data"].as_str().and_then(stream::decode) {
+                let reply = match arguments["data"].as_str().and_then(Request::decode) {
                     Some(request) => self
                         .answer(request)
                         .unwrap_or_else(|it| Reply::Failed(it.to_string())),
                     None => Reply::Failed("the guest's init does not know this request".into()),
                 };
-                let too_long = || stream::encode(&Reply::Failed("the answer is too long".into()));
-                Ok(json!(stream::encode(&reply).or_else(too_long)))
+                let too_long = || Reply::Failed("the answer is too long".into()).encode();
+                Ok(json!(reply.encode().or_else(too_long)))
             }
             _ => Err(io::Error::other("the command is unknown")),
         }
@@ -141,6 +138,7 @@ impl Agent {
             }
             Request::Changes => self.changes()?.map_or(Reply::Pending, Reply::Changes),
             Request::State => Reply::State(self.state()?),
+            Request::Report => Reply::Report(self.reporter.report(&self.data)),
         })
     }
 

@@ -1,7 +1,8 @@
 use std::os::unix::process::CommandExt as _;
 
 use hearth_init_protocol::stream::{
-    COMMAND_LEASE_MS, Command, MAX_COMMANDS, Output, TerminalSize, Transfer,
+    COMMAND_LEASE_MS, Command, MAX_COMMANDS, MAX_DATA_BYTES, MAX_MESSAGE_BYTES, Output,
+    TerminalSize, Transfer,
 };
 use proptest::prelude::*;
 
@@ -45,8 +46,8 @@ fn run(command: Command, input: &[u8]) -> Output {
         let rest = &input[total.input_offset as usize..];
         let transfer = Transfer {
             input_offset: total.input_offset,
-            input: rest.iter().take(stream::MAX_DATA_BYTES).copied().collect(),
-            input_ends: rest.len() <= stream::MAX_DATA_BYTES,
+            input: rest.iter().take(MAX_DATA_BYTES).copied().collect(),
+            input_ends: rest.len() <= MAX_DATA_BYTES,
             stdout_offset: total.stdout.len() as u64,
             stderr_offset: total.stderr.len() as u64,
             ..Transfer::default()
@@ -54,7 +55,7 @@ fn run(command: Command, input: &[u8]) -> Output {
         commands.transfer(&transfer).unwrap();
         thread::sleep(Duration::from_millis(1));
         let output = commands.transfer(&transfer).unwrap();
-        assert!(stream::encode(&Reply::Output(output.clone())).is_some());
+        assert!(Reply::Output(output.clone()).encode().is_some());
         total.stdout.extend(output.stdout);
         total.stderr.extend(output.stderr);
         (total.input_offset, total.exit_code) = (output.input_offset, output.exit_code);
@@ -150,9 +151,9 @@ fn longest_message_passes_and_a_longer_line_is_refused() {
         let line = json!({"execute": "hearth-stream", "arguments": {"data": "A".repeat(length)}});
         parser.receive(format!("{line}\n").as_bytes(), |name, _| Ok(json!(name)))
     };
-    assert!(answer(2 * stream::MAX_MESSAGE_BYTES).starts_with(b"{\"error\""));
+    assert!(answer(2 * MAX_MESSAGE_BYTES).starts_with(b"{\"error\""));
     assert_eq!(
-        answer(stream::MAX_MESSAGE_BYTES),
+        answer(MAX_MESSAGE_BYTES),
         b"{\"return\":\"hearth-stream\"}\n"
     );
 }

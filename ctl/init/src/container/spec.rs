@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use hearth_init_protocol::extras::{Extras, SuppliedFile, plain_variables};
 use hearth_init_protocol::image::{HealthCheck, ImageConfig};
-use hearth_init_protocol::settings::Settings;
+use hearth_init_protocol::settings::{Settings, SuppliedFile};
 use hearth_init_protocol::stream::Command;
 use nix::sys::signal::Signal;
 
@@ -47,7 +46,6 @@ pub struct Spec {
 
 impl Spec {
     pub fn new(image: ImageConfig, settings: &Settings) -> io::Result<Self> {
-        let (extras, plain) = (Extras::of(settings), plain_variables(settings));
         let settings = settings.clone();
         let arguments = match settings.entrypoint {
             Some(entrypoint) => [entrypoint, settings.command.unwrap_or_default()],
@@ -60,11 +58,15 @@ impl Spec {
             .skip_while(String::is_empty)
             .collect();
         let mut env = BTreeMap::from([("PATH".into(), DEFAULT_PATH.into())]);
-        env.extend(variables(&image.env).chain(settings.secrets.0).chain(plain));
-        if let Some(path) = env.get_mut("PATH").filter(|_| extras.is_compose) {
+        env.extend(
+            variables(&image.env)
+                .chain(settings.secrets.0)
+                .chain(settings.env),
+        );
+        if let Some(path) = env.get_mut("PATH").filter(|_| settings.is_compose) {
             *path = format!("{}:{path}", engine::program_folder());
         }
-        let usual_stop_timeout = match extras.is_compose {
+        let usual_stop_timeout = match settings.is_compose {
             true => ENGINE_STOP_TIMEOUT,
             false => DEFAULT_STOP_TIMEOUT,
         };
@@ -90,7 +92,7 @@ impl Spec {
                 user: settings.user.unwrap_or(image.user),
                 workdir: absolute(&image.workdir),
                 has_terminal: false,
-                is_privileged: extras.is_compose,
+                is_privileged: settings.is_compose,
             },
             volumes,
             stop_signal,
@@ -98,8 +100,8 @@ impl Spec {
                 .stop_timeout_ms
                 .map_or(usual_stop_timeout, Duration::from_millis),
             health_check: image.health_check,
-            is_compose: extras.is_compose,
-            files: extras.files,
+            is_compose: settings.is_compose,
+            files: settings.files,
         })
     }
 

@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
-use hearth_init_protocol::extras::SuppliedFile;
+use hearth_init_protocol::settings::SuppliedFile;
 
 use super::tree::{if_present, resolve};
 use crate::support::{Context as _, replace_file};

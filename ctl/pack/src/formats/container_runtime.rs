@@ -42,7 +42,6 @@ const LIBRARIES: &str = concat!(
 
 /// The files that a container guest boots.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Runtime {
     /// An arm64 `Image`.
     pub kernel: PathBuf,

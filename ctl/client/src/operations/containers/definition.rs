@@ -6,8 +6,7 @@ use std::path::{Path, PathBuf};
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::manifest::Digest;
-use hearth_init_protocol::extras::{Extras, SuppliedFile, plain_variables};
-use hearth_init_protocol::settings::Settings;
+use hearth_init_protocol::settings::{Settings, SuppliedFile};
 use hearth_pack::FirmwareStore;
 use hearth_pack::container::{ContainerPin, KnownContainer, read_supplied_file};
 use schemars::JsonSchema;
@@ -51,15 +50,15 @@ impl SuppliedFiles {
         Ok(())
     }
 
-    /// Adds them to `extras`, and returns the sources of those that have one, as the configuration would name them.
+    /// Adds them to `settings`, and returns the sources of those that have one, as the configuration would name them.
     pub(crate) fn add_to(
         &self,
         client: &Client,
-        extras: &mut Extras,
+        settings: &mut Settings,
     ) -> Result<BTreeMap<String, String>> {
         let mut sources = BTreeMap::new();
         for (path, (file, source)) in &self.0 {
-            extras.files.insert(path.clone(), file.clone());
+            settings.files.insert(path.clone(), file.clone());
             if let Some(source) = source {
                 sources.insert(path.clone(), path_text(client, source)?);
             }
@@ -134,14 +133,14 @@ pub struct ContainerSettings {
 
 impl From<&KnownContainer> for ContainerSettings {
     fn from(known: &KnownContainer) -> Self {
-        let (settings, extras) = (known.settings.clone(), Extras::of(&known.settings));
+        let settings = known.settings.clone();
         Self {
-            compose: extras.is_compose,
-            shares: extras.shares,
-            files: extras.files.into_keys().collect(),
+            compose: settings.is_compose,
+            shares: settings.shares,
+            files: settings.files.into_keys().collect(),
             image: settings.reference,
             digest: settings.digest,
-            env: plain_variables(&known.settings),
+            env: settings.env,
             secrets: settings.secrets.0.into_keys().collect(),
             volumes: settings.volumes,
             command: settings.command,

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::stream::{Changes, Health, Reply, Request, State};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -80,7 +79,7 @@ impl ContainerStatus {
         if let Ok(Some(settings)) = settings_of(client, view, guest) {
             status.image = Some(plain_line(&settings.reference));
             status.digest = Some(plain_line(&settings.digest));
-            status.compose = Extras::of(&settings).is_compose;
+            status.compose = settings.is_compose;
         }
         if let Some(report) = conditions::ask(client, view, guest) {
             status.troubles = Conditions::of(&view.guest_name(guest), &report).into_texts();

@@ -8,8 +8,8 @@ use cluster_proto::service::guest_agent::{
     GuestAgentCommand, GuestAgentRequest, GuestAgentStatus, MessagePart, PAGE_BYTES,
 };
 use cluster_proto::state::types::{Origin, Phase};
-use hearth_init_protocol::report::{self, Report};
-use hearth_init_protocol::stream::{self, MAX_MESSAGE_BYTES, Reply, Request};
+use hearth_init_protocol::report::Report;
+use hearth_init_protocol::stream::{MAX_MESSAGE_BYTES, Reply, Request};
 
 use super::port::POLL_INTERVAL;
 use crate::cluster::key_guard::Use;
@@ -85,7 +85,7 @@ impl InitPort {
     /// - [`Code::Timeout`] and [`Code::Cancelled`], after which the request may still have been carried out.
     pub fn exchange(&mut self, client: &mut Client, request: &Request) -> Result<Reply> {
         let name = self.name.clone();
-        let text = stream::encode(request).ok_or_else(|| {
+        let text = request.encode().ok_or_else(|| {
             Code::InvalidRequest.error(format!(
                 "the request to {name} is too long: pass long arguments as standard input"
             ))
@@ -104,9 +104,7 @@ impl InitPort {
             let status = message.poll(client, location)?;
             match status {
                 Some(GuestAgentStatus::Done | GuestAgentStatus::Refused) => {
-                    let reply = str::from_utf8(&message.answer)
-                        .ok()
-                        .and_then(stream::decode);
+                    let reply = str::from_utf8(&message.answer).ok().and_then(Reply::decode);
                     return reply.ok_or_else(|| Code::Damaged.error(format!("the init of {name} has sent an unreadable answer: see `hearth guest console {name}`")));
                 }
                 Some(GuestAgentStatus::Pending | GuestAgentStatus::Busy) => {
@@ -179,6 +177,7 @@ pub(crate) fn ask_reports(
     guests: impl IntoIterator<Item = GuestId>,
     timeout: Duration,
 ) -> Result<Vec<(GuestId, Report)>> {
+    let request = Request::Report.encode().expect("one byte fits");
     let mut open = Vec::new();
     for guest in guests
         .into_iter()
@@ -186,7 +185,7 @@ pub(crate) fn ask_reports(
     {
         let location = InitPort::open(view, guest).ok().and_then(|it| it.location);
         if let Some(location) = location.filter(|it| view.report(it.board).is_some()) {
-            open.push((Message::new(guest, report::request())?, location));
+            open.push((Message::new(guest, request.clone())?, location));
         }
     }
     let (started, mut reports) = (client.stopwatch(), Vec::new());
@@ -199,10 +198,10 @@ pub(crate) fn ask_reports(
             }
             match message.poll(client, location)? {
                 Some(GuestAgentStatus::Done | GuestAgentStatus::Refused) => {
-                    let report = str::from_utf8(&message.answer)
-                        .ok()
-                        .and_then(Report::decode);
-                    reports.extend(report.map(|it| (message.guest, it)));
+                    let answer = str::from_utf8(&message.answer).ok();
+                    if let Some(Reply::Report(report)) = answer.and_then(Reply::decode) {
+                        reports.push((message.guest, report));
+                    }
                 }
                 Some(GuestAgentStatus::Absent | GuestAgentStatus::Silent) => {}
                 status => {

@@ -12,7 +12,6 @@ use std::net::Ipv4Addr;
 
 use cluster_proto::ids::GuestSet;
 use cluster_proto::state::types::{Operation, Wanted};
-use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::share::Share;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -159,11 +158,10 @@ fn inherited_access(client: &mut Client, original: &GuestVolumes) -> Result<Opti
     let Some(settings) = settings_of(client, &original.view, original.guest)? else {
         return Ok(None);
     };
-    let extras = Extras::of(&settings);
     let is_read_only = |url: &String| url.parse::<Share>().is_ok_and(|it| it.is_read_only);
-    Ok(if !extras.shares.values().all(is_read_only) {
+    Ok(if !settings.shares.values().all(is_read_only) {
         Some("the writable shares")
-    } else if extras.is_compose {
+    } else if settings.is_compose {
         // A project's secrets and NAS mounts are in its own files, which the settings do not show.
         Some("the Compose projects")
     } else {

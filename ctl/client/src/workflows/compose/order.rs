@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use cluster_proto::ids::GuestId;
-use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::project::{MISTAKE, NOTHING_NEW, Order, PROGRAM};
 use hearth_init_protocol::report::EngineReport;
 
@@ -28,7 +27,7 @@ const MAX_LINE_BYTES: usize = 4 << 10;
 
 /// Whether a guest runs Compose projects.
 pub(crate) fn is_compose(client: &mut Client, view: &ClusterView, guest: GuestId) -> Result<bool> {
-    Ok(settings_of(client, view, guest)?.is_some_and(|it| Extras::of(&it).is_compose))
+    Ok(settings_of(client, view, guest)?.is_some_and(|it| it.is_compose))
 }
 
 /// Finds a Compose guest that is not stopped.

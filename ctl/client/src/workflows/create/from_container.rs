@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use hearth_init_protocol::extras::{Extras, plain_variables};
 use hearth_init_protocol::project::Order;
 use hearth_init_protocol::settings::{Secrets, Settings};
 use hearth_pack::container::{
@@ -259,12 +258,11 @@ impl ContainerGuestRequest {
             secrets: Secrets(self.secrets.0.clone()),
             volumes: self.volumes.clone(),
             stop_timeout_ms: self.stop_timeout_s.map(|it| u64::from(it) * 1000),
+            is_compose: self.compose.is_some(),
+            shares: self.shares.clone(),
             ..Settings::default()
         };
-        let mut extras = Extras::default();
-        (extras.is_compose, extras.shares) = (self.compose.is_some(), self.shares.clone());
-        let file_sources = self.files.add_to(client, &mut extras)?;
-        extras.store(&mut settings);
+        let file_sources = self.files.add_to(client, &mut settings)?;
         let known = KnownContainer {
             guest: self.name.clone(),
             pin,
@@ -340,21 +338,21 @@ impl ContainerGuestRequest {
 
 /// The keys of `[guest.container]` for these settings. Secrets are only named, and so are files without a source.
 pub(crate) fn settings_keys(settings: &Settings, file_sources: &BTreeMap<String, String>) -> Table {
-    let (mut keys, extras) = (Table::new(), Extras::of(settings));
-    let is_usual_engine = extras.is_compose && settings.reference == ENGINE_ARCHIVE;
+    let mut keys = Table::new();
+    let is_usual_engine = settings.is_compose && settings.reference == ENGINE_ARCHIVE;
     set(
         &mut keys,
         "image",
         Some(&settings.reference).filter(|_| !is_usual_engine),
     );
-    set(&mut keys, "compose", extras.is_compose.then(Array::new));
+    set(&mut keys, "compose", settings.is_compose.then(Array::new));
     let source = |path: &String| file_sources.get(path).map_or(true.into(), Value::from);
     for (key, table) in [
-        ("env", InlineTable::from_iter(&plain_variables(settings))),
-        ("shares", InlineTable::from_iter(&extras.shares)),
+        ("env", InlineTable::from_iter(&settings.env)),
+        ("shares", InlineTable::from_iter(&settings.shares)),
         (
             "files",
-            extras.files.keys().map(|it| (it, source(it))).collect(),
+            settings.files.keys().map(|it| (it, source(it))).collect(),
         ),
     ] {
         set(&mut keys, key, Some(table).filter(|it| !it.is_empty()));

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use hearth_init_protocol::extras::Extras;
 use hearth_pack::container::{KnownContainer, env_file_warning, read_env_file};
 use toml_edit::{InlineTable, Item, Table, TableLike, value};
 
@@ -84,7 +83,7 @@ impl ContainerTable {
     fn carry_into(&self, before: &Self, table: &mut dyn TableLike) {
         let (mut old, mut new) = (before.keys(), self.keys());
         // With its source, the next `apply` would bring a file's old contents back.
-        let [old_files, new_files] = [before, self].map(|it| Extras::of(&it.known.settings).files);
+        let [old_files, new_files] = [before, self].map(|it| &it.known.settings.files);
         if let Some(files) = old.get_mut("files").and_then(Item::as_table_like_mut) {
             for (path, _) in new_files
                 .iter()
@@ -194,9 +193,8 @@ impl Editor<'_> {
             .retain(|it, _| !change.secrets.0.contains_key(it));
         settings.env.extend(change.env.clone());
         settings.secrets.0.extend(change.secrets.0.clone());
-        let mut extras = Extras::of(settings);
         for path in change.remove.iter().map(|it| without_needless_slashes(it)) {
-            if extras.shares.remove(&path).is_none() && extras.files.remove(&path).is_none() {
+            if settings.shares.remove(&path).is_none() && settings.files.remove(&path).is_none() {
                 let why = format!(
                     "{name} has no share or supplied file at {path}: `hearth guest show {name}` lists them"
                 );
@@ -204,11 +202,10 @@ impl Editor<'_> {
             }
         }
         let shares = change.shares.iter();
-        extras
+        settings
             .shares
             .extend(shares.map(|(path, url)| (without_needless_slashes(path), url.clone())));
-        container.file_sources = change.files.add_to(self.client, &mut extras)?;
-        extras.store(settings);
+        container.file_sources = change.files.add_to(self.client, settings)?;
         if let Some(volumes) = &change.volumes {
             settings.volumes.clone_from(volumes);
         }

@@ -2,7 +2,6 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use hearth_common::source::Source;
-use hearth_init_protocol::extras::Extras;
 use hearth_init_protocol::settings::PreviousImage;
 use hearth_pack::container::{
     KnownContainer, RuntimePin, data_volume_of, is_clone_of, template_name,
@@ -52,7 +51,7 @@ impl ImageVersion {
             reference: pin.image,
             digest: pin.digest,
             runtime: pin.runtime,
-            trial: Extras::of(&settings).update,
+            trial: settings.update,
             previous: settings.previous,
         })
     }
@@ -65,9 +64,7 @@ impl ImageVersion {
         (known.pin.image, known.pin.digest) = (self.reference.clone(), self.digest.clone());
         known.settings.reference.clone_from(&self.reference);
         known.settings.previous.clone_from(&self.previous);
-        let mut extras = Extras::of(&known.settings);
-        extras.update.clone_from(&self.trial);
-        extras.store(&mut known.settings);
+        known.settings.update.clone_from(&self.trial);
         if !table.is_some_and(names_runtime) {
             known.pin.runtime.clone_from(&self.runtime);
         }

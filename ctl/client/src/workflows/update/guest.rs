@@ -5,7 +5,6 @@
 
 use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Operation, Wanted};
-use hearth_init_protocol::extras::Extras;
 use storage::dataset_info::MAX_SNAPSHOTS;
 
 use super::snapshots::{self, EarlierSnapshots, FAILED};
@@ -59,9 +58,7 @@ impl GuestUpdate {
             );
             return Err(refusal(Code::Conflict, why));
         }
-        let extras = settings_of(client, view, guest)?
-            .map(|it| Extras::of(&it))
-            .unwrap_or_default();
+        let settings = settings_of(client, view, guest)?.unwrap_or_default();
         let earlier = EarlierSnapshots::list(client, name)?;
         let digest = match request.back {
             true => Some(earlier.previous_digest().ok_or_else(|| {
@@ -70,7 +67,7 @@ impl GuestUpdate {
                      you have backups, `hearth backup restore {name}` returns to one"
                 );
                 let accept = format!(". `hearth guest exec {name} -- hearth-compose accept` ends a trial of an update");
-                refusal(Code::NotFound, why + if extras.is_compose { &accept } else { "" })
+                refusal(Code::NotFound, why + if settings.is_compose { &accept } else { "" })
             })?),
             false => request.digest.clone(),
         };
@@ -81,14 +78,14 @@ impl GuestUpdate {
             &images.old
         };
         let mut engine =
-            (extras.is_compose && !request.back).then(|| order::ask_engine(client, view, guest));
+            (settings.is_compose && !request.back).then(|| order::ask_engine(client, view, guest));
         if engine == Some(None) && images.old == images.new && !is_stopped(view, guest) {
             engine = Some(Some(order::wait_for_engine(client, name)?));
         }
         let update = Self {
-            is_compose: extras.is_compose,
+            is_compose: settings.is_compose,
             has_projects: !request.init_only && engine.iter().flatten().any(|it| !it.is_on_trial),
-            has_shares: !extras.shares.is_empty(),
+            has_shares: !settings.shares.is_empty(),
             request: request.clone(),
             guest,
             snapshot: snapshots::name_for(&kept.digest)?,

@@ -7,9 +7,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use hearth_common::source::resolve;
-use hearth_init_protocol::extras::{Extras, MAX_SUPPLIED_BYTES, SuppliedFile};
 use hearth_init_protocol::project::MAX_PROJECTS;
-use hearth_init_protocol::settings::Secrets;
+use hearth_init_protocol::settings::{MAX_SUPPLIED_BYTES, Secrets, Settings, SuppliedFile};
 use hearth_init_protocol::share::{MAX_SHARES, Share};
 use toml::de::DeValue;
 
@@ -30,27 +29,31 @@ impl Container<'_> {
         keys: &mut Keys<'_, '_, '_>,
         owner: &Owner<'_>,
         images: &mut Images,
-        secrets: &Secrets,
-    ) -> Extras {
-        let mut extras = self.earlier.as_ref().map(Extras::of).unwrap_or_default();
+        settings: &mut Settings,
+    ) {
+        if let Some(earlier) = &self.earlier {
+            settings.is_compose = earlier.is_compose;
+            settings.update.clone_from(&earlier.update);
+            settings.files.clone_from(&earlier.files);
+        }
         // The folders are read when they are sent, so that a missing one holds nothing else up.
         let projects = keys
             .texts("compose", "compose = [\"./paperless\"]")
             .unwrap_or_default();
-        if self.earlier.is_some() && extras.is_compose != self.is_compose() {
+        if self.earlier.is_some() && settings.is_compose != self.is_compose() {
             keys.table_problem(
                 "a guest cannot change between one container and Compose projects",
                 "give the new guest another name. `compose = []` is a Compose guest without projects",
             );
         }
-        extras.is_compose = self.is_compose();
+        settings.is_compose = self.is_compose();
         if projects.len() > MAX_PROJECTS {
             keys.table_problem(
                 format!("a guest runs at most {MAX_PROJECTS} projects"),
                 "add another guest",
             );
         }
-        if extras.is_compose {
+        if settings.is_compose {
             if matches!(owner.role, Role::Template { .. }) {
                 keys.table_problem("a group cannot run Compose projects", "make it a [[guest]]");
             }
@@ -61,24 +64,26 @@ impl Container<'_> {
                 );
             }
         }
-        extras.shares = read_shares(keys, secrets);
+        settings.shares = read_shares(keys, &settings.secrets);
         let is_engines = |path: &String| {
             ["/projects", "/run", "/var/lib/docker"]
                 .iter()
                 .any(|it| Path::new(path).starts_with(it) || Path::new(it).starts_with(path))
         };
-        if let Some(path) = extras
+        if let Some(path) = settings
             .shares
             .keys()
-            .find(|it| extras.is_compose && is_engines(it))
+            .find(|it| settings.is_compose && is_engines(it))
         {
             keys.table_problem(
                 format!("the engine manages {path}, and would delete a share's files there"),
                 "mount the share below /mnt, and name that path in the Compose file",
             );
         }
-        extras.files = read_files(keys, owner, images, &extras.files);
-        if extras != Extras::default()
+        settings.files = read_files(keys, owner, images, &settings.files);
+        let needs_current_init =
+            settings.is_compose || !settings.shares.is_empty() || !settings.files.is_empty();
+        if needs_current_init
             && self
                 .runtime()
                 .is_some_and(|it| has_older_init(&it.command_line))
@@ -91,7 +96,6 @@ impl Container<'_> {
                 ),
             );
         }
-        extras
     }
 }
 
@@ -172,7 +176,6 @@ fn too_large(what: &str) -> String {
 ///
 /// # Errors
 /// It is no regular file, or too large. The message has the form "problem: remedy".
-#[doc(hidden)]
 pub fn read_supplied_file(path: &Path) -> Result<SuppliedFile, String> {
     let shown = path.display();
     let unreadable =

@@ -26,7 +26,6 @@ use crate::config::syntax::keys::{Keys, Located};
 use crate::config::syntax::reported::Checked;
 use crate::formats::container_runtime;
 
-#[doc(hidden)]
 pub use crate::formats::compose_engine::{ARCHIVE as ENGINE_ARCHIVE, packaged_archive};
 pub(crate) use disks::modules_disk;
 pub use disks::{
@@ -34,7 +33,6 @@ pub use disks::{
     is_container_template, is_image_volume, template_name,
 };
 pub use env_file::{env_file_warning, parse_env_file, read_env_file};
-#[doc(hidden)]
 pub use extras::read_supplied_file;
 pub use pin::{ContainerPin, KnownContainer, RuntimePin};
 pub use settings::SETTINGS_NAME;
@@ -43,7 +41,6 @@ pub(crate) use settings::settings_image;
 /// The memory of a container guest unless it says otherwise, in MiB.
 pub const DEFAULT_MEMORY_MIB: u32 = 256;
 /// The memory and the size of the data volume of a Compose guest unless it says otherwise, in MiB.
-#[doc(hidden)]
 pub const COMPOSE_DEFAULTS_MIB: (u32, u32) = (1 << 10, 16 << 10);
 /// The least memory in which Debian's kernel and the init start, in MiB.
 pub const MIN_MEMORY_MIB: u32 = 128;

@@ -9,7 +9,6 @@ use crate::config::full_state::FullClusterState;
 
 /// A container guest's entry in `cluster.lock`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ContainerPin {
     /// The image as the configuration names it.
     pub image: String,

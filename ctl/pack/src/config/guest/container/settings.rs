@@ -62,10 +62,9 @@ impl Container<'_> {
             stop_timeout_ms: stop_timeout.map(|it| u64::from(it.value) * 1000),
             ..Settings::default()
         };
-        let extras = self.read_extras(keys, owner, images, &settings.secrets);
-        extras.store(&mut settings);
+        self.read_extras(keys, owner, images, &mut settings);
         let image = image?;
-        if !settings.secrets.0.is_empty() || !extras.files.is_empty() {
+        if !settings.secrets.0.is_empty() || !settings.files.is_empty() {
             settings.salt = self.salt(owner).map_err(|why| {
                 keys.table_problem(why, "make the configuration's folder writable")
             })?;
