@@ -2,7 +2,7 @@
 
 use cluster_proto::limits::{DOWNTIME_MS_MAX, DOWNTIME_MS_MIN};
 use hearth_client::migrate::{MigrateRequest, cancel, plan_migrate};
-use hearth_client::{Code, Result};
+use hearth_client::{Code, Result, Wait};
 use hearth_common::report::EXIT_CODES;
 
 use super::execute::{accepts_losses, run_plan};
@@ -39,11 +39,8 @@ pub struct Arguments {
     to: Option<String>,
     #[command(flatten)]
     wait: WaitOptions,
-    /// The same as --wait.
-    #[arg(long, conflicts_with = "no_wait")]
-    follow: bool,
     /// Cancel the migration in flight: the guest stays where it is.
-    #[arg(long, conflicts_with_all = ["to", "follow", "wait", "timeout", "downtime"])]
+    #[arg(long, conflicts_with_all = ["to", "wait", "timeout", "downtime"])]
     cancel: bool,
     /// The longest estimated pause of the guest, from 2 to 10,000 ms. It is paused as soon as that can be met, is
     /// throttled if necessary, and stays where it is if that is not enough. The default aims for 10 ms and accepts 300.
@@ -70,7 +67,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             guest: arguments.guest.clone(),
             to: arguments.to.clone(),
             downtime_ms: arguments.downtime,
-            wait: arguments.wait.resolve_unlimited_if(arguments.follow),
+            wait: arguments.wait.resolve(Wait::No),
         };
         let plan = plan_migrate(client, &request)?;
         if !accepts_losses(&plan, "Overwrite it?", arguments.yes)? {

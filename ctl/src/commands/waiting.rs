@@ -20,7 +20,7 @@ pub struct WaitOptions {
     #[arg(long, conflicts_with_all = ["wait", "timeout"])]
     no_wait: bool,
     /// Wait, but at most this long (90, or 5m); then the exit code is 1, and the change stays in effect.
-    #[arg(long, alias = "patience", value_name = "SECONDS", value_parser = seconds)]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     timeout: Option<u64>,
 }
 

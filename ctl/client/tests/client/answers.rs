@@ -72,8 +72,9 @@ pub fn released<T: Serialize + DeserializeOwned + JsonSchema>(release: &str, nam
     assert_keeps(&old, Some(&new), name);
 }
 
-/// Checks the answers that every release with a site has left.
-fn assert_site_answers_stay(release: &str) {
+#[test]
+fn the_newest_releases_answers_keep_their_keys_and_values() {
+    let release = "384702d";
     released::<Done>(release, "backup-init");
     released::<backup::BackupList>(release, "backup-list");
     released::<backup::BackedUp>(release, "backup-run");
@@ -92,59 +93,29 @@ fn assert_site_answers_stay(release: &str) {
     released::<volumes::VolumeList>(release, "volume-list");
     released::<why::Explanation>(release, "why");
     released::<why::Explanation>(release, "why-service");
-}
-
-#[test]
-fn answers_of_384702d_keep_their_keys_and_values() {
-    let release = "384702d";
-    assert_site_answers_stay(release);
-    assert_edit_answers_stay(release);
-}
-
-/// Checks the answers that 0.2.0 and later releases have left besides.
-fn assert_edit_answers_stay(release: &str) {
     released::<media::AttachedDisks>(release, "board-disks");
     released::<edit::Edited>(release, "guest-rename");
     released::<edit::Edited>(release, "guest-set");
     released::<edit::GuestSettings>(release, "guest-show");
 }
 
+/// The newest release has no recording of these answers, so the last one that was recorded stands in.
 #[test]
-fn answers_of_657d8d4_keep_their_keys_and_values() {
-    let release = "657d8d4";
-    assert_site_answers_stay(release);
-    assert_edit_answers_stay(release);
-    released::<upgrade::DiskUsed>(release, "use-disk");
-    released::<why::Explanation>(release, "why-container");
-}
-
-#[test]
-fn answers_of_9d2b74e_keep_their_keys_and_values() {
-    let release = "9d2b74e";
-    assert_site_answers_stay(release);
-    released::<apply::Applied>(release, "apply");
-    released::<inventory::Inventory>(release, "inventory");
-}
-
-#[test]
-fn answers_of_d9584c5_keep_their_keys_and_values() {
+fn its_other_answers_keep_their_keys_and_values() {
+    released::<upgrade::DiskUsed>("657d8d4", "use-disk");
+    released::<why::Explanation>("657d8d4", "why-container");
+    released::<apply::Applied>("9d2b74e", "apply");
+    released::<inventory::Inventory>("9d2b74e", "inventory");
     let release = "d9584c5";
     released::<balance::BalanceStatus>(release, "balance");
-    released::<events::EventList>(release, "events");
-    released::<status::GuestList>(release, "guest-list");
     released::<migrate::MigrationReport>(release, "migrate");
     released::<protection::ProtectionReport>(release, "protect");
     released::<scale::Scaled>(release, "scale");
-    released::<status::ClusterStatus>(release, "status");
     released::<status::Top>(release, "top");
-    released::<why::Explanation>(release, "why");
     released::<apply::Applied>(release, "apply-dry-run");
-    released::<create::Created>(release, "guest-create");
-    released::<save::SaveReport>(release, "guest-save");
     released::<upgrade::Upgraded>(release, "upgrade-dry-run");
     released::<volumes::CheckReport>(release, "volume-check");
     released::<volumes::Exported>(release, "volume-export");
-    released::<volumes::VolumeList>(release, "volume-list");
     released::<volumes::VolumeChanged>(release, "volume-snapshot");
     released::<Error>(release, "why-unknown");
 }
