@@ -19,13 +19,6 @@ impl ClusterView {
             .is_some_and(|it| it.status.speaks >= version)
     }
 
-    /// Whether the release that `board` ran in the `earlier` view is too old to join the cluster now.
-    pub(crate) fn shuts_out(&self, board: BoardId, earlier: &Self) -> bool {
-        let version = self.state.terms.version;
-        version > earlier.state.terms.version
-            && (earlier.report(board)).is_some_and(|it| it.status.speaks < version)
-    }
-
     /// Checks that every board supports that protocol version.
     pub(crate) fn require_version(&self, version: u8, what: &str) -> Result<()> {
         let (mut earlier, mut silent) = (Vec::new(), Vec::new());
