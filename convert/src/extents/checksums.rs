@@ -1,5 +1,5 @@
 //! A checksum for each block of 4 KiB of a disk, and those of them that are in memory (see
-//! `docs/reference/extent-formats.md#checksums`).
+//! `docs/reference/extents.md#checksums`).
 //!
 //! They lie in the last thousandth of the disk, as long as no volume does. No write waits for its checksum, so after a
 //! power cut one may be of what its block held before; a replica's write intents say where. A page of them that is not

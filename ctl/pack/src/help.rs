@@ -34,7 +34,7 @@ const FORMAT: &str = r#"The configuration, cluster.toml:
   name = "desk"
   address = "10.7.0.9/24"    # optional
 
-  [[guest]]                  # up to 240; 64 while a disk has extents
+  [[guest]]                  # up to 240
   name = "web"
   was = "shop"               # optional: what it was called before, so that it stays the same guest
   vcpus = 2                  # 1 to 8; default 1
