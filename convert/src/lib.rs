@@ -4,9 +4,11 @@
 //! and one call at a board's boot may use it. `docs/internals/conversion.md` has the design.
 //!
 //! - [`extents`]: disks in the format before pools.
+//! - [`journal`]: the journals of voters.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 
 pub mod extents;
+pub mod journal;

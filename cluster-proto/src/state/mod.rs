@@ -137,12 +137,13 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     /// The state of guests' checks, by slot.
     pub checks: [CheckStatus; G],
     /// Guests' creation IDs and keepers, by slot.
-    additions: [GuestAdditions; G],
+    pub additions: [GuestAdditions; G],
     /// The [rejoin grace](Self::rejoin_grace), in milliseconds.
     pub rejoin_grace_ms: u32,
     /// When damage was found in a repository of backups, in seconds since 1970; zero if none is known.
     pub backup_damage_at: u32,
-    verification: backups::Verification,
+    /// How far the schedule has read the backups back.
+    pub verification: backups::Verification,
     /// The guest whose datagrams to the boards' ports for tools pass the switch.
     pub granted_guest: Option<GuestId>,
     /// The services, by slot.

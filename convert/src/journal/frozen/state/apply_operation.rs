@@ -1,0 +1,321 @@
+//! Applies operators' commands. Each is checked here, in log order, so all boards reach the same outcome.
+
+use cluster_proto::ids::{BoardId, GuestId};
+
+use super::ClusterState;
+use super::events::EventKind;
+use super::machine_options::MachineOptions;
+use super::operation::Operation;
+use super::records::{Denied, Guest, GuestSpec, NO_NUMBER, Outcome, Phase, Reason, Share, Wanted};
+use super::updates::GuestUpdate;
+use crate::journal::frozen::limits;
+
+/// The largest memory of a guest, in MiB.
+const GUEST_MIB_MAX: u32 = 1 << 20;
+pub(super) const GUEST_VCPUS_MAX: u16 = 64;
+
+impl ClusterState {
+    /// Applies an operator's command.
+    pub(super) fn apply_operation(&mut self, operation: &Operation) -> Outcome {
+        // A release that does not know this operation would diverge from here on, so it is shut out.
+        self.require_version(operation.version());
+        let result = match operation {
+            _ if self.would_start_held_guest(operation) => Err(Denied::Held),
+            Operation::CreateGuest { spec } => self.add_guest(spec, &MachineOptions::KERNEL),
+            Operation::CreateMachine { spec, machine } => self.add_guest(spec, machine),
+            Operation::SetPowerOffAction { guest, action } => {
+                self.set_power_off_action(*guest, *action)
+            }
+            Operation::Shutdown {
+                guest,
+                then,
+                timeout_s,
+                force,
+            } => self.request_shutdown(*guest, *then, *timeout_s, *force),
+            Operation::RecordBackup { guest, record } => self.record_backup(*guest, record),
+            Operation::KeepConfiguration { digest } => self.keep_configuration(digest),
+            Operation::ReplaceConfiguration { digest, expected } => {
+                self.replace_configuration(digest, expected.as_ref())
+            }
+            Operation::StartAfter { guest, after } => self.change_dependencies(*guest, *after),
+            Operation::ShutDownCluster {
+                force_after_s,
+                wake_after_s,
+            } => self.shut_down_cluster(*force_after_s, *wake_after_s),
+            Operation::CancelClusterShutdown {} => self.cancel_cluster_shutdown(),
+            Operation::RecordPlacement { placement } => self.placements.record(placement),
+            Operation::RecordMove { placement, moves } => {
+                self.placements.record_with_moves(placement, *moves)
+            }
+            Operation::SetPolicy { guest, policy } => self.change_policy(*guest, policy),
+            Operation::SetRejoinGrace { grace_ms } => self.set_rejoin_grace(*grace_ms),
+            Operation::RecordBackupDamage { found_at } => Ok(self.record_backup_damage(*found_at)),
+            Operation::RecordVerification { record } => self.record_verification(record),
+            Operation::GrantAccess { guest } => self.grant_access(*guest),
+            Operation::DescribeHome { guest, board } => self.describe_home(*guest, *board),
+            Operation::Migrate { .. } | Operation::Restore { .. } if self.is_shutting_down() => {
+                Err(Denied::ShuttingDown)
+            }
+            Operation::Migrate { guest, .. }
+            | Operation::Relocate { guest, .. }
+            | Operation::Replicate { guest, .. }
+            | Operation::Localize { guest }
+                if self.awaits_board(*guest) =>
+            {
+                Err(Denied::NotRunning)
+            }
+            Operation::DeleteGuest { guest } => self.delete_guest(*guest),
+            Operation::Want { guest, wanted } => {
+                self.set_wanted(*guest, *wanted, EventKind::want(*wanted))
+            }
+            Operation::Restart { guest } => self.restart(*guest),
+            Operation::Drain {
+                board,
+                on,
+                downtime,
+            } => self.drain(*board, *on, *downtime),
+            Operation::Disarm { board, on } => {
+                self.with_board(*board, EventKind::disarm(*on), |entry| entry.disarmed = *on)
+            }
+            Operation::DisarmAll { on } => {
+                self.disarmed = *on;
+                self.record_operator_event(EventKind::disarm(*on), None, None);
+                Ok(NO_NUMBER)
+            }
+            Operation::CreateVolume { volume } => self.create_volume(volume),
+            Operation::DeleteVolume { volume } => self.delete_volume(*volume),
+            Operation::HoldImage {
+                digest,
+                size,
+                board,
+                holds,
+            } => self.hold_image(digest, *size, *board, *holds),
+            Operation::Migrate {
+                guest,
+                to,
+                downtime,
+            } => self.migrate(*guest, *to, *downtime),
+            Operation::CancelMove { guest } => self.cancel_migration(*guest),
+            Operation::Scale { guest, weight, cap } => self.scale(*guest, *weight, *cap),
+            Operation::Restore {
+                guest,
+                id,
+                class,
+                to,
+            } => self.restore(*guest, *id, class, *to),
+            Operation::Admit {
+                board,
+                name,
+                witness,
+                edition,
+            } => self.add_board(*board, name, *witness, *edition),
+            Operation::Dismiss { board } => self.remove_board(*board),
+            Operation::Revise {
+                guest,
+                name,
+                priority,
+                apart,
+                allowed,
+                wanted,
+                stay,
+            } => {
+                let update = GuestUpdate {
+                    name,
+                    priority: *priority,
+                    apart: *apart,
+                    allowed: *allowed,
+                    wanted: *wanted,
+                    stay: *stay,
+                };
+                self.update_guest(*guest, &update)
+            }
+            Operation::Equip {
+                guest,
+                gear: device_spec,
+            } => self.set_device_spec(*guest, device_spec),
+            Operation::Replace { guest, by, now } => self.replace(*guest, *by, *now),
+            Operation::Follow { edition } => self.set_edition(*edition),
+            Operation::Balance { on } => {
+                self.terms.balances = *on;
+                self.record_operator_event(EventKind::balance(*on), None, None);
+                Ok(NO_NUMBER)
+            }
+            Operation::Limit { guest, limits } => self.set_cap_limits(*guest, *limits),
+            Operation::Force { guest, board } => self.force_replica(*guest, *board),
+            Operation::Relocate { guest, boards } => self.relocate(*guest, *boards),
+            Operation::Protect { guest, wanted } => self.protect(*guest, *wanted),
+            Operation::SetRules { guest, rules } => self.set_rules(*guest, *rules),
+            Operation::Evacuate { guest, epoch, to } => self.evacuate(*guest, *epoch, *to),
+            Operation::Decline { guest, board, why } => self.decline(*guest, *board, *why),
+            Operation::Volunteer {
+                guest,
+                generation,
+                board,
+            } => self.volunteer(*guest, *generation, *board),
+            Operation::Replicate { guest, to } => self.replicate(*guest, *to),
+            Operation::Localize { guest } => self.localize(*guest),
+            Operation::Keep {
+                guest,
+                epoch,
+                revision,
+                board,
+            } => self.begin_keeping(*guest, (*epoch, *revision), *board),
+            Operation::EndKeeping {
+                guest,
+                epoch,
+                is_outdated,
+            } => self.end_keeping(*guest, *epoch, *is_outdated),
+            Operation::ReplicateStopped { guest, to } => self.replicate_stopped(*guest, *to),
+            Operation::LocalizeStopped { guest, board } => self.localize_stopped(*guest, *board),
+            Operation::ProvideVolumes { guest, boards } => self.record_provided(*guest, *boards),
+            Operation::SetAddresses {
+                guest,
+                addresses,
+                replaces,
+            } => self.set_addresses(*guest, addresses, *replaces),
+            Operation::PreferApart { guest, set } => self.set_prefer_apart(*guest, *set),
+            Operation::SetManager { guest, manager } => self.set_manager(*guest, *manager),
+            Operation::CreateService { spec } => self.create_service(spec),
+            Operation::UpdateService { service, spec } => self.update_service(*service, spec),
+            Operation::DeleteService { service } => self.delete_service(*service),
+            Operation::CreateGroup { spec, template } => self.create_group(spec, *template),
+            Operation::UpdateGroup {
+                group,
+                spec,
+                template,
+            } => self.update_group(*group, spec, *template),
+            Operation::RollGroup { group, all } => self.roll_group(*group, *all),
+            Operation::DeleteGroup { group } => self.delete_group(*group),
+            Operation::PlaceReplicas { guest, boards } => self.place_replicas(*guest, *boards),
+            Operation::SetVolumeOptions { guest, options } => {
+                self.set_volume_options(*guest, options)
+            }
+        };
+        match result {
+            Ok(number) => Outcome::Done { number },
+            Err(why) => Outcome::Refused { why },
+        }
+    }
+
+    pub(super) fn with_board(
+        &mut self,
+        board: BoardId,
+        what: EventKind,
+        change: impl FnOnce(&mut super::Board),
+    ) -> Result<u16, Denied> {
+        let entry = self
+            .boards
+            .get_mut(board.at())
+            .and_then(Option::as_mut)
+            .ok_or(Denied::Unknown)?;
+        change(entry);
+        self.record_operator_event(what, Some(board), None);
+        Ok(NO_NUMBER)
+    }
+
+    fn add_guest(&mut self, spec: &GuestSpec, machine: &MachineOptions) -> Result<u16, Denied> {
+        let slot = self.create_machine(spec, machine)?;
+        self.record_operator_event(EventKind::Created, None, Some(GuestId(slot)));
+        Ok(slot)
+    }
+
+    /// Adds a guest, and returns its slot. The initial state is built with this too.
+    pub fn create_guest(&mut self, spec: &GuestSpec) -> Result<u16, Denied> {
+        if spec.name.is_empty()
+            || !(1..=GUEST_MIB_MAX).contains(&spec.memory_mib)
+            || !(1..=GUEST_VCPUS_MAX).contains(&spec.vcpus)
+        {
+            return Err(Denied::Invalid);
+        }
+        if self
+            .guests()
+            .any(|(_, _, guest)| guest.spec.name == spec.name)
+        {
+            return Err(Denied::Taken);
+        }
+        let at = self.guests[..self.guest_limit()]
+            .iter()
+            .position(|slot| slot.guest.is_none())
+            .ok_or(Denied::Capacity)?;
+        self.guests[at].guest = Some(Guest::new(spec));
+        // GUESTS is a small capacity, far below 65,536.
+        let id = GuestId(at as u16);
+        self.use_guest_slot(id);
+        self.record_creation(id);
+        Ok(id.0)
+    }
+
+    /// Changes a guest's CPU weight or cap. An explicit cap turns automatic caps off.
+    fn scale(&mut self, id: GuestId, weight: Option<u16>, cap: Option<u16>) -> Result<u16, Denied> {
+        let slot = self.guests.get_mut(id.at()).ok_or(Denied::Unknown)?;
+        let guest = slot.guest.as_mut().ok_or(Denied::Unknown)?;
+        let share = Share {
+            weight: weight.unwrap_or(guest.share.weight),
+            cap: cap.unwrap_or(guest.share.cap),
+        };
+        let most = u32::from(guest.spec.vcpus) * 100;
+        if !(1..=limits::WEIGHT_MAX).contains(&share.weight) || u32::from(share.cap) > most {
+            return Err(Denied::Invalid);
+        }
+        guest.share = share;
+        if cap.is_some() {
+            self.outfits[id.at()].limits = None;
+        }
+        self.record_operator_event(EventKind::Scaled, None, Some(id));
+        Ok(id.0)
+    }
+
+    fn delete_guest(&mut self, id: GuestId) -> Result<u16, Denied> {
+        let guest = self.guest(id).ok_or(Denied::Unknown)?;
+        if guest.phase != Phase::Unowned {
+            return Err(Denied::Running);
+        }
+        if self.is_template(id) {
+            return Err(Denied::Invalid);
+        }
+        self.record_operator_event(EventKind::Deleted, None, Some(id));
+        self.remove_guest(id);
+        Ok(id.0)
+    }
+
+    /// Sets a guest's desired state, and resets its backoffs.
+    pub(super) fn set_wanted(
+        &mut self,
+        id: GuestId,
+        wanted: Wanted,
+        what: EventKind,
+    ) -> Result<u16, Denied> {
+        if wanted == Wanted::Running && (self.is_successor(id) || self.is_template(id)) {
+            return Err(Denied::Invalid);
+        }
+        let Some(guest) = self
+            .guests
+            .get_mut(id.at())
+            .and_then(|slot| slot.guest.as_mut())
+        else {
+            return Err(Denied::Unknown);
+        };
+        guest.wanted = wanted;
+        (guest.failures, guest.stays) = (0, 0);
+        if matches!(guest.reason, Reason::PoweredOff | Reason::ShutDown)
+            && wanted == Wanted::Running
+        {
+            guest.reason = Reason::Operator;
+        }
+        self.withdraw_shutdown(id);
+        self.record_operator_event(what, None, Some(id));
+        if wanted == Wanted::Stopped {
+            let epoch = self.epoch(id);
+            self.retire(id, epoch, Reason::Operator);
+        }
+        Ok(id.0)
+    }
+
+    fn restart(&mut self, id: GuestId) -> Result<u16, Denied> {
+        self.guest(id).ok_or(Denied::Unknown)?;
+        self.set_wanted(id, Wanted::Running, EventKind::Restarted)?;
+        let epoch = self.epoch(id);
+        self.retire(id, epoch, Reason::Operator);
+        Ok(id.0)
+    }
+}

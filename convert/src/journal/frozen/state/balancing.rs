@@ -1,0 +1,73 @@
+//! What follows from how busy boards are: guests that leave them, and caps that follow needs.
+
+use cluster_proto::ids::{Epoch, GuestId};
+
+use super::ClusterState;
+use super::events::EventKind;
+use super::records::{Denied, Guest, Phase, Reason, Target};
+use super::settings::{CapLimits, Overload};
+use crate::journal::frozen::frame::VERSION_6;
+
+impl ClusterState {
+    /// Has a running guest moved as `begin_migration` does, and remembers how things were.
+    pub(super) fn rebalance(
+        &mut self,
+        id: GuestId,
+        epoch: Epoch,
+        to: Target,
+        reason: Reason,
+        strain: &Overload,
+    ) {
+        self.terms.version = self.terms.version.max(VERSION_6);
+        let is_free = |guest: &Guest| guest.moving.is_none();
+        let was_free = self.guest(id).is_some_and(is_free);
+        self.begin_migration(id, epoch, to, reason);
+        if was_free && !self.guest(id).is_some_and(is_free) {
+            self.outfits[id.at()].strain = Some(strain.clone());
+        }
+    }
+
+    /// Gives a guest the cap that it needs, if it still may.
+    pub(super) fn adjust_cap(&mut self, id: GuestId, epoch: Epoch, cap: u16) {
+        self.terms.version = self.terms.version.max(VERSION_6);
+        let limits = self.limits(id);
+        let may = limits.is_some_and(|limits| (limits.least..=limits.most).contains(&cap));
+        if !may || self.epoch(id) != epoch {
+            return;
+        }
+        let guest = self
+            .guests
+            .get_mut(id.at())
+            .and_then(|it| it.guest.as_mut());
+        let Some(guest) = guest.filter(|guest| guest.phase != Phase::Unowned) else {
+            return;
+        };
+        guest.share.cap = cap;
+        let owner = guest.owner;
+        self.record_event(EventKind::Scaled, Reason::Needed, owner, Some(id));
+    }
+
+    /// Has a guest's cap follow its need between `limits`, from where it is or from the least of them on; or leaves it
+    /// as it is.
+    pub(super) fn set_cap_limits(
+        &mut self,
+        id: GuestId,
+        limits: Option<CapLimits>,
+    ) -> Result<u16, Denied> {
+        let guest = self
+            .guests
+            .get_mut(id.at())
+            .and_then(|it| it.guest.as_mut());
+        let guest = guest.ok_or(Denied::Unknown)?;
+        if let Some(CapLimits { least, most }) = limits {
+            let all = u32::from(guest.spec.vcpus) * 100;
+            if least == 0 || least > most || u32::from(most) > all {
+                return Err(Denied::Invalid);
+            }
+            guest.share.cap = guest.share.cap.clamp(least, most);
+        }
+        self.outfits[id.at()].limits = limits;
+        self.record_operator_event(EventKind::Scaled, None, Some(id));
+        Ok(id.0)
+    }
+}

@@ -1,0 +1,209 @@
+//! The results of guests' checks, and the rules for restarting a guest that fails.
+
+use cluster_proto::ids::{GuestId, GuestSet};
+
+use super::ClusterState;
+use super::events::EventKind;
+use super::records::{Phase, Reason, Wanted};
+use crate::journal::frozen::check_failure::CheckFailure;
+use crate::journal::frozen::codec::{record, tagged};
+use crate::journal::frozen::limits::{CHECK_SHUTDOWN_S, SHUTDOWN_GRACE_S};
+use crate::journal::frozen::placement::fits_somewhere;
+
+tagged! {
+    /// What is known of a guest's check since the guest last booted.
+    #[derive(Copy)]
+    CheckVerdict {
+        0 => Pending {},
+        1 => Restarting {},
+        2 => Passing {},
+        3 => Failing {
+            failure: CheckFailure,
+        },
+    }
+}
+
+record! {
+    /// The state of a guest's check.
+    #[derive(Copy)]
+    CheckStatus {
+        revision: u8,
+        verdict: CheckVerdict,
+        has_passed: bool,
+        restarts: u8,
+    }
+}
+
+impl CheckStatus {
+    /// That of a new guest, and of one without a check.
+    pub const NONE: Self = Self {
+        revision: 0,
+        verdict: CheckVerdict::Pending {},
+        has_passed: false,
+        restarts: 0,
+    };
+
+    /// Forgets all results, because they were about another probe or another configuration of the guest.
+    pub(super) fn revise(&mut self) {
+        *self = Self {
+            revision: self.revision.wrapping_add(1),
+            ..Self::NONE
+        };
+    }
+}
+
+tagged! {
+    /// What an owner reports about a guest's check.
+    #[derive(Copy)]
+    CheckReport {
+        0 => Passed {},
+        1 => Failed {
+            failure: CheckFailure,
+        },
+        2 => Restart {},
+        3 => Steady {},
+    }
+}
+
+/// Why a guest that fails its check is not restarted.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RestartObstacle {
+    NeverPassed,
+    NoRoute,
+    MostMembersFail,
+    OtherMember(GuestId),
+    Busy,
+}
+
+impl ClusterState {
+    /// The state of a guest's check, if it has one.
+    pub fn check_status(&self, id: GuestId) -> Option<CheckStatus> {
+        self.guest_check(id).map(|_| self.checks[id.at()])
+    }
+
+    /// True unless a guest runs, and is neither migrating nor shutting down. Failed probes do not count then.
+    pub fn is_in_transition(&self, id: GuestId) -> bool {
+        self.is_shutting_down()
+            || self.shutdown(id).is_some()
+            || self.guest(id).is_none_or(|it| {
+                it.phase != Phase::Running
+                    || it.moving.is_some()
+                    || it.tenure != self.tenure(it.owner)
+            })
+    }
+
+    /// What keeps a guest's check from restarting it, apart from its back-off.
+    pub fn restart_obstacle(&self, id: GuestId) -> Option<RestartObstacle> {
+        let status = self.check_status(id)?;
+        let verdict = |member: GuestId| self.check_status(member).map(|it| it.verdict);
+        let group = self.group_of(id).and_then(|it| self.group(it));
+        let members = group
+            .map_or(GuestSet::EMPTY, |it| it.active())
+            // The verdict of a member that waits for its fenced board is frozen, perhaps for good.
+            .filter(|it| self.should_run(it) && !self.awaits_board(it));
+        let failing =
+            members.filter(|it| matches!(verdict(it), Some(CheckVerdict::Failing { .. })));
+        let restarting = members.filter(|it| verdict(it) == Some(CheckVerdict::Restarting {}));
+        if !status.has_passed {
+            Some(RestartObstacle::NeverPassed)
+        } else if let CheckVerdict::Failing {
+            failure: CheckFailure::NoRoute {},
+        } = status.verdict
+        {
+            Some(RestartObstacle::NoRoute)
+        } else if failing.len() > (members.len() / 2).max(1) {
+            Some(RestartObstacle::MostMembersFail)
+        } else if let Some(other) = restarting
+            .iter()
+            .find(|it| *it != id && self.is_coming_back(*it))
+        {
+            Some(RestartObstacle::OtherMember(other))
+        } else {
+            self.is_in_transition(id).then_some(RestartObstacle::Busy)
+        }
+    }
+
+    /// False for a restarted guest that crashes, or that no board can take. Its group must not wait for it.
+    fn is_coming_back(&self, id: GuestId) -> bool {
+        self.guest(id).is_some_and(|it| {
+            it.failures == 0 && (it.phase != Phase::Unowned || fits_somewhere(self, id))
+        })
+    }
+
+    fn should_run(&self, id: GuestId) -> bool {
+        self.guest(id)
+            .is_some_and(|it| it.wanted == Wanted::Running)
+    }
+
+    /// True if a report about that revision of a guest's check would alter the cluster state.
+    pub(super) fn alters_check(&self, id: GuestId, revision: u8, report: CheckReport) -> bool {
+        let status = self.check_status(id).filter(|it| it.revision == revision);
+        // A member that answers while it is shut down must not free its group for the next restart.
+        let stays = self.is_live(id) && self.forced_shutdown(id).is_none();
+        stays
+            && status.is_some_and(|status| match report {
+                CheckReport::Passed {} => status.verdict != CheckVerdict::Passing {},
+                CheckReport::Failed { failure } => {
+                    status.verdict != CheckVerdict::Failing { failure }
+                }
+                CheckReport::Restart {} => {
+                    matches!(status.verdict, CheckVerdict::Failing { .. })
+                        && self.restart_obstacle(id).is_none()
+                }
+                CheckReport::Steady {} => status.restarts > 0,
+            })
+    }
+
+    pub(super) fn apply_check_report(&mut self, id: GuestId, report: CheckReport) {
+        let status = &mut self.checks[id.at()];
+        let before = *status;
+        match report {
+            CheckReport::Passed {} => {
+                (status.verdict, status.has_passed) = (CheckVerdict::Passing {}, true);
+                // An ordinary boot would only push more useful events out.
+                if !before.has_passed || !matches!(before.verdict, CheckVerdict::Pending {}) {
+                    self.record_on_owner(EventKind::CheckPassed, Reason::None, id);
+                }
+            }
+            CheckReport::Failed { failure } => {
+                status.verdict = CheckVerdict::Failing { failure };
+                if !matches!(before.verdict, CheckVerdict::Failing { .. }) {
+                    self.record_on_owner(EventKind::CheckFailed, Reason::None, id);
+                }
+            }
+            CheckReport::Restart {} => {
+                status.verdict = CheckVerdict::Restarting {};
+                status.restarts = status.restarts.saturating_add(1);
+                // As after an operator's restart. Any failure from now on is one of the new boot.
+                if let Some(guest) = self.guest_mut(id) {
+                    guest.failures = 0;
+                }
+                // A guest that answers at all has a kernel that can shut down, and may be doing so already.
+                let timeout_s = match before.verdict {
+                    CheckVerdict::Failing {
+                        failure: CheckFailure::Timeout {} | CheckFailure::NoAddress {},
+                    } => CHECK_SHUTDOWN_S,
+                    _ => SHUTDOWN_GRACE_S,
+                };
+                self.retire_within(id, self.epoch(id), Reason::CheckFailed, timeout_s);
+            }
+            CheckReport::Steady {} => status.restarts = 0,
+        }
+    }
+
+    /// Drops the verdicts of guests that have ended. This runs after each log entry.
+    pub(super) fn reconcile_checks(&mut self) {
+        for id in (0..).map(GuestId).take(self.guest_slots()) {
+            if self.guest_check(id).is_none() || self.is_live(id) {
+                continue;
+            }
+            let should_run = self.should_run(id);
+            let status = &mut self.checks[id.at()];
+            if !should_run {
+                (status.verdict, status.restarts) = (CheckVerdict::Pending {}, 0);
+            } else if !matches!(status.verdict, CheckVerdict::Restarting {}) {
+                status.verdict = CheckVerdict::Pending {};
+            }
+        }
+    }
+}

@@ -1,0 +1,249 @@
+//! Members' volumes. Each is a clone of a template on the boards' disks, or an empty store for UEFI variables, and
+//! lives as long as its member.
+
+use core::fmt::Write as _;
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+
+use super::Group;
+use crate::journal::frozen::checksum::fnv1a;
+use crate::journal::frozen::limits::{BOARDS, VOLUMES};
+use crate::journal::frozen::placement::{Verdict, fits_somewhere, has_disk_volumes, verdict};
+use crate::journal::frozen::state::ClusterState;
+use crate::journal::frozen::state::disks::BoardDisks;
+use crate::journal::frozen::state::records::{
+    NO_IMAGE, Name, Phase, Reason, Volume, VolumeKind, Wanted,
+};
+use crate::journal::frozen::state::replica_rules::ReplicaRules;
+use crate::journal::frozen::state::replicas::Replicas;
+
+/// The end of a member's volume's name: a hyphen and eight hexadecimal digits.
+const SUFFIX_BYTES: usize = 9;
+
+/// The boards for a new member's volumes.
+#[derive(Clone, Copy)]
+pub(super) struct VolumeBoards {
+    first: BoardId,
+    all: BoardSet,
+}
+
+/// `MEMBER-VOLUME-SUFFIX`. Members' names are reused, so the suffix keeps a new member off an earlier one's data.
+fn volume_name(member: &str, volume: &str, suffix: u32) -> Name {
+    let mut name = Name::new();
+    let mut stem = member
+        .chars()
+        .chain(['-'])
+        .chain(volume.chars())
+        .filter(char::is_ascii);
+    while name.len() + SUFFIX_BYTES < name.capacity()
+        && stem.next().is_some_and(|it| name.push(it).is_ok())
+    {}
+    let fits = write!(name, "-{suffix:08x}").is_ok();
+    debug_assert!(fits, "space was left for the suffix");
+    name
+}
+
+impl ClusterState {
+    fn can_create_for_member(&self, volume: &Volume) -> bool {
+        self.volume_template(volume).is_some() || self.is_variables_volume(volume)
+    }
+
+    fn is_placeholder(&self, volume: &Volume) -> bool {
+        volume.kind == VolumeKind::Ephemeral
+            && volume.image == NO_IMAGE
+            && self.can_create_for_member(volume)
+    }
+
+    /// How members that are copies of guest `id` keep their volumes, if they get any. One copy means local volumes.
+    pub fn member_rules(&self, id: GuestId) -> Option<ReplicaRules> {
+        let rules = self.outfits.get(id.at())?.replicas.rules;
+        if self.replicas(id).is_some() || self.volumes_of(id).any(|it| self.is_placeholder(it)) {
+            return Some(rules);
+        }
+        has_disk_volumes(self, id).then_some(ReplicaRules {
+            copies: 1,
+            ..ReplicaRules::DEFAULT
+        })
+    }
+
+    /// A volume that keeps a group from copying guest `id`: it is on a disk, and has no template.
+    pub fn uncopyable_volume(&self, id: GuestId) -> Option<&Volume> {
+        self.volumes_of(id)
+            .find(|it| it.kind != VolumeKind::Ephemeral && !self.can_create_for_member(it))
+    }
+
+    /// Turns the volumes of the guest that a group copies into placeholders.
+    pub(super) fn make_placeholders(&mut self, id: GuestId, rules: ReplicaRules) {
+        self.outfits[id.at()].replicas = Replicas {
+            rules,
+            ..Replicas::NONE
+        };
+        let volumes = self.volumes.iter_mut().flatten();
+        for volume in volumes.filter(|it| it.guest == id && it.kind != VolumeKind::Ephemeral) {
+            (volume.kind, volume.board, volume.image) =
+                (VolumeKind::Ephemeral, BoardId(0), NO_IMAGE);
+        }
+        self.volumes.reindex();
+    }
+
+    /// True unless something is known against new volumes on `board`. A new cluster knows nothing yet.
+    fn takes_member_volumes(&self, board: BoardId) -> bool {
+        let BoardDisks { pools, extents, .. } = self.disks;
+        self.board(board).is_some_and(|it| {
+            let is_fenced = it.tenure.0 == 0 && it.fenced_at.0 != 0;
+            let may_have_pool = pools.has(board) || (pools | extents).is_empty();
+            !it.witness && !it.drained && !is_fenced && may_have_pool
+        })
+    }
+
+    /// The boards that have a guest's volumes, or are to.
+    fn volume_boards(&self, id: GuestId) -> BoardSet {
+        self.volumes_of(id)
+            .fold(BoardSet(0), |all, it| all | self.boards_of(it))
+    }
+
+    fn has_room_for_member(&self, group: &Group, board: BoardId) -> bool {
+        matches!(verdict(self, group.template, board), Verdict::Fits { .. })
+    }
+
+    /// How many members have their first copy on `board`, apart from those that are about to be removed.
+    fn members_based_on(&self, group: &Group, board: BoardId) -> usize {
+        let is_there = |it: &Volume| it.kind != VolumeKind::Ephemeral && it.board == board;
+        (group.active() - group.replacing)
+            .filter(|it| self.volumes_of(it).any(is_there))
+            .len()
+    }
+
+    /// Chooses boards on which a new member could run now, and among those the ones that the group uses least. `None`
+    /// if there are too few, or members have no volumes.
+    pub(super) fn boards_for_member(&self, group: &Group) -> Option<VolumeBoards> {
+        let copies = self.member_rules(group.template)?.copies;
+        let allowed = self.guest(group.template)?.spec.allowed;
+        let mut chosen: Option<VolumeBoards> = None;
+        for _ in 0..copies {
+            let taken = chosen.map_or(BoardSet(0), |it| it.all);
+            let eligible = (self.board_set() - taken).iter().filter(|&board| {
+                (allowed.is_empty() || allowed.has(board))
+                    && self.takes_member_volumes(board)
+                    && (copies == 1 || self.has_replica_slot(board))
+            });
+            let board = eligible.min_by_key(|&board| {
+                let (members, distance) = match chosen {
+                    None => (self.members_based_on(group, board), 0),
+                    // Further copies follow the first by number, as any guest's do, which spreads them evenly.
+                    Some(it) => (0, (board.at() + BOARDS - it.first.at()) % BOARDS),
+                };
+                (
+                    !self.has_room_for_member(group, board),
+                    members,
+                    distance,
+                    self.replica_count(board),
+                )
+            })?;
+            chosen = Some(VolumeBoards {
+                first: chosen.map_or(board, |it| it.first),
+                all: taken | BoardSet::of(board),
+            });
+        }
+        chosen
+    }
+
+    /// True if a member has never had an owner. Only then do boards create its volumes: later, a missing one is a loss.
+    pub fn is_new_member(&self, id: GuestId) -> bool {
+        self.guest(id)
+            .is_some_and(|it| it.phase == Phase::Unowned && it.reason == Reason::None)
+            && self.group_of(id).is_some()
+    }
+
+    /// True if a new member cannot start where its volumes are, and one in its place would get better boards.
+    pub(super) fn is_stranded(&self, group: &Group, member: GuestId) -> bool {
+        let should_run = self
+            .guest(member)
+            .is_some_and(|it| it.wanted == Wanted::Running);
+        if !should_run || !self.is_new_member(member) || !has_disk_volumes(self, member) {
+            return false;
+        }
+        let boards = self.volume_boards(member);
+        let is_barred = !boards.iter().all(|it| self.takes_member_volumes(it));
+        let lacks_room =
+            boards.iter().all(|it| self.tenure(it).0 != 0) && !fits_somewhere(self, member);
+        (is_barred || lacks_room)
+            && self
+                .boards_for_member(group)
+                .is_some_and(|it| self.has_room_for_member(group, it.first))
+    }
+
+    /// Turns the placeholders that a new member has copied into volumes of its own.
+    pub(super) fn give_volumes(
+        &mut self,
+        member: GuestId,
+        boards: VolumeBoards,
+        rules: ReplicaRules,
+    ) {
+        let kind = if boards.all.len() == 1 {
+            VolumeKind::Local
+        } else {
+            VolumeKind::Replicated
+        };
+        if kind == VolumeKind::Replicated {
+            self.outfits[member.at()].replicas = Replicas {
+                boards: boards.all,
+                first: boards.first,
+                rules,
+                ..Replicas::NONE
+            };
+        }
+        for at in 0..VOLUMES {
+            if let Some(volume) = self.volumes[at]
+                .as_ref()
+                .filter(|it| it.guest == member && self.is_placeholder(it))
+                && let Some(guest) = self.guest(member)
+            {
+                let template = self.volume_template(volume).unwrap_or(&volume.name);
+                // A cluster that is founded again repeats log positions, but not the time of day.
+                let time = self.marks.iter().last().map_or(0, |it| it.at);
+                let [of_guest, of_volume, of_template] =
+                    [&guest.spec.name, &volume.name, template].map(|it| fnv1a(it.as_bytes()));
+                let seeds = [
+                    self.index.0,
+                    self.term.0,
+                    time,
+                    of_guest,
+                    of_volume,
+                    of_template,
+                ];
+                let suffix =
+                    (fnv1a(seeds.map(u64::to_le_bytes).as_flattened()) >> u32::BITS) as u32;
+                let name = volume_name(&guest.spec.name, &volume.name, suffix);
+                self.volumes.insert(
+                    at,
+                    Volume {
+                        name,
+                        kind,
+                        board: boards.first,
+                        ..*volume
+                    },
+                );
+            }
+        }
+    }
+
+    /// Tells the boards to delete the volumes of a member that its group removes.
+    pub(super) fn discard_volumes(&mut self, member: GuestId) {
+        for volume in self
+            .volumes
+            .of(member)
+            .filter(|it| it.kind != VolumeKind::Ephemeral)
+        {
+            self.discarded.push(fnv1a(volume.name.as_bytes()));
+        }
+    }
+
+    /// A former member's volume that a guest takes over must outlive that guest, like any other.
+    pub(in crate::journal::frozen::state) fn undo_discard(&mut self, name: &str) {
+        let hash = fnv1a(name.as_bytes());
+        for entry in self.discarded.items.iter_mut().filter(|it| **it == hash) {
+            *entry = 0;
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The keeper: an owner without vCPUs, which verifies and resyncs the replicas of a guest that does not run.
+
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId};
+
+use super::ClusterState;
+use super::records::{Denied, Guest, Phase, SUCCESSOR_SUFFIX};
+use crate::journal::frozen::codec::record;
+
+record! {
+    /// What has happened to a guest's replicas since the guest last had an owner.
+    #[derive(Copy)]
+    Keeping {
+        keeper: Option<BoardId>,
+        epochs: u32,
+        revision: u16,
+        refused: BoardSet,
+    }
+}
+
+impl Keeping {
+    pub(super) const NONE: Self = Self {
+        keeper: None,
+        epochs: 0,
+        revision: 0,
+        refused: BoardSet(0),
+    };
+}
+
+impl ClusterState {
+    fn keeping(&self, id: GuestId) -> Keeping {
+        self.additions
+            .get(id.at())
+            .map_or(Keeping::NONE, |it| it.keeping)
+    }
+
+    /// The board that verifies and resyncs a guest's replicas while the guest has no owner.
+    pub fn keeper(&self, id: GuestId) -> Option<BoardId> {
+        self.keeping(id).keeper
+    }
+
+    /// The board that may write to a guest's replicas in its present epoch: its owner, or else its keeper.
+    pub fn replica_writer(&self, id: GuestId) -> Option<BoardId> {
+        let owned = self.guest(id).filter(|it| it.phase != Phase::Unowned);
+        owned.map(|it| it.owner).or(self.keeper(id))
+    }
+
+    /// Whether the boards look after this guest's replicas although it has no owner.
+    pub fn is_kept_by_boards(&self, id: GuestId) -> bool {
+        self.is_version_9() && self.has_idle_replicas(id)
+    }
+
+    /// Whether a guest without an owner has replicas of its own.
+    pub(crate) fn has_idle_replicas(&self, id: GuestId) -> bool {
+        self.guest(id).is_some_and(|it| it.phase == Phase::Unowned)
+            && self.replicas(id).is_some()
+            && self.has_own_volumes(id)
+    }
+
+    /// False for a group's template, and for a successor. Its volumes are another guest's, also before a tool has said
+    /// whose.
+    pub fn has_own_volumes(&self, id: GuestId) -> bool {
+        let is_named_successor = |it: &Guest| it.spec.name.ends_with(SUCCESSOR_SUFFIX);
+        !self.guest(id).is_some_and(is_named_successor)
+            && !self.is_successor(id)
+            && !self.is_template(id)
+    }
+
+    /// Whether `board` may become a guest's keeper. It takes a copy from which the guest could start.
+    pub fn may_keep(&self, id: GuestId, board: BoardId) -> bool {
+        self.is_kept_by_boards(id)
+            && !self.is_shutting_down()
+            && self.tenure(board).0 != 0
+            && self.has_data_on(id, board)
+            && self.replicas(id).is_some_and(|it| it.boards.has(board))
+            && !self.keeping(id).refused.has(board)
+    }
+
+    /// Whether a keeper may be overwriting the copy on `board`, which would then hold a mix of old and new data.
+    pub(super) fn is_keeper_overwriting(&self, id: GuestId, board: BoardId) -> bool {
+        self.keeper(id).is_some_and(|it| self.in_sync(id).has(it))
+            && self.replicas(id).is_some_and(|it| it.on(board).is_none())
+            && self.tenure(board).0 != 0
+            && self.obstacle(id, board).is_none()
+    }
+
+    /// Makes `board` a guest's keeper, in the next epoch.
+    pub(super) fn begin_keeping(
+        &mut self,
+        id: GuestId,
+        (epoch, revision): (Epoch, u16),
+        board: BoardId,
+    ) -> Result<u16, Denied> {
+        let known = self.keeping(id);
+        if (self.epoch(id), known.revision, known.keeper) != (epoch, revision, None) {
+            return Err(Denied::Outdated);
+        }
+        if !self.may_keep(id, board) {
+            return Err(Denied::NoData);
+        }
+        self.guests[id.at()].epoch = Epoch(epoch.0 + 1);
+        let keeping = &mut self.additions[id.at()].keeping;
+        (keeping.keeper, keeping.epochs) = (Some(board), known.epochs.saturating_add(1));
+        Ok(id.0)
+    }
+
+    /// Ends the keeper of `epoch` at its own request.
+    pub(super) fn end_keeping(
+        &mut self,
+        id: GuestId,
+        epoch: Epoch,
+        is_outdated: bool,
+    ) -> Result<u16, Denied> {
+        let keeper = self.keeper(id).filter(|_| self.epoch(id) == epoch);
+        let keeper = keeper.ok_or(Denied::Outdated)?;
+        let keeping = &mut self.additions[id.at()].keeping;
+        keeping.keeper = None;
+        keeping.refused.set(keeper, is_outdated);
+        Ok(id.0)
+    }
+
+    /// Ends a guest's keeper and voids the requests for one, because its volumes or their current copy have changed.
+    pub(super) fn interrupt_keeping(&mut self, id: GuestId) {
+        if self.is_version_9() {
+            let keeping = &mut self.additions[id.at()].keeping;
+            (keeping.keeper, keeping.refused) = (None, BoardSet(0));
+            keeping.revision = keeping.revision.wrapping_add(1);
+        }
+    }
+
+    /// Lets all copies be tried again wherever `board` has one, since it may have come back with another disk.
+    pub(super) fn forget_refusals(&mut self, board: BoardId) {
+        for (additions, extensions) in self.additions.iter_mut().zip(&self.outfits) {
+            if extensions.replicas.boards.has(board) {
+                additions.keeping.refused = BoardSet(0);
+            }
+        }
+    }
+
+    /// Ends the keepers whose guest has got an owner or is gone, or whose board has lost its tenure or its copy.
+    pub(super) fn reconcile_keepers(&mut self) {
+        for id in (0..).map(GuestId).take(self.guest_slots()) {
+            if self.keeping(id) == Keeping::NONE {
+                continue;
+            }
+            if self.guest(id).is_none_or(|it| it.phase != Phase::Unowned) {
+                self.additions[id.at()].keeping = Keeping::NONE;
+            } else if self.keeper(id).is_some_and(|it| !self.may_keep(id, it)) {
+                self.additions[id.at()].keeping.keeper = None;
+            }
+        }
+    }
+}

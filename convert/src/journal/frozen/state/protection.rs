@@ -1,0 +1,305 @@
+//! The replicated state of protected guests. Such a guest sends checkpoints of its memory to a *standby* on another
+//! board, and resumes there when its owner is fenced.
+
+use cluster_proto::ids::{BoardId, BoardSet, Epoch, GuestId, MigrationId, Tenure};
+
+use super::ClusterState;
+use super::events::EventKind;
+use super::records::{Denied, Guest, Origin, Phase, Reason, Target, VolumeKind, Wanted};
+use crate::journal::frozen::codec::{choice, record};
+use crate::journal::frozen::frame::VERSION_6;
+use crate::journal::frozen::placement::{anti_affinity_conflict, free_mib_as_standby, is_overfull};
+
+choice! {
+    /// How much of a guest's memory survives the loss of its board.
+    Protection {
+        None = 0,
+        Snapshot = 1,
+        Memory = 2,
+    }
+}
+
+impl Protection {
+    /// True if a volume of this kind is consistent with the guest's memory after a failover to the standby.
+    pub fn allows(self, kind: VolumeKind) -> bool {
+        match kind {
+            VolumeKind::Ephemeral => true,
+            VolumeKind::Replicated => self != Self::Snapshot,
+            VolumeKind::Local => self == Self::None,
+        }
+    }
+}
+
+record! {
+    /// The board that receives a guest's checkpoints.
+    Standby {
+        id: MigrationId,
+        board: BoardId,
+        tenure: Tenure,
+        ready: bool,
+    }
+}
+
+impl Copy for Standby {}
+
+record! {
+    /// The replicated state of a guest's protection.
+    ProtectionState {
+        wanted: Protection,
+        backup: Option<Standby>,
+        lapses: u8,
+        lapse: Reason,
+        lapsed_on: Option<BoardId>,
+    }
+}
+
+impl ProtectionState {
+    /// The state of an unprotected guest.
+    pub const NONE: Self = Self {
+        wanted: Protection::None,
+        backup: None,
+        lapses: 0,
+        lapse: Reason::None,
+        lapsed_on: None,
+    };
+
+    /// Sets the standby, and forgets the dropped ones.
+    pub(super) fn reset(&mut self, standby: Option<Standby>) {
+        *self = Self {
+            wanted: self.wanted,
+            backup: standby,
+            ..Self::NONE
+        };
+    }
+}
+
+impl Guest {
+    /// True if the guest runs and is not migrating.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.phase == Phase::Running && self.moving.is_none()
+    }
+
+    /// True if a fence has given the guest to its standby, which has not resumed it yet.
+    pub(super) fn is_taken_over(&self) -> bool {
+        self.phase == Phase::Starting
+            && matches!(self.origin, Origin::Arrived { .. })
+            && matches!(
+                self.reason,
+                Reason::Silent | Reason::Leaseless | Reason::Rebooted | Reason::PoolFull
+            )
+    }
+}
+
+impl ClusterState {
+    /// The state of a guest's protection.
+    pub fn protection_state(&self, id: GuestId) -> &ProtectionState {
+        self.outfits
+            .get(id.at())
+            .map_or(&ProtectionState::NONE, |it| &it.shelter)
+    }
+
+    /// The guests whose standby is on `board`.
+    pub fn standbys_on(&self, board: BoardId) -> impl Iterator<Item = GuestId> {
+        let is_there = move |id: &GuestId| {
+            let standby = self.protection_state(*id).backup;
+            standby.is_some_and(|it| it.board == board)
+        };
+        // GUESTS is a small capacity, far below 65,536.
+        (0..self.guest_slots())
+            .map(|at| GuestId(at as u16))
+            .filter(is_there)
+    }
+
+    /// True if the operator wants the guest to have a standby.
+    pub fn is_protected(&self, id: GuestId) -> bool {
+        self.protection_state(id).wanted != Protection::None
+    }
+
+    /// True if all of a guest's volumes allow that protection mode.
+    pub fn volumes_allow(&self, id: GuestId, wanted: Protection) -> bool {
+        self.volumes_of(id).all(|it| wanted.allows(it.kind))
+    }
+
+    /// True if a volume of this kind suits the guest's protection mode, and the mode that it will inherit as a
+    /// successor.
+    pub(super) fn protection_allows(&self, id: GuestId, kind: VolumeKind) -> bool {
+        let mut former = self.outfits.iter().filter(|it| it.successor == Some(id));
+        self.protection_state(id).wanted.allows(kind)
+            && former.all(|it| it.shelter.wanted.allows(kind))
+    }
+
+    /// Sets a guest's protection mode.
+    pub(super) fn protect(&mut self, id: GuestId, wanted: Protection) -> Result<u16, Denied> {
+        self.guest(id).ok_or(Denied::Unknown)?;
+        let allows = |guest| self.volumes_allow(guest, wanted);
+        if !allows(id) || !self.successor(id).is_none_or(allows) {
+            return Err(Denied::LocalVolume);
+        }
+        let protection = &mut self.outfits[id.at()].shelter;
+        let standby = protection.backup.filter(|_| protection.wanted == wanted);
+        *protection = ProtectionState {
+            wanted,
+            backup: standby,
+            ..ProtectionState::NONE
+        };
+        let what = match wanted {
+            Protection::None => EventKind::Unprotected,
+            Protection::Snapshot | Protection::Memory => EventKind::Protected,
+        };
+        self.record_operator_event(what, None, Some(id));
+        Ok(id.0)
+    }
+
+    /// Assigns a standby, if the guest still needs one and the board can still hold it.
+    pub(super) fn assign_standby(
+        &mut self,
+        id: GuestId,
+        epoch: Epoch,
+        Target { board, tenure }: Target,
+    ) {
+        self.terms.version = self.terms.version.max(VERSION_6);
+        let protection = self.protection_state(id);
+        let is_wanted = protection.wanted != Protection::None && protection.backup.is_none();
+        let runs = self.guest(id).is_some_and(Guest::is_settled);
+        let is_there = tenure.0 != 0 && self.tenure(board) == tenure;
+        if !is_wanted || !runs || self.epoch(id) != epoch || !is_there {
+            return;
+        }
+        if free_mib_as_standby(self, id, board).is_none() {
+            return;
+        }
+        self.outfits[id.at()].shelter.backup = Some(Standby {
+            id: MigrationId(self.index.0),
+            board,
+            tenure,
+            ready: false,
+        });
+    }
+
+    /// Records that a standby can take over from now on.
+    pub(super) fn mark_standby_ready(&mut self, id: GuestId, standby_id: MigrationId) {
+        let protection = &mut self.outfits[id.at()].shelter;
+        if let Some(standby) = protection
+            .backup
+            .filter(|it| it.id == standby_id && !it.ready)
+        {
+            protection.reset(Some(Standby {
+                ready: true,
+                ..standby
+            }));
+            self.record_event(EventKind::Backed, Reason::None, standby.board, Some(id));
+        }
+    }
+
+    /// Drops a guest's standby, unless it has been replaced already.
+    pub(super) fn drop_standby(&mut self, id: GuestId, standby_id: MigrationId, reason: Reason) {
+        let Some(extensions) = self.outfits.get_mut(id.at()) else {
+            return;
+        };
+        let protection = &mut extensions.shelter;
+        let Some(standby) = protection.backup.take_if(|it| it.id == standby_id) else {
+            return;
+        };
+        protection.lapses = protection.lapses.saturating_add(1);
+        (protection.lapse, protection.lapsed_on) = (reason, Some(standby.board));
+        self.record_event(EventKind::Unbacked, reason, standby.board, Some(id));
+    }
+
+    /// Drops a guest's standby if it is on the fenced `board`. The next one is assigned without a backoff, even if the
+    /// owner reported the loss before the fence.
+    pub(super) fn lose_standby(&mut self, id: GuestId, board: BoardId) {
+        if let Some(standby) = self
+            .protection_state(id)
+            .backup
+            .filter(|it| it.board == board)
+        {
+            self.drop_standby(id, standby.id, Reason::DestinationLost);
+        }
+        let protection = &mut self.outfits[id.at()].shelter;
+        if protection.lapsed_on.take_if(|it| *it == board).is_some() {
+            protection.lapses = 0;
+        }
+    }
+
+    /// Makes the standby the owner of a guest that its board no longer runs. Returns false if none can take over.
+    pub(super) fn fail_over_to_standby(&mut self, id: GuestId, reason: Reason) -> bool {
+        let standby = self.protection_state(id).backup.filter(|it| it.ready);
+        let standby = standby.filter(|it| self.tenure(it.board) == it.tenure);
+        // After a reform, the state may lack the entry that let the owner continue without this standby.
+        let Some(standby) = standby.filter(|_| reason != Reason::Reformed) else {
+            return false;
+        };
+        let Some(place) = self.guests.get_mut(id.at()) else {
+            return false;
+        };
+        let runs = |phase, wanted| phase == Phase::Running && wanted == Wanted::Running;
+        let guest = place.guest.as_mut();
+        let Some(guest) = guest.filter(|it| runs(it.phase, it.wanted)) else {
+            return false;
+        };
+        place.epoch = Epoch(place.epoch.0 + 1);
+        (guest.phase, guest.owner, guest.tenure) = (Phase::Starting, standby.board, standby.tenure);
+        (guest.reason, guest.origin) = (reason, Origin::Arrived { id: standby.id });
+        (guest.stays, guest.stay) = (0, Reason::None);
+        self.record_event(EventKind::Continued, reason, standby.board, Some(id));
+        true
+    }
+
+    /// Drops every standby that could no longer take over, as part of the entry that caused it.
+    pub(super) fn drop_unusable_standbys(&mut self) {
+        let mut keepers = BoardSet(0);
+        for at in 0..self.guest_slots() {
+            // GUESTS is a small capacity, far below 65,536.
+            let id = GuestId(at as u16);
+            if !self.is_protected(id) {
+                continue;
+            }
+            let Some(guest) = self
+                .guest(id)
+                .filter(|it| it.is_settled() && !self.is_shutting_down() && !self.awaits_board(id))
+            else {
+                self.outfits[at].shelter.reset(None);
+                continue;
+            };
+            let Some(standby) = self.protection_state(id).backup else {
+                continue;
+            };
+            match self.standby_obstacle(id, guest, standby) {
+                Some(reason) => self.drop_standby(id, standby.id, reason),
+                None => keepers.set(standby.board, true),
+            }
+        }
+        for board in keepers.iter() {
+            self.evict_standbys(board);
+        }
+    }
+
+    /// Why a standby could not take over, apart from a lack of memory.
+    fn standby_obstacle(&self, id: GuestId, guest: &Guest, standby: Standby) -> Option<Reason> {
+        let (board, allowed) = (standby.board, guest.spec.allowed);
+        if self.tenure(board) != standby.tenure {
+            // A board that is removed from the cluster leaves without a fence.
+            Some(Reason::DestinationLost)
+        } else if !self.in_sync(id).has(board) {
+            Some(Reason::OldVolumes)
+        } else if !allowed.is_empty() && !allowed.has(board) {
+            Some(Reason::Operator)
+        } else {
+            anti_affinity_conflict(self, id, board).map(|_| Reason::Displaced)
+        }
+    }
+
+    /// Drops standbys from `board`, lowest priority first, until its guests fit.
+    fn evict_standbys(&mut self, board: BoardId) {
+        while is_overfull(self, board) {
+            let priority = |id: &GuestId| self.guest(*id).map(|it| it.spec.priority);
+            let least = self.standbys_on(board).min_by_key(priority);
+            let Some((id, standby)) =
+                least.and_then(|id| Some((id, self.protection_state(id).backup?)))
+            else {
+                return;
+            };
+            self.drop_standby(id, standby.id, Reason::Displaced);
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! How a guest's replicated volumes are kept, and how a copy that is lost comes to be made on another board.
+
+use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
+
+use super::ClusterState;
+use super::events::EventKind;
+use super::records::{Denied, Phase, Reason, Volume};
+use super::replica_rules::{Declined, ReplicaObstacle, ReplicaRules};
+
+/// A copy that another board may take over.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Vacancy {
+    pub board: BoardId,
+    pub after: Span,
+}
+
+impl ClusterState {
+    /// Says how a guest's replicated volumes are kept. Before they were ever used that also chooses boards for their
+    /// copies; later an operator does, who has looked at the disks.
+    pub fn set_rules(&mut self, id: GuestId, rules: ReplicaRules) -> Result<u16, Denied> {
+        let set = self.replicas(id).filter(|_| rules.is_valid());
+        let set = set.ok_or(Denied::Invalid)?;
+        let mut boards = set.boards;
+        if boards.len() != rules.copies.into() {
+            if set.generation != 0 || set.forced {
+                return Err(Denied::Invalid);
+            }
+            boards = self.choose_boards(id, (set.first, boards), rules.copies.into())?;
+            if self
+                .guest(id)
+                .is_some_and(|it| it.phase != Phase::Unowned && !boards.has(it.owner))
+            {
+                return Err(Denied::Running);
+            }
+        }
+        let set = &mut self.outfits[id.at()].replicas;
+        (set.rules, set.boards) = (rules, boards);
+        Ok(id.0)
+    }
+
+    /// Why a board that lacks some of a guest's data cannot get it, if it has said so.
+    pub fn obstacle(&self, id: GuestId, board: BoardId) -> Option<ReplicaObstacle> {
+        let declined = self
+            .replicas(id)?
+            .declined
+            .iter()
+            .find(|it| it.board == board)?;
+        self.incomplete_copies(id)
+            .has(board)
+            .then_some(declined.why)
+    }
+
+    /// A copy of a guest's volumes that is lost, since its board is out or cannot keep it; of two the one that
+    /// is to be taken over first. None while that board is disarmed: somebody is at work there.
+    pub fn vacancy(&self, id: GuestId) -> Option<Vacancy> {
+        let set = self.replicas(id)?;
+        let after_s = set.rules.replace_after_s;
+        let vacancy = |board| {
+            let entry = self.board(board).filter(|it| !it.disarmed)?;
+            let after = match (self.obstacle(id, board), entry.tenure.0) {
+                (Some(_), _) => Span(0),
+                (None, 0) => Span::millis(u64::from(after_s) * 1000),
+                (None, _) => return None,
+            };
+            Some(Vacancy { board, after })
+        };
+        // A keeper first has to verify a restarted copy, and waits for the absent members for just as long.
+        let incomplete = match self.is_kept_by_boards(id) && !set.in_sync.is_empty() {
+            true => set.boards - self.in_sync(id),
+            false => self.lagging(id),
+        };
+        let all = incomplete.iter().filter_map(vacancy);
+        all.min_by_key(|it| it.after)
+            .filter(|_| after_s != 0 && !self.disarmed)
+    }
+
+    /// Whether the guest can do without the copy on `lost`. If it has no owner, a keeper must first have recorded a set
+    /// without that copy, which shows that another disk works and has all data.
+    pub fn may_replace(&self, id: GuestId, lost: BoardId) -> bool {
+        // Without the sizes, a volunteer could not check its disk.
+        let has_left = self
+            .replicas(id)
+            .is_some_and(|it| it.on(lost).is_none() && !it.sizes.is_empty());
+        !self.is_kept_by_boards(id) || has_left && !self.in_sync(id).is_empty()
+    }
+
+    /// Remembers that the `former` boards have had a copy of a guest's volumes, which are on the `current` ones now.
+    pub(super) fn note_vacated(&mut self, id: GuestId, former: BoardSet, current: BoardSet) {
+        if self.is_version_9() {
+            let vacated = &mut self.additions[id.at()].vacated;
+            *vacated = (*vacated | former) - current;
+        }
+    }
+
+    /// Notes that a guest gives up its volumes. They stay on their boards, where they must not pass for what another
+    /// guest has left there under the same name.
+    pub(super) fn protect_released_volumes(&mut self, id: GuestId) {
+        if self.is_successor(id) {
+            return;
+        }
+        for at in 0..self.additions.len() {
+            // GUESTS is a small capacity, far below 65,536.
+            let other = GuestId(at as u16);
+            if other == id || self.additions[at].vacated.is_empty() {
+                continue;
+            }
+            let is_namesake = |it: &&Volume| self.volumes_of(other).any(|own| own.name == it.name);
+            let namesakes = self.volumes_of(id).filter(is_namesake);
+            let taken = namesakes.fold(BoardSet(0), |all, it| all | self.boards_of(it));
+            self.additions[at].vacated = self.additions[at].vacated - taken;
+        }
+    }
+
+    /// Whether a board may take over a copy of a guest's volumes, if its disk has room.
+    pub fn may_volunteer(&self, id: GuestId, board: BoardId) -> bool {
+        let is_free = |it: &super::Board| it.tenure.0 != 0 && !it.drained;
+        let is_new = |it: &super::replicas::Replicas| !it.boards.has(board);
+        self.board(board).is_some_and(is_free)
+            && self.has_replica_slot(board)
+            && (self.replicas(id))
+                .is_some_and(|it| is_new(it) && self.may_host(id, board, it.first))
+    }
+
+    /// A board says why it cannot keep its copy, or that it can again.
+    pub(super) fn decline(
+        &mut self,
+        id: GuestId,
+        board: BoardId,
+        why: Option<ReplicaObstacle>,
+    ) -> Result<u16, Denied> {
+        let lagging = self.incomplete_copies(id);
+        if !lagging.has(board) {
+            return Err(Denied::NoBoard);
+        }
+        let declined = &mut self.outfits[id.at()].replicas.declined;
+        declined.retain(|it| it.board != board && lagging.has(it.board));
+        if let Some(why) = why {
+            // Only a damaged snapshot leaves no room.
+            let _ = declined.push(Declined { board, why });
+        }
+        Ok(id.0)
+    }
+
+    /// A board takes over a vacant copy. Of two that ask in the same generation the first one gets it.
+    pub(super) fn volunteer(
+        &mut self,
+        id: GuestId,
+        generation: u32,
+        board: BoardId,
+    ) -> Result<u16, Denied> {
+        let set = self.replicas(id).filter(|it| it.generation == generation);
+        let lost = self.vacancy(id).filter(|it| self.may_replace(id, it.board));
+        let (set, lost) = set.zip(lost).ok_or(Denied::Outdated)?;
+        if !self.may_volunteer(id, board) {
+            return Err(Denied::NoBoard);
+        }
+        let boards = set.boards.without(lost.board) | BoardSet::of(board);
+        self.relocate_replicas(id, boards)?;
+        self.outfits[id.at()].replicas.former.set(lost.board, true);
+        self.record_event(EventKind::Rebuilding, Reason::None, board, Some(id));
+        Ok(id.0)
+    }
+}

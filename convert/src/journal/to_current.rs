@@ -1,0 +1,239 @@
+//! Maps the state of 0.3.0 to today's.
+//!
+//! A record whose encoding has not changed is transcoded: encoded as it was, and decoded as it is. When the core
+//! changes such a record, it has to be mapped field by field here.
+
+use cluster_proto::ids::GuestId;
+use cluster_proto::limits::{IMAGES, IMAGES_PER_GUEST};
+use cluster_proto::state::types::Event;
+use cluster_proto::state::{ClusterState, Ring};
+use cluster_proto::wire::codec::{Malformed, Wire, Writer, whole};
+
+use super::frozen::frame::VERSION_9;
+use super::frozen::state as old;
+
+/// No record of 0.3.0 is longer than a frame.
+const RECORD_BYTES: usize = 1_400;
+
+/// Replaces `state` by `old`. If that does not fit or decode, `state` is left as it is.
+pub(super) fn convert<const B: usize, const G: usize, const D: usize>(
+    old: &mut old::ClusterState,
+    state: &mut ClusterState<B, G, D>,
+) -> Result<(), Malformed> {
+    fill_in_lives(old);
+    // There is no room for a second state, so a dry run finds any failure before the first change.
+    Pass { writes: false }.map_state(old, state)?;
+    state.clear();
+    Pass { writes: true }.map_state(old, state)
+}
+
+/// Records what states below version 9 did not. A guest that is older than that version may have run, so its volumes
+/// may have data.
+fn fill_in_lives(old: &mut old::ClusterState) {
+    old.require_version(VERSION_9);
+    for (slot, additions) in old.guests.iter().zip(&mut old.additions) {
+        additions.life.has_run |= slot.guest.is_some() && additions.life.created_at.0 == 0;
+    }
+}
+
+#[inline(never)]
+fn transcode<T: Wire>(value: &impl Wire) -> Result<T, Malformed> {
+    let mut buffer = [0; RECORD_BYTES];
+    let mut to = Writer::new(&mut buffer);
+    value.put(&mut to).map_err(|_| Malformed::Long)?;
+    whole(to.bytes())
+}
+
+fn require(fits: bool) -> Result<(), Malformed> {
+    fits.then_some(()).ok_or(Malformed::Range)
+}
+
+fn map_event(event: &old::events::Event) -> Result<Event, Malformed> {
+    Ok(Event {
+        index: event.index,
+        what: transcode(&event.what)?,
+        reason: transcode(&event.reason)?,
+        board: event.board,
+        guest: event.guest,
+        name: transcode(&event.name)?,
+        epoch: event.epoch,
+        cap: event.cap,
+        service: event.service,
+        size: event.size,
+    })
+}
+
+/// One pass over the old state: a dry run, or the one that writes.
+#[derive(Clone, Copy)]
+struct Pass {
+    writes: bool,
+}
+
+impl Pass {
+    #[inline(never)]
+    fn map_state<const B: usize, const G: usize, const D: usize>(
+        self,
+        old: &old::ClusterState,
+        state: &mut ClusterState<B, G, D>,
+    ) -> Result<(), Malformed> {
+        // The pattern names every field, so that none is forgotten.
+        let old::ClusterState {
+            index,
+            term,
+            seats,
+            seats_at,
+            disarmed,
+            boards,
+            events,
+            answers,
+            marks,
+            rejoin_grace_ms,
+            backup_damage_at,
+            verification,
+            granted_guest,
+            services,
+            announcements,
+            unreachable,
+            groups,
+            discarded,
+            configuration,
+            cluster_shutdown,
+            // See `map_guests`.
+            guests: _,
+            outfits: _,
+            options: _,
+            policies: _,
+            checks: _,
+            additions: _,
+            extra_guest_slots: _,
+            // See `map_storage`.
+            volumes: _,
+            images: _,
+            disks: _,
+            // See `map_settings`.
+            terms: _,
+            placements: _,
+        } = old;
+        self.set(&mut state.index, index)?;
+        self.set(&mut state.term, term)?;
+        self.set(&mut state.seats, seats)?;
+        self.set(&mut state.seats_at, seats_at)?;
+        self.set(&mut state.disarmed, disarmed)?;
+        self.set_slots(&mut state.boards, boards)?;
+        self.push_all(&mut state.events, events.iter().map(map_event))?;
+        self.push_all(&mut state.answers, answers.iter().map(transcode))?;
+        self.push_all(&mut state.marks, marks.iter().map(transcode))?;
+        self.set(&mut state.rejoin_grace_ms, rejoin_grace_ms)?;
+        self.set(&mut state.backup_damage_at, backup_damage_at)?;
+        self.set(&mut state.verification, verification)?;
+        self.set(&mut state.granted_guest, granted_guest)?;
+        self.set_slots(&mut state.services, services)?;
+        self.set(&mut state.announcements, announcements)?;
+        self.set(&mut state.unreachable, unreachable)?;
+        self.set_slots(&mut state.groups, groups)?;
+        self.push_all(&mut state.discarded, discarded.iter().copied().map(Ok))?;
+        self.set(&mut state.configuration, configuration)?;
+        self.set(&mut state.cluster_shutdown, cluster_shutdown)?;
+        self.map_guests(old, state)?;
+        self.map_storage(old, state)?;
+        self.map_settings(old, state)
+    }
+
+    fn map_guests<const B: usize, const G: usize, const D: usize>(
+        self,
+        old: &old::ClusterState,
+        state: &mut ClusterState<B, G, D>,
+    ) -> Result<(), Malformed> {
+        require(old.guests().all(|(id, ..)| id.at() < G))?;
+        // An empty slot keeps its epoch, so that its next guest repeats none.
+        for at in 0..old.guest_slots().min(G) {
+            if self.writes {
+                state.use_guest_slot(GuestId(at as u16));
+            }
+            self.set(&mut state.guests[at].epoch, &old.guests[at].epoch)?;
+            self.set(&mut state.guests[at].guest, &old.guests[at].guest)?;
+            self.set(&mut state.outfits[at], &old.outfits[at])?;
+            self.set(&mut state.options[at], &old.options[at])?;
+            self.set(&mut state.policies[at], &old.policies[at])?;
+            self.set(&mut state.checks[at], &old.checks[at])?;
+            let (to, from) = (&mut state.additions[at], &old.additions[at]);
+            self.set(&mut to.life, &from.life)?;
+            self.set(&mut to.keeping, &from.keeping)?;
+            self.set(&mut to.provided_on, &from.provided_on)?;
+            self.set(&mut to.vacated, &from.vacated)?;
+        }
+        Ok(())
+    }
+
+    fn map_storage<const B: usize, const G: usize, const D: usize>(
+        self,
+        old: &old::ClusterState,
+        state: &mut ClusterState<B, G, D>,
+    ) -> Result<(), Malformed> {
+        self.set_slots(&mut state.volumes[..], &old.volumes)?;
+        require(old.images.len() <= IMAGES.min(G * IMAGES_PER_GUEST))?;
+        for image in old.images.iter() {
+            let image = transcode(image)?;
+            if self.writes {
+                state.images.push(image).map_err(|_| Malformed::Range)?;
+            }
+        }
+        self.set(&mut state.disks.pools, &old.disks.pools)
+    }
+
+    fn map_settings<const B: usize, const G: usize, const D: usize>(
+        self,
+        old: &old::ClusterState,
+        state: &mut ClusterState<B, G, D>,
+    ) -> Result<(), Malformed> {
+        let (to, from) = (&mut state.terms, &old.terms);
+        self.set(&mut to.edition, &from.edition)?;
+        self.set(&mut to.lease_ms, &from.lease_ms)?;
+        self.set(&mut to.promise_ms, &from.promise_ms)?;
+        self.set(&mut to.balances, &from.balances)?;
+
+        let (to, from) = (&mut state.placements, &old.placements);
+        require(from.records.len() <= to.records.capacity())?;
+        self.set(&mut to.floor, &from.floor)?;
+        for (at, (record, moves)) in from.records.iter().zip(&from.moves).enumerate() {
+            let record = transcode(record)?;
+            if self.writes {
+                to.records.push(record).map_err(|_| Malformed::Range)?;
+                to.moves[at] = *moves;
+            }
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn set<T: Wire>(self, to: &mut T, from: &impl Wire) -> Result<(), Malformed> {
+        let value = transcode(from)?;
+        if self.writes {
+            *to = value;
+        }
+        Ok(())
+    }
+
+    fn set_slots<T: Wire>(
+        self,
+        to: &mut [Option<T>],
+        from: &[Option<impl Wire>],
+    ) -> Result<(), Malformed> {
+        require(from.iter().skip(to.len()).all(Option::is_none))?;
+        (to.iter_mut().zip(from)).try_for_each(|(to, from)| self.set(to, from))
+    }
+
+    fn push_all<T, const N: usize>(
+        self,
+        to: &mut Ring<T, N>,
+        items: impl Iterator<Item = Result<T, Malformed>>,
+    ) -> Result<(), Malformed> {
+        for item in items {
+            let item = item?;
+            if self.writes {
+                to.push(item);
+            }
+        }
+        Ok(())
+    }
+}
