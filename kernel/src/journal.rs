@@ -13,23 +13,20 @@ use core::fmt::Display;
 
 use cluster_proto::agent::JournalLost;
 use cluster_proto::journal_area::{
-    self, AREA_BYTES, AREA_SECTORS, Area, Found, JournalOwner, JournalWriter, LARGE_AREA_BYTES,
-    Located, Write,
+    self, Area, Found, JournalOwner, JournalWriter, LARGE_AREA_BYTES, Located, Write,
 };
 use cluster_proto::node::Journal;
 use cluster_proto::service::damage::Subject;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::Sector;
-use hearth_convert::extents::table::JOURNAL_SECTORS;
 use platform::disk::{Flush, Operation, SubmitError};
 
 use crate::disk::{
     BoardDisk, BoardIo, BootError, DiskDriver, DmaBuffer, HANG_TIMEOUT_US, IoResult,
 };
 use crate::time::{self, Ticks};
-use crate::{alert, info, random, warn};
+use crate::{info, random, warn};
 
-const _: () = assert!(JOURNAL_SECTORS == AREA_SECTORS as u64);
 const _: () = assert!(storage::label::JOURNAL_AREA_BYTES >= LARGE_AREA_BYTES as u64);
 
 /// The journal is given up after this many failed attempts to make the same sectors durable.
@@ -127,11 +124,7 @@ impl<D: DiskDriver> DiskJournal<D> {
         // The previous incarnation's last writes may still be in the disk's cache, and this one will rely on them.
         disk.blocking(|io| io.flush())?
             .map_err(|_| BootError::Flush)?;
-        let area_bytes = if disk.has_large_journal() {
-            LARGE_AREA_BYTES
-        } else {
-            AREA_BYTES
-        };
+        let area_bytes = LARGE_AREA_BYTES;
         let mut is_readable = true;
         let mut read_area = |start| {
             let mut area = DmaBuffer::new(area_bytes as u32).ok_or(BootError::NoMemory)?;
@@ -304,13 +297,6 @@ impl<D: DiskDriver> OpenJournal<D> {
                     })
                 }
                 Step::Writing(_) | Step::Flushing(_) if time::now() > self.deadline => {
-                    // Only a disk with a pool is watched, and so has an alert already.
-                    if !self.disk.has_large_journal() {
-                        alert!(
-                            Journal,
-                            "the disk does not answer, so this board keeps no journal. Restart it"
-                        );
-                    }
                     return self.give_up(&"the disk does not answer");
                 }
                 Step::Writing(_) | Step::Flushing(_) | Step::Lost { .. } => return,

@@ -24,7 +24,7 @@
 //! | who decides | [`agent`] in a cluster; otherwise [`standalone`] and [`rehearsal`] |
 //! | the core loop and all wiring | [`board`] |
 //!
-//! What replicas and volume jobs need for the disk format before pools is in `extents`, in the I/O layer.
+//! Only `conversion`, in the I/O layer, knows what earlier releases have stored.
 //!
 //! Start with [`board`] and [`guests`]. Then [`agent`] explains a failover, [`protection`] a checkpoint, and [`disk`] a
 //! guest's write.
@@ -35,10 +35,10 @@ extern crate alloc;
 pub mod agent;
 pub mod board;
 pub mod console;
+mod conversion;
 pub mod cores;
 pub mod damage;
 pub mod disk;
-mod extents;
 pub mod frame_pool;
 pub mod guests;
 pub mod health;

@@ -15,6 +15,7 @@ use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, Device};
 use crate::layout::{
     BLOCK_BYTES, CHUNK_BYTES, ERASE_BYTES, Geometry, LABEL_AREA_BYTES, Layout, SECTOR_BYTES,
+    SUPERBLOCK_BYTES, SUPERBLOCK_SLOTS,
 };
 use crate::pool::{OpenMode, Pool};
 use crate::superblock::{Expected, Superblock};
@@ -31,6 +32,8 @@ pub(crate) const TABLE_OFFSETS: [u64; 2] = [0, 512 << 10];
 const TABLE_BYTES: usize = 8 << 10;
 pub(crate) const TABLE_MAGIC: [u8; 8] = *b"HEARTHVT";
 const TABLE_VERSION: u32 = 2;
+/// That of a [redirect](crate::relocation::Redirect). No release has written a higher one.
+pub(crate) const REDIRECT_TABLE_VERSION: u32 = 3;
 const TABLE_CHECKSUM: Range<usize> = 12..16;
 /// The highest sequence numbers that each copy of a table can have, so that one label outranks a remaining table.
 const TABLE_SEQUENCES: [u64; 2] = [u64::MAX - 1, u64::MAX - 2];
@@ -48,6 +51,48 @@ pub struct PoolLabel {
 #[must_use]
 pub fn tail_offset(bytes: u64) -> u64 {
     (bytes - bytes % BLOCK_BYTES as u64).saturating_sub(SECTOR_BYTES as u64)
+}
+
+/// True if either copy of the label begins like a label, a redirect or a volume table of any version, intact or not.
+///
+/// # Errors
+/// Neither does, and one cannot be read.
+pub fn has_signature(device: &mut dyn Device) -> Result<bool> {
+    let (mut sector, mut outcome) = ([0; SECTOR_BYTES], Ok(false));
+    let size = device.bytes();
+    for offset in TABLE_OFFSETS.into_iter().filter(|it| *it < size) {
+        match device.read(offset, &mut sector) {
+            Ok(()) if sector.starts_with(&TABLE_MAGIC) => return Ok(true),
+            Ok(()) => {}
+            Err(_) => outcome = Err(Error::DiskFailed),
+        }
+    }
+    outcome
+}
+
+/// True if either copy of the label is intact, and was written by a newer release. Such a disk must not be changed,
+/// whatever its other copies say: that release may have been interrupted between them.
+pub fn has_unknown_format(device: &mut dyn Device, checksum: Checksum) -> bool {
+    let mut table = vec![0; TABLE_BYTES];
+    TABLE_OFFSETS.into_iter().enumerate().any(|(copy, offset)| {
+        if device.bytes() < LABEL_AREA_BYTES || device.read(offset, &mut table).is_err() {
+            return false;
+        }
+        let mut from = Reader(&table);
+        let is_unknown = from.array() == TABLE_MAGIC
+            && match from.u32() {
+                TABLE_VERSION => PoolLabel::decode_table(&table, copy, checksum).is_none(),
+                version => version > REDIRECT_TABLE_VERSION,
+            };
+        is_unknown && is_intact(&mut table, checksum)
+    })
+}
+
+/// Whether a copy passes its checksum, which this erases.
+fn is_intact(table: &mut [u8], checksum: Checksum) -> bool {
+    let stored = Reader(&table[TABLE_CHECKSUM]).u32();
+    table[TABLE_CHECKSUM].fill(0);
+    checksum(table) == stored
 }
 
 /// Writes `data` and reads it back, since a worn card may acknowledge writes and keep nothing.
@@ -125,22 +170,48 @@ impl PoolLabel {
         (bytes >= MIN_DISK_BYTES).then_some(Self { id: BLANK, layout })
     }
 
-    /// Reads a disk's label. Returns `None` if it has none that is intact, or has a volume table instead.
+    /// Reads a disk's label. Returns `None` if it has none that is intact, or has a volume table or an
+    /// [unknown format](has_unknown_format) instead.
     pub fn find(device: &mut dyn Device, checksum: Checksum) -> Option<Self> {
+        if has_unknown_format(device, checksum) {
+            return None;
+        }
         let (mut table, mut has_table) = (vec![0; TABLE_BYTES], false);
         for (copy, offset) in TABLE_OFFSETS.into_iter().enumerate() {
             if device.bytes() < LABEL_AREA_BYTES || device.read(offset, &mut table).is_err() {
                 continue;
             }
-            if let Some(label) = Self::decode(&table[TABLE_LABEL], offset, checksum)
-                && label.encode_as_table(copy, checksum) == table
-            {
+            if let Some(label) = Self::decode_table(&table, copy, checksum) {
                 return Some(label);
             }
             let mut from = Reader(&table);
             has_table |= from.array() == TABLE_MAGIC && from.u32() != TABLE_VERSION;
         }
         (!has_table).then(|| Self::find_tail(device, checksum))?
+    }
+
+    fn decode_table(table: &[u8], copy: usize, checksum: Checksum) -> Option<Self> {
+        let label = Self::decode(&table[TABLE_LABEL], TABLE_OFFSETS[copy], checksum)?;
+        (label.encode_as_table(copy, checksum) == table).then_some(label)
+    }
+
+    /// Where the pool's superblocks may lie.
+    pub fn superblock_slots(&self) -> impl Iterator<Item = Range<u64>> {
+        let copies = (0..SUPERBLOCK_SLOTS).flat_map(|it| self.layout.superblock(it));
+        copies.map(|it| it..it + SUPERBLOCK_BYTES as u64)
+    }
+
+    /// True if one of those `slot`s has a superblock of this pool that a newer release has written.
+    #[must_use]
+    pub fn is_unknown_superblock(&self, slot: &[u8], checksum: Checksum) -> bool {
+        let expected = Expected {
+            id: self.id,
+            layout: &self.layout,
+        };
+        matches!(
+            Superblock::decode(slot, Some(expected), checksum),
+            Err(Error::Unsupported)
+        )
     }
 
     /// True if a label at the start of the disk names the pool `id`, and none names another.
@@ -309,9 +380,7 @@ impl PoolLabel {
         TABLE_OFFSETS.into_iter().enumerate().any(|(copy, offset)| {
             let is_other = device.read(offset, &mut table).is_ok()
                 && table != self.encode_as_table(copy, checksum);
-            let stored = Reader(&table[TABLE_CHECKSUM]).u32();
-            table[TABLE_CHECKSUM].fill(0);
-            is_other && checksum(&table) == stored
+            is_other && is_intact(&mut table, checksum)
         })
     }
 

@@ -12,8 +12,8 @@ use crate::codec::{Reader, Writer, stamp, verify};
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, Device};
 use crate::label::{
-    PoolLabel, TABLE_LABEL, TABLE_MAGIC, TABLE_OFFSETS, dress_as_table, holds, tail_offset,
-    write_checked,
+    PoolLabel, REDIRECT_TABLE_VERSION, TABLE_LABEL, TABLE_MAGIC, TABLE_OFFSETS, dress_as_table,
+    has_unknown_format, holds, tail_offset, write_checked,
 };
 pub use crate::layout::LABEL_AREA_BYTES;
 use crate::layout::{BLOCK_BYTES, CHUNK_BYTES, SECTOR_BYTES};
@@ -21,8 +21,6 @@ use crate::pool::Pool;
 
 const REDIRECT_MAGIC: [u8; 8] = *b"HEARTHRD";
 const MARK_MAGIC: [u8; 8] = *b"HEARTHDK";
-/// No earlier release takes a table of this version for extents or for a label, nor looks for a third label behind it.
-const REDIRECT_TABLE_VERSION: u32 = 3;
 const MARK_OFFSETS: [u64; 2] = [256 << 10, 768 << 10];
 const DISK_NAME_BYTES: usize = 128;
 const IS_NEW: u8 = 1;
@@ -92,6 +90,9 @@ fn read(
 impl Redirect {
     /// Reads a disk's redirect. One at its start outranks a label, but the third copy counts only by itself.
     pub fn find(device: &mut dyn Device, checksum: Checksum) -> Option<Self> {
+        if has_unknown_format(device, checksum) {
+            return None;
+        }
         let [first, second, tail] = Self::copies(device, checksum);
         let mut has_table = |offset| {
             let mut sector = [0; SECTOR_BYTES];

@@ -125,7 +125,7 @@ impl Superblock {
     }
 
     /// Reads a whole slot.
-    fn decode(slot: &[u8], expected: Option<Expected<'_>>, checksum: Checksum) -> Result<Self> {
+    pub fn decode(slot: &[u8], expected: Option<Expected<'_>>, checksum: Checksum) -> Result<Self> {
         let mut from = Reader::body(slot);
         ensure(from.array() == MAGIC, Error::NoPool)?;
         let (version, id, generation) = (from.u32(), from.u64(), from.u64());

@@ -228,9 +228,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             .queue
             .get_mut(compared.number)
             .filter(|it| was_sent && it.part.compares_with(stream.board));
-        let is_read = entry
-            .as_ref()
-            .is_some_and(|it| it.run.widened(&self.sizes) == it.run);
         let blocks = entry.as_ref().map_or(0, |it| it.run.all_blocks());
         let Some(RequestKind::Compare {
             differing: differing @ None,
@@ -244,9 +241,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let mut sent = compared.blocks & blocks & !own.lost;
         if let (Progress::InSync, Some(comparing)) = (stream.progress, &mut self.comparing) {
             // If both versions pass their checksums, one of the disks has lost a write, and nothing says which.
-            if stream.has_pool() {
-                own.right &= compared.damaged;
-            }
+            own.right &= compared.damaged;
             comparing.count(stream.board, sent, self.setup.board, *own);
             sent &= match (self.membership.error, comparing.request.repairs) {
                 (Some(_), _) => 0,
@@ -260,7 +255,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             {
                 sent = blocks;
             }
-            stream.lost += own.lost.count_ones() * u32::from(is_read);
+            stream.lost += own.lost.count_ones();
             if stream.lost > MAX_LOST_BLOCKS {
                 self.membership.given_up.set(stream.board, true);
             }

@@ -94,7 +94,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 was_alone: metadata.was_alone(stream.board) || is_added,
                 flush_limit: Some((volume_history_id(id, volume), limit)),
             };
-            let pool = board.pool()?;
+            let pool = board.pool();
             let is_ancestor = copy.is_ancestor(|id, write| accounts_for(pool, volume, id, write));
             if !is_ancestor && !self.queue.fault.is(Mutation::DivergedCopyOverwritten) {
                 resync.check = DivergenceCheck::Keeping;

@@ -11,8 +11,6 @@ mod pool_tasks;
 mod rereads;
 mod state;
 
-use heapless::Deque;
-
 use super::fault::Fault;
 use super::pool::{DIVERGED_PREFIX, Dataset};
 use super::pool_messages::{DamagedBlock, PoolRecord};
@@ -68,7 +66,6 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
             replica: ReplicaState {
                 queue: RequestQueue::new(),
                 incarnation: own,
-                owner: BoardId(0),
                 sizes: sizes.iter().take(MAX_GUEST_VOLUMES).copied().collect(),
                 has_hello: false,
                 takes_only_prunes: false,
@@ -81,12 +78,9 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
                 deferred_mark: None,
                 last_boundary: 0,
                 last_urgent: 0,
-                tail: Deque::new(),
-                has_tail: false,
                 metadata,
                 status: FollowerStatus::new(FollowerHealth::Ready, position, metadata),
                 extension: None,
-                last_barrier_number: 0,
                 saving: None,
                 is_status_due: true,
                 fetched: None,
@@ -103,9 +97,9 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         self.replica.queue.fault = fault;
     }
 
-    /// Switches to a new stream from `owner`. Complete writes from the previous stream still reach the disk.
-    pub fn begin(&mut self, owner: BoardId, ring: R) {
-        (self.replica.owner, self.credit) = (owner, Credit::UNLIMITED);
+    /// Switches to a new stream. Complete writes from the previous stream still reach the disk.
+    pub fn begin(&mut self, ring: R) {
+        self.credit = Credit::UNLIMITED;
         self.incoming = Some(ReceiveWindow::new(ring));
         self.replica.begin();
     }

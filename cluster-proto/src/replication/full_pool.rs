@@ -96,7 +96,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let updates = &self.queue.updates;
         if !updates.is_full {
             // Only the writes themselves can show whether a follower has space for them.
-            if can_yield || board.pool().is_some_and(|it| it.has_gained_space()) {
+            if can_yield || board.pool().has_gained_space() {
                 self.full.release();
             }
         } else if updates.is_stopped && updates.in_flight == 0 {

@@ -3,7 +3,7 @@
 use super::owner::Owner;
 use super::queue::{Action, DiskState, ENTRIES, Entry, SectorRange};
 use super::request::{Request, RequestKind};
-use super::{Board, Position, RING, SEGMENT, SEGMENT_SECTORS};
+use super::{Board, Position, RING, SEGMENT};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet};
 
@@ -49,22 +49,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         fill(board.memory(at, run.bytes()));
     }
 
-    /// Like [`write`](Self::write), for zeros. Returns how many sectors at the start of `run` were queued: at most a
-    /// [`SEGMENT`] if a replica without a pool has to write them.
+    /// Like [`write`](Self::write), for zeros. It takes any number of sectors.
     ///
     /// # Panics
     /// If the queue is full; see [`can_accept`](Self::can_accept).
-    pub fn discard(&mut self, board: &mut impl Board, mut run: SectorRange, token: u32) -> u32 {
-        if board.pool().is_some() && self.streams().all(|it| it.has_pool() || !it.gets_writes()) {
-            self.push_write(board, run, 0, Action::Discard, token);
-        } else {
-            run.sectors = run
-                .sectors
-                .min((SEGMENT_SECTORS - run.first % SEGMENT_SECTORS) as u32);
-            let at = self.push_write(board, run, run.bytes(), Action::Discard, token);
-            board.memory(at, run.bytes()).fill(0);
-        }
-        run.sectors
+    pub fn discard(&mut self, board: &mut impl Board, run: SectorRange, token: u32) {
+        self.push_write(board, run, 0, Action::Discard, token);
     }
 
     /// Queues a write or a discard, and returns the offset of its `bytes` in the ring buffer.
@@ -80,10 +70,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let entry = self.queue.push_action(run, bytes, action, request);
         let entry = entry.expect("the caller has checked for space");
         (entry.sequence, self.writes.queued) = (entry.number, entry.number);
-        board.changes().note(&run);
-        if let Some(intents) = board.intents() {
-            intents.expect_write(&run);
-        }
+        board.barriers().note_write();
         self.position = Position {
             epoch: self.setup.epoch,
             number: entry.number,

@@ -2,7 +2,7 @@
 //! when all its chunks have been acknowledged.
 
 use super::numbered::Numbered;
-use super::record::{DIGEST, EXTENDED, HEAD, Record};
+use super::record::{DIGEST, HEAD, Record};
 use super::tombstones::Tombstones;
 use super::{BLOCKS, Board};
 use crate::bulk::credit::Credit;
@@ -82,7 +82,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Link<R> {
             volumes: sizes.len() as u8,
         };
         link.begin(&hello, &payload[..bytes], 0, RecordOrigin::Other);
-        link.extend(EXTENDED);
         link
     }
 

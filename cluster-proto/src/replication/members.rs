@@ -108,10 +108,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let Some(at) = self.peer_index(replica.board) else {
                 continue;
             };
-            board.changes().belong_to(at, replica.name);
             self.membership.can_fail_over |=
                 view.incarnation_of(replica.board) == Some(replica.incarnation);
-            let is_in_sync = is_same_incarnation && self.is_in_sync(at, replica, set, board);
+            let is_in_sync = is_same_incarnation && self.is_in_sync(at, replica, set);
             members.is_ahead |= !is_same_incarnation && self.is_behind(at, replica, set, board);
             let peer = &mut self.peers[at];
             if let Some(stream) = peer.stream.as_mut().filter(|_| is_in_sync) {
@@ -134,13 +133,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
 
     /// Whether the member in that place has the same bytes as this board. When that turns out, everything goes there
     /// from then on.
-    fn is_in_sync(
-        &mut self,
-        at: usize,
-        replica: &Replica,
-        set: &Replicas,
-        board: &mut impl Board,
-    ) -> bool {
+    fn is_in_sync(&mut self, at: usize, replica: &Replica, set: &Replicas) -> bool {
         let stream = self.peers[at].stream.as_mut();
         let Some(stream) = stream.filter(|it| it.link.to == replica.incarnation && !it.is_full)
         else {
@@ -179,7 +172,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             _ => return false,
         }
         stream.progress = Progress::InSync;
-        board.changes().note_level(replica.board);
         true
     }
 }

@@ -9,9 +9,9 @@ use heapless::Vec;
 use super::fault::Mutation;
 use super::members::ClusterView;
 use super::owner::Owner;
-use super::peer::{Peer, PoolResync, Progress, Scope};
+use super::peer::{Peer, PoolResync, Progress};
 use super::staleness::Rounds;
-use super::status::{FollowerHealth as Takes, Tail};
+use super::status::FollowerHealth as Takes;
 use super::{Board, PEERS, ReplicaMetadata, SECTOR};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
@@ -176,18 +176,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         }
         if set.in_sync.is_empty() {
-            // Another may have gone on without this one.
-            (0..PEERS).for_each(|at| board.changes().belong_to(at, 0));
-            // The volumes may have been local, restored or imported since their checksums were kept.
-            if let Some(intents) = board
-                .intents()
-                .filter(|_| set.forced || set.generation == 0)
-            {
-                intents.unsettle();
-                if !intents.is_recorded() {
-                    return;
-                }
-            }
             return self.find_newest(now, set, board);
         }
         if self.membership.stable_in == Some((set.generation, set.rules)) {
@@ -339,7 +327,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             let health = (stream.status.as_ref()).map_or(Takes::Ready, |it| it.standing);
             // A copy that has missed a growth may lack the space for it, so it counts as full.
             let must_grow = health == Takes::NoVolumes
-                && stream.has_pool()
                 && self.membership.is_open
                 && !self.membership.required.has(stream.board);
             stream.is_full |= must_grow;
@@ -420,7 +407,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
-        let Some((metadata, tail)) = stream.status.as_ref().map(|it| (it.mark, it.tail)) else {
+        let Some(metadata) = stream.status.as_ref().map(|it| it.mark) else {
             return;
         };
         match stream.progress {
@@ -431,21 +418,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 self.disconnect(at);
             }
             Progress::None => {
-                let changes = board.changes();
-                let may_be_ahead = changes.may_be_ahead(stream.board)
-                    && !self.queue.fault.is(Mutation::TailIgnored);
-                let has_gone_back = (stream.extension)
-                    .is_some_and(|it| changes.has_gone_back(at, it.barrier_number))
-                    && !self.queue.fault.is(Mutation::ReturningBarrierIgnored);
-                let is_known = changes.knows(at, metadata.name) && !has_gone_back;
-                stream.scope = match (is_known, may_be_ahead) {
-                    (true, false) => Scope::Changes,
-                    (true, true) if tail != Tail::Unknown => Scope::ChangesAndTail,
-                    _ => Scope::All,
-                };
-                if stream.has_pool() && board.pool().is_some() {
-                    stream.pool_resync.get_or_insert_with(PoolResync::new);
-                }
+                stream.pool_resync.get_or_insert_with(PoolResync::new);
                 if self.keep_diverged_copy(at, board) {
                     self.begin_resync(at, metadata.generation);
                 }

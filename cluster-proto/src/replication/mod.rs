@@ -17,14 +17,14 @@
 //!
 //! - `membership` decides which followers a write waits for, by what `members` finds out about them. `newest` finds
 //!   the newest replica when the cluster state does not know it. `outage` keeps them through a network outage.
-//! - [`changes`] is the dirty bitmap. A *barrier*, a periodic flush of all replicas, clears it.
+//! - [`barriers`] are periodic flushes of all replicas, whose numbers show how far a disk has come.
 //! - `resync` brings a replica back in sync, and [`comparison`] verifies replicas on request. `pacing` keeps both from
 //!   crowding out the guest.
-//! - [`intents`] knows which checksums can be trusted after a power cut. [`repair`] and [`read_repair`] replace the
-//!   blocks that fail `verification`, and `staleness` recognises a disk that has gone back in time.
+//! - [`repair`] replaces the blocks that fail `verification` by what it can `fetch`, and `staleness` recognises a disk
+//!   that has gone back in time.
 //! - [`fault`] has the deliberate faults that the simulator has to find.
 //!
-//! A board whose volumes are in a [`pool`] can do more, with the records of [`pool_messages`]:
+//! These rely on the [`pool`] that holds the volumes, and on the records of [`pool_messages`]:
 //!
 //! - `updates` applies the stream in order, and [`lineage`] records durably how far each volume has come.
 //! - [`block_version`] proves that another replica has the version of a block that a repair needs.
@@ -33,15 +33,15 @@
 //! - [`full_pool`] keeps a write that waits for space from holding up the owner's queue.
 //! - [`volume_change`] takes snapshots and grows volumes under the running guest. `pool_upkeep` does the rest.
 
+pub mod barriers;
 pub mod block_version;
-pub mod changes;
 pub mod comparison;
 mod difference;
 mod divergence;
+mod fetch;
 pub mod follower;
 pub mod full_pool;
 mod guest_io;
-pub mod intents;
 pub mod lineage;
 mod link;
 mod members;
@@ -57,7 +57,6 @@ pub mod pool_messages;
 mod pool_resync;
 mod pool_upkeep;
 pub mod queue;
-pub mod read_repair;
 pub mod record;
 pub mod repair;
 mod replies;
@@ -80,8 +79,7 @@ use crate::ids::{BoardSet, Epoch};
 use crate::limits::REPLICAS;
 pub use crate::state::fault;
 use crate::wire::codec::record;
-use changes::Changes;
-use intents::WriteIntents;
+use barriers::Barriers;
 use queue::SectorRange;
 pub use resync::ResyncStats;
 
@@ -126,12 +124,6 @@ impl Tag {
 
 /// The disk and the memory that a board provides to an owner or a follower.
 pub trait Board {
-    /// Storage for one dirty bitmap.
-    type Map: AsRef<[u64]> + AsMut<[u64]>;
-
-    /// The regions in which other replicas may differ from this one.
-    fn changes(&mut self) -> &mut Changes<Self::Map>;
-
     /// Borrows `bytes` of the ring buffer at offset `at`. No disk request may be using them.
     fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8];
 
@@ -145,12 +137,6 @@ pub trait Board {
     /// Starts writing and flushing the replica's metadata. Returns false if the disk's queue is full.
     fn write_mark(&mut self, tag: Tag, metadata: &ReplicaMetadata) -> bool;
 
-    /// Accepts the sectors that were read to offset `at` as correct, and recomputes their checksums. Returns false if
-    /// that has to be retried later.
-    fn accept(&mut self, _run: SectorRange, _at: usize) -> bool {
-        true
-    }
-
     /// Checks the blocks that were read to offset `at` against their checksums. `None` means retry later.
     fn verify(&mut self, _run: SectorRange, _at: usize) -> Option<Verified> {
         Some(Verified::default())
@@ -161,23 +147,14 @@ pub trait Board {
         Poll::Ready(NO_CHECKSUM)
     }
 
-    /// Gives a block this checksum, or [`NO_CHECKSUM`], whatever it holds. Returns false if that is not possible now.
-    fn set_checksum(&mut self, _block: SectorRange, _checksum: u32) -> bool {
-        true
-    }
-
-    /// The replica's write intents. On a board without them no checksum is ever settled.
-    fn intents(&mut self) -> Option<&mut WriteIntents> {
-        None
-    }
+    /// The replica's barriers.
+    fn barriers(&mut self) -> &mut Barriers;
 
     /// Tells the operator about a damaged block of this disk.
     fn report(&mut self, _block: SectorRange, _damage: Damage) {}
 
-    /// The volumes' pool, if they are in one. Such a board also has [intents](WriteIntents::for_pool).
-    fn pool(&mut self) -> Option<&mut dyn pool::PoolVolumes> {
-        None
-    }
+    /// The volumes' pool.
+    fn pool(&mut self) -> &mut dyn pool::PoolVolumes;
 }
 
 /// What has become of a damaged block.
@@ -194,7 +171,7 @@ pub enum Damage {
 pub struct Verified {
     /// The blocks that match their checksums.
     pub right: u16,
-    /// The blocks that are damaged, or whose checksums are stale.
+    /// The blocks that are damaged.
     pub wrong: u16,
 }
 

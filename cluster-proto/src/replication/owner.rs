@@ -9,13 +9,13 @@ use heapless::{Deque, Vec};
 use super::comparison::{Comparing, ComparisonRequest};
 use super::divergence::FlushedWrites;
 use super::fault::Fault;
+use super::fetch::Fetch;
 use super::full_pool::FullPool;
 use super::link::Link;
 use super::membership::SetMembership;
 use super::pacing::Pacer;
 use super::peer::{Peer, Progress, Stream};
 use super::queue::{Action, DiskState, ENTRIES, Entry, RequestQueue};
-use super::read_repair::Fetch;
 use super::repair::Repair;
 use super::request::{Request, RequestKind};
 use super::resync::Barrier;
@@ -72,7 +72,7 @@ pub struct Owner<R> {
     pub(super) history_start: Option<u64>,
     /// A follower whose [divergence](super::divergence) has yet to be reported.
     pub(super) diverged: Option<BoardId>,
-    /// The [barrier](super::changes) in flight.
+    /// The [barrier](super::barriers) in flight.
     pub(super) barrier: Option<Barrier>,
     pub(super) barrier_started_at: Micros,
     /// True if a comparison has used up its budget for one poll, and can continue at once.
@@ -93,7 +93,7 @@ pub struct Owner<R> {
     pub(super) needs_inspection: bool,
     /// The number of verified reads in flight.
     pub(super) reads: u32,
-    /// The disk's [barrier number](super::intents) at this owner's first poll.
+    /// The disk's [barrier number](super::barriers) at this owner's first poll.
     pub(super) barrier_number_at_start: Option<u32>,
     /// An in-sync replica with a higher barrier number than this has newer data than this board.
     pub(super) tolerated_barrier_number: u32,
@@ -337,19 +337,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         {
             *begun = board.write_mark(Tag::OWN, metadata);
         }
-        if self.fetch.is_some() {
-            self.poll_read_repair(board);
-        }
         if self.needs_inspection {
             self.inspect(board);
         }
         if self.next_comparison.is_some() {
             self.begin_next_comparison();
         }
-        let has_pool = board.pool().is_some();
-        if has_pool {
-            self.poll_pool(board);
-        }
+        self.poll_pool(board);
         for at in 0..PEERS {
             let Some(stream) = &self.peers[at].stream else {
                 continue;
@@ -366,7 +360,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.writes.is_record_due(now) {
             self.record_flush_limit(now, board);
         }
-        self.submit_to_disk(has_pool, board);
+        self.submit_to_disk(board);
         for at in 0..PEERS {
             self.send_to_peer(at, now, board, send);
         }
@@ -415,7 +409,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         for peer in &self.peers {
             if let Some(stream) = &peer.stream {
-                // Saving checksums can be slow, so the follower is polled for it, but cannot time out over it.
+                // Storing a barrier number can be slow, so the follower is polled for it, but cannot time out over it.
                 let asks = self.awaits(stream) || !stream.has_saved(stream.barrier_sent);
                 next = next.min(stream.link.deadline(asks));
             } else if peer.retry_at > now {

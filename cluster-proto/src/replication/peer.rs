@@ -27,18 +27,6 @@ pub(super) enum Progress {
     InSync,
 }
 
-/// What a resync has to compare.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
-    /// All of the volumes.
-    All,
-    /// What this board knows to have [changed](super::changes).
-    Changes,
-    /// The changes and the follower's [tail](super::status::Tail), since it may have received more from a previous
-    /// owner than this board did.
-    ChangesAndTail,
-}
-
 /// The stages of a pass.
 #[allow(
     clippy::large_enum_variant,
@@ -52,7 +40,7 @@ pub(super) enum PassStep {
     Compare(Difference),
 }
 
-/// The state of a [resync between pools](super::pool_resync).
+/// The state of a [resync](super::pool_resync).
 pub(super) struct PoolResync {
     /// It comes before the first pass.
     pub check: DivergenceCheck,
@@ -150,18 +138,15 @@ pub(super) struct Stream<R> {
     pub key: StreamKey,
     /// The follower's last status.
     pub status: Option<FollowerStatus>,
-    /// The extension of that status. A board of release `d9584c5` sends none.
+    /// The extension of that status. Only a follower that has failed sends none.
     pub extension: Option<Extension>,
-    /// Set if a `Settle` record is due: true if it covers the whole volumes, false if only the changes.
-    pub settle_due: Option<bool>,
-    /// The flush of the last barrier that was sent, at which the follower has to save its checksums.
+    /// The flush of the last barrier that was sent, at which the follower has to store its number.
     pub barrier_sent: u64,
     /// The number of unrecoverable blocks that the resync has met.
     pub lost: u32,
     /// The random identity that the replica gets when it joins the in-sync set.
     pub name: u32,
     pub progress: Progress,
-    pub scope: Scope,
     /// The number of the next queue entry to send. `copying` is the entry that the link is sending now.
     pub cursor: u64,
     pub copying: Option<u64>,
@@ -176,7 +161,7 @@ pub(super) struct Stream<R> {
     /// The number of metadata records sent. `metadata_written` of them are durable.
     pub metadata_sent: u32,
     pub metadata_written: u32,
-    /// The number of [barriers](super::changes) in which the follower has taken part.
+    /// The number of [barriers](super::barriers) in which the follower has taken part.
     pub barriers: u32,
     pub began: Micros,
     /// When the follower last made progress or was idle. The replica timeout runs from here.
@@ -188,7 +173,7 @@ pub(super) struct Stream<R> {
     pub resync_compared: u64,
     /// The bytes that it has sent.
     pub resync_sent: u64,
-    /// Set from the start of a resync between pools until its statistics are taken.
+    /// Set from the start of a resync until its statistics are taken.
     pub pool_resync: Option<PoolResync>,
     /// True once the follower stamps the writes as this board does.
     pub is_in_history: bool,
@@ -216,12 +201,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             key,
             status: None,
             extension: None,
-            settle_due: None,
             barrier_sent: 0,
             lost: 0,
             name,
             progress: Progress::None,
-            scope: Scope::All,
             cursor: 0,
             copying: None,
             flush_sent: 0,
@@ -251,15 +234,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         }
     }
 
-    /// Whether the follower's volumes are in a pool.
-    #[inline]
-    pub fn has_pool(&self) -> bool {
-        matches!(self.extension, Some(Extension { pool: Some(_), .. }))
-    }
-
-    /// The follower's replica when the stream began, if that is in a pool. It may be gone after the first flush.
+    /// The follower's replica when the stream began. It may be gone after the first flush.
     pub fn summary(&self) -> Option<&ReplicaSummary> {
-        self.extension.as_ref()?.pool.as_ref()?.summary.as_ref()
+        self.extension.as_ref()?.pool.summary.as_ref()
     }
 
     /// Whether the follower gets the guest's writes and flushes.
@@ -307,8 +284,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         !self.is_metadata_due && self.metadata_written >= self.metadata_sent
     }
 
-    /// Whether the follower has saved its checksums for the barrier with this flush, or is of a release that does not
-    /// report that.
+    /// Whether the follower has stored the number of the barrier with this flush.
     #[inline]
     pub fn has_saved(&self, flush: u64) -> bool {
         self.extension.is_none_or(|it| it.saved >= flush)

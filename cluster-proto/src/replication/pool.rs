@@ -193,11 +193,3 @@ pub trait PoolVolumes {
     /// differ from a larger snapshot. Whatever cannot be determined is selected. All completed updates are seen.
     fn walk(&mut self, dataset: Dataset, filter: Filter, sector: u64) -> Poll<Stretch>;
 }
-
-/// Calls [`PoolVolumes::set_background`] if the board has a pool.
-#[cold]
-pub(super) fn set_background(board: &mut impl super::Board, is_background: bool) {
-    if let Some(pool) = board.pool() {
-        pool.set_background(is_background);
-    }
-}

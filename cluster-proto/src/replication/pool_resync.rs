@@ -58,12 +58,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// again: it counts snapshots by index, and would take the failed reads of that one for lost blocks.
     fn has_lost_snapshot(&mut self, at: usize, board: &mut impl Board) -> bool {
         let volumes = self.sizes.len() as u8;
-        let (Some(resync), Some(pool)) = (self.pool_resync(at), board.pool()) else {
+        let Some(resync) = self.pool_resync(at) else {
             return false;
         };
         let mut deletions = [0; _];
         for (volume, last) in (0..volumes).zip(&mut deletions) {
-            let state = pool.state(Dataset::live(volume));
+            let state = board.pool().state(Dataset::live(volume));
             *last = state.map_or(0, |it| it.tombstones.newest());
         }
         *resync.last_deletions.get_or_insert(deletions) != deletions
@@ -98,7 +98,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     let shared = resync.shared[usize::from(resync.source.volume)];
                     let histories = &mut lineage.histories(stamp);
                     let difference =
-                        Difference::new(board.pool()?, resync.source, histories, shared, fault);
+                        Difference::new(board.pool(), resync.source, histories, shared, fault);
                     (resync.step, resync.recorded_at) = (PassStep::Compare(difference), now);
                     if resync.source.snapshot.is_some() {
                         // Its volume is about to hold older data, which must not repair this board's.
@@ -136,7 +136,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 return Some(Break(()));
             }
         } else {
-            let snapshot = board.pool()?.snapshot(volume, resync.snapshot_index);
+            let snapshot = board.pool().snapshot(volume, resync.snapshot_index);
             let Some(snapshot) = snapshot.filter(|_| !fault.is(Mutation::SnapshotsNotResynced))
             else {
                 (resync.source, resync.snapshot_index) = (Dataset::live(volume + 1), 0);
@@ -180,7 +180,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 self.pool_resync(at)?.last_flush = Some(self.push_flush(None)?);
             }
             Some(flush) if self.confirmed >= flush => {
-                self.settle(at, false, board);
+                self.flush_repairs(at);
                 self.end_resync(at);
                 self.begin_history(BoardSet(0), None, board);
             }
@@ -237,7 +237,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
             return Some(Continue(()));
         }
-        let next = match difference.next(board.pool()?, sector) {
+        let next = match difference.next(board.pool(), sector) {
             Err(Blocked::Pool) => return Some(Break(())),
             Err(Blocked::Follower(filter)) => {
                 resync.surveyed = filter;
@@ -319,7 +319,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             snapshot: Some(snapshot),
         } = source
         {
-            let pool = board.pool()?;
+            let pool = board.pool();
             let info = pool
                 .snapshot(volume, index)
                 .filter(|it| it.id == snapshot)?;

@@ -20,14 +20,13 @@ use crate::ids::BoardSet;
 const MAX_HISTORY_ENTRIES: u64 = 1 << 31;
 
 impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
-    /// The part of a poll that only an owner with a pool needs.
+    /// Starts a history when one is due.
     pub(super) fn poll_pool(&mut self, board: &mut impl Board) {
         if self.is_closed && self.queue.is_full() {
             self.queue.drop_updates();
             self.position = super::Position::UNKNOWN;
         }
-        let is_new =
-            |it: &Stream<R>| !it.is_in_history && it.progress == Progress::InSync && it.has_pool();
+        let is_new = |it: &Stream<R>| !it.is_in_history && it.progress == Progress::InSync;
         let is_due = match self.history_start {
             // An owner that may lack acknowledged writes starts its own history before it becomes a member. Otherwise
             // the next owner on this board would take the previous history for complete.
@@ -51,7 +50,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         has_space
     }
 
-    /// Starts a history on this board, the in-sync followers with pools, and the `resyncing` one.
+    /// Starts a history on this board, the in-sync followers, and the `resyncing` one.
     #[cold]
     pub(super) fn begin_history(
         &mut self,
@@ -77,7 +76,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 stream.progress,
                 Progress::InSync | Progress::Flushing { .. }
             );
-            stream.is_in_history = is_complete && stream.has_pool();
+            stream.is_in_history = is_complete;
             if stream.is_in_history {
                 to.set(stream.board, true);
             }
@@ -89,9 +88,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let is_end = resume_point == Some(ResumePoint::END);
         let followers = if is_end { to } else { to - resyncing };
         let participants = participants(followers | BoardSet::of(self.setup.board));
-        let receipt = board
-            .pool()
-            .filter(|_| is_end)
+        let receipt = is_end
+            .then_some(board.pool())
             .and_then(|it| self.receipt_for(resyncing, it));
         let record = PoolRecord::History {
             id,
@@ -193,8 +191,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 .saturating_sub(damaged.sector)
                 .min(SEGMENT_SECTORS) as u32,
         };
-        let exists = dataset.snapshot.is_none()
-            || board.pool().is_some_and(|it| it.state(dataset).is_some());
+        let exists = dataset.snapshot.is_none() || board.pool().state(dataset).is_some();
         if exists && rest.sectors > 0 && rest.is_aligned() {
             self.push_compare(at, rest.block(0)).then_some(())?;
             let entry = self.queue.newest_mut()?;

@@ -78,18 +78,6 @@ impl SectorRange {
         }
     }
 
-    /// The whole blocks that it touches, within volumes of so many sectors.
-    pub(super) fn widened(&self, sizes: &[u64]) -> Self {
-        let first = self.first - self.first % u64::from(BLOCK_SECTORS);
-        let end = (self.first + u64::from(self.sectors)).next_multiple_of(BLOCK_SECTORS.into());
-        let size = sizes.get(usize::from(self.volume)).copied().unwrap_or(end);
-        Self {
-            volume: self.volume,
-            first,
-            sectors: (end.min(size) - first) as u32,
-        }
-    }
-
     /// Whether the two share a sector.
     #[inline]
     #[must_use]
@@ -212,10 +200,10 @@ impl<T> Entry<T> {
         let tag = self.tag();
         let has_started = match self.snapshot {
             None => board.submit(tag, operation, run, at),
-            Some(snapshot) => board.pool().is_some_and(|pool| match operation {
-                Operation::Read => pool.read_snapshot(tag, snapshot, run, at),
-                Operation::Write => pool.heal_snapshot(tag, snapshot, run, at),
-            }),
+            Some(snapshot) => match operation {
+                Operation::Read => board.pool().read_snapshot(tag, snapshot, run, at),
+                Operation::Write => board.pool().heal_snapshot(tag, snapshot, run, at),
+            },
         };
         if has_started {
             self.disk = DiskState::Underway;

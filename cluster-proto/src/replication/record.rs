@@ -9,9 +9,7 @@
 //! ```
 //! Numbers are little-endian, and unused fields are zero.
 //!
-//! `Hello` and `Flush` do not need `sectors`, and release `d9584c5` ignores the field there, so it carries their
-//! [extension](Record::extension). An owner sends `Lost` and `Settle` only to a follower that has answered the
-//! extension, and the kinds from 16 on only to one that has reported a pool.
+//! `Flush` does not need `sectors`, so that field carries its [extension](Record::extension).
 
 use unaligned::{PAIR_BYTES, load};
 
@@ -28,10 +26,6 @@ use crate::wire::codec::{Malformed, Reader, Wire, Writer, whole};
 pub const HEAD: usize = 32;
 /// The length of a block's digest, in bytes.
 pub const DIGEST: usize = 8;
-
-/// The extension of a `Hello`: the owner numbers its barriers, and understands a status with an
-/// [extension](super::status::Extension).
-pub const EXTENDED: u32 = 1;
 
 /// A record's header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +50,7 @@ pub enum Record {
         number: u64,
         /// The owner's position.
         position: Position,
-        /// Whether this flush starts a [barrier](super::changes).
+        /// Whether this flush starts a [barrier](super::barriers).
         turns: bool,
     },
     /// Asks which blocks differ. The payload is the digest of each of the owner's blocks.
@@ -81,11 +75,6 @@ pub enum Record {
         run: SectorRange,
         /// The checksum of the right bytes.
         checksum: u32,
-    },
-    /// A comparison has ended, and the checksums that it covered are [settled](super::intents).
-    Settle {
-        /// It covered all of the volumes, not just what had changed.
-        is_whole: bool,
     },
     /// Makes any number of sectors read as zeros.
     Discard {
@@ -133,11 +122,7 @@ impl Record {
             Self::Pool { .. } => POOL_RECORD_BYTES,
             Self::Prune { volumes } => usize::from(*volumes) * Tombstones::BYTES,
             Self::Compare { run, .. } => run.bytes().div_ceil(BLOCK) * DIGEST,
-            Self::Flush { .. }
-            | Self::Fetch { .. }
-            | Self::Lost { .. }
-            | Self::Settle { .. }
-            | Self::Discard { .. } => 0,
+            Self::Flush { .. } | Self::Fetch { .. } | Self::Lost { .. } | Self::Discard { .. } => 0,
             Self::FetchVersion { .. } => BlockVersion::BYTES,
             Self::Mark => ReplicaMetadata::BYTES,
         }
@@ -179,10 +164,6 @@ impl Record {
                 let number = checksum.into();
                 (6, run, Position { number, ..none })
             }
-            Self::Settle { is_whole } => {
-                let number = is_whole.into();
-                (7, SectorRange::NONE, Position { number, ..none })
-            }
             Self::Discard { run, position } => (16, run, position.unwrap_or(none)),
             Self::Pool { position } => (17, SectorRange::NONE, position.unwrap_or(none)),
             Self::Prune { volumes: volume } => (
@@ -215,8 +196,7 @@ impl Record {
         bytes
     }
 
-    /// The extension in the `head` of a `Hello` ([`EXTENDED`] or 0) or of a `Flush` that begins a barrier (its barrier
-    /// number or 0).
+    /// The extension in the `head` of a `Flush` that begins a barrier: its barrier number.
     #[must_use]
     pub fn extension(head: &[u8]) -> u32 {
         let field = head.get(4..).and_then(<[u8]>::first_chunk);
@@ -273,9 +253,6 @@ impl Record {
             6 if is_block => Self::Lost {
                 run,
                 checksum: number.try_into().map_err(|_| Malformed::Range)?,
-            },
-            7 if number <= 1 => Self::Settle {
-                is_whole: number == 1,
             },
             16 if sectors > 0 && first.checked_add(sectors.into()).is_some() => Self::Discard {
                 run,

@@ -1,7 +1,7 @@
 //! The owner verifies what it reads before anybody gets it, and repairs what fails from another replica.
 //!
 //! Comparisons and [verified reads](Owner::read_verified) are entries of the order that keep later writes away from
-//! their sectors, on all replicas. A block of such an entry that cannot be read, or fails its checksum, is fetched from
+//! their sectors, on all replicas. A block of such an entry that the pool fails to read is fetched from
 //! one replica after another. The right bytes are those of the same [version](super::block_version) that pass the
 //! owner's checksum. A block for which no replica has them is *lost*: its reader gets an error, and it is never sent to
 //! a replica.
@@ -18,8 +18,8 @@ use super::fault::Mutation;
 use super::owner::{Owner, OwnerError};
 use super::queue::{DiskState, Entry, SectorRange};
 use super::request::{Request, RequestKind};
-use super::verification::{Inspection, verify_read};
-use super::{BLOCK, Board, Damage, Operation, Verified};
+use super::verification::Inspection;
+use super::{BLOCK, Board, Damage, Operation};
 use crate::bulk::Chunk;
 use crate::ids::BoardSet;
 
@@ -32,12 +32,11 @@ use sources::Proof;
 enum Step {
     /// It is read by itself, since the read of the whole entry has failed.
     Read,
-    Verify,
     /// Other replicas are asked for it.
     Fetch,
     /// The bytes of another replica are written.
     Write,
-    /// They are read back, since the disk could not read the block before.
+    /// They are read back.
     ReadBack,
 }
 
@@ -51,8 +50,6 @@ pub(super) struct Repair {
     at: usize,
     /// The blocks that are left. The lowest is being repaired.
     suspects: u16,
-    /// How each block begins.
-    first_step: Step,
     found: Inspection,
     block: BlockRepair,
 }
@@ -62,25 +59,18 @@ struct BlockRepair {
     step: Step,
     /// The disk has been given this step's request.
     is_submitted: bool,
-    is_readable: bool,
     asked: BoardSet,
     /// Why the replica that is being asked has the block's version.
     proof: Proof,
-    /// Replicas in sync that have the same bytes as this board, and those that have others.
-    agreeing: BoardSet,
-    dissenting: BoardSet,
 }
 
 impl BlockRepair {
-    fn new(step: Step) -> Self {
+    fn new() -> Self {
         Self {
-            step,
+            step: Step::Read,
             is_submitted: false,
-            is_readable: true,
             asked: BoardSet(0),
             proof: Proof::Version,
-            agreeing: BoardSet(0),
-            dissenting: BoardSet(0),
         }
     }
 
@@ -100,7 +90,7 @@ impl Repair {
     fn finish_block(&mut self) -> u16 {
         let bit = 1 << self.suspects.trailing_zeros();
         self.suspects &= !bit;
-        self.block = BlockRepair::new(self.first_step);
+        self.block = BlockRepair::new();
         bit
     }
 }
@@ -141,22 +131,18 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 continue;
             };
             self.needs_inspection = true;
-            let (suspects, first_step) = match entry.disk {
+            let suspects = match entry.disk {
                 _ if self.repair.is_some_and(|it| it.number == number) => continue,
                 DiskState::Waits | DiskState::Underway => continue,
-                // A pool fails the read of a damaged block.
-                DiskState::Failed if trusts_all && is_compare && board.pool().is_some() => {
+                _ if trusts_all && is_compare => {
                     entry.disk = DiskState::Done;
-                    (0, Step::Verify)
+                    0
                 }
-                DiskState::Failed => (run.all_blocks(), Step::Read),
-                DiskState::Done if trusts_all && is_compare => (0, Step::Verify),
+                // A pool fails the read of a damaged block.
+                DiskState::Failed => run.all_blocks(),
                 DiskState::Done => {
-                    let Some(verified) = verify_read(board, run, at) else {
-                        continue;
-                    };
-                    own.right = verified.right;
-                    (verified.wrong, Step::Verify)
+                    own.right = run.all_blocks();
+                    0
                 }
             };
             own.is_done = suspects == 0;
@@ -167,9 +153,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     run,
                     at,
                     suspects,
-                    first_step,
                     found: *own,
-                    block: BlockRepair::new(first_step),
+                    block: BlockRepair::new(),
                 });
                 self.poll_again = true;
             }
@@ -208,29 +193,21 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 return;
             }
         }
-        self.fetch.take_if(|it| it.is_for_repair());
+        self.fetch = None;
     }
 
     /// Takes the next step with the current block.
     fn step(&mut self, repair: &mut Repair, board: &mut impl Board) -> Poll<()> {
-        let (block, at) = repair.current();
         match repair.block.step {
             Step::Read => match core::task::ready!(self.transfer(repair, Operation::Read, board)) {
-                true => repair.block.advance(Step::Verify),
+                true => {
+                    let bit = repair.finish_block();
+                    repair.found.right |= bit;
+                }
                 false if self.queue.fault.is(Mutation::UnreadableIsSent) => {
                     repair.finish_block();
                 }
-                false => {
-                    repair.block.is_readable = false;
-                    repair.block.advance(Step::Fetch);
-                }
-            },
-            Step::Verify => match verify_read(board, block, at) {
-                None => return Poll::Pending,
-                Some(Verified { wrong: 0, right }) => {
-                    repair.found.right |= right * repair.finish_block();
-                }
-                Some(_) => repair.block.advance(Step::Fetch),
+                false => repair.block.advance(Step::Fetch),
             },
             Step::Fetch => return self.poll_fetch(repair, board),
             Step::Write => {
@@ -241,7 +218,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     repair.block.advance(Step::Fetch);
                     return Poll::Ready(());
                 }
-                match is_written && !repair.block.is_readable {
+                match is_written {
                     true => repair.block.advance(Step::ReadBack),
                     false => self.end_rewrite(repair, is_written, board),
                 }
@@ -275,7 +252,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// The right bytes were written, with or without success. The entry has them in any case.
     fn end_rewrite(&mut self, repair: &mut Repair, succeeded: bool, board: &mut impl Board) {
         let (block, at) = repair.current();
-        if let Some(mut fetch) = self.fetch.take_if(|it| it.is_for_repair()) {
+        if let Some(mut fetch) = self.fetch.take() {
             board
                 .memory(at, block.bytes())
                 .copy_from_slice(fetch.bytes());
@@ -287,7 +264,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         }
         // The next barrier flushes the block.
-        board.changes().note(&block);
+        board.barriers().note_change();
         board.report(
             block,
             if succeeded {

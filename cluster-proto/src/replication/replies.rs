@@ -6,7 +6,7 @@ use super::owner::Owner;
 use super::pool_messages::Answer;
 use super::queue::{Entry, RequestQueue};
 use super::request::{Request, RequestKind};
-use super::status::{DiskProgress, Extension, FollowerStatus, Slice};
+use super::status::{DiskProgress, Extension, FollowerHealth, FollowerStatus, Slice};
 use crate::bulk::Chunk;
 use crate::bulk::credit::Credit;
 use crate::bulk::frame::{Body, StreamId};
@@ -90,6 +90,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(stream) = &mut self.peers[at].stream else {
             return;
         };
+        // A follower that has yet to get the `Hello` has nothing to tell but a failure.
+        if extension.is_none() && status.standing == FollowerHealth::Ready {
+            return;
+        }
         if status.marked > stream.metadata_written {
             (stream.metadata_written, stream.progress_at) = (status.marked, now);
         }
@@ -106,14 +110,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if extension.map(|it| it.saved) > stream.extension.map(|it| it.saved) {
             stream.extension = extension;
         }
-        if let Some(pool) = extension.and_then(|it| it.pool) {
+        if let Some(pool) = extension.map(|it| it.pool) {
             stream.is_full |= pool.is_full;
             stream.prunes_done = stream.prunes_done.max(pool.pruned);
             if let Some(damaged) = pool.damaged.filter(|it| it.number > stream.damage_reports) {
                 (stream.damaged, stream.damage_reports) = (Some(damaged), damaged.number);
             }
-            // An earlier release's walk may wait for a long checkpoint. That holds up nobody, unless something else is
-            // overdue.
+            // A follower's walk may be slow. That holds up nobody, unless something else is overdue.
             if stream.awaits_answer() && stream.link.is_all_acked() && !self.queue.has_reads() {
                 stream.progress_at = now;
             }

@@ -1,27 +1,23 @@
 //! The owner's work beside the guest's writes: it brings other replicas up to date, and has all disks flushed now and
-//! then, so that little has to be compared the next time.
+//! then.
 
-use super::fault::Mutation;
 use super::link::RecordOrigin;
 use super::owner::{Owner, OwnerError};
 use super::pacing::Pacer;
-use super::peer::{Progress, Scope, Stream};
-use super::queue::{Action, DiskState, ENTRIES, RequestQueue, SectorRange};
+use super::peer::{Progress, Stream};
+use super::queue::{Action, ENTRIES, RequestQueue, SectorRange};
 use super::record::Record;
 use super::request::{Request, RequestKind};
-use super::status::Tail;
 use super::verification::Inspection;
 use super::{BLOCK, Board, MAX_COMPARISONS, RING, ReplicaMetadata, SECTOR, SEGMENT};
 use crate::bulk::Chunk;
 use crate::ids::{BoardId, BoardSet, Micros, Span};
 
-/// How often a [barrier](super::changes) begins while the guest writes.
+/// How often a [barrier](super::barriers) begins while the guest writes.
 const BARRIER_EVERY: Span = Span::millis(5_000);
-/// How soon another barrier follows once the guest has stopped writing. It clears the [write intents](super::intents).
+/// How soon another barrier follows once the guest has stopped writing.
 const CLEARING_BARRIER_AFTER: Span = Span::millis(1_000);
-/// Pieces at which one step looks for what may differ: some tens of microseconds.
-const SCAN_BUDGET: usize = 1_024;
-/// Barriers of a stream that follow one another at once: then the other end knows what this disk may lack.
+/// Barriers of a stream that follow one another at once, so that both disks have the same number.
 const FIRST_BARRIERS: u32 = 2;
 
 /// A barrier that is under way.
@@ -62,12 +58,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return;
         }
         let since = now.since(self.barrier_started_at);
-        let is_time = match board.changes().is_clean() {
-            false => since >= BARRIER_EVERY,
-            true => {
-                since >= CLEARING_BARRIER_AFTER
-                    && board.intents().is_some_and(|it| it.wants_barrier())
-            }
+        let is_time = match board.barriers().has_changes() {
+            true => since >= BARRIER_EVERY,
+            false => since >= CLEARING_BARRIER_AFTER && board.barriers().wants_another(),
         };
         let is_first =
             |it: &Stream<R>| it.progress == Progress::InSync && it.barriers < FIRST_BARRIERS;
@@ -80,13 +73,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(flush) = self.push_binding_flush(None) else {
             return;
         };
-        let barrier_number = board.intents().map_or(0, |intents| {
-            intents.begin_barrier();
-            intents.barrier_number().saturating_add(1)
-        });
-        let changes = board.changes();
-        self.membership.count_barrier(!changes.is_clean());
-        changes.begin_barrier();
+        let barriers = board.barriers();
+        barriers.begin();
+        let barrier_number = barriers.number().saturating_add(1);
+        self.membership.count_barrier(barriers.take_changes());
         let with = self.in_sync();
         self.barrier_started_at = now;
         self.barrier = Some(Barrier {
@@ -95,26 +85,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             with,
             ended_by: None,
         });
-        for (at, peer) in self.peers.iter_mut().enumerate() {
+        for peer in &mut self.peers {
             if let Some(stream) = peer.stream.as_mut().filter(|it| with.has(it.board)) {
                 stream.barriers += 1;
-                if self.queue.fault.is(Mutation::TurnEndsAtOnce) {
-                    changes.end_barrier(at);
-                }
             }
         }
     }
 
-    /// Ends the barrier if all who take part have flushed it and saved its checksums. Returns whether it has ended.
+    /// Ends the barrier if all who take part have flushed it and stored its number. Returns whether it has ended.
     fn end_barrier(&mut self, barrier: Barrier, board: &mut impl Board) -> bool {
         let Some(flushed) = barrier.ended_by else {
             return false;
         };
-        let is_saved_here = board.intents().is_none_or(|intents| {
-            intents.flushed(barrier.barrier_number);
-            intents.is_barrier_done()
-        });
-        if board.intents().is_some_and(|it| it.has_barrier_failed()) {
+        board.barriers().flushed(barrier.barrier_number);
+        if board.barriers().has_failed() {
             // The same follows as from a flush that has failed.
             match self.membership.can_fail_over {
                 true => self.membership.error = Some(OwnerError::DiskFailed),
@@ -125,15 +109,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
         let has_ended = |it: &&Stream<R>| barrier.with.has(it.board) && flushed.has(it.board);
         let is_saved = (self.streams().filter(has_ended)).all(|it| it.has_saved(barrier.flush));
-        if !is_saved_here || !is_saved {
+        if !board.barriers().is_done() || !is_saved {
             return false;
-        }
-        for (at, peer) in self.peers.iter().enumerate() {
-            if let Some(stream) = peer.stream.as_ref().filter(has_ended) {
-                let barrier_number = stream.extension.map_or(0, |_| barrier.barrier_number);
-                board.changes().end_barrier(at);
-                board.changes().expect_barrier_number(at, barrier_number);
-            }
         }
         self.barrier = None;
         true
@@ -146,17 +123,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    /// A comparison with the peer in that place has ended, and has corrected the checksums that were stale on either
-    /// disk.
-    pub(super) fn settle(&mut self, at: usize, is_whole: bool, board: &mut impl Board) {
+    /// A comparison with the peer in that place has ended. Barriers follow at once, and make its repairs durable.
+    pub(super) fn flush_repairs(&mut self, at: usize) {
         if let Some(stream) = &mut self.peers[at].stream {
-            stream.settle_due = stream.extension.map(|_| is_whole);
-            // Barriers follow at once, and save the corrected checksums.
             stream.barriers = 0;
-        }
-        // The owner's own stale checksums are not in its map of changes.
-        if let Some(intents) = board.intents().filter(|_| is_whole) {
-            intents.settle(true);
         }
     }
 
@@ -230,46 +200,28 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         if self.membership.error.is_some() {
             return;
         }
-        let (with, is_resync) = (stream.board, stream.progress != Progress::InSync);
-        if is_resync && stream.pool_resync.is_some() {
+        if stream.progress != Progress::InSync {
             return self.poll_pool_resync(at, now, board);
         }
-        let is_all = !is_resync || stream.scope == Scope::All;
+        let with = stream.board;
         let entries = self.queue.iter();
         let mut in_flight = entries.filter(|it| it.part.compares_with(with)).count();
-        // Others wait while this looks for what may differ.
-        for _ in 0..SCAN_BUDGET {
+        while let Some(&sectors) = self.sizes.get(usize::from(place.0)) {
             let (volume, first) = place;
-            let Some(&sectors) = self.sizes.get(usize::from(volume)) else {
-                match (in_flight, is_resync) {
-                    (0, true) if self.compare_tail(at) => {
-                        self.settle(at, is_all, board);
-                        self.end_resync(at);
-                    }
-                    (0, false) => {
-                        self.settle(at, is_all, board);
-                        self.finish_comparison(with);
-                    }
-                    _ => {}
-                }
-                return;
-            };
             let run = SectorRange {
                 volume,
                 first,
                 sectors: (sectors - first).min((SEGMENT / SECTOR) as u64) as u32,
             };
-            if is_all || board.changes().may_differ(at, &run) {
-                let entry = self.queue.next_number();
-                if in_flight == MAX_COMPARISONS
-                    || !self.pacer.admits(now, entry)
-                    || !self.push_compare(at, run)
-                {
-                    return;
-                }
-                self.count_segment(now, entry);
-                in_flight += 1;
+            let entry = self.queue.next_number();
+            if in_flight == MAX_COMPARISONS
+                || !self.pacer.admits(now, entry)
+                || !self.push_compare(at, run)
+            {
+                return;
             }
+            self.count_segment(now, entry);
+            in_flight += 1;
             let next = first + u64::from(run.sectors);
             place = match next < sectors {
                 true => (volume, next),
@@ -277,7 +229,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             };
             self.compare_from(at, place.0, place.1);
         }
-        self.poll_again = true;
+        if in_flight == 0 {
+            self.flush_repairs(at);
+            self.finish_comparison(with);
+        }
     }
 
     /// Tells the pacer of the segment that has just been queued, from the entry with the number `first` on.
@@ -285,51 +240,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let is_contended = self.is_guest_writing();
         self.pacer
             .count(now, first..self.queue.next_number(), is_contended);
-    }
-
-    /// All was compared that this board knows of. What is left of the replica's tail comes next. Returns true if
-    /// nothing is.
-    fn compare_tail(&mut self, at: usize) -> bool {
-        let Some(stream) = &self.peers[at].stream else {
-            return false;
-        };
-        match stream.status.as_ref().map(|it| it.tail) {
-            _ if stream.scope != Scope::ChangesAndTail => return true,
-            Some(Tail::Empty) => return true,
-            Some(Tail::Next(run)) if run.is_within(&self.sizes) => self.push_tail(at, run),
-            _ => self.membership.given_up.set(stream.board, true),
-        }
-        false
-    }
-
-    /// Has the sectors of a write in the tail compared. Only whole blocks can be verified, so those around them are.
-    fn push_tail(&mut self, at: usize, run: SectorRange) {
-        let blocks = run.widened(&self.sizes);
-        let first = SectorRange {
-            sectors: blocks.sectors.min((SEGMENT / SECTOR) as u32),
-            ..blocks
-        };
-        let rest = SectorRange {
-            first: first.first + u64::from(first.sectors),
-            sectors: blocks.sectors - first.sectors,
-            ..blocks
-        };
-        let is_pushed =
-            self.push_compare(at, first) && (rest.sectors == 0 || self.push_compare(at, rest));
-        // The replica drops a write from its tail when it is named exactly. Nothing is read or sent for that.
-        if is_pushed
-            && blocks != run
-            && self.push_compare(at, run)
-            && let Some(entry) = self.queue.iter_mut().last()
-            && let RequestKind::Compare {
-                own,
-                lost_reported: told,
-                ..
-            } = &mut entry.part.kind
-        {
-            (own.is_done, own.lost, *told) = (true, u16::MAX, u16::MAX);
-            entry.disk = DiskState::Done;
-        }
     }
 
     /// Whether that many more segments may be read, and still leave a part of the queue to the guest.
@@ -395,12 +305,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 }
 
-/// The next blocks that were found to differ on a board, as a record that writes them, and where their bytes are. A
-/// follower that `has_pool` discards the blocks of zeros instead, unless they are a part of a whole segment of data.
+/// The next blocks that were found to differ on a board, as a record that writes them, and where their bytes are. The
+/// follower discards the blocks of zeros instead, unless they are a part of a whole segment of data.
 pub(super) fn next_repair(
     queue: &mut RequestQueue<Request>,
     on: BoardId,
-    has_pool: bool,
     board: &mut impl Board,
 ) -> Option<(Record, usize, RecordOrigin)> {
     for entry in queue.iter_mut() {
@@ -424,7 +333,7 @@ pub(super) fn next_repair(
                 entry.at + index as usize * BLOCK,
                 entry.run.block(index as usize),
             );
-            has_pool && board.memory(at, block.bytes()).iter().all(|it| *it == 0)
+            board.memory(at, block.bytes()).iter().all(|it| *it == 0)
         });
         let mut is_zeros = zeros.next() == Some(true);
         let mut count = 1 + zeros.take_while(|it| *it == is_zeros).count() as u32;

@@ -1,12 +1,12 @@
 //! Recognises a disk that is behind what the cluster knows it had: one that was put back from an image, or that has
 //! acknowledged writes and kept none. Its mark has the right name, so the name cannot tell.
 //!
-//! Other replicas know it by its [barrier number](super::intents). The cluster state knows it by its generation, which
+//! Other replicas know it by its [barrier number](super::barriers). The cluster state knows it by its generation, which
 //! is counted in *rounds* of [`ROUND`]. Changes of the set add one. When the disks of all members have a generation of
 //! the current round, the owner *confirms* that: it asks for the same set under the first generation of the next round.
 //! So a member whose mark is from before the last confirmed round is stale, whichever release applies the log.
 //!
-//! Between pools, the replicas' [summaries](super::summary) also show a disk that lacks a single write.
+//! The replicas' [summaries](super::summary) also show a disk that lacks a single write.
 
 use super::fault::{Fault, Mutation};
 use super::owner::{Owner, OwnerError};
@@ -72,18 +72,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     /// Notes what the disk says before this owner changes it.
     pub(super) fn note_start(&mut self, board: &mut impl Board) {
         if self.barrier_number_at_start.is_none() {
-            self.summary_at_start = board.pool().map(ReplicaSummary::of).unwrap_or_default();
-            let intents = board.intents();
-            let is_keeper = self.membership.is_keeper;
-            self.may_defer = is_keeper
-                || intents
-                    .as_ref()
-                    .is_some_and(|it| it.deferrals() < MAX_DEFERRALS);
-            self.tolerated_barrier_number = intents.as_ref().map_or(0, |it| match is_keeper {
-                true => it.barrier_number(),
-                false => it.tolerated_barrier_number(),
-            });
-            self.barrier_number_at_start = Some(intents.map_or(0, |it| it.barrier_number()));
+            self.summary_at_start = ReplicaSummary::of(board.pool());
+            let (barriers, is_keeper) = (board.barriers(), self.membership.is_keeper);
+            self.may_defer = is_keeper || barriers.deferrals() < MAX_DEFERRALS;
+            self.tolerated_barrier_number = match is_keeper {
+                true => barriers.number(),
+                false => barriers.tolerated_number(),
+            };
+            self.barrier_number_at_start = Some(barriers.number());
         }
     }
 
@@ -91,8 +87,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     pub(super) fn defer(&mut self, board: &mut impl Board) {
         self.membership.error = Some(OwnerError::Older);
         // A keeper must not use up the deferrals of the guest's next start.
-        if let Some(intents) = board.intents().filter(|_| !self.membership.is_keeper) {
-            intents.defer();
+        if !self.membership.is_keeper {
+            board.barriers().defer();
         }
     }
 
@@ -116,7 +112,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // The board may have the disk of a member that was dropped within the last barrier. After a reform no names are
         // known, but such a disk still counts the dropped member in.
         let is_members_disk = match self.peers[at].member_name {
-            _ if self.queue.fault.is(Mutation::RepairFromSwappedDisk) => true,
             Some(name) => its.name == name,
             None => own.members.covers(its.members),
         };
@@ -164,9 +159,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         // Every deliberate fault turns this safeguard off, since it would make up for several of them.
         let may_defer =
             self.may_defer && !self.membership.is_open && self.queue.fault == Fault::NONE;
-        let pools = stream.summary().zip(board.pool()).filter(|_| may_defer);
+        let theirs = stream.summary().filter(|_| may_defer);
         self.has_later_barrier_number(stream)
-            || pools.is_some_and(|(theirs, pool)| theirs.is_ahead_of(&self.summary_at_start, pool))
+            || theirs.is_some_and(|it| it.is_ahead_of(&self.summary_at_start, board.pool()))
     }
 
     /// While this owner asks for its first set: a board whose later writes it is about to drop, because the guest did

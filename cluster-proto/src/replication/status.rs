@@ -3,18 +3,16 @@
 //! A status is cumulative, so a lost one is covered by the next.
 
 use super::pool_messages::PoolStatus;
-use super::queue::SectorRange;
 use super::{MAX_COMPARISONS, Position, ReplicaMetadata};
 use crate::bulk::frame::MAX_REPLY;
-use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
+use crate::wire::codec::{Malformed, Reader, Wire, Writer, choice, record};
 
 choice! {
     /// Whether a follower can apply what it is sent.
     FollowerHealth {
         /// The follower applies the stream.
         Ready = 0,
-        /// The follower lacks the volumes, or they are too small. An owner that knows no pools is also told this
-        /// when the pool is full.
+        /// The follower lacks the volumes, or they are too small.
         NoVolumes = 1,
         /// The follower's disk has failed.
         DiskFailed = 2,
@@ -43,49 +41,6 @@ impl Differing {
     };
 }
 
-/// The most recent writes that a follower has received.
-///
-/// With three replicas, an owner can fail after sending a write to only one follower. If the other follower becomes the
-/// owner, it learns from the tail which sectors to compare.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tail {
-    /// The follower does not know its recent writes, for example after a reboot.
-    Unknown,
-    /// The oldest write that has not been compared yet.
-    Next(SectorRange),
-    /// All of them have been compared.
-    Empty,
-}
-
-impl Wire for Tail {
-    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
-        let (kind, run) = match *self {
-            Self::Unknown => (0_u8, SectorRange::NONE),
-            Self::Next(run) => (1, run),
-            Self::Empty => (2, SectorRange::NONE),
-        };
-        kind.put(to)?;
-        run.volume.put(to)?;
-        run.first.put(to)?;
-        run.sectors.put(to)
-    }
-
-    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let kind = u8::get(from)?;
-        let run = SectorRange {
-            volume: Wire::get(from)?,
-            first: Wire::get(from)?,
-            sectors: Wire::get(from)?,
-        };
-        match kind {
-            0 => Ok(Self::Unknown),
-            1 if run.is_segment() => Ok(Self::Next(run)),
-            2 => Ok(Self::Empty),
-            _ => Err(Malformed::Range),
-        }
-    }
-}
-
 /// The state of a follower's replica, and its progress in the current stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FollowerStatus {
@@ -99,29 +54,27 @@ pub struct FollowerStatus {
     pub flushed: u64,
     /// The number of this stream's metadata writes that are durable.
     pub marked: u32,
-    /// The recent writes from before this stream that still have to be compared.
-    pub tail: Tail,
     /// The results of the latest comparisons, newest first.
     pub compared: [Differing; MAX_COMPARISONS],
 }
 
 record! {
-    /// Follows a status if the owner's `Hello` was [extended](super::record::EXTENDED).
+    /// Follows a status once the follower has taken the owner's `Hello`.
     #[derive(Copy)]
     Extension {
-        /// The [barrier number](super::intents) that the disk had when the stream began.
+        /// The [barrier number](super::barriers) that the disk had when the stream began.
         barrier_number: u32,
-        /// The flush of the last barrier whose checksums and barrier number are durable.
+        /// The flush of the last barrier whose number is durable.
         saved: u64,
-        /// Set if the volumes are in a pool.
-        pool: Option<PoolStatus>,
+        /// The state of the follower's pool.
+        pool: PoolStatus,
     }
 }
 
 /// The first byte of a [`DiskProgress`].
 const DISK_PROGRESS_KIND: u8 = 0xfc;
 
-/// How many requests the disk of a busy follower has completed since its boot. Owners of earlier releases ignore it.
+/// How many requests the disk of a busy follower has completed since its boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DiskProgress(pub u64);
 
@@ -187,7 +140,7 @@ impl<'a> Slice<'a> {
 }
 
 /// The encoded length of a status, without its extension.
-pub const STATUS_BYTES: usize = 1 + 16 + ReplicaMetadata::BYTES + 8 + 4 + 14 + MAX_COMPARISONS * 10;
+pub const STATUS_BYTES: usize = 1 + 16 + ReplicaMetadata::BYTES + 8 + 4 + MAX_COMPARISONS * 10;
 const _: () = assert!(STATUS_BYTES <= MAX_REPLY);
 
 impl FollowerStatus {
@@ -200,7 +153,6 @@ impl FollowerStatus {
             mark: metadata,
             flushed: 0,
             marked: 0,
-            tail: Tail::Unknown,
             compared: [Differing::NONE; MAX_COMPARISONS],
         }
     }
@@ -217,7 +169,6 @@ impl FollowerStatus {
             .and(self.mark.put(&mut to))
             .and(self.flushed.put(&mut to))
             .and(self.marked.put(&mut to))
-            .and(self.tail.put(&mut to))
             .and(
                 self.compared
                     .iter()
@@ -284,7 +235,6 @@ impl FollowerStatus {
         );
         status.flushed = Wire::get(&mut from)?;
         status.marked = Wire::get(&mut from)?;
-        status.tail = Wire::get(&mut from)?;
         for compared in &mut status.compared {
             compared.number = Wire::get(&mut from)?;
             compared.blocks = Wire::get(&mut from)?;

@@ -45,7 +45,7 @@ impl<T> RequestQueue<T> {
     fn start_update(&mut self, board: &mut impl Board) -> Option<()> {
         let is_idle = self.updates.in_flight == 0;
         if self.updates.is_stopped {
-            let pool = board.pool().filter(|_| is_idle)?;
+            let pool = is_idle.then_some(board.pool())?;
             (!self.updates.is_full || pool.has_gained_space()).then_some(())?;
             pool.resume();
             self.updates.is_stopped = false;
@@ -60,12 +60,12 @@ impl<T> RequestQueue<T> {
         let mut state = DiskState::Underway;
         let has_started = match action {
             Action::Write => {
-                may_start && board.pool()?.update(tag, Update::Write { run, at, stamp })
+                may_start && board.pool().update(tag, Update::Write { run, at, stamp })
             }
             // An earlier update may be about to change the block.
-            Action::Rewrite => is_idle && board.pool()?.rewrite(tag, run, at),
+            Action::Rewrite => is_idle && board.pool().rewrite(tag, run, at),
             Action::Discard => {
-                may_start && board.pool()?.update(tag, Update::Discard { run, stamp })
+                may_start && board.pool().update(tag, Update::Discard { run, stamp })
             }
             Action::Lose { checksum } if is_idle => match board.checksum(run) {
                 Poll::Pending => false,
@@ -75,14 +75,14 @@ impl<T> RequestQueue<T> {
                     (state, self.updates.is_full) = (DiskState::Done, false);
                     true
                 }
-                Poll::Ready(_) => board.pool()?.update(tag, Update::Lose(run)),
+                Poll::Ready(_) => board.pool().update(tag, Update::Lose(run)),
             },
             Action::Record {
                 is_resyncing,
                 is_unchanged,
             } => {
                 let record = PoolRecord::read(board.memory(at, POOL_RECORD_BYTES))?;
-                self.start_record(board.pool()?, tag, &record, is_resyncing, is_unchanged)
+                self.start_record(board.pool(), tag, &record, is_resyncing, is_unchanged)
             }
             Action::Lose { .. } | Action::None => false,
         };

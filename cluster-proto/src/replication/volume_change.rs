@@ -38,8 +38,6 @@ pub enum VolumeChange {
 pub enum ChangeError {
     /// Nothing has happened, and it may work later.
     Busy,
-    /// This board or an in-sync follower has no pool.
-    NeedsPool,
     /// This board's pool ran full before it got to the change. Followers may have grown, but delete a snapshot again.
     Full,
     /// The disk has failed, the guest has stopped, or there is no such volume. Some copies may have made the change.
@@ -78,7 +76,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         board: &mut impl Board,
         change: &VolumeChange,
     ) -> Result<(), ChangeError> {
-        board.pool().ok_or(ChangeError::NeedsPool)?;
         if self.is_closed || self.membership.error.is_some() {
             return Err(ChangeError::Failed);
         }
@@ -113,10 +110,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             }
         };
         self.change = Some(step);
-        self.disconnect_where(match change {
-            VolumeChange::Grow { .. } => |it| matches!(it.progress, Progress::Resyncing { .. }),
-            _ => |it| matches!(it.progress, Progress::Resyncing { .. }) && it.has_pool(),
-        });
+        self.disconnect_where(|it| matches!(it.progress, Progress::Resyncing { .. }));
         Ok(())
     }
 
@@ -164,9 +158,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         board: &mut impl Board,
     ) -> Result<u64, ChangeError> {
         let to = self.peers_where(|it| matches!(it, Progress::InSync | Progress::Flushing { .. }));
-        if self.streams().any(|it| to.has(it.board) && !it.has_pool()) {
-            return Err(ChangeError::NeedsPool);
-        }
         let membership = &mut self.membership;
         membership.is_wanted = true;
         // After a failed write, the followers that are about to be given up have other bytes than this board.
@@ -208,10 +199,10 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             {
                 let mut deleted = Tombstones::default();
                 deleted.add(id);
-                let result = match board.pool().map(|it| it.prune(volume, &deleted)) {
-                    Some(Poll::Pending) => return,
-                    Some(Poll::Ready(true)) => result,
-                    Some(Poll::Ready(false)) | None => result.and(Err(ChangeError::Failed)),
+                let result = match board.pool().prune(volume, &deleted) {
+                    Poll::Pending => return,
+                    Poll::Ready(true) => result,
+                    Poll::Ready(false) => result.and(Err(ChangeError::Failed)),
                 };
                 ChangeStep::Deleting {
                     id,

@@ -3,7 +3,7 @@
 //!
 //! The *owner* is the replica on the guest's board, and the *followers* are the others, whatever their roles in Raft. A
 //! *comparison* sends a follower the digests of some blocks, to find those that differ. A *barrier* is a periodic flush
-//! of all replicas, which limits what a resync has to compare.
+//! of all replicas.
 //!
 //! In a queue [`Entry`], `run` is the sectors, `at` the offset of the data in the ring buffer, and `part` the request.
 //!
@@ -16,16 +16,14 @@ use super::fault::{Fault, Mutation};
 use super::link::RecordOrigin;
 use super::owner::{Owner, Send};
 use super::peer::{Progress, Stream};
-use super::pool::{
-    Dataset, PoolVolumes, SnapshotInfo, UNPROVEN_PREFIX, WHOLE_VOLUME, set_background,
-};
+use super::pool::{Dataset, PoolVolumes, SnapshotInfo, UNPROVEN_PREFIX, WHOLE_VOLUME};
 use super::pool_messages::PoolRecord;
 use super::queue::{Action, DiskState, Entry, RequestQueue, SectorRange};
 use super::record::{DIGEST, HEAD, Record};
 use super::request::{Request, RequestKind};
 use super::resync::{Barrier, next_repair};
 use super::tombstones::Tombstones;
-use super::verification::{VOID_CHECKSUM, accept, each_block};
+use super::verification::{VOID_CHECKSUM, each_block};
 use super::{BLOCK, BLOCKS, Board, NO_CHECKSUM, Operation, Position, ReplicaMetadata};
 use crate::bulk::Chunk;
 use crate::bulk::frame::Body;
@@ -48,36 +46,30 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         }
     }
 
-    pub(super) fn submit_to_disk(&mut self, has_pool: bool, board: &mut impl Board) {
+    pub(super) fn submit_to_disk(&mut self, board: &mut impl Board) {
         if self.queue.has_flushes() {
             self.submit_flushes(board);
         }
-        // The owner writes to its disk only after every in-sync follower has the data. After a failover, each follower
-        // therefore knows where the old owner's disk can differ from its own.
+        // The owner writes to its disk only after every in-sync follower has the data.
         let fault = self.queue.fault;
-        let is_early = fault.is(Mutation::OwnDiskFirst) || fault.is(Mutation::WriteAnsweredEarly);
+        let is_early = fault.is(Mutation::WriteAnsweredEarly);
         let required = self.membership.required;
         let is_ready =
             |entry: &Entry<Request>| is_early || is_replicated(&entry.part, required, fault);
-        let operation = |entry: &Entry<Request>| match entry.part.kind {
-            RequestKind::Write { .. } if !has_pool && is_ready(entry) => Some(Operation::Write),
-            // A comparison or a read. Later writes to its sectors wait until it has ended.
-            _ if entry.part.holds_sectors() => Some(Operation::Read),
-            _ => None,
-        };
+        // A comparison or a read. Later writes to its sectors wait until it has ended.
+        let operation =
+            |entry: &Entry<Request>| entry.part.holds_sectors().then_some(Operation::Read);
         let holds = !fault.is(Mutation::ComparisonHoldsNothing);
         let still_blocks = |entry: &Entry<Request>| holds && entry.part.holds_sectors();
-        if has_pool {
-            self.queue.submit_updates(board, is_ready, still_blocks);
-        }
-        if !has_pool || self.queue.has_reads() {
-            let is_background = has_pool && !self.are_reads_urgent();
+        self.queue.submit_updates(board, is_ready, still_blocks);
+        if self.queue.has_reads() {
+            let is_background = !self.are_reads_urgent();
             if is_background {
-                set_background(board, true);
+                board.pool().set_background(true);
             }
             self.queue.submit(board, operation, still_blocks);
             if is_background {
-                set_background(board, false);
+                board.pool().set_background(false);
             }
         }
     }
@@ -108,18 +100,14 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             if budget == 0 || !stream.link.keep_lap(&mut stream.key, self.lap_chunks) {
                 return;
             }
-            let has_pool = stream.has_pool();
             if stream.is_prune_due && stream.status.is_some() {
                 stream.begin_prune(self.sizes.len() as u8, self.queue.fault, board.pool());
                 // A resync or a deletion may have been waiting for a record that was not needed.
-                self.poll_again |= has_pool;
+                self.poll_again = true;
             } else if core::mem::take(&mut stream.is_metadata_due) {
                 stream.begin_metadata(stream.metadata);
             } else if core::mem::take(&mut stream.is_keeping_due) {
                 stream.begin_keeping(self.sizes.len());
-            } else if let Some(is_whole) = stream.settle_due.take() {
-                // Tells the follower that a comparison has ended, of the whole volumes or only of their changes.
-                (stream.link).begin(&Record::Settle { is_whole }, &[], 0, RecordOrigin::Other);
             } else if let Some(fetch) = &mut self.fetch
                 && let Some(record) = fetch.next_request(to, now)
             {
@@ -127,14 +115,11 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 let payload = &version[..record.payload()];
                 stream.link.begin(&record, payload, 0, RecordOrigin::Other);
             } else if self.queue.has_reads()
-                && let Some((record, at, origin)) =
-                    next_repair(&mut self.queue, to, has_pool, board)
+                && let Some((record, at, origin)) = next_repair(&mut self.queue, to, board)
             {
-                if let (Progress::InSync, Record::Write { run, .. } | Record::Discard { run, .. }) =
-                    (stream.progress, &record)
-                {
-                    // Marking the range dirty makes the next barrier flush it on the follower.
-                    board.changes().note(run);
+                if stream.progress == Progress::InSync && !matches!(record, Record::Heal { .. }) {
+                    // The next barrier flushes it on the follower.
+                    board.barriers().note_change();
                 }
                 stream.resync_sent += (HEAD + record.payload()) as u64;
                 stream.link.begin(&record, &[], at, origin);
@@ -221,14 +206,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         (self.link).begin(&record, &snapshot.to_bytes(), 0, RecordOrigin::Other);
     }
 
-    /// Starts a [`Record::Prune`], if both boards have pools and any of the volumes has a tombstone.
+    /// Starts a [`Record::Prune`], if any of the volumes has a tombstone.
     #[cold]
-    fn begin_prune(&mut self, volumes: u8, fault: Fault, pool: Option<&mut dyn PoolVolumes>) {
+    fn begin_prune(&mut self, volumes: u8, fault: Fault, pool: &mut dyn PoolVolumes) {
         self.is_prune_due = false;
-        let Some(pool) = pool.filter(|_| self.has_pool() && !fault.is(Mutation::TombstonesUntold))
-        else {
+        if fault.is(Mutation::TombstonesUntold) {
             return;
-        };
+        }
         let mut all = [[0; Tombstones::BYTES]; MAX_GUEST_VOLUMES];
         for (volume, to) in (0..volumes).zip(&mut all) {
             *to = pool
@@ -245,26 +229,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         }
     }
 
-    /// Whether the follower's release understands [`Record::Lost`]. Those that do send an extended status.
-    fn supports_lost_records(&self, queue: &RequestQueue<Request>) -> bool {
-        self.extension.is_some() && !queue.fault.is(Mutation::LostBlockUntold)
-    }
-
     /// Starts a record that reports an unrecoverable block. Returns false if its checksum is not in memory yet.
     fn begin_lost(&mut self, run: SectorRange, fault: Fault, board: &mut impl Board) -> bool {
         // A pool keeps a block that has the checksum which it is sent. Unless it is in sync, that may be another
         // version.
-        let may_have_other_version = self.has_pool()
-            && self.progress != Progress::InSync
-            && !fault.is(Mutation::LostBlockKept);
+        let may_have_other_version =
+            self.progress != Progress::InSync && !fault.is(Mutation::LostBlockKept);
         let checksum = match board.checksum(run) {
             _ if may_have_other_version => VOID_CHECKSUM,
             Poll::Pending => return false,
             Poll::Ready(NO_CHECKSUM) => VOID_CHECKSUM,
             Poll::Ready(checksum) => checksum,
         };
-        // Marking the block dirty makes the follower save this checksum at the next barrier.
-        board.changes().note(&run);
+        // The next barrier makes the loss durable on the follower.
+        board.barriers().note_change();
         (self.link).begin(&Record::Lost { run, checksum }, &[], 0, RecordOrigin::Other);
         true
     }
@@ -298,7 +276,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 {
                     return false;
                 }
-                let record = match entry.action == Action::Discard && self.has_pool() {
+                let record = match entry.action == Action::Discard {
                     true => Record::Discard { run, position },
                     false => Record::Write { run, position },
                 };
@@ -342,7 +320,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             }
             RequestKind::Compare {
                 own, lost_reported, ..
-            } if own.lost != lost_reported && self.supports_lost_records(queue) => {
+            } if own.lost != lost_reported && !queue.fault.is(Mutation::LostBlockUntold) => {
                 let index = (own.lost & !lost_reported).trailing_zeros() as usize;
                 if !self.begin_lost(run.block(index), queue.fault, board) {
                     return false;
@@ -354,14 +332,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 return true;
             }
             RequestKind::Compare { own, .. } => {
-                // After a resync all copies agree on the blocks that had no checksum.
-                // `own` has a bit for each block here that passes its checksum (`right`) or that no replica has
-                // (`lost`). `accept` computes new checksums for the rest.
-                let unverified = run.all_blocks() & !own.right & !own.lost;
-                let is_resync = self.progress != Progress::InSync;
-                if is_resync && !accept(board, run, at, unverified) {
-                    return false;
-                }
                 let mut digests = [[0; DIGEST]; BLOCKS];
                 let blocks = board.memory(at, run.bytes()).chunks(BLOCK);
                 let count = blocks.len();

@@ -13,13 +13,14 @@ pub mod table;
 pub mod verify;
 
 mod copy;
+mod in_place;
+mod intents;
 mod offline;
 mod plan;
-mod request;
 mod trust;
 
 pub use copy::{CopyError, CopyPlan};
+pub use intents::layout_hash;
 pub use offline::{ExtentDisk, Segment};
 pub use plan::{Plan, erase_stale_label, needed_bytes};
-pub use request::Request;
 pub use trust::VolumeUses;

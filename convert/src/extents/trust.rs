@@ -9,13 +9,12 @@ use alloc::vec::Vec;
 use core::task::Poll;
 
 use crate::extents::checksums::{self, BLOCK_BYTES, Block, Checksums};
+use crate::extents::intents::{IntentRecord, SettledRegions, layout_hash};
 use crate::extents::metadata::MetadataTable;
 use crate::extents::table::{BLOCK_SECTORS, MAX_VOLUMES, Table, Volume};
 use crate::extents::verify;
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::ReplicaMetadata;
-use cluster_proto::replication::intents::{IntentRecord, WriteIntents};
-use cluster_proto::replication::queue::SectorRange;
 use el2_hyp::volume::{SECTOR_BYTES, Sector};
 use storage::takeover::OldChecksums;
 use storage::{CHUNK_BLOCKS, CHUNK_BYTES, Device};
@@ -27,12 +26,14 @@ const AMBIGUOUS: u32 = 1;
 
 const _: () = assert!(MAX_VOLUMES <= u64::BITS as usize);
 
-/// What a running board knows about its volumes and the disk does not say. The default is to know nothing.
+/// How the volumes were used, which their checksums do not say. The default is to know nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VolumeUses {
     /// A bit for each entry of the table whose volume is replicated. On the disk, a replica that is the only member of
     /// its in-sync set looks like one that has become a local volume.
     pub replicated: u64,
+    /// A bit for each entry whose volume may have been written without checksums, so that none of them counts.
+    pub unchecked: u64,
 }
 
 impl VolumeUses {
@@ -45,11 +46,8 @@ impl VolumeUses {
 enum Trust {
     None,
     All,
-    /// Those in settled regions. `index` is the volume's among those of its replica.
-    Settled {
-        intents: WriteIntents,
-        index: u8,
-    },
+    /// Those in these regions.
+    Settled(SettledRegions),
 }
 
 /// A volume with replica metadata and write intents.
@@ -73,17 +71,15 @@ impl<'a> Member<'a> {
     /// Write intents cover a replica's volumes in their guest's order, of which the disk has only a hash. This tries
     /// every continuation of `order` until the hash matches.
     fn find_intents(&self, members: &[Self], order: &mut Vec<Self>) -> Option<Trust> {
-        if let Some(index) = order.iter().position(|it| it.volume == self.volume) {
-            let extents = order.iter().map(|it| it.volume.extent());
-            let extents: Vec<_> = extents.map(|it| (it.first().0, it.sectors())).collect();
-            let intents =
-                |of: &[Self]| WriteIntents::new(&extents, of.iter().map(|it| Some(it.record)));
-            if intents(&[*self]).begin_record() == self.record {
-                return Some(Trust::Settled {
-                    intents: intents(order),
-                    index: index as u8,
-                });
-            }
+        if let Some(index) = order.iter().position(|it| it.volume == self.volume)
+            && layout_hash(&mut order.iter().map(|it| it.volume.extent())) == self.record.layout
+        {
+            let volumes = Vec::from_iter(order.iter().map(|it| (it.volume.extent(), it.record)));
+            return Some(Trust::Settled(SettledRegions::new(
+                &volumes,
+                index,
+                self.record.layout,
+            )));
         }
         members.iter().find_map(|next| {
             if order.len() == MAX_GUEST_VOLUMES || order.iter().any(|it| it.volume == next.volume) {
@@ -171,6 +167,9 @@ impl<'a> TrustedChecksums<'a> {
     fn judge(&mut self, device: &mut dyn Device, entry: usize) -> Option<Trust> {
         let volumes = self.table.volumes();
         let volume = &volumes[entry];
+        if self.uses.unchecked >> entry & 1 != 0 {
+            return None;
+        }
         // A snapshot that became a replica keeps its stamp, although it is written to.
         if self
             .replicas
@@ -208,11 +207,7 @@ impl OldChecksums for TrustedChecksums<'_> {
         let is_trusted = match &self.trust {
             Trust::None => false,
             Trust::All => true,
-            Trust::Settled { intents, index } => intents.is_settled(&SectorRange {
-                volume: *index,
-                first,
-                sectors: BLOCK_SECTORS as u32,
-            }),
+            Trust::Settled(regions) => regions.contains(first),
         };
         if !is_trusted {
             return None;

@@ -2,27 +2,22 @@
 
 use cluster_proto::ids::BoardSet;
 use cluster_proto::replication::ReplicaMetadata;
-use cluster_proto::replication::intents::WriteIntents;
 use cluster_proto::service::datasets::ConvertObstacle;
 use disk_layout::checksum;
 use fastrand::Rng;
 use hearth_convert::extents::table::{Condition, JOURNAL_START, TableError, Volume};
 use hearth_convert::extents::verify;
-use hearth_convert::extents::{Plan, Request, VolumeUses, needed_bytes};
-use storage::label::{PoolLabel, tail_offset};
+use hearth_convert::extents::{ExtentDisk, Plan, layout_hash, needed_bytes};
+use storage::label::PoolLabel;
 use storage::{Device, Kind};
 
-use crate::old_disk::{MIB, NewDisk, OldDisk, lose_erase_block, read_table, write_table};
+use crate::old_disk::{MIB, NewDisk, OldDisk, lose_erase_block, read_table};
 
 const JOURNAL_BYTES: usize = 992 * 512;
 
 /// Makes `volumes` a replica whose first region is unsettled.
 fn replicate(old: &mut OldDisk, volumes: &[&Volume], name: u32, members: BoardSet) {
-    let extents = Vec::from_iter(
-        volumes
-            .iter()
-            .map(|it| (it.extent().first().0, it.extent().sectors())),
-    );
+    let layout = layout_hash(&mut volumes.iter().map(|it| it.extent()));
     let mut payload = [0; 32];
     payload[..16].copy_from_slice(
         &ReplicaMetadata {
@@ -32,7 +27,7 @@ fn replicate(old: &mut OldDisk, volumes: &[&Volume], name: u32, members: BoardSe
         }
         .to_bytes(),
     );
-    payload[16..].copy_from_slice(&WriteIntents::new(&extents, []).begin_record().to_bytes());
+    payload[16..20].copy_from_slice(&(layout | 1 << 24).to_le_bytes());
     payload[24..].copy_from_slice(&1_u64.to_le_bytes());
     for volume in volumes {
         old.replicas
@@ -255,21 +250,22 @@ fn a_small_disk_and_a_volume_at_the_end_are_obstacles() {
 }
 
 #[test]
-fn a_request_lasts_three_boots_or_until_the_table_changes() {
-    let OldDisk {
-        mut disk,
-        mut table,
-        ..
-    } = used_disk(0);
-    let uses = VolumeUses { replicated: 5 };
-    let (offset, request) = (tail_offset(disk.bytes), Request::new(uses).encode(&table));
-    assert_eq!(Request::begin_attempt(&mut disk, &table), None);
-    disk.corrupt(offset, &request);
-    let boots = [(); 4].map(|()| Request::begin_attempt(&mut disk, &table).map(|it| it.uses));
-    assert_eq!(boots, [Some(uses), Some(uses), Some(uses), None]);
-    disk.corrupt(offset, &request);
-    write_table(&mut disk, &mut table);
-    assert_eq!(Request::begin_attempt(&mut disk, &table), None);
+fn a_board_trusts_no_checksum_of_a_volume_that_a_standalone_board_may_have_written() {
+    for (is_standalone, logs) in [(false, None), (true, Some(2))] {
+        let mut old = used_disk(0);
+        let disk = ExtentDisk {
+            table: old.table.clone(),
+            condition: Condition::Paired,
+            replicas: old.replicas.clone(),
+        };
+        old.uses = disk.uses(&mut std::iter::empty(), is_standalone);
+        old.convert(5).unwrap();
+        let mut new = NewDisk::open(old.disk);
+        assert_eq!(
+            ["logs", "snapshot", "alone", "local"].map(|it| new.read(it, 200)),
+            [logs, None, Some(2), Some(2)]
+        );
+    }
 }
 
 #[test]

@@ -12,7 +12,6 @@ use crate::device::virtio::signals::Signals;
 use crate::guest::Guest;
 use crate::guest::devices::{Device, STEP};
 use crate::host::Host;
-use crate::volume::Extent;
 
 impl Guest {
     /// Submits up to [`STEP`] requests from a disk's queue.
@@ -153,14 +152,6 @@ impl Guest {
         self.devices.iter().filter_map(|device| match device {
             Device::Block(_, block) => block.lock().fullness(),
             _ => None,
-        })
-    }
-
-    /// The slot of the device that has these sectors of the board's disk.
-    pub fn slot_of(&self, extent: Extent) -> Option<usize> {
-        self.devices.iter().position(|device| match device {
-            Device::Block(_, block) => block.lock().extent() == Some(extent),
-            _ => false,
         })
     }
 

@@ -16,9 +16,8 @@ use kernel::time::Ticks;
 use kernel::upgrade::{BootControl, Upgrade};
 use kernel::volumes::Volumes;
 use platform::disk::any::AnyDisk;
-use platform::tree::Tree;
+use platform::tree::{Loader, Tree};
 use spin::Once;
-use storage::VolumeName;
 
 use crate::hardware::IS_STANDALONE;
 use crate::usb_disks::BoardPorts;
@@ -47,19 +46,20 @@ pub fn boot_disk() -> Option<&'static BoardDisk> {
     MEDIA.boot_card().or(disk())
 }
 
-/// Finds the board's disk and loads its volumes. See [`DiskHooks::on_direct_access`] for the hook.
+/// Finds the board's disk and loads its volumes.
 pub fn initialise(
     card: Option<Box<AnyDisk>>,
     boot: BootDisk<'_>,
     package: Option<&Package<'static>>,
-    on_direct_access: fn(&VolumeName),
+    loader: Option<Loader>,
 ) {
     let setup = BootSetup {
         card,
         usb: Box::new(BoardPorts),
         boot,
         package,
-        hooks: hooks(on_direct_access),
+        loader,
+        hooks: hooks(),
     };
     if console::LOG
         .last_restart()
@@ -73,18 +73,17 @@ pub fn initialise(
     }
 }
 
-fn hooks(on_direct_access: fn(&VolumeName)) -> DiskHooks {
+fn hooks() -> DiskHooks {
     DiskHooks {
         damage: &DAMAGE,
         while_blocked: power::feed_watchdog,
-        on_direct_access,
     }
 }
 
 /// Writes the report to the SD card if the previous boot has crashed. Not inlined, since a driver is large.
 #[inline(never)]
 pub fn save_crash_report(tree: &Tree) {
-    LOG_FILE.save_crash_report(&console::LOG, hooks(|_| {}), || {
+    LOG_FILE.save_crash_report(&console::LOG, hooks(), || {
         tree.card_hosts
             .iter()
             .find_map(devices::open_sd_card_without_dma)

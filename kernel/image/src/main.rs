@@ -198,7 +198,7 @@ fn start_devices(tree: &Tree, boot_disk: BootDisk<'_>, package: Option<&Package<
         .take()
         .map(|it| (it.device, it.interrupt))
         .unzip();
-    disk::initialise(card, boot_disk, package, |_| {});
+    disk::initialise(card, boot_disk, package, tree.loader);
     BOARD.connect_disk();
     interrupts::enable_devices(
         nic_interrupts,

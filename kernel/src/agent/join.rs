@@ -76,7 +76,10 @@ pub(super) fn boot_agent(
         // A replay that failed half way may have changed the agent.
         start_incarnation(agent, &mut setup, package).ok()?;
     }
-    if host.media().is_some_and(|it| it.is_disk_missing()) {
+    if host
+        .media()
+        .is_some_and(|it| it.is_disk_missing() || it.has_unreadable_disk())
+    {
         agent.node_mut().report_missing_journal();
     }
     agent.enable_encryption(&setup, host.keyring(), random::draw(), settings.encrypt);

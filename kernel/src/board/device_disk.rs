@@ -2,37 +2,41 @@
 
 use el2_hyp::arch::timer;
 use el2_hyp::device::virtio::block::disk::{
-    BoardDisk, DmaSegment, Flushed, Operation, Refused, Tag,
+    BoardDisk, DmaSegment, Flushed, NoDisk, Operation, Refused, Tag,
 };
 use el2_hyp::volume::Sector;
 
-use crate::disk::{DiskDriver, GuestDisk, VolumeRouter};
+use crate::disk::DiskDriver;
 use crate::pool::{LocalDevice, Plug};
+use crate::replication::ReplicatedDevice;
 
 /// One device's access to its volume for a batch of requests.
-pub struct DeviceDisk<D: DiskDriver, R: VolumeRouter> {
-    pub(super) backend: Backend<D, R>,
-    /// `None` on extents, which cannot merge writes.
+pub struct DeviceDisk<D: DiskDriver> {
+    pub(super) backend: Backend<D>,
+    /// `None` on a board without a pool.
     pub(super) plug: Option<Plug<'static>>,
 }
 
-pub enum Backend<D: DiskDriver, R: VolumeRouter> {
+pub enum Backend<D: DiskDriver> {
     /// A local volume in the pool.
-    Pool(LocalDevice<'static, D>),
-    /// A replicated volume, or a local extent.
-    Other(GuestDisk<R>),
+    Local(LocalDevice<'static, D>),
+    /// A replicated volume.
+    Replicated(ReplicatedDevice<D>),
+    /// The board has no pool, so every request is refused.
+    Absent,
 }
 
 macro_rules! forward {
     ($disk:ident . $($call:tt)*) => {
         match &mut $disk.backend {
-            Backend::Pool(disk) => disk.$($call)*,
-            Backend::Other(disk) => disk.$($call)*,
+            Backend::Local(disk) => disk.$($call)*,
+            Backend::Replicated(disk) => disk.$($call)*,
+            Backend::Absent => NoDisk.$($call)*,
         }
     };
 }
 
-impl<D: DiskDriver, R: VolumeRouter> BoardDisk for DeviceDisk<D, R> {
+impl<D: DiskDriver> BoardDisk for DeviceDisk<D> {
     #[inline(always)]
     fn room(&mut self) -> usize {
         if let Some(plug) = &self.plug

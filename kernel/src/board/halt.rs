@@ -5,7 +5,7 @@ use cluster_proto::node::Halt;
 use super::core::Core;
 use super::parts::Platform;
 use crate::disk::BoardDisk;
-use crate::{info, time, warn};
+use crate::{info, time};
 
 impl<P: Platform> Core<P> {
     /// Makes the disk's writes durable, and then turns the board off, or lets it idle and reboots it. The board has no
@@ -14,13 +14,7 @@ impl<P: Platform> Core<P> {
     #[inline(never)]
     pub(super) fn halt(&self, halt: Halt) {
         let board = self.board();
-        if board.pool.is_present() {
-            self.sync_pool();
-        } else if let Some(disk) = board.disk.get()
-            && !matches!(disk.blocking(|io| io.flush()), Ok(Ok(())))
-        {
-            warn!("disk: its last flush has failed, so writes may be lost");
-        }
+        self.sync_pool();
         board.disk.get().into_iter().for_each(BoardDisk::park);
         let Some(span) = halt.wake_after else {
             info!("cluster: it has shut down");

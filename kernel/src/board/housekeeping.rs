@@ -4,7 +4,6 @@
 //! lock held, so a part may call any other.
 
 use el2_hyp::arch::{regs, timer};
-use el2_hyp::device::virtio::block::disk::Tag;
 use platform::disk::Failure;
 
 use super::core::Core;
@@ -115,7 +114,7 @@ impl<P: Platform> Core<P> {
             .poll(|requester, completions| self.deliver(requester, completions))
             .is_ok()
         {
-            // These two come first: each needs only one entry of the queue, and the guests would take all.
+            // The journal comes first: it needs only one entry of the queue, and the guests would take all.
             board.journal.poll();
             board.volumes.poll_job();
             board.replication.resume_in_pass();
@@ -215,15 +214,6 @@ impl<P: Platform> Core<P> {
         // Each of the board's own users has one request in flight at most.
         let result = completions[0].result;
         match requester {
-            Requester::Guest { guest, device } => {
-                if let Some(slot) = board.guests.find(guest) {
-                    let results = completions
-                        .iter()
-                        .map(|done| (Tag(done.id()), done.result.is_ok()));
-                    slot.guest.complete(self, device, results);
-                }
-            }
-            Requester::Replica(group, io) => board.replication.complete(group, io, completions),
             Requester::Pool => board.pool.complete(completions),
             Requester::Board(BoardIo::Journal) => board.journal.complete(result),
             Requester::Board(BoardIo::LogFile) => {
@@ -238,7 +228,6 @@ impl<P: Platform> Core<P> {
             }
             Requester::Board(BoardIo::Recovery) => board.pool.complete_recovery_io(result),
             Requester::Board(BoardIo::Upgrade) => board.upgrade.complete(result),
-            Requester::Board(BoardIo::Checksums) => board.replication.complete_checksum_io(result),
         }
     }
 }

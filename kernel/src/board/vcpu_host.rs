@@ -11,7 +11,6 @@ use el2_hyp::stage2::dirty::FaultOutcome;
 use super::core::Core;
 use super::device_disk::{Backend, DeviceDisk};
 use super::parts::Platform;
-use crate::disk::GuestDisk;
 use crate::guests::DeviceAddress;
 use crate::net::Batch;
 use crate::pool::LocalDevice;
@@ -22,7 +21,7 @@ use crate::time::{self, Ticks};
 impl<P: Platform> Host for Core<P> {
     type Console<'a> = GuestConsole<'a, P>;
     type Network<'a> = Batch<'a, Self>;
-    type Disk<'a> = DeviceDisk<P::Disk, &'a Self>;
+    type Disk<'a> = DeviceDisk<P::Disk>;
 
     #[inline(always)]
     fn core(&self) -> u8 {
@@ -138,16 +137,14 @@ impl<P: Platform> Host for Core<P> {
             true => Some(board.pool.plugs.of(address, self.core())),
             false => None,
         };
-        match board.replication.device(guest, slot) {
-            None if has_pool && let Some(disk) = board.disk.get() => DeviceDisk {
-                backend: Backend::Pool(LocalDevice::new(board.pool, disk, address)),
-                plug,
-            },
-            replicated => DeviceDisk {
-                backend: Backend::Other(GuestDisk::routed(self, guest, slot, replicated)),
-                plug,
-            },
-        }
+        let backend = match board.replication.device(guest, slot) {
+            Some(device) => Backend::Replicated(device),
+            None if has_pool && let Some(disk) = board.disk.get() => {
+                Backend::Local(LocalDevice::new(board.pool, disk, address))
+            }
+            None => Backend::Absent,
+        };
+        DeviceDisk { backend, plug }
     }
 }
 

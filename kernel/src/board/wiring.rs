@@ -24,7 +24,7 @@ use super::parts::{Board, Platform};
 use crate::agent::{BoardInfo, MemberHost};
 use crate::console::{Console, RemoteLog, Uart};
 use crate::damage::DamageReports;
-use crate::disk::{BoardDisk, Holder, VolumeError, VolumeRouter};
+use crate::disk::{BoardDisk, Holder, VolumeError};
 use crate::guests::{
     AttachedVolume, DeviceAddress, GuestHost, Guests, ReservedPort, VolumeUnavailable,
 };
@@ -36,7 +36,7 @@ use crate::net::{Batch, FrameBatch, NetHost, Network, addresses};
 use crate::pool::{BoardPool, Repair, ScrubHost, volume_of};
 use crate::protection::{ProtectionHost, Protections, Traffic};
 use crate::rehearsal::RehearsalHost;
-use crate::replication::{ReplicatedDevice, Replicator};
+use crate::replication::Replicator;
 use crate::stream::{Attachments, StreamHost, Streams};
 use crate::tasks::{StreamTasks, TaskHost};
 use crate::time::Ticks;
@@ -112,13 +112,9 @@ impl<P: Platform> GuestHost for Core<P> {
     ) -> Result<AttachedVolume, VolumeUnavailable> {
         let disk = self
             .board_disk()
-            .ok_or(VolumeError::NoTable)
+            .ok_or(VolumeError::NoPool)
             .map_err(unavailable)?;
-        let pool = self.board().pool;
-        let claimed = match pool.is_present() {
-            true => pool.claim(disk, device, name),
-            false => disk.claim(name, device.guest),
-        };
+        let claimed = self.board().pool.claim(disk, device, name);
         let (extent, is_read_only) = claimed.map_err(unavailable)?;
         Ok(AttachedVolume {
             extent,
@@ -135,7 +131,7 @@ impl<P: Platform> GuestHost for Core<P> {
     ) -> Result<AttachedVolume, VolumeUnavailable> {
         let disk = self
             .board_disk()
-            .ok_or(VolumeError::NoTable)
+            .ok_or(VolumeError::NoPool)
             .map_err(unavailable)?;
         let extent = self
             .replication()
@@ -166,7 +162,7 @@ impl<P: Platform> GuestHost for Core<P> {
 impl<P: Platform> Core<P> {
     /// A board of an earlier release would refuse a guest that was offered discards.
     fn offers_discards(&self) -> bool {
-        self.board().pool.is_present() && !self.board().member.has_older_peers()
+        !self.board().member.has_older_peers()
     }
 }
 
@@ -174,21 +170,6 @@ fn unavailable(error: VolumeError) -> VolumeUnavailable {
     VolumeUnavailable {
         is_missing: error.is_absent(),
         message: error.to_string(),
-    }
-}
-
-impl<P: Platform> VolumeRouter for &Core<P> {
-    type Driver = P::Disk;
-    type Replicated = ReplicatedDevice<P::Disk>;
-
-    #[inline]
-    fn disk(&self) -> Option<&BoardDisk<P::Disk>> {
-        self.board().disk.get()
-    }
-
-    #[inline]
-    fn replicated(&self, guest: usize, device: usize) -> Option<Self::Replicated> {
-        self.board().replication.device(guest, device)
     }
 }
 

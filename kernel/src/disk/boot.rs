@@ -1,23 +1,24 @@
-//! Blocking I/O for the time before guests run, and with it the loading and repair of the volume table or pool.
+//! Blocking I/O for the time before guests run, and with it the opening and repair of the pool.
 //!
 //! There are two levels of failure. A failed [`IoResult`] means that the disk answered, and can be asked again. After
 //! a [`BootError`] it may still have the request, so the buffer is leaked and the caller gives up.
 
-mod extents;
 mod growth;
 
 use alloc::boxed::Box;
 use core::fmt;
 
+use cluster_proto::package::Package;
+use cluster_proto::service::damage::Subject;
 use cluster_proto::service::datasets::PoolReport;
 use disk_layout::checksum;
 use disk_layout::partition::{self, FirstSector, PartitionError};
+use disk_layout::slots::{BootChoice, BootSlots, SLOTS};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
-use hearth_convert::extents::metadata::MetadataTable;
-use hearth_convert::extents::table::Table;
 use platform::disk::{Flush, Operation};
+use platform::tree::Loader;
 use storage::dataset_info::Role;
-use storage::label::PoolLabel;
+use storage::label::{MIN_DISK_BYTES, PoolLabel, has_signature, has_unknown_format};
 use storage::{Device, DiskError, Pool};
 
 use super::buffer::DmaBuffer;
@@ -25,7 +26,7 @@ use super::pool_boot;
 use super::queue::submit;
 use super::tags::BoardIo;
 use super::{DiskDriver, DiskHooks, HANG_TIMEOUT_US, IoResult};
-use crate::{cores, info, time};
+use crate::{alert, conversion, cores, info, time};
 use growth::FoundPool;
 
 const SECTORS_PER_MIB: u64 = (1 << 20) / SECTOR_BYTES;
@@ -45,11 +46,9 @@ pub enum BootError {
     Timeout,
     /// There is no partition for volumes.
     Partition(PartitionError),
-    /// There is no readable volume table.
-    NoTable,
     /// The disk is missing, read-only or not initialised for volumes.
     NoJournalArea,
-    /// A new pool, or the table after a failed conversion, could not be written.
+    /// A new pool could not be written.
     Unwritable,
 }
 
@@ -62,50 +61,119 @@ impl fmt::Display for BootError {
             Self::Broken => "it is broken",
             Self::Timeout => "it does not answer",
             Self::Partition(error) => error.text(),
-            Self::NoTable => {
-                "its table is not readable, or it has none (hearth volume init makes one)"
-            }
             Self::Unwritable => "it cannot be written",
             Self::NoJournalArea => "the disk has no journal area",
         })
     }
 }
 
+/// What a board has found on its disk. It writes to the volume partition only if that has a [`Pool`](Self::Pool).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskState {
+    /// Nothing of Hearth's. It may hold somebody else's data.
+    Blank,
+    /// A pool, which is open.
+    Pool,
+    /// Extents that were not converted, because the boot is a trial or they cannot be converted in place.
+    Extents,
+    /// Something that could not be read or opened.
+    Damaged,
+    /// A label or superblock of a newer release.
+    UnknownFormat,
+}
+
+impl DiskState {
+    /// True if the disk holds something that the board could not open, which may include its journal.
+    pub fn is_unreadable(self) -> bool {
+        !matches!(self, Self::Blank | Self::Pool)
+    }
+}
+
+/// What opening a disk needs to know about this boot.
+#[derive(Default)]
+pub struct BootContext<'a> {
+    /// The boot package.
+    pub package: Option<&'a Package<'static>>,
+    /// A restart would bring back the previous image, which must find the disk as it has left it.
+    pub is_on_trial: bool,
+    /// The pool is to take all of the disk, without a request for that.
+    pub must_grow: bool,
+}
+
+impl<'a> BootContext<'a> {
+    /// Finds out from the disk's boot partitions whether the `loader` has started a trial.
+    #[inline(never)]
+    pub(crate) fn new(
+        driver: &mut impl DiskDriver,
+        hooks: DiskHooks,
+        package: Option<&'a Package<'static>>,
+        loader: Option<Loader>,
+    ) -> Self {
+        let mut io = BlockingIo::new(driver, hooks);
+        let is_on_trial = loader.and_then(|it| io.is_on_trial(it)) == Some(true);
+        Self {
+            package,
+            is_on_trial,
+            must_grow: false,
+        }
+    }
+}
+
 /// What a disk held at boot.
 pub struct DiskContents {
-    /// The volume partition in absolute sectors, if the disk was initialised for volumes.
+    pub(super) state: DiskState,
+    /// The volume partition in absolute sectors, if it has a pool.
     pub(super) partition: Option<Extent>,
-    /// `None` also if the table may be outdated. The journal can still be used then.
-    pub(super) table: Option<Table>,
-    pub(super) metadata: MetadataTable,
-    pub(super) conversion_has_failed: bool,
     /// The board boots from this disk, and has its volumes on another.
     pub(super) is_boot_card: bool,
     pool: Option<Box<Pool>>,
-    /// Where a disk with a pool has the journal's areas.
-    pub(super) large_journal: Option<[Sector; 2]>,
+    /// Where that partition has the journal's areas.
+    pub(super) journal_start: [Sector; 2],
     pub(super) growth: PoolReport,
     /// What repairs and conversions have written while this was loaded.
     pub(super) written_bytes: u64,
 }
 
-impl DiskContents {
-    /// Opens the pool, or reads the volume table and the replica metadata. Repairs what it can, and logs the outcome.
-    pub fn load(driver: &mut impl DiskDriver, hooks: DiskHooks) -> Self {
-        Self::load_and_grow(driver, hooks, false)
-    }
+/// Why no pool was opened.
+enum Unopened {
+    /// The disk holds something else. That has been logged.
+    Holds(DiskState),
+    Failed(BootError),
+}
 
-    /// The same. If the pool `must_grow`, it needs no request for that.
+impl From<BootError> for Unopened {
+    fn from(error: BootError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl DiskContents {
+    /// Opens the pool, after formatting a new card or converting an earlier format. Repairs what it can, and logs the
+    /// outcome.
     // Not inlined, so that its buffers have left the stack when the `BoardDisk` is built.
     #[inline(never)]
-    pub(crate) fn load_and_grow(
-        driver: &mut impl DiskDriver,
-        hooks: DiskHooks,
-        must_grow: bool,
-    ) -> Self {
+    pub fn load(driver: &mut impl DiskDriver, hooks: DiskHooks, boot: &BootContext<'_>) -> Self {
         let (mut io, mut contents) = (BlockingIo::new(driver, hooks), Self::none(false));
-        if let Err(error) = contents.load_partition(&mut io, must_grow) {
-            info!("disk: {} MiB, no volumes: {error}", io.mib());
+        match io.open_volumes(boot) {
+            Ok(found) => contents.keep_pool(&mut io, found),
+            Err(Unopened::Holds(state)) => contents.state = state,
+            Err(Unopened::Failed(error)) => {
+                info!("disk: {} MiB, no volumes: {error}", io.mib());
+                let has_no_partition = matches!(
+                    error,
+                    BootError::Partition(PartitionError::NoPartition | PartitionError::Small)
+                );
+                if !has_no_partition {
+                    contents.state = DiskState::Damaged;
+                }
+            }
+        }
+        if contents.state == DiskState::UnknownFormat {
+            alert!(
+                Disk,
+                "disk: a newer release has written it, so it is left as it is. Install that release again with \
+                 `hearth upgrade` or `hearth flash --update`"
+            );
         }
         contents.written_bytes = io.written_bytes;
         contents
@@ -118,16 +186,19 @@ impl DiskContents {
 
     fn none(is_boot_card: bool) -> Self {
         Self {
+            state: DiskState::Blank,
             partition: None,
-            conversion_has_failed: false,
             is_boot_card,
-            table: None,
-            metadata: MetadataTable::NONE,
             pool: None,
-            large_journal: None,
+            journal_start: [Sector(0); 2],
             growth: PoolReport::default(),
             written_bytes: 0,
         }
+    }
+
+    /// What was found.
+    pub fn state(&self) -> DiskState {
+        self.state
     }
 
     /// Takes the pool, if the disk has one, with the absolute sector of its offset 0.
@@ -135,52 +206,107 @@ impl DiskContents {
         Some((*self.pool.take()?, self.partition?.first()))
     }
 
-    fn load_partition(
-        &mut self,
-        io: &mut BlockingIo<'_, impl DiskDriver>,
-        must_grow: bool,
-    ) -> Result<(), BootError> {
+    fn keep_pool(&mut self, io: &mut BlockingIo<'_, impl DiskDriver>, found: FoundPool) {
+        let datasets = found.pool.datasets();
+        let volumes = datasets
+            .filter(|it| matches!(it.role(), Some(Role::Volume(_))))
+            .count();
+        info!("disk: {} MiB, {volumes} volumes in a pool", io.mib());
+        self.state = DiskState::Pool;
+        self.growth = io.describe_growth(&found.label);
+        self.journal_start = (found.label.journal_offsets()).map(|it| Sector(it / SECTOR_BYTES));
+        self.partition = Some(found.partition);
+        self.pool = Some(found.pool);
+    }
+}
+
+impl<D: DiskDriver> BlockingIo<'_, D> {
+    fn open_volumes(&mut self, boot: &BootContext<'_>) -> Result<FoundPool, Unopened> {
         let mut first = [0; SECTOR_BYTES as usize];
-        // Without partitions this sector belongs to the first copy of the table or label, and another may be good.
-        let is_readable = io.read_or_zero(Sector(0), &mut first)?.is_ok();
-        let mut partition = partition::find(&first, io.sectors()).map_err(BootError::Partition)?;
-        let label = match io.find_label(partition)? {
-            Some(label) if label.is_blank() => {
-                partition = io.claim_new_card(partition, &label)?;
-                let formatted = io.with_device(partition, |it| pool_boot::format(it, partition))?;
-                Some(formatted.ok_or(BootError::Unwritable)?).filter(pool_boot::grow_heap)
-            }
-            Some(label) => Some(label).filter(pool_boot::grow_heap),
-            None => {
-                self.load_extents(io, partition, is_readable)?;
-                self.convert_on_request(io, partition)?
-            }
+        // Without partitions this sector belongs to the first copy of the label, and another may be good.
+        let _ = self.read_or_zero(Sector(0), &mut first)?;
+        let mut partition =
+            partition::find(&first, self.sectors()).map_err(BootError::Partition)?;
+        let with_heap = |label: PoolLabel| {
+            (Some(label).filter(pool_boot::grow_heap)).ok_or(Unopened::Holds(DiskState::Damaged))
         };
-        let Some(label) = label else {
-            return Ok(());
+        let label = match self.find_label(partition)? {
+            Some(label) if label.is_blank() => {
+                partition = self.claim_new_card(partition, &label)?;
+                with_heap(self.format_new_card(partition)?)?
+            }
+            Some(label) => with_heap(label)?,
+            None => self.convert_or_classify(partition, boot)?,
         };
         // Nothing is written to a disk whose pool does not open: its label may be a leftover among other people's data.
-        if let Some(found) = io.open_pool(partition, label)?
-            && let Some(FoundPool {
-                partition,
-                label,
-                pool,
-            }) = io.grow_on_request(found, must_grow)?
-        {
-            let volumes = pool
-                .datasets()
-                .filter(|it| matches!(it.role(), Some(Role::Volume(_))));
-            info!(
-                "disk: {} MiB, {} volumes in a pool",
-                io.mib(),
-                volumes.count()
-            );
-            self.growth = io.describe_growth(&label);
-            self.large_journal = Some(label.journal_offsets().map(|it| Sector(it / SECTOR_BYTES)));
-            (self.partition, self.pool) = (Some(partition), Some(pool));
-        }
-        Ok(())
+        let found = self.open_pool(partition, label)?;
+        self.grow_on_request(found, boot.must_grow)
     }
+
+    #[cold]
+    fn format_new_card(&mut self, partition: Extent) -> Result<PoolLabel, Unopened> {
+        let label = self.with_device(partition, |it| pool_boot::format(it, partition))?;
+        label.ok_or_else(|| report_blank(partition, &BootError::Unwritable))
+    }
+
+    /// Finds out what a partition without a label holds. Returns a label if that has been converted to a pool.
+    #[cold]
+    #[inline(never)]
+    fn convert_or_classify(
+        &mut self,
+        partition: Extent,
+        boot: &BootContext<'_>,
+    ) -> Result<PoolLabel, Unopened> {
+        let converted = self.with_device(partition, |device| {
+            if has_unknown_format(device, checksum) {
+                Err(DiskState::UnknownFormat)
+            } else if has_signature(device) == Ok(false) {
+                Err(DiskState::Blank)
+            } else {
+                conversion::convert_disk(device, partition, boot)
+            }
+        })?;
+        converted.map_err(|state| match state {
+            DiskState::Blank => report_blank(partition, &"it has no pool (`hearth volume init` makes one)"),
+            DiskState::Damaged => {
+                alert!(
+                    DiskErrors,
+                    "disk: no volumes: its label is damaged or cannot be read (hearth volume check DISK)"
+                );
+                self.hooks.damage.metadata_damaged(Subject::Table);
+                Unopened::Holds(state)
+            }
+            _ => Unopened::Holds(state),
+        })
+    }
+
+    /// Whether the `loader` has started another boot partition than the usual one; `None` if the disk has none.
+    fn is_on_trial(&mut self, loader: Loader) -> Option<bool> {
+        let slots = BootSlots::find(&self.read_sector(Sector(0))?, self.sectors())?;
+        let running = SLOTS
+            .iter()
+            .position(|it| u32::from(*it) == loader.partition)?;
+        Some(self.boot_choice(&slots)?.usual() != running)
+    }
+
+    fn boot_choice(&mut self, slots: &BootSlots) -> Option<BootChoice> {
+        let at = slots.choice(&self.read_sector(slots.start.first())?)?;
+        BootChoice::read(&self.read_sector(at)?)
+    }
+}
+
+/// Says why a blank partition has no volumes: its size, or else this `reason`.
+fn report_blank(partition: Extent, reason: &dyn fmt::Display) -> Unopened {
+    let (mib, needed) = (partition.sectors() / SECTORS_PER_MIB, MIN_DISK_BYTES >> 20);
+    if mib < needed {
+        alert!(
+            Disk,
+            "disk: it has {mib} MiB for volumes, and a pool needs {needed}. Use a larger disk"
+        );
+    } else {
+        info!("disk: {mib} MiB, no volumes: {reason}");
+    }
+    Unopened::Holds(DiskState::Blank)
 }
 
 /// The volume partition as the `storage` crate takes it.
@@ -275,22 +401,19 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
 
     /// Opens the pool of a label for which the heap has been grown.
     #[inline(never)]
-    fn open_pool(
-        &mut self,
-        partition: Extent,
-        label: PoolLabel,
-    ) -> Result<Option<FoundPool>, BootError> {
+    fn open_pool(&mut self, partition: Extent, label: PoolLabel) -> Result<FoundPool, Unopened> {
         let damage = self.hooks.damage;
         // This shows whether the disk has a write cache. If it fails, so will the pool's own flush.
         let _ = self.with_device(partition, |it| it.flush())?;
         let pool = self.with_device(partition, |it| {
             pool_boot::open(&label, it, damage).map(Box::new)
         })?;
-        Ok(pool.map(|pool| FoundPool {
+        let pool = pool.map_err(Unopened::Holds)?;
+        Ok(FoundPool {
             partition,
             label,
             pool,
-        }))
+        })
     }
 
     /// Lends the volume partition to `body`; `None` if there is none, or the disk has stopped answering.

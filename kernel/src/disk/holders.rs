@@ -7,16 +7,12 @@ use storage::VolumeName;
 /// A user of volumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// The guest in that slot, whose requests go straight to the disk.
+    /// The guest in that slot, which has it as a local volume.
     Guest(usize),
     /// The replica group with that index.
     Group(usize),
-    /// The running volume job on extents.
-    Job,
-    /// The job on a pool with that ID.
+    /// The job with that ID.
     PoolJob(u64),
-    /// Nobody. The disk failed while a new table was written, and only a restart shows which table it has.
-    Quarantine,
 }
 
 struct Claim {
@@ -25,19 +21,12 @@ struct Claim {
 }
 
 /// The claims on volumes. The oldest claim holds a volume; a job may queue behind a group that is about to release it.
+#[derive(Default)]
 pub struct Holders {
     claims: Vec<Claim>,
-    on_direct_access: fn(&VolumeName),
 }
 
 impl Holders {
-    pub(super) const fn new(on_direct_access: fn(&VolumeName)) -> Self {
-        Self {
-            claims: Vec::new(),
-            on_direct_access,
-        }
-    }
-
     /// The holder of a volume.
     pub fn of(&self, volume: &VolumeName) -> Option<Holder> {
         self.claims
@@ -56,9 +45,6 @@ impl Holders {
 
     /// Adds a claim, which takes effect when all earlier claims on the volume are released.
     pub fn add(&mut self, volume: VolumeName, holder: Holder) {
-        if let Holder::Guest(_) = holder {
-            (self.on_direct_access)(&volume);
-        }
         self.claims.push(Claim { volume, holder });
     }
 
@@ -85,9 +71,6 @@ impl Holders {
     /// Passes all claims of one holder to another.
     pub fn transfer(&mut self, from: Holder, to: Holder) {
         for claim in self.claims.iter_mut().filter(|claim| claim.holder == from) {
-            if let Holder::Guest(_) = to {
-                (self.on_direct_access)(&claim.volume);
-            }
             claim.holder = to;
         }
     }

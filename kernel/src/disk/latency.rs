@@ -220,12 +220,13 @@ impl<D: DiskDriver> BoardDisk<D> {
 
 #[cfg(test)]
 mod tests {
-    use hearth_convert::extents::table::DATA_START;
+    use el2_hyp::volume::Sector;
 
     use super::*;
     use crate::disk::{BoardIo, DmaBuffer};
     use crate::testing::{FakeDisk, advance_us};
 
+    const ANYWHERE: Sector = Sector(2048);
     const SMALL: usize = 4 << 10;
     const LARGE: usize = 128 << 10;
 
@@ -238,7 +239,7 @@ mod tests {
     fn write(disk: &BoardDisk<FakeDisk>, lengths: &[usize], us: u64) {
         let mut buffer = DmaBuffer::new(LARGE as u32).unwrap();
         for (user, length) in BoardIo::ALL.into_iter().zip(lengths) {
-            disk.transfer(user, Operation::Write, DATA_START, &mut buffer, *length)
+            disk.transfer(user, Operation::Write, ANYWHERE, &mut buffer, *length)
                 .unwrap();
         }
         complete_after(disk, us);
@@ -247,7 +248,7 @@ mod tests {
 
     #[test]
     fn writes_that_fail_or_complete_with_earlier_ones_are_counted_but_not_timed() {
-        let medium = FakeDisk::formatted();
+        let medium = FakeDisk::default();
         let disk = medium.boot();
         disk.start_sampling_period();
         write(disk, &[LARGE, SMALL], 9_000);
@@ -265,7 +266,7 @@ mod tests {
 
     #[test]
     fn the_latest_periods_give_one_sample_each_and_outliers_do_not_show() {
-        let disk = FakeDisk::formatted().boot();
+        let disk = FakeDisk::default().boot();
         for us in [&[50_000; 20][..], &[100, 1_000, 8_000_000], &[2_000; 13]].concat() {
             disk.start_sampling_period();
             write(disk, &[SMALL], us);
@@ -283,7 +284,7 @@ mod tests {
 
     #[test]
     fn the_time_in_the_queue_does_not_count() {
-        let medium = FakeDisk::formatted();
+        let medium = FakeDisk::default();
         let (disk, mut buffer) = (medium.boot(), DmaBuffer::new(SMALL as u32).unwrap());
         medium.state().stalls.extend([500_000, 2_000]);
         disk.flush(BoardIo::Journal).unwrap();
@@ -291,7 +292,7 @@ mod tests {
         disk.transfer(
             BoardIo::Upgrade,
             Operation::Read,
-            DATA_START,
+            ANYWHERE,
             &mut buffer,
             SMALL,
         )
@@ -304,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_disk_with_only_large_writes_is_timed_in_proportion() {
-        let disk = FakeDisk::formatted().boot();
+        let disk = FakeDisk::default().boot();
         for _ in 0..CANDIDATES {
             disk.start_sampling_period();
             write(disk, &[LARGE], 8_000);
@@ -315,7 +316,7 @@ mod tests {
 
     #[test]
     fn only_a_flush_of_little_data_is_timed() {
-        let disk = FakeDisk::formatted().boot();
+        let disk = FakeDisk::default().boot();
         disk.start_sampling_period();
         for (lengths, us) in [(&[LARGE][..], 90_000), (&[], 10), (&[SMALL], 3_000)] {
             write(disk, lengths, 100);

@@ -1,28 +1,25 @@
-//! The board's physical disk: its volume table, and the request queue that guests, replicas and the board share.
+//! The board's physical disk: what it held at boot, and the request queue that the pool and the board share.
 //!
 //! The disk knows none of its users. Each request carries a tag that names its [`Requester`], and [`BoardDisk::poll`]
 //! hands the completions to a closure that routes them.
 //!
 //! In reading order:
-//! - `guest`: where a guest's request enters, and goes either to the queue or to its replica group.
 //! - `queue` and `tags`: submitting requests and collecting their completions. `progress`: noticing a stuck one.
 //! - `resumable` and `retained`: keeping requests and unflushed writes across a driver's fault.
 //! - `stats` and `latency`: counting requests, and timing a few.
 //! - `holders`: who may use which volume. `reports`: what is done about a bad block.
 //! - `buffer`: memory for the board's own requests. `written`: what changes while the disk is copied.
-//! - `boot`: blocking I/O before any guest runs, which loads and repairs the volume table. `pool_boot`
-//!   opens a pool instead.
+//! - `boot`: blocking I/O before any guest runs, which finds out what the disk holds. `pool_boot` opens its pool.
 //!
 //! Sectors count from the start of the volume partition, unless they are called absolute.
 //!
 //! **Cores.** Any core submits. The housekeeping core takes the interrupt and the completions, and it alone changes the
-//! table and the holders.
+//! holders.
 //!
 //! **Lock order.** A guest's device, then the driver. Completions are therefore delivered with the driver unlocked.
 
 mod boot;
 mod buffer;
-mod guest;
 mod holders;
 mod latency;
 mod pool_boot;
@@ -46,8 +43,6 @@ use cluster_proto::service::datasets::PoolReport;
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::lock::{Mutex, MutexGuard};
 use el2_hyp::volume::{Extent, Sector};
-use hearth_convert::extents::metadata::{self, MetadataTable, PAYLOAD_BYTES};
-use hearth_convert::extents::table::{JOURNAL_START, Table};
 use platform::disk::any::AnyDisk;
 use platform::disk::sd::{STALL_TIMEOUT_US, SdError};
 use platform::disk::usb::RETRY_WINDOW_US;
@@ -59,14 +54,12 @@ use crate::damage::DamageReports;
 use crate::time::{self, AtomicTicks, Ticks};
 use crate::{alert, cores};
 pub(crate) use boot::BlockingIo;
-pub use boot::{BootError, DiskContents};
+pub use boot::{BootContext, BootError, DiskContents, DiskState};
 pub use buffer::DmaBuffer;
-pub use guest::{GuestDisk, VolumeRouter};
 pub use holders::{Holder, Holders};
 use latency::LatencySampler;
-pub(crate) use pool_boot::{format as format_pool, grow_heap_by};
+pub(crate) use pool_boot::{fits_in_memory, format as format_pool, grow_heap, grow_heap_by};
 use progress::Progress;
-use queue::MAX_DEFERRED_FLUSHES;
 pub use queue::{Completion, DiskBatch};
 pub use reports::BlockReports;
 pub use resumable::Reconnection;
@@ -74,7 +67,7 @@ use resumable::Resumable;
 use stats::Counters;
 pub use stats::DiskStats;
 use tags::PARKING;
-pub use tags::{BoardIo, ReplicaIo, Requester};
+pub use tags::{BoardIo, Requester};
 pub(crate) use written::DirtyMap;
 use written::WriteTracker;
 
@@ -198,12 +191,10 @@ impl DiskDriver for AnyDisk {
 /// Where the disk reports rare events.
 #[derive(Clone, Copy)]
 pub struct DiskHooks {
-    /// Collects damage to the volume table and the journal.
+    /// Collects damage to the pool's metadata and the journal.
     pub damage: &'static DamageReports,
     /// Called repeatedly while the boot waits for the disk, to feed the watchdog.
     pub while_blocked: fn(),
-    /// Called when a guest gets direct access to a volume. Its writes update no checksums, so those must be erased.
-    pub on_direct_access: fn(&VolumeName),
 }
 
 /// The disk, shared by all cores.
@@ -212,16 +203,14 @@ pub struct BoardDisk<D> {
     hooks: DiskHooks,
     /// The absolute sector at which the volume partition starts.
     start: Sector,
-    /// That partition, if it was initialised for volumes, so that its journal areas hold nobody else's data.
+    /// That partition, if it has a pool.
     partition: Option<Extent>,
-    conversion_has_failed: bool,
+    state: DiskState,
     is_boot_card: bool,
     tracker: WriteTracker,
-    large_journal: Option<[Sector; 2]>,
+    journal_start: [Sector; 2],
     growth: PoolReport,
-    table: Mutex<Option<Table>>,
     holders: Mutex<Holders>,
-    metadata: Mutex<MetadataTable>,
     has_failed: AtomicBool,
     /// The disk has gone or hangs. Whatever answers in its place gets no request but a recovery's.
     is_lost: AtomicBool,
@@ -231,9 +220,6 @@ pub struct BoardDisk<D> {
     /// Completions may be waiting.
     is_woken: AtomicBool,
     timeout_at: AtomicTicks,
-    /// Guests' flushes that found the queue full. If a guest's driver never flushes, its device flushes after each
-    /// write, and cannot wait for a free slot first.
-    deferred_flushes: Mutex<heapless::Deque<Tag, MAX_DEFERRED_FLUSHES>>,
     counters: Counters,
     progress: Progress,
     latency: LatencySampler,
@@ -242,9 +228,9 @@ pub struct BoardDisk<D> {
 /// Why a guest cannot use a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VolumeError {
-    /// The board has no disk, or the disk has no volume table.
-    NoTable,
-    /// The table has no volume of that name.
+    /// The board has no disk, or the disk has no pool.
+    NoPool,
+    /// The pool has no volume of that name.
     Unknown,
     /// The volume has another holder.
     Taken,
@@ -261,14 +247,14 @@ pub enum VolumeError {
 impl VolumeError {
     /// Returns true if the volume does not exist on this board.
     pub fn is_absent(self) -> bool {
-        matches!(self, Self::NoTable | Self::Unknown)
+        matches!(self, Self::NoPool | Self::Unknown)
     }
 }
 
 impl fmt::Display for VolumeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoTable => "this board has no working disk with volumes",
+            Self::NoPool => "this board has no working disk with volumes",
             Self::Unknown => "this board's disk has no such volume",
             Self::Taken => "another guest has it",
             Self::ReadOnly => "it is read-only, and cannot be replicated",
@@ -286,7 +272,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     // Inlined so that the driver and the result, both large, are not copied once more on the stack.
     #[inline(always)]
     pub fn new(driver: D, contents: DiskContents, hooks: DiskHooks) -> Self {
-        let driver = Resumable::new(driver, contents.large_journal.is_some());
+        let driver = Resumable::new(driver, contents.state == DiskState::Pool);
         Self {
             limits: Limits {
                 pieces: driver.most_segments(),
@@ -297,50 +283,23 @@ impl<D: DiskDriver> BoardDisk<D> {
             hooks,
             start: contents.partition.map_or(Sector(0), |it| it.first()),
             partition: contents.partition,
-            conversion_has_failed: contents.conversion_has_failed,
             is_boot_card: contents.is_boot_card,
             tracker: WriteTracker::new(),
-            large_journal: contents.large_journal,
+            journal_start: contents.journal_start,
+            state: contents.state,
             growth: contents.growth,
-            table: Mutex::new(contents.table),
-            holders: Mutex::new(Holders::new(hooks.on_direct_access)),
-            metadata: Mutex::new(contents.metadata),
+            holders: Mutex::new(Holders::default()),
             has_failed: AtomicBool::new(false),
             is_lost: AtomicBool::new(false),
             is_woken: AtomicBool::new(false),
             timeout_at: AtomicTicks::new(Ticks::NEVER),
-            deferred_flushes: Mutex::new(heapless::Deque::new()),
             counters: Counters::new(contents.written_bytes),
             latency: LatencySampler::default(),
             progress: Progress::default(),
         }
     }
 
-    /// Returns a volume's extent, and whether it is read-only.
-    ///
-    /// # Errors
-    /// The volume [is absent](VolumeError::is_absent).
-    pub fn find(&self, name: &VolumeName) -> Result<(Extent, bool), VolumeError> {
-        let table = self.table.lock();
-        let table = table.as_ref().ok_or(VolumeError::NoTable)?;
-        let volume = table.find(name).ok_or(VolumeError::Unknown)?;
-        Ok((
-            volume.extent(),
-            volume.is_read_only() || self.is_read_only(),
-        ))
-    }
-
-    /// Like [`find`](Self::find), and makes the guest in slot `guest` the volume's holder.
-    ///
-    /// # Errors
-    /// The volume is absent, or has a holder already.
-    pub fn claim(&self, name: &str, guest: usize) -> Result<(Extent, bool), VolumeError> {
-        let name = VolumeName::new(name).ok_or(VolumeError::Unknown)?;
-        let found = self.find(&name)?;
-        self.hold(name, guest).map(|()| found)
-    }
-
-    /// Makes the guest in slot `guest` the holder of a volume, in the table or in the pool.
+    /// Makes the guest in slot `guest` the holder of a volume.
     ///
     /// # Errors
     /// The volume has a holder already.
@@ -356,41 +315,6 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// Locks the volumes' holders.
     pub fn holders(&self) -> MutexGuard<'_, Holders> {
         self.holders.lock()
-    }
-
-    /// A copy of the volume table, if the disk has a usable one.
-    pub fn table(&self) -> Option<Table> {
-        self.table.lock().clone()
-    }
-
-    /// Switches to a table that has been written to the disk.
-    pub fn set_table(&self, table: Table) {
-        *self.table.lock() = Some(table);
-    }
-
-    /// Locks the cached replica metadata.
-    pub fn metadata(&self) -> MutexGuard<'_, MetadataTable> {
-        self.metadata.lock()
-    }
-
-    /// Changes a volume's cached replica metadata, and returns the sector that the caller must write with its bytes.
-    /// Returns `None` if every entry belongs to another replica.
-    pub fn update_metadata(
-        &self,
-        name: &VolumeName,
-        payload: &[u8; PAYLOAD_BYTES],
-    ) -> Option<(Sector, metadata::Bytes)> {
-        let table = self.table.lock();
-        let exists = |name: &VolumeName| {
-            table
-                .as_ref()
-                .is_some_and(|table| table.find(name).is_some())
-        };
-        let (holders, mut metadata) = (self.holders(), self.metadata());
-        // As a last resort, evict the entry of a former replica. At worst its guest has to wait after a reform.
-        let is_replica = |name: &VolumeName| matches!(holders.of(name), Some(Holder::Group(_)));
-        let written = metadata.write(name, payload, exists);
-        written.or_else(|| metadata.write(name, payload, is_replica))
     }
 
     /// Records that writing a replica or a new volume has failed. The disk gets no new ones until it has recovered.
@@ -512,19 +436,19 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.driver.lock().can_discard()
     }
 
-    /// Returns true if the cluster's journal may be written here. A disk without a table holds somebody else's data.
+    /// Returns true if the cluster's journal may be written here. A disk without a pool may hold somebody else's data.
     pub fn can_hold_journal(&self) -> bool {
         self.partition.is_some() && !self.is_read_only()
     }
 
-    /// The volume partition in absolute sectors, if it was initialised.
+    /// The volume partition in absolute sectors, if it has a pool.
     pub fn partition(&self) -> Option<Extent> {
         self.partition
     }
 
-    /// Returns true if this boot has tried in vain to convert the disk to a pool.
-    pub fn conversion_has_failed(&self) -> bool {
-        self.conversion_has_failed
+    /// What the boot has found on it.
+    pub fn state(&self) -> DiskState {
+        self.state
     }
 
     /// The part of the pool's report that says whether it can grow.
@@ -532,14 +456,9 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.growth
     }
 
-    /// Where the journal's two areas start.
+    /// Where the journal's two areas start, if it [can hold one](Self::can_hold_journal).
     pub fn journal_start(&self) -> [Sector; 2] {
-        self.large_journal.unwrap_or(JOURNAL_START)
-    }
-
-    /// Returns true if each area has [`storage::label::JOURNAL_AREA_BYTES`], as on every disk with a pool.
-    pub fn has_large_journal(&self) -> bool {
-        self.large_journal.is_some()
+        self.journal_start
     }
 
     /// The limits that guests' block devices must keep.

@@ -1,4 +1,4 @@
-//! Opens a disk's pool at boot, after formatting a new card or converting a disk with extents.
+//! Formats or opens a disk's pool at boot, and finds the memory for it.
 
 use alloc::vec::Vec;
 
@@ -6,17 +6,13 @@ use cluster_proto::service::damage::Subject;
 use disk_layout::checksum;
 use el2_hyp::addr::PAGE_SIZE;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
-use hearth_convert::extents::metadata::MetadataTable;
-use hearth_convert::extents::table::Table;
-use hearth_convert::extents::{Plan, Request};
 use storage::label::PoolLabel;
-use storage::{Device, Pool};
+use storage::{Device, Error, Pool};
 
+use super::DiskState;
 use crate::damage::DamageReports;
-use crate::{alert, info, memory, random, warn};
+use crate::{alert, memory, random, warn};
 
-/// A conversion logs its progress after so many GiB of volumes.
-const PROGRESS_GIB: u64 = 16;
 /// A conversion or growth lets a pool take at most this fraction of a board's memory.
 const MEMORY_PER_POOL: usize = 2;
 
@@ -47,7 +43,7 @@ pub fn fits_in_memory(label: &PoolLabel) -> bool {
 }
 
 /// Adds the memory for a pool to the heap. Returns false, with an alert, if the board has too little.
-pub(super) fn grow_heap(label: &PoolLabel) -> bool {
+pub fn grow_heap(label: &PoolLabel) -> bool {
     let mib = pool_heap_mib(label);
     let has_grown = grow_heap_by(&Vec::from_iter(label.large_allocations()));
     if !has_grown {
@@ -67,68 +63,24 @@ pub fn format(device: &mut dyn Device, partition: Extent) -> Option<PoolLabel> {
     label.format(device, checksum).ok().map(|()| label)
 }
 
-/// Tries to convert a disk with extents if it holds a request for that, and returns true if it does. The label shows
-/// the outcome, and the heap has been grown if there is one.
-#[cold]
-#[inline(never)]
-pub(super) fn convert_on_request(
-    device: &mut dyn Device,
-    partition: Extent,
-    table: &Table,
-    replicas: &MetadataTable,
-) -> bool {
-    if hearth_convert::extents::erase_stale_label(device, table).is_err() {
-        warn!("disk: the label of an earlier pool cannot be erased");
-    }
-    let Ok(plan) = Plan::new(table, partition) else {
-        return false;
-    };
-    let Some(request) = Request::begin_attempt(device, table) else {
-        return false;
-    };
-    info!("disk: converting it to a pool");
-    if let Some(volume) = plan.find_doubtful_volume(device, replicas, request.uses) {
-        alert!(
-            DiskErrors,
-            "disk: not converted: volume {volume} fails its checksums. It is damaged, or a standalone board wrote to it. \
-             Use `hearth volume export --salvage`, and import or remove it"
-        );
-        return true;
-    }
-    let mut log_progress = |bytes: u64| {
-        if bytes.is_multiple_of(PROGRESS_GIB << 30) {
-            info!("disk: {} GiB converted", bytes >> 30);
-        }
-    };
-    let id = u64::from_le_bytes(random::draw());
-    if grow_heap(plan.label())
-        && plan
-            .execute(device, replicas, request.uses, id, &mut log_progress)
-            .is_err()
-    {
-        alert!(
-            DiskErrors,
-            "disk: it failed a request during its conversion"
-        );
-    }
-    true
-}
-
 /// Opens the pool, for which the heap has been [grown](grow_heap), repairs its label, and reports any damage.
 #[cold]
 pub(super) fn open(
     label: &PoolLabel,
     device: &mut dyn Device,
     damage: &DamageReports,
-) -> Option<Pool> {
-    let pool = label.open(device, checksum).inspect_err(|error| {
+) -> Result<Pool, DiskState> {
+    let pool = label.open(device, checksum).map_err(|error| {
+        if error == Error::Unsupported {
+            return DiskState::UnknownFormat;
+        }
         alert!(
             DiskErrors,
             "disk: no volumes: {error} (hearth volume check DISK)"
         );
         damage.metadata_damaged(Subject::Table);
-    });
-    let pool = pool.ok()?;
+        DiskState::Damaged
+    })?;
     match (pool.lost_copies(), pool.health().failure) {
         (0, _) => {}
         (_, None) => {
@@ -151,14 +103,14 @@ pub(super) fn open(
                 "disk: no volumes: its new label cannot be written; replace the disk"
             );
             damage.metadata_damaged(Subject::Table);
-            return None;
+            return Err(DiskState::Damaged);
         }
         Err(_) => {
             warn!("disk: a copy of its label is damaged, and cannot be repaired");
             damage.metadata_damaged(Subject::TableCopy);
         }
     }
-    Some(pool)
+    Ok(pool)
 }
 
 #[cfg(test)]
@@ -175,9 +127,9 @@ mod tests {
         at_start
             .iter()
             .for_each(|(offset, copy)| FakeDisk::write(&fake, offset / SECTOR_BYTES, copy));
-        assert!(fake.boot().has_large_journal());
+        assert!(fake.boot().can_hold_journal());
         let formatted = FakeDisk::read(&fake, 0, 2);
-        assert!(fake.boot().has_large_journal() && FakeDisk::read(&fake, 0, 2) == formatted);
+        assert!(fake.boot().can_hold_journal() && FakeDisk::read(&fake, 0, 2) == formatted);
         let label = PoolLabel::find(&mut fake, checksum).unwrap();
         assert_eq!(
             label.open(&mut fake, checksum).unwrap().datasets().count(),
@@ -191,14 +143,14 @@ mod tests {
         let label = fake.read(0, 16);
         fake.write(0, &vec![0xff; 4 << 20]);
         let disk = fake.boot();
-        assert!(disk.can_hold_journal() && disk.has_large_journal() && disk.table().is_none());
+        assert!(disk.can_hold_journal());
         assert_eq!(fake.read(0, 16), label);
     }
 
     #[test]
     fn a_pool_is_not_used_while_a_copy_of_the_old_table_cannot_be_replaced() {
         for (second_copy, is_used) in [
-            (FakeDisk::formatted().read(1024, 16), false),
+            (FakeDisk::with_extents(1 << 15).read(1024, 16), false),
             (vec![0; 512], true),
         ] {
             let fake = FakeDisk::with_pool();
@@ -214,7 +166,7 @@ mod tests {
         for mib in [0, 12, 16] {
             fake.write(mib * 2048, &vec![0xff; 1 << 20]);
         }
-        assert!(!fake.boot().can_hold_journal());
+        assert_eq!(fake.boot().state(), DiskState::Damaged);
         assert_eq!(fake.read(0, 1), [0xff; 512]);
     }
 }

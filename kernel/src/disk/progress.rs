@@ -85,8 +85,7 @@ impl<D: DiskDriver> BoardDisk<D> {
     }
 
     /// Updates [`stalled_us`](Self::stalled_us). It counts `period_us` for each call rather than the time between
-    /// them, since a board that was stopped as a whole has not given its disk a chance. Call it only for a disk with a
-    /// pool, since the requests for extents carry no generation.
+    /// them, since a board that was stopped as a whole has not given its disk a chance.
     pub(crate) fn check_progress(&self, period_us: u64) {
         let stalled_us = match self.is_stuck() {
             true => self.stalled_us() + period_us,

@@ -1,18 +1,15 @@
 //! Submits requests to the disk driver and collects their completions.
 //!
-//! Data moves by DMA. The memory of a request is either a guest's, which is not reused while the guest has requests in
-//! flight, or a [`DmaBuffer`], which its owner must leave alone until the completion.
+//! Data moves by DMA. The memory of a request is a [`DmaBuffer`], which its owner must leave alone until the
+//! completion.
 //!
-//! Guests and replicas cannot take the last slots of the driver's queue. Those are reserved for the board's own users
+//! The pool cannot take the last slots of the driver's queue. Those are reserved for the board's own users
 //! ([`BoardIo`]), such as the journal that holds Raft's vote and log.
 //!
 //! An *absolute* sector counts from the start of the disk, any other from the start of the volume partition.
 
 use core::sync::atomic::Ordering;
 
-use cluster_proto::manifest::MAX_GUEST_VOLUMES;
-use el2_hyp::device::virtio::block::IN_FLIGHT;
-use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS};
 use el2_hyp::lock::MutexGuard;
 use el2_hyp::volume::Sector;
 use platform::disk::any::MOST_REQUESTS;
@@ -21,12 +18,8 @@ use platform::disk::{Disk as _, Failure, Fault, Flush, Operation, Segment, Submi
 use super::buffer::DmaBuffer;
 use super::tags::{BoardIo, Requester, discard_tag, is_discard, same_requester};
 use super::{BoardDisk, DiskDriver, IoResult, Resumable};
-use crate::limits::MAX_BOARD_GUESTS;
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::{alert, cores, warn};
-
-/// A guest's flush is deferred if the queue is full. This is enough for every request that guests can have in flight.
-pub const MAX_DEFERRED_FLUSHES: usize = MAX_BOARD_GUESTS * MAX_GUEST_VOLUMES * IN_FLIGHT;
 
 /// A request that the disk has finished.
 #[derive(Clone, Copy, Debug)]
@@ -37,30 +30,22 @@ pub struct Completion {
 }
 
 impl Completion {
-    /// The `id` that was passed to [`Requester::tag`]. On a disk with a pool, its top bit is arbitrary.
+    /// The `id` that was passed to [`Requester::tag`]. Its top bit is arbitrary.
     #[inline]
     pub fn id(&self) -> u32 {
         self.tag.0 as u32
     }
 }
 
-/// The queue slots that guests and replicas may use.
+/// The queue slots that the pool may use.
 ///
 /// One slot is reserved for each of the board's own users. One more is reserved for each core, because a core checks
 /// for a free slot and submits under separate locks, and all cores may have seen the same last slot.
 #[inline]
-pub fn shared_slots(driver: &impl DiskDriver) -> usize {
+fn shared_slots(driver: &impl DiskDriver) -> usize {
     driver
         .room()
         .saturating_sub(cores::online() + BoardIo::RESERVED_SLOTS)
-}
-
-#[inline]
-pub fn driver_segment(segment: &DmaSegment) -> Segment {
-    Segment {
-        address: segment.address.0,
-        bytes: segment.bytes,
-    }
 }
 
 /// Queues a transfer at an absolute sector. Every read and write of the board's disk passes through here.
@@ -72,8 +57,7 @@ pub fn submit(
     first: Sector,
     data: &[Segment],
 ) -> Result<(), SubmitError> {
-    // SAFETY: `data` is a guest's memory or a `DmaBuffer`. EL2 holds no references to a guest's memory, and does not
-    // restart or destroy a guest with requests in flight. A buffer's owner leaves the range alone until the completion.
+    // SAFETY: `data` is part of a `DmaBuffer`, whose owner leaves the range alone until the completion.
     unsafe { driver.submit(tag, operation, platform::disk::Sector(first.0), data) }
 }
 
@@ -107,79 +91,14 @@ impl<D: DiskDriver> BoardDisk<D> {
     }
 }
 
-/// Requests for replicas and guests. They fail with [`SubmitError::Full`] when only the reserved slots are left.
+/// The pool's requests.
 impl<D: DiskDriver> BoardDisk<D> {
-    fn lock_if_slot_free(&self) -> Result<MutexGuard<'_, Resumable<D>>, SubmitError> {
-        let driver = self.driver.lock();
-        match shared_slots(&*driver) {
-            0 => Err(SubmitError::Full),
-            _ => Ok(driver),
-        }
-    }
-
-    /// Queues a transfer of a [segment](DmaBuffer::segment) of a replica's buffer. It starts with
-    /// [`start_submitted`](Self::start_submitted).
-    ///
-    /// # Safety
-    /// Until the completion the segment must stay allocated, and no reference to it may conflict with the transfer.
-    pub unsafe fn submit_segment(
-        &self,
-        tag: Tag,
-        operation: Operation,
-        first: Sector,
-        segment: Segment,
-    ) -> Result<(), SubmitError> {
-        self.submit(
-            &mut *self.lock_if_slot_free()?,
-            tag,
-            operation,
-            self.absolute(first),
-            &[segment],
-        )?;
-        self.count(operation, &[segment]);
-        Ok(())
-    }
-
-    /// Queues a read from a replica straight into the memory of a guest's request.
-    ///
-    /// # Safety
-    /// The memory must belong to a guest's request that stays in flight until this one completes.
-    pub unsafe fn read_for_guest(
-        &self,
-        tag: Tag,
-        first: Sector,
-        segments: &[DmaSegment],
-    ) -> Result<(), SubmitError> {
-        let mut data: heapless::Vec<Segment, MAX_DMA_SEGMENTS> = heapless::Vec::new();
-        data.extend(segments.iter().map(driver_segment));
-        self.submit(
-            &mut *self.lock_if_slot_free()?,
-            tag,
-            Operation::Read,
-            self.absolute(first),
-            &data,
-        )?;
-        self.count(Operation::Read, &data);
-        Ok(())
-    }
-
-    /// Queues a replica's flush.
-    pub fn flush_replica(&self, tag: Tag) -> Result<Flush, SubmitError> {
-        self.submit_flush(&mut *self.lock_if_slot_free()?, tag)
-    }
-
     /// Locks the driver for several requests.
     pub fn batch(&self) -> DiskBatch<'_, D> {
         DiskBatch {
             disk: self,
             driver: self.driver.lock(),
         }
-    }
-
-    /// Starts the queued requests.
-    #[inline]
-    pub fn start_submitted(&self) {
-        self.kick(&mut self.driver.lock());
     }
 
     #[inline]
@@ -215,7 +134,7 @@ impl<D: DiskDriver> DiskBatch<'_, D> {
     /// Queues a transfer at an absolute sector.
     ///
     /// # Safety
-    /// As for [`BoardDisk::submit_segment`].
+    /// Until the completion the segment must stay allocated, and no reference to it may conflict with the transfer.
     pub unsafe fn transfer(
         &mut self,
         tag: Tag,
@@ -294,7 +213,10 @@ impl<D: DiskDriver> BoardDisk<D> {
     /// The driver has refused the request, and no completion will come.
     pub fn flush(&self, user: BoardIo) -> Result<Flush, SubmitError> {
         self.admit(user)?;
-        self.start_flush(user.tag())
+        let mut driver = self.driver.lock();
+        let flush = self.submit_flush(&mut driver, self.progress.stamp(user.tag()))?;
+        self.kick(&mut driver);
+        Ok(flush)
     }
 
     fn admit(&self, user: BoardIo) -> Result<(), SubmitError> {
@@ -302,13 +224,6 @@ impl<D: DiskDriver> BoardDisk<D> {
             true => Err(SubmitError::Broken(Fault::Gone)),
             false => Ok(()),
         }
-    }
-
-    fn start_flush(&self, tag: Tag) -> Result<Flush, SubmitError> {
-        let mut driver = self.driver.lock();
-        let flush = self.submit_flush(&mut driver, self.progress.stamp(tag))?;
-        self.kick(&mut driver);
-        Ok(flush)
     }
 }
 
@@ -373,7 +288,6 @@ impl<D: DiskDriver> BoardDisk<D> {
         drop(driver);
         let count = self.completions() + completions.len() as u64;
         self.counters.completions.store(count, Ordering::Relaxed);
-        self.start_deferred_flushes();
         if let Some(error) = sd_error {
             alert!(DiskErrors, "the SD card: {error}");
         }
@@ -399,7 +313,7 @@ impl<D: DiskDriver> BoardDisk<D> {
         }
     }
 
-    /// Counts a failure as an error of a guest's or replica's, and returns the request's result. A discard is only a
+    /// Counts a failure as an error unless it is the board's own, and returns the request's result. A discard is only a
     /// hint, so its failure is none.
     #[cold]
     fn note_failed_request(&self, tag: Tag, failure: Failure) -> IoResult {
@@ -410,15 +324,5 @@ impl<D: DiskDriver> BoardDisk<D> {
             self.counters.errors.fetch_add(1, Ordering::Relaxed);
         }
         Err(failure)
-    }
-
-    #[inline]
-    pub(super) fn start_deferred_flushes(&self) {
-        let mut deferred = self.deferred_flushes.lock();
-        while let Some(tag) = deferred.front()
-            && self.start_flush(*tag) != Err(SubmitError::Full)
-        {
-            deferred.pop_front();
-        }
     }
 }

@@ -1,14 +1,13 @@
 //! Encodes who submitted a request in its tag, so that completions can be routed without a table.
 //!
-//! | bits | guest | replica group | the pool | the board |
-//! |---|---|---|---|---|
-//! | 63..40 | its slot | `FIRST_GROUP` + its index | `POOL` | all ones |
-//! | 39..32 | the device's virtio slot | [`ReplicaIo`] | 1 for a discard | [`BoardIo`] |
-//! | 31..0 | the device's own tag | the group's own tag | the command's tag | zero |
+//! | bits | the pool | the board |
+//! |---|---|---|
+//! | 63..40 | `POOL` | all ones |
+//! | 39..32 | 1 for a discard | [`BoardIo`] |
+//! | 31..0 | the command's tag | zero |
 
 use platform::disk::Tag;
 
-const FIRST_GROUP: usize = 1 << 16;
 const BOARD: usize = (1 << 24) - 1;
 const POOL: usize = BOARD - 1;
 
@@ -20,30 +19,10 @@ pub const PARKING: Tag = Tag(u64::MAX - 1);
 /// Who submitted a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requester {
-    /// A guest's block device on a local volume.
-    Guest {
-        /// The guest's slot on the board.
-        guest: usize,
-        /// The device's virtio slot.
-        device: usize,
-    },
-    /// The replica group with that index.
-    Replica(usize, ReplicaIo),
     /// The storage pool, for any of its clients.
     Pool,
     /// The board itself.
     Board(BoardIo),
-}
-
-/// What a replica group's request is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplicaIo {
-    /// A request of the replication protocol: a replicated write or flush, or a read for a resync or repair.
-    Protocol,
-    /// Writing or flushing the replica metadata.
-    Metadata,
-    /// A read straight into the guest's memory.
-    GuestRead,
 }
 
 /// The board's own users of the disk. Each has at most one request in flight.
@@ -53,32 +32,23 @@ pub enum BoardIo {
     Journal,
     /// Writing the next boot image.
     Upgrade,
-    /// The cache of block checksums.
-    Checksums,
-    /// Finding and writing the log file.
-    LogFile,
     /// Opening the pool again after the disk has failed.
     Recovery,
     /// Copying the pool to another disk.
     Move,
-}
-
-impl ReplicaIo {
-    const ALL: [Self; 3] = [Self::Protocol, Self::Metadata, Self::GuestRead];
+    /// Finding and writing the log file.
+    LogFile,
 }
 
 impl BoardIo {
-    /// A conversion needs no slot of its own, since it waits until no volume job runs. The log file waits for a
-    /// shared slot. A recovery takes that of the checksums, which a disk with a pool does not cache. So does a move,
-    /// which a failure of the disk ends.
-    pub(super) const RESERVED_SLOTS: usize = 4;
-    pub(super) const ALL: [Self; 6] = [
+    /// The log file waits for a shared slot.
+    pub(super) const RESERVED_SLOTS: usize = Self::ALL.len() - 1;
+    pub(super) const ALL: [Self; 5] = [
         Self::Journal,
         Self::Upgrade,
-        Self::Checksums,
-        Self::LogFile,
         Self::Recovery,
         Self::Move,
+        Self::LogFile,
     ];
 
     pub(super) fn tag(self) -> Tag {
@@ -91,8 +61,6 @@ impl Requester {
     #[inline(always)]
     pub fn tag(self, id: u32) -> Tag {
         let (owner, kind) = match self {
-            Self::Guest { guest, device } => (guest, device),
-            Self::Replica(group, io) => (FIRST_GROUP + group, io as usize),
             Self::Pool => (POOL, 0),
             Self::Board(io) => (BOARD, io as usize),
         };
@@ -103,13 +71,8 @@ impl Requester {
     pub(super) fn of(tag: Tag) -> Self {
         let kind = (tag.0 >> 32 & 0xff) as usize;
         match (tag.0 >> 40) as usize {
-            guest @ ..FIRST_GROUP => Self::Guest {
-                guest,
-                device: kind,
-            },
             POOL => Self::Pool,
-            BOARD => Self::Board(BoardIo::ALL[kind]),
-            owner => Self::Replica(owner - FIRST_GROUP, ReplicaIo::ALL[kind]),
+            _ => Self::Board(BoardIo::ALL[kind]),
         }
     }
 }

@@ -29,7 +29,7 @@ impl Board {
 
     /// A board whose journal ends with the durable record `state`, and which has just submitted `vote`.
     fn voting() -> Self {
-        let board = Self::boot(FakeDisk::formatted());
+        let board = Self::boot(FakeDisk::with_pool());
         board.journal.write(Journal::Begin, b"header");
         board.journal.write(Journal::Complete, b"state");
         board.journal.poll();
@@ -76,7 +76,7 @@ fn a_journal_follows_its_board_to_another_package_and_to_other_hardware() {
         (owner(1, 1, 2), None),
     ];
     for (next, expected) in cases {
-        let mut board = Board::boot(FakeDisk::formatted());
+        let mut board = Board::boot(FakeDisk::with_pool());
         board.journal = DiskJournal::new();
         let opened = board
             .journal
@@ -152,7 +152,7 @@ fn flushes_that_always_fail_lose_the_journal() {
 }
 
 #[test]
-fn only_a_pool_holds_the_journal_of_a_large_cluster() {
+fn a_pool_holds_the_journal_of_a_large_cluster() {
     let write_large_state = |medium| {
         let board = Board::boot(medium);
         board.journal.write(Journal::Begin, b"header");
@@ -161,10 +161,6 @@ fn only_a_pool_holds_the_journal_of_a_large_cluster() {
         board.journal.poll();
         board
     };
-    assert_eq!(
-        write_large_state(FakeDisk::formatted()).complete_requests(10),
-        Err(JournalLost)
-    );
     let board = write_large_state(FakeDisk::with_pool());
     assert_eq!(board.complete_requests(10), Ok(602));
     assert_eq!(board.last_record_after_power_cut(), b"state");

@@ -90,7 +90,6 @@ impl Board {
         let hooks = DiskHooks {
             damage: Box::leak(Box::default()),
             while_blocked: || advance_us(100),
-            on_direct_access: |_| {},
         };
         let has_run = ram[0].load(Relaxed) != 0;
         board

@@ -14,14 +14,15 @@ use el2_hyp::volume::Sector;
 use platform::tree::Loader;
 use platform::usb::poll_task;
 use spin::Once;
-use storage::label::PoolLabel;
 use storage::relocation::{DiskMark, Redirect};
 
 use super::contents::{flashed_for, has_volumes};
 use super::late::LateDisk;
 use super::usb::connect;
 use super::{Disks, Fallible, Media, State, Task, UsbDevice, UsbPorts, sleep_us};
-use crate::disk::{BlockingIo, BoardDisk, DiskContents, DiskDriver, DiskHooks};
+use crate::disk::{
+    BlockingIo, BoardDisk, BootContext, DiskContents, DiskDriver, DiskHooks, DiskState,
+};
 use crate::pool::{BoardPool, checksum};
 use crate::{alert, cores, info, time};
 
@@ -69,6 +70,8 @@ pub struct BootSetup<'a, D> {
     pub boot: BootDisk<'a>,
     /// The boot package, which names the board.
     pub package: Option<&'a Package<'static>>,
+    /// The boot loader, if it has said which partition it has started.
+    pub loader: Option<Loader>,
     /// Those of the disk.
     pub hooks: DiskHooks,
 }
@@ -110,6 +113,7 @@ impl<D: DiskDriver> Media<D> {
             usb,
             boot,
             package,
+            loader,
             hooks,
         } = setup;
         let (cluster, board) = package.map_or(("", "BOARD"), |it| {
@@ -170,9 +174,12 @@ impl<D: DiskDriver> Media<D> {
                     Some(_) => true,
                     None => redirect.is_some(),
                 };
-                install(driver, mark, hooks, slot, pool);
+                let context = BootContext::new(&mut *driver, hooks, package, loader);
+                install(driver, mark, context, hooks, slot, pool);
                 is_missing = expects_volumes && slot.get().and_then(BoardDisk::partition).is_none();
-                if is_missing {
+                // The other states have said what helps.
+                let state = slot.get().map(BoardDisk::state);
+                if is_missing && matches!(state, Some(DiskState::Blank | DiskState::Damaged)) {
                     alert!(
                         Disk,
                         "its USB disk has no volumes that it can read. Switch the board off and on. If that does not \
@@ -242,20 +249,20 @@ impl<D: DiskDriver> Media<D> {
 fn install<D: DiskDriver>(
     mut driver: Box<D>,
     mark: Option<DiskMark>,
+    mut context: BootContext<'_>,
     hooks: DiskHooks,
     slot: &Once<BoardDisk<D>>,
     pool: &BoardPool,
 ) {
-    let is_new = mark.as_ref().is_some_and(|it| it.is_new);
-    let mut contents = DiskContents::load_and_grow(&mut *driver, hooks, is_new);
-    if let Some(mark) = mark {
+    context.must_grow = mark.as_ref().is_some_and(|it| it.is_new);
+    let mut contents = DiskContents::load(&mut *driver, hooks, &context);
+    if let Some(mark) = mark.filter(|_| contents.state() == DiskState::Pool) {
         let mark = DiskMark {
             is_new: false,
             ..mark
         };
-        let written = BlockingIo::new(&mut *driver, hooks).with_volumes(|it, _| {
-            PoolLabel::find(it, checksum).is_none() || mark.write(it, checksum).is_ok()
-        });
+        let written = BlockingIo::new(&mut *driver, hooks)
+            .with_volumes(|it, _| mark.write(it, checksum).is_ok());
         if written != Some(true) {
             alert!(
                 DiskErrors,

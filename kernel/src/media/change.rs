@@ -15,7 +15,10 @@ use storage::{Device, Lsn, OpenMode};
 use super::copy::Copier;
 use super::usb::SpareDisk;
 use super::{Disks, Fallible, INTERRUPTED, NO_MEMORY, UsbDevice, until};
-use crate::disk::{BlockingIo, DiskDriver, HANG_TIMEOUT_US, IoResult, format_pool, grow_heap_by};
+use crate::disk::{
+    BlockingIo, BoardDisk, DiskDriver, DiskState, HANG_TIMEOUT_US, IoResult, format_pool,
+    grow_heap_by,
+};
 use crate::pool::{SMALL_HEAP_BYTES, checksum};
 use crate::{info, random, time};
 
@@ -189,8 +192,15 @@ fn check<D: DiskDriver>(
     let has_card = disks
         .card
         .is_some_and(|it| !it.is_lost() && (disks.redirect.is_some() || it.can_hold_journal()));
+    let card_state = disks.card.map(BoardDisk::state);
     let refusal = match change.wanted.source {
         _ if role == DiskRole::Unusable => &change.disk.contents,
+        _ if card_state == Some(DiskState::UnknownFormat) => {
+            "a newer release has written its SD card: install that release again"
+        }
+        _ if is_other_disk && card_state == Some(DiskState::Extents) => {
+            "its SD card has extents: run `hearth volume convert` first"
+        }
         _ if is_other_disk && !has_card => {
             "it has no working SD card to note the disk on: write one with `hearth flash`"
         }

@@ -9,8 +9,7 @@ use disk_layout::partition::{self, FirstSector};
 use disk_layout::slots::BootSlots;
 use disk_layout::{gpt, mbr};
 use el2_hyp::volume::SECTOR_BYTES;
-use hearth_convert::extents::table::COPY_START;
-use storage::label::{PoolLabel, tail_offset};
+use storage::label::{PoolLabel, has_signature, has_unknown_format, tail_offset};
 use storage::relocation::{DiskMark, LABEL_AREA_BYTES, Redirect};
 use storage::{Device, DiskError};
 
@@ -54,6 +53,8 @@ pub struct Contents {
     pub flashed_for: Option<u32>,
     /// It has a copy of a label, a redirect or a volume table.
     pub has_volumes: bool,
+    /// A newer release has written its label or its pool.
+    pub has_unknown_format: bool,
     /// Its partitions or its file system; `None` if it starts with zeros.
     pub summary: Option<String>,
     /// The checksum of its start.
@@ -67,10 +68,8 @@ pub fn flashed_for(first: &FirstSector, sectors: u64) -> Option<u32> {
 
 /// True if a partition has any copy of a label, a redirect or a volume table.
 pub fn has_volumes(partition: &mut dyn Device) -> bool {
-    let mut first = [0; SECTOR];
-    COPY_START.iter().any(|at| {
-        partition.read(at.0 * SECTOR_BYTES, &mut first).is_ok() && first.starts_with(VOLUMES_MAGIC)
-    }) || PoolLabel::find(partition, checksum).is_some()
+    has_signature(partition) == Ok(true)
+        || PoolLabel::find(partition, checksum).is_some()
         || Redirect::find(partition, checksum).is_some()
 }
 
@@ -151,8 +150,31 @@ pub async fn inspect(disk: &mut SpareDisk<impl DiskDriver>) -> Fallible<Contents
             PoolLabel::find(ends, checksum),
             DiskMark::find(ends, checksum),
         );
+        contents.has_unknown_format = has_unknown_format(ends, checksum);
+        if let Some(label) = &contents.label {
+            contents.has_unknown_format =
+                has_unknown_superblock(disk, label, offset..offset + bytes).await;
+        }
     }
     Ok(contents)
+}
+
+/// True if a newer release has written the pool in that `partition`.
+async fn has_unknown_superblock(
+    disk: &mut SpareDisk<impl DiskDriver>,
+    label: &PoolLabel,
+    partition: Range<u64>,
+) -> bool {
+    for slot in label.superblock_slots() {
+        let length = (slot.end - slot.start) as usize;
+        if slot.end <= partition.end - partition.start
+            && let Ok(bytes) = disk.read(partition.start + slot.start, length).await
+            && label.is_unknown_superblock(bytes, checksum)
+        {
+            return true;
+        }
+    }
+    false
 }
 
 /// The parts of a volume partition that have its labels and marks.

@@ -196,6 +196,12 @@ impl<D: DiskDriver> Media<D> {
         (self.state.lock().as_ref()).is_some_and(|it| it.disks.is_missing)
     }
 
+    /// Returns true if the board's disk holds something that it could not open, so that its journal may be there.
+    pub(crate) fn has_unreadable_disk(&self) -> bool {
+        let disk = self.state.lock().as_ref().and_then(|it| it.disks.disk);
+        disk.is_some_and(|it| it.state().is_unreadable())
+    }
+
     /// Returns true if the USB disk that was missing at boot is there now, and no tool is giving the board another.
     pub(crate) fn has_late_disk(&self) -> bool {
         self.state.lock().as_ref().is_some_and(|state| {

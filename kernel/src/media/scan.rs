@@ -14,7 +14,7 @@ use super::change::Change;
 use super::contents::{Contents, inspect};
 use super::usb::SpareDisk;
 use super::{Disks, Fallible, UsbDevice, clipped, sleep_us};
-use crate::disk::{BoardDisk, DiskDriver};
+use crate::disk::{BoardDisk, DiskDriver, DiskState};
 use crate::pool::checksum;
 use crate::time::{self, Ticks};
 
@@ -22,6 +22,7 @@ use crate::time::{self, Ticks};
 const POWER_UP_US: u64 = 3_000_000;
 /// How long a tool may take to fetch a listing. Other tools get the same one meanwhile.
 const READING_US: u64 = 1_000_000;
+const UNKNOWN_FORMAT: &str = "a newer release has written it: install that release again";
 const UNFINISHED: &str = "what is left of an unfinished move of this board";
 
 /// A disk of a listing.
@@ -86,13 +87,20 @@ fn entry(
 }
 
 fn own_role(disk: &BoardDisk<impl DiskDriver>) -> (DiskRole, &'static str) {
-    match disk.partition() {
+    match disk.state() {
+        DiskState::UnknownFormat => (DiskRole::Unusable, UNKNOWN_FORMAT),
         _ if disk.is_lost() => (
             DiskRole::Own,
             "unknown contents: it has failed or was replaced",
         ),
-        Some(_) => (DiskRole::InUse, "the board's volumes and journal"),
-        None => (DiskRole::Own, "no volumes that the board can read"),
+        DiskState::Pool => (DiskRole::InUse, "the board's volumes and journal"),
+        DiskState::Extents => (
+            DiskRole::Extents,
+            "extents, which `hearth volume convert` turns into a pool",
+        ),
+        DiskState::Blank | DiskState::Damaged => {
+            (DiskRole::Own, "no volumes that the board can read")
+        }
     }
 }
 
@@ -175,6 +183,9 @@ impl<D: DiskDriver> Disks<D> {
             return Err("it is write-protected".into());
         }
         let contents = inspect(&mut disk).await?;
+        if contents.has_unknown_format {
+            return Err(UNKNOWN_FORMAT.into());
+        }
         let (role, text) = self.classify(&contents);
         // What a move has left changes while the move goes on.
         let digest = if role == DiskRole::Leftover {

@@ -50,7 +50,7 @@ impl BoardPool {
     ) -> Result<(Extent, bool), VolumeError> {
         let attached = self
             .open()
-            .ok_or(VolumeError::NoTable)?
+            .ok_or(VolumeError::NoPool)?
             .attach(address, name);
         self.wake();
         attached

@@ -57,7 +57,7 @@ pub(crate) use recovery::{RecoveryHost, SMALL_HEAP_BYTES};
 use scrub::Scrubber;
 pub use scrub::volume_of;
 
-/// The board's pool, shared by all cores. It stays empty if the disk has extents, or there is no disk.
+/// The board's pool, shared by all cores. It stays empty if there is no disk, or the disk has none.
 pub struct BoardPool {
     open: Once<Box<Mutex<OpenPool>>>,
     due: Deadline,
@@ -107,8 +107,7 @@ impl BoardPool {
         }
     }
 
-    /// Takes over a pool that was opened with [`checksum`] and starts at the absolute sector `start`. Call it once,
-    /// while no guest uses an extent.
+    /// Takes over a pool that was opened with [`checksum`] and starts at the absolute sector `start`. Call it once.
     ///
     /// # Errors
     /// There is no memory for the buffers.

@@ -309,7 +309,7 @@ impl<S: Store> ReplicaGroup<S> {
             if plaintext.read(keyring, &key, frame).is_none() {
                 return;
             }
-            follower.begin(sender, new_chunks());
+            follower.begin(new_chunks());
             self.stream = Some(FollowedStream { key, sender });
         }
         if follower.opens_lap(chunk)
@@ -386,12 +386,10 @@ impl<S: Store> ReplicaGroup<S> {
             (StoreRequest::Protocol(tag), Role::Follower(follower), _) if is_full => {
                 follower.complete_full(tag)
             }
-            (StoreRequest::GuestRead(slot), ..) if succeeded && self.store.verifies_reads() => {
+            (StoreRequest::GuestRead(slot), ..) if succeeded => {
                 self.requests.complete_part(slot.into(), true, host)
             }
-            (StoreRequest::GuestRead(slot), ..) => {
-                self.requests.complete_disk_read(slot, succeeded, host)
-            }
+            (StoreRequest::GuestRead(slot), ..) => self.requests.fail_disk_read(slot, host),
             (StoreRequest::Protocol(tag), Role::Owner(owner), _) => owner.complete(tag, succeeded),
             (StoreRequest::Protocol(tag), Role::Follower(follower), Some(stream)) => {
                 follower.note_completion(&mut self.store, &stream.key, tag, succeeded);

@@ -9,11 +9,10 @@
 //! - `requests`: the guest's queue in front of the owner.
 //! - `host` and `store`: the traits through which a group reaches its board and its disk.
 //! - `pool_store`: a store in a storage pool.
-//! - `any_store`: that or an [`ExtentStore`].
 //!
 //! These bind them to a board:
 //! - `replicator`: all groups of the board, and which of them have work.
-//! - `rings`: the buffers that busy groups borrow. `volumes`: what both stores share.
+//! - `rings`: the buffers that busy groups borrow. `volumes`: a store's access to the board's pool.
 //!
 //! A guest's write takes these steps:
 //! 1. The core that serves the virtio device queues it through [`ReplicatedDevice`], and wakes the housekeeping core,
@@ -26,7 +25,6 @@
 //! **Lock order.** A guest's device, then a group, then the disk or the network. Completions are therefore delivered to
 //! devices with no group locked.
 
-mod any_store;
 mod bits;
 mod group;
 mod host;
@@ -39,18 +37,14 @@ mod store;
 mod view;
 mod volumes;
 
-pub use crate::extents::{ChecksumCache, ExtentAccess, ExtentStore, MetadataPayload};
-pub use any_store::AnyStore;
 pub use group::ReplicaGroup;
 pub use host::{GroupEvent, GroupHost, RequestId};
 pub use parts::{MAX_GROUPS, ReplicaParts, ReplicationHooks};
 pub use pool_store::{PoolAccess, PoolStore, block_version, pool_metadata, pool_version};
-pub use replicator::{Mismatch, ReplicatedDevice, Replicator, VolumeChange};
+pub use replicator::{ReplicatedDevice, Replicator, VolumeChange};
 pub use requests::{GuestRequest, RequestKind};
-pub(crate) use store::MAX_STORE_REQUESTS;
 pub use store::{
     ChangeError, DeliverRead, Outcome, Store, StoreCompletion, StoreRequest, VolumeSizes,
     newest_metadata,
 };
 pub use view::{ClusterView, LocalBoard};
-pub(crate) use volumes::GroupDisk;

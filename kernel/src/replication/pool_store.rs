@@ -1,10 +1,10 @@
 //! A replica's [`Store`] in a storage pool, on its request queue.
 //!
-//! The pool keeps data and checksums together, so a checksum always decides and no write waits for an intent. The store
+//! The pool keeps data and checksums together, so a checksum always decides. The store
 //! is two clients of the queue. One carries the stream's updates, and stops at the first failure, so that the log holds
 //! a prefix of the stream. The other carries reads, flushes, repairs and metadata, which go on while the pool is full.
 //!
-//! - `updates`: what the protocol asks only of a pool.
+//! - `updates`: the stream's updates, and the protocol's questions about the pool.
 //! - `catalog`: changes of the datasets and their metadata. `durable`: those that have to be flushed.
 //! - `reads`: reads into the ring and for the guest.
 
@@ -13,21 +13,18 @@ mod durable;
 mod reads;
 mod updates;
 
-use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::ops::DerefMut;
 use core::task::Poll;
 
-use cluster_proto::replication::changes::{Changes, Regions};
-use cluster_proto::replication::intents::WriteIntents;
+use cluster_proto::replication::barriers::Barriers;
 use cluster_proto::replication::pool::PoolVolumes;
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::volume_change::VolumeChange;
 use cluster_proto::replication::{
     BLOCK, Board, Damage, NO_CHECKSUM, Operation, ReplicaMetadata, Tag, Verified,
 };
-use el2_hyp::device::virtio::block::disk::DmaSegment;
 use storage::requests::{BLOCK_SECTORS, Client, OnFailure, Requests, Sectors};
 use storage::{DatasetId, Error};
 
@@ -112,10 +109,7 @@ pub struct PoolStore<A> {
     update_client: Client,
     general_client: Client,
     metadata: ReplicaMetadata,
-    /// Needed for a replica on extents.
-    changes: Changes<Box<[u64]>>,
-    /// They keep only the barrier number.
-    intents: WriteIntents,
+    barriers: Barriers,
     durable_change: Option<DurableChange>,
     /// The deletion that has just ended, and whether it succeeded.
     finished_prune: Option<(Prune, bool)>,
@@ -166,7 +160,7 @@ impl<A: PoolAccess> PoolStore<A> {
         {
             metadata = metadata.with_unreplicated_data();
         }
-        let intents = WriteIntents::for_pool(datasets.iter().map(catalog::intent_record));
+        let barriers = Barriers::new(datasets.iter().map(catalog::barrier_record));
         let volumes: Vec<_> = datasets
             .iter()
             .map(|it| Volume {
@@ -174,7 +168,6 @@ impl<A: PoolAccess> PoolStore<A> {
                 sectors: catalog::sectors_of(it),
             })
             .collect();
-        let sizes: VolumeSizes = volumes.iter().map(|it| it.sectors).collect();
         let [update_client, general_client] = open_clients(&mut queue)?;
         drop(queue);
         Some(Self {
@@ -183,10 +176,7 @@ impl<A: PoolAccess> PoolStore<A> {
             update_client,
             general_client,
             metadata,
-            changes: Changes::new(Regions::of(&sizes), |words| {
-                alloc::vec![0; words].into_boxed_slice()
-            }),
-            intents,
+            barriers,
             durable_change: None,
             finished_prune: None,
             ring_transfers: Vec::new(),
@@ -307,17 +297,8 @@ impl<A: PoolAccess> Store for PoolStore<A> {
         self.access.release_ring();
     }
 
-    fn read_for_guest(&mut self, slot: u8, range: SectorRange, _: &[DmaSegment]) -> bool {
+    fn read_for_guest(&mut self, slot: u8, range: SectorRange) {
         self.guest_reads.push(slot, self.sectors(range));
-        true
-    }
-
-    fn verifies_reads(&self) -> bool {
-        true
-    }
-
-    fn checksum_of(&self, block: &[u8; BLOCK]) -> u32 {
-        reads::protocol_checksum(A::checksum(block))
     }
 
     fn check_change(&mut self, change: &VolumeChange) -> Result<(), ChangeError> {
@@ -388,10 +369,7 @@ impl<A: PoolAccess> Store for PoolStore<A> {
             self.guest_reads
                 .submit(&mut self.access.lock().0, self.general_client);
         }
-        if self.intents.take_save_request() {
-            self.intents.checksums_written(true);
-        }
-        if self.durable_change.is_none() && !self.is_disk_lost && self.intents.is_due() {
+        if self.durable_change.is_none() && !self.is_disk_lost && self.barriers.is_due() {
             self.begin_metadata_write(None, self.metadata);
         }
         !self.completions.is_empty()
@@ -412,12 +390,6 @@ impl<A: PoolAccess> Store for PoolStore<A> {
 }
 
 impl<A: PoolAccess> Board for PoolStore<A> {
-    type Map = Box<[u64]>;
-
-    fn changes(&mut self) -> &mut Changes<Self::Map> {
-        &mut self.changes
-    }
-
     fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8] {
         &mut self.access.ring()[at..][..bytes]
     }
@@ -467,8 +439,8 @@ impl<A: PoolAccess> Board for PoolStore<A> {
         self.expected_checksum(self.sectors(block))
     }
 
-    fn intents(&mut self) -> Option<&mut WriteIntents> {
-        Some(&mut self.intents)
+    fn barriers(&mut self) -> &mut Barriers {
+        &mut self.barriers
     }
 
     fn report(&mut self, block: SectorRange, damage: Damage) {
@@ -479,7 +451,7 @@ impl<A: PoolAccess> Board for PoolStore<A> {
         );
     }
 
-    fn pool(&mut self) -> Option<&mut dyn PoolVolumes> {
-        Some(self)
+    fn pool(&mut self) -> &mut dyn PoolVolumes {
+        self
     }
 }

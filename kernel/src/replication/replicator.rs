@@ -26,19 +26,17 @@ use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::state::types::{Reason, SetChange};
 use el2_hyp::lock::Mutex;
 use el2_hyp::machine::VIRTIO_SLOTS;
-use el2_hyp::volume::Sector;
 use spin::Once;
+use storage::VolumeName;
 
-use super::any_store::AnyStore;
 use super::bits::each_bit;
 use super::group::ReplicaGroup;
 use super::parts::{MAX_GROUPS, ReplicaParts};
 use super::pool_store::PoolStore;
 use super::rings::Rings;
-use super::volumes::{GroupDisk, Volume};
+use super::volumes::GroupDisk;
 use crate::cores::{self, HOUSEKEEPING_CORE};
-use crate::disk::{Completion, DiskDriver, IoResult, ReplicaIo};
-use crate::extents::{BoardExtents, ChecksumCache, ExtentStore};
+use crate::disk::DiskDriver;
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::net::{Network, NicDriver};
 use crate::time::{AT_ONCE, AtomicTicks, Ticks, now_micros};
@@ -57,13 +55,11 @@ const NO_GROUP: u64 = 1 << MAX_GROUPS;
 /// The bit of [`Replicator::woken`] that is set once the housekeeping core has been asked to reschedule.
 const RESCHEDULED: u64 = NO_GROUP << 1;
 
-type BoardStore<D> = AnyStore<ExtentStore<BoardExtents<D>>, PoolStore<GroupDisk<D>>>;
-
 /// A group, with what binds it to this board.
 struct Replica<D: 'static> {
-    group: ReplicaGroup<BoardStore<D>>,
+    group: ReplicaGroup<PoolStore<GroupDisk<D>>>,
     /// The volumes as the guest's devices address them.
-    volumes: Vec<Volume>,
+    volumes: Vec<VolumeName>,
     /// The guest's slot, if the guest is on this board.
     guest_slot: Option<usize>,
     endpoints: Endpoints,
@@ -102,18 +98,6 @@ pub struct Replicator<D: 'static> {
     workers: Workers,
     reconciler: Reconciler,
     rings: Rings,
-    checksums: ChecksumCache,
-}
-
-/// What it means that a block of an extent fails its checksum.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Mismatch {
-    /// The block is damaged.
-    Damage,
-    /// The checksum may be stale, and a comparison with a copy that is in sync would tell.
-    Undecided,
-    /// The checksum may be stale, and no other copy can be asked. A guest would get the bytes.
-    Tolerated,
 }
 
 impl<D: DiskDriver> Default for Replicator<D> {
@@ -140,18 +124,12 @@ impl<D: DiskDriver> Replicator<D> {
             workers: Workers::new(),
             reconciler: Reconciler::new(),
             rings: Rings::new(),
-            checksums: ChecksumCache::new(),
         }
     }
 
     /// Gives it the disk. Only the first call counts.
     pub fn connect(&self, parts: ReplicaParts<D>) {
         self.parts.call_once(|| parts);
-    }
-
-    /// The checksums of the disk's extents. They are read and written by [`poll`](Self::poll).
-    pub fn checksums(&self) -> &ChecksumCache {
-        &self.checksums
     }
 
     fn index_of(&self, guest: GuestId) -> Option<usize> {
@@ -257,38 +235,19 @@ impl<D: DiskDriver> Replicator<D> {
         1 << index
     }
 
-    /// Passes the disk's completions to the group that submitted the requests.
-    pub fn complete(&self, group: usize, io: ReplicaIo, completions: &[Completion]) {
-        self.with(group, |replica| {
-            if let AnyStore::Extents(store) = replica.group.store_mut() {
-                for done in completions {
-                    store.complete(io, done.id(), done.result.is_ok());
-                }
-            }
-        });
-        self.wake_in_pass(1 << group);
-    }
-
-    /// Takes the result of a read or write of block checksums.
-    pub fn complete_checksum_io(&self, result: IoResult) {
-        self.checksums.complete(result.is_ok());
-        self.request_poll();
-    }
-
     /// Tells all groups that the disk is broken.
     #[cold]
     pub fn lose_disk(&self) {
-        self.checksums.lose_disk();
         for index in self.existing() {
             self.with(index, |replica| replica.group.abandon_disk());
             self.wake(1 << index);
         }
     }
 
-    /// Has the changed checksums written now. Returns true once the disk has them, and every group's writes.
+    /// Has the groups finish their work. Returns true once the disk has all their writes.
     #[cold]
     pub fn write_back(&self) -> bool {
-        let is_done = self.checksums.write_back_now() && self.busy.load(Ordering::Relaxed) == 0;
+        let is_done = self.busy.load(Ordering::Relaxed) == 0;
         if !is_done {
             self.request_poll();
         }
@@ -335,22 +294,5 @@ impl<D: DiskDriver> Replicator<D> {
         self.with(index, |replica| {
             replica.group.owner_mut()?.compare(id, repairs)
         })?
-    }
-
-    /// Judges a checksum mismatch in the block of an extent that contains `sector`.
-    #[cold]
-    pub fn mismatch_at(&self, sector: Sector) -> Mismatch {
-        let judge = |Replica { group, .. }: &mut Replica<D>| {
-            let AnyStore::Extents(store) = group.store() else {
-                return None;
-            };
-            Some(match (store.is_checksum_settled(sector)?, group.owner()) {
-                (true, _) => Mismatch::Damage,
-                (false, Some(owner)) if !owner.in_sync().is_empty() => Mismatch::Undecided,
-                (false, _) => Mismatch::Tolerated,
-            })
-        };
-        let found = self.existing().find_map(|index| self.with(index, judge)?);
-        found.unwrap_or(Mismatch::Damage)
     }
 }

@@ -164,20 +164,15 @@ impl Requests {
         store: &mut impl Store,
         host: &mut impl GroupHost,
     ) -> bool {
-        let has_more = self.reads != 0 && self.verify_reads(owner, store, host);
+        let has_more = self.reads != 0 && self.repair_reads(owner, host);
         has_more | (!self.waiting.is_empty() && self.start_waiting(owner, store, host))
     }
 
     #[inline(never)]
-    fn verify_reads(
-        &mut self,
-        owner: &mut Owner<Chunks>,
-        store: &mut impl Store,
-        host: &mut impl GroupHost,
-    ) -> bool {
+    fn repair_reads(&mut self, owner: &mut Owner<Chunks>, host: &mut impl GroupHost) -> bool {
         let mut has_more = false;
         for slot in each_bit(self.reads) {
-            match self.slots[slot].poll_read(slot as u32, owner, store, host) {
+            match self.slots[slot].poll_read(slot as u32, owner) {
                 ReadProgress::Waiting => {}
                 ReadProgress::PollAgain => has_more = true,
                 ReadProgress::Verified => self.complete_part(slot, true, host),
@@ -218,8 +213,10 @@ impl Requests {
             } = self.slots[index];
             let has_started = match kind {
                 RequestKind::Read => {
-                    let has_started = !owner.overlaps_pending_write(&range)
-                        && store.read_for_guest(slot, range, &self.slots[index].buffers);
+                    let has_started = !owner.overlaps_pending_write(&range);
+                    if has_started {
+                        store.read_for_guest(slot, range);
+                    }
                     self.reads |= u64::from(has_started) << slot;
                     has_started
                 }
@@ -306,12 +303,12 @@ impl Requests {
         }
     }
 
-    /// Takes the store's completion of the read in `slot`. The data is verified next.
-    pub fn complete_disk_read(&mut self, slot: u8, succeeded: bool, host: &mut impl GroupHost) {
+    /// The store has failed the read in `slot`. The owner reads it block by block next.
+    pub fn fail_disk_read(&mut self, slot: u8, host: &mut impl GroupHost) {
         match self.slots.get_mut(usize::from(slot)) {
-            Some(request) if !request.has_failed => request.complete_disk_read(succeeded),
-            // The guest has stopped, and needs no verification.
-            _ => self.complete_part(slot.into(), succeeded, host),
+            Some(request) if !request.has_failed => request.reading = ReadState::Repairing(0),
+            // The guest has stopped, and needs no repair.
+            _ => self.complete_part(slot.into(), false, host),
         }
     }
 
@@ -390,7 +387,8 @@ impl Request {
                 ..self.range
             };
             self.sectors_submitted += if self.kind == RequestKind::Discard {
-                owner.discard(store, rest, token)
+                owner.discard(store, rest, token);
+                rest.sectors
             } else {
                 // Parts end on multiples of a segment, where a pool takes whole chunks without staging them.
                 let to_boundary = SEGMENT_SECTORS - (first % u64::from(SEGMENT_SECTORS)) as u32;

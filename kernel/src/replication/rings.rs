@@ -68,17 +68,11 @@ impl Rings {
 pub struct RingLoan {
     rings: &'static Rings,
     ring: Option<DmaBuffer>,
-    /// A broken disk may still write to the ring, so nobody else may get it.
-    is_quarantined: bool,
 }
 
 impl RingLoan {
     pub fn new(rings: &'static Rings) -> Self {
-        Self {
-            rings,
-            ring: None,
-            is_quarantined: false,
-        }
+        Self { rings, ring: None }
     }
 
     /// Borrows a ring, unless that has been done. Returns false if there is none.
@@ -93,29 +87,16 @@ impl RingLoan {
 
     /// Returns the ring, which no request may be using.
     pub fn release(&mut self) {
-        if let Some(ring) = self.ring.take_if(|_| !self.is_quarantined) {
+        if let Some(ring) = self.ring.take() {
             let stock = &mut *self.rings.0.lock();
             stock.spare.extend([ring]);
             stock.free_surplus();
         }
     }
 
-    /// Keeps the ring for good, because the disk has stopped answering.
-    pub fn quarantine(&mut self) {
-        self.is_quarantined = self.ring.is_some();
-    }
-
-    /// The bytes of a ring that the disk never uses; empty if there is no ring.
+    /// Its bytes; empty if there is no ring.
     #[inline]
     pub fn bytes(&mut self) -> &mut [u8] {
         self.ring.as_mut().map_or(&mut [], |ring| ring.bytes(RING))
-    }
-
-    /// The ring, which must have been [acquired](Self::acquire).
-    #[inline]
-    pub fn buffer(&mut self) -> &mut DmaBuffer {
-        self.ring
-            .as_mut()
-            .expect("a group with requests has a ring")
     }
 }

@@ -3,9 +3,8 @@
 use cluster_proto::manifest::{MAX_DISKS, MAX_GUEST_VOLUMES};
 use cluster_proto::replication::queue::{ENTRIES, SectorRange};
 use cluster_proto::replication::volume_change::VolumeChange;
-use cluster_proto::replication::{BLOCK, Board, ReplicaMetadata, Tag};
+use cluster_proto::replication::{Board, ReplicaMetadata, Tag};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
-use el2_hyp::device::virtio::block::disk::DmaSegment;
 
 /// The most requests that one guest can have in flight. If need be, a disk leaves one to its UEFI variables.
 pub const MAX_GUEST_REQUESTS: usize = MAX_DISKS * IN_FLIGHT;
@@ -78,32 +77,23 @@ pub trait Store: Board {
     fn metadata(&self) -> ReplicaMetadata;
 
     /// Tells the store which role uses it from now on.
-    fn begin_role(&mut self, _is_owner: bool) {}
+    fn begin_role(&mut self, is_owner: bool);
 
     /// Makes sure that the store has the ring behind [`Board::memory`]. Returns false if there is no memory for it.
     fn acquire_ring(&mut self) -> bool;
     /// Gives up the ring, if the store has it. No request may be using it.
     fn release_ring(&mut self);
 
-    /// Starts a read into the buffers of a guest's request, which must stay in flight until the completion.
-    /// Returns false if the disk cannot take it now.
-    fn read_for_guest(&mut self, slot: u8, range: SectorRange, buffers: &[DmaSegment]) -> bool;
-    /// Returns true if a read that succeeds has passed its checksums.
-    fn verifies_reads(&self) -> bool {
-        false
-    }
-    /// What [`Board::checksum`] returns for a block that holds these bytes.
-    fn checksum_of(&self, block: &[u8; BLOCK]) -> u32;
+    /// Starts a read for the guest's request in `slot`. If it succeeds, the data has passed its checksums.
+    fn read_for_guest(&mut self, slot: u8, range: SectorRange);
 
     /// Checks that this store could make a change.
     ///
     /// # Errors
     /// Why it could not.
-    fn check_change(&mut self, _change: &VolumeChange) -> Result<(), ChangeError> {
-        Err(ChangeError::Failed)
-    }
+    fn check_change(&mut self, change: &VolumeChange) -> Result<(), ChangeError>;
 
-    /// Takes in what the disk has finished. A store that does not read into the guest's memory calls `deliver`.
+    /// Takes in what the disk has finished. It calls `deliver` with the data of the guest's reads.
     fn collect(&mut self, deliver: &mut DeliverRead<'_>);
     /// Starts the store's own work. Returns true if the group has to be polled again at once.
     fn poll(&mut self) -> bool;

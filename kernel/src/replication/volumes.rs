@@ -1,47 +1,33 @@
-//! What a group's store has on either kind of disk: its volumes, its ring, and the reports of damage.
+//! What a group's store has on a board: its volumes, its ring, and the reports of damage.
 
 use alloc::vec::Vec;
 use core::ops::DerefMut;
 
 use cluster_proto::replication::Damage;
 use cluster_proto::replication::queue::SectorRange;
-use el2_hyp::volume::Extent;
-use hearth_convert::extents::table::BLOCK_SECTORS;
 use storage::VolumeName;
-use storage::requests::{Requests, Sectors};
+use storage::requests::{BLOCK_SECTORS, Requests, Sectors};
 
 use super::parts::ReplicaParts;
 use super::pool_store::PoolAccess;
 use super::rings::{RingLoan, Rings};
 use crate::disk::DiskDriver;
 
-/// A replicated volume on this board's disk.
-#[derive(Clone)]
-pub struct Volume {
-    pub name: VolumeName,
-    /// Its sectors when the group was created. In a pool they start at zero.
-    pub extent: Extent,
-}
-
 /// One group's share of the board's disk.
 pub struct GroupDisk<D: 'static> {
-    pub parts: &'static ReplicaParts<D>,
-    /// The group's index, which its requests carry in their tags.
-    pub group: usize,
-    pub volumes: Vec<Volume>,
-    pub ring: RingLoan,
+    parts: &'static ReplicaParts<D>,
+    volumes: Vec<VolumeName>,
+    ring: RingLoan,
 }
 
 impl<D: DiskDriver> GroupDisk<D> {
     pub fn new(
         parts: &'static ReplicaParts<D>,
         rings: &'static Rings,
-        group: usize,
-        volumes: Vec<Volume>,
+        volumes: Vec<VolumeName>,
     ) -> Self {
         Self {
             parts,
-            group,
             volumes,
             ring: RingLoan::new(rings),
         }
@@ -54,7 +40,7 @@ impl<D: DiskDriver> GroupDisk<D> {
         let end = (range.first + u64::from(range.sectors)) / BLOCK_SECTORS;
         if let Some(volume) = self.volumes.get(usize::from(range.volume)) {
             self.parts.disk.damage().blocks_written(
-                volume.name.as_str(),
+                volume.as_str(),
                 first,
                 end.saturating_sub(first),
             );

@@ -6,28 +6,27 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::task::Poll;
 
-use hearth_convert::extents::table::{Table, UNIT_SECTORS};
 use platform::disk::sd::SdError;
 use platform::disk::{
     Disk, Failure, Fault, Flush, Interrupts, MAX_SEGMENTS, Operation, Sector, Segment, SubmitError,
     Tag,
 };
 use storage::DiskError;
-use storage::VolumeName;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
 
 use super::card::Card;
 use super::heap;
 use super::machine::advance_us;
-use crate::disk::{BoardDisk, DiskContents, DiskDriver, DiskHooks, IoResult, Reconnection};
-use crate::info;
+use crate::disk::{
+    BoardDisk, BootContext, DiskContents, DiskDriver, DiskHooks, IoResult, Reconnection,
+};
 use crate::pool::{BoardPool, checksum};
 use crate::time::{self, Ticks};
 
 const SECTOR: usize = 512;
 /// What discarded sectors are filled with.
 const GARBAGE: u8 = 0xd5;
-const SECTORS: u64 = 16 * UNIT_SECTORS;
+const SECTORS: u64 = (16 << 20) / SECTOR as u64;
 
 #[derive(Clone, Default)]
 pub struct FakeDisk(
@@ -71,8 +70,6 @@ pub struct DiskState {
     stalled_until: Option<Ticks>,
     /// Makes it an SD card, if it is set before the boot.
     pub card: Option<Card>,
-    /// The next request finds the queue full, as if another core emptied it just afterwards.
-    pub is_full_once: bool,
     pub is_gone: bool,
     has_reported_absence: bool,
     /// The most segments of a request, if that is less than usual.
@@ -110,37 +107,6 @@ pub trait DiskBackend {
 impl FakeDisk {
     pub const QUEUE_DEPTH: usize = 12;
     pub const RETAINED_BYTES: u32 = 2 << 20;
-
-    /// A disk whose table has one volume, `data`.
-    pub fn formatted() -> Self {
-        Self::with_extents(SECTORS)
-    }
-
-    /// The same with another size.
-    pub fn with_extents(sectors: u64) -> Self {
-        Self::with_table(sectors, 1)
-    }
-
-    /// Like [`formatted`](Self::formatted), with a volume of that size.
-    pub fn formatted_for(volume_mib: u64) -> Self {
-        Self::with_table(SECTORS, volume_mib)
-    }
-
-    fn with_table(sectors: u64, volume_mib: u64) -> Self {
-        let (disk, mut table) = (Self::default(), Table::new(sectors).unwrap());
-        disk.state().sectors = Some(sectors);
-        table
-            .create(
-                VolumeName::new("data").unwrap(),
-                volume_mib * UNIT_SECTORS,
-                false,
-            )
-            .unwrap();
-        for copy in table.commit_pair() {
-            disk.write(copy.start.0, &*copy.bytes);
-        }
-        disk
-    }
 
     /// The smallest disk with a pool, which is empty.
     pub fn with_pool() -> Self {
@@ -187,13 +153,12 @@ impl FakeDisk {
         DiskHooks {
             damage: Box::leak(Box::default()),
             while_blocked: || advance_us(100),
-            on_direct_access: |volume| info!("direct access to {volume}"),
         }
     }
 
     pub fn open(&self, pool: &BoardPool) -> BoardDisk<Self> {
         let hooks = Self::hooks();
-        let mut contents = DiskContents::load(&mut self.clone(), hooks);
+        let mut contents = DiskContents::load(&mut self.clone(), hooks, &BootContext::default());
         pool.install_from(&mut contents);
         BoardDisk::new(self.clone(), contents, hooks)
     }
@@ -295,7 +260,7 @@ impl FakeDisk {
 
     fn queue(&self, tag: Tag, request: Request) -> Result<(), SubmitError> {
         self.state().has_reported_absence = false;
-        if self.room() == 0 || std::mem::take(&mut self.state().is_full_once) {
+        if self.room() == 0 {
             return Err(SubmitError::Full);
         }
         self.state().queued.push_back((tag, request));

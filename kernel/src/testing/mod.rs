@@ -4,6 +4,7 @@
 //! - `package`: guest configurations and boot packages.
 //! - `program`, `disk_program` and `flash_program`: the code that test guests run, on `cpu`.
 //! - `devices` and `disk`: a UART, a NIC and a disk. `pool`: that disk's volumes. `usb`: ports for more disks.
+//! - `other_releases`: disks of an earlier or a newer release.
 //! - `heap`: the image's allocator, for the tests that ask for it.
 //! - `host`: a board with guests and nothing else.
 
@@ -17,6 +18,7 @@ pub mod flash_program;
 pub mod heap;
 mod host;
 pub mod machine;
+mod other_releases;
 pub mod package;
 mod pool;
 pub mod program;

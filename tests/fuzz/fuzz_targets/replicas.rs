@@ -10,10 +10,9 @@ use cluster_proto::bulk::{Ack, ReceiverStatus};
 use cluster_proto::ids::{
     BoardId, BoardSet, Epoch, Era, GuestId, Incarnation, Micros, MigrationId,
 };
+use cluster_proto::replication::barriers::Barriers;
 use cluster_proto::replication::block_version::BlockVersion;
-use cluster_proto::replication::changes::{Changes, Regions};
 use cluster_proto::replication::follower::Follower;
-use cluster_proto::replication::intents::WriteIntents;
 use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::owner::{ClusterView, Owner, PeerBoard, Setup};
 use cluster_proto::replication::pool::{
@@ -24,7 +23,7 @@ use cluster_proto::replication::pool_messages::{
 };
 use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::record::Record;
-use cluster_proto::replication::status::{Extension, FollowerHealth, FollowerStatus, Tail};
+use cluster_proto::replication::status::{Extension, FollowerHealth, FollowerStatus};
 use cluster_proto::replication::tombstones::Tombstones;
 use cluster_proto::replication::volume_change::VolumeChange;
 use cluster_proto::replication::{Board, Operation, Position, RING, ReplicaMetadata, Tag};
@@ -40,23 +39,20 @@ const CHUNKS: usize = 16;
 struct Disk {
     memory: Vec<u8>,
     in_flight: Vec<Tag>,
-    changes: Changes<Vec<u64>>,
     sizes: [u64; 2],
-    /// Set if the disk has a pool.
-    intents: Option<WriteIntents>,
+    barriers: Barriers,
     lineage: Lineage,
     /// The tags of all updates so far.
     updates: Vec<Tag>,
 }
 
 impl Disk {
-    fn new(has_pool: bool) -> Self {
+    fn new() -> Self {
         Self {
             sizes: SIZES,
-            intents: has_pool.then(|| WriteIntents::for_pool([])),
+            barriers: Barriers::default(),
             lineage: Lineage::seeded(2, 0),
             updates: Vec::new(),
-            changes: Changes::new(Regions::of(&SIZES), |words| vec![0; words]),
             memory: vec![0; RING],
             in_flight: Vec::new(),
         }
@@ -86,20 +82,11 @@ impl Disk {
 }
 
 impl Board for Disk {
-    type Map = Vec<u64>;
-
-    fn changes(&mut self) -> &mut Changes<Vec<u64>> {
-        &mut self.changes
-    }
-
     fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8] {
         &mut self.memory[at..at + bytes]
     }
 
     fn submit(&mut self, tag: Tag, _: Operation, run: SectorRange, at: usize) -> bool {
-        let end = run.first + u64::from(run.sectors);
-        // A read may overtake the growth that it follows, and the pool refuses it then.
-        assert!(end <= self.sizes[usize::from(run.volume)] || self.intents.is_some());
         assert!(at + run.bytes() <= RING);
         self.begin(tag)
     }
@@ -112,12 +99,12 @@ impl Board for Disk {
         self.begin(tag)
     }
 
-    fn intents(&mut self) -> Option<&mut WriteIntents> {
-        self.intents.as_mut()
+    fn barriers(&mut self) -> &mut Barriers {
+        &mut self.barriers
     }
 
-    fn pool(&mut self) -> Option<&mut dyn PoolVolumes> {
-        self.intents.is_some().then_some(self)
+    fn pool(&mut self) -> &mut dyn PoolVolumes {
+        self
     }
 }
 
@@ -217,7 +204,7 @@ enum Step<'a> {
         name: u8,
         flushed: u8,
         marked: u8,
-        tail: Option<(u16, u8)>,
+        damaged: Option<(u16, u8)>,
         compared: (u8, u16),
     },
     Seen {
@@ -258,11 +245,11 @@ enum Step<'a> {
     Change(u8),
 }
 
-fn follow(steps: &[Step], key: &StreamKey, has_pool: bool) {
-    let (mut disk, mut next) = (Disk::new(has_pool), 0);
+fn follow(steps: &[Step], key: &StreamKey) {
+    let (mut disk, mut next) = (Disk::new(), 0);
     let mut follower = Follower::new(LIFE, &SIZES, ReplicaMetadata::NONE, Position::UNKNOWN);
     let ring = || vec![Chunk::EMPTY; CHUNKS];
-    follower.begin(BoardId(0), ring());
+    follower.begin(ring());
     let hello = Record::Hello {
         incarnation: LIFE,
         volumes: 2,
@@ -296,7 +283,7 @@ fn follow(steps: &[Step], key: &StreamKey, has_pool: bool) {
                 .into_iter()
                 .for_each(|tag| follower.complete_full(tag)),
             Step::Begin => {
-                follower.begin(BoardId(0), ring());
+                follower.begin(ring());
                 next = 0;
             }
             Step::Answer { which, well } => {
@@ -326,8 +313,8 @@ fn follow(steps: &[Step], key: &StreamKey, has_pool: bool) {
     assert!(follower.is_drained());
 }
 
-fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
-    let mut disk = Disk::new(has_pool);
+fn own(steps: &[Step], key: &StreamKey) {
+    let mut disk = Disk::new();
     let setup = Setup {
         board: BoardId(0),
         incarnation: LIFE,
@@ -367,7 +354,7 @@ fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
                 name,
                 flushed,
                 marked,
-                tail,
+                damaged,
                 compared,
             } => {
                 let mark = ReplicaMetadata {
@@ -376,23 +363,16 @@ fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
                 };
                 let mut word = FollowerStatus::new(FollowerHealth::Ready, owner.position(), mark);
                 (word.flushed, word.marked) = ((*flushed).into(), (*marked).into());
-                word.tail = tail.map_or(Tail::Empty, |(first, sectors)| {
-                    Tail::Next(SectorRange {
-                        volume: 0,
-                        first: first.into(),
-                        sectors: sectors.into(),
-                    })
-                });
                 (word.compared[0].number, word.compared[0].blocks) =
                     (compared.0.into(), compared.1);
-                let extension = (name & 4 != 0).then_some(Extension {
+                let extension = (name % 32 != 31).then_some(Extension {
                     barrier_number: u32::from(name >> 3),
                     saved: word.flushed,
-                    pool: has_pool.then(|| PoolStatus {
+                    pool: PoolStatus {
                         is_full: *marked == u8::MAX,
                         pruned: word.marked,
                         summary: second.then(Default::default),
-                        damaged: tail.map(|(sector, number)| DamagedBlock {
+                        damaged: damaged.map(|(sector, number)| DamagedBlock {
                             number: number.into(),
                             dataset: Dataset {
                                 volume: number % 3,
@@ -400,7 +380,7 @@ fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
                             },
                             sector: sector.into(),
                         }),
-                    }),
+                    },
                 });
                 let room = &mut [0; MAX_REPLY];
                 owner.on_frame(
@@ -448,15 +428,12 @@ fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
                 );
             }
             Step::Flush if token % 2 == 1 => {
-                token += 1;
-                owner.repair_sectors(
-                    SectorRange {
-                        volume: 0,
-                        first: 0,
-                        sectors: 1 + token % 8,
-                    },
-                    token,
-                );
+                let block = SectorRange {
+                    volume: 0,
+                    first: 0,
+                    sectors: 8,
+                };
+                owner.repair_block(block, None);
             }
             Step::Full if owner.is_full() && token % 2 == 0 => {
                 owner.poll_full(now, BoardSet::ALL, &mut disk, &mut |write| {
@@ -520,7 +497,7 @@ fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
                     first: 3,
                     sectors: u32::from(*sectors) + 1,
                 };
-                assert!((1..=run.sectors).contains(&owner.discard(&mut disk, run, token)));
+                owner.discard(&mut disk, run, token);
             }
             Step::Change(number) => {
                 let id = u64::from(*number);
@@ -533,8 +510,7 @@ fn own(steps: &[Step], key: &StreamKey, has_pool: bool) {
                     },
                 };
                 owner.take_change_result();
-                let result = owner.begin_change(&mut disk, &change);
-                assert!(has_pool || result.is_err());
+                let _ = owner.begin_change(&mut disk, &change);
             }
             Step::Wait(time) => now.0 += u64::from(*time) * 100,
             Step::ClusterState {
@@ -586,9 +562,7 @@ fuzz_target!(|input: &[u8]| {
             id: MigrationId::of_volumes(1, BoardId(1)),
         };
         let key = StreamSecret::new(&[7; 32], 9).stream(Era::BLANK, name);
-        for has_pool in [false, true] {
-            follow(&steps, &key, has_pool);
-            own(&steps, &key, has_pool);
-        }
+        follow(&steps, &key);
+        own(&steps, &key);
     }
 });

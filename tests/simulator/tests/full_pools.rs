@@ -1,7 +1,7 @@
 //! Pools that run full together, so that an owner takes writes back that its followers have received.
 
 use simulator::dice::Dice;
-use simulator::volumes::{Formats, Plan, Strike, run};
+use simulator::volumes::{Plan, Strike, run};
 
 use crate::sample::{campaign, seed};
 
@@ -26,7 +26,6 @@ fn volumes_stay_equal_when_all_pools_run_full() {
         }
         let plan = Plan {
             copies: copies as u8,
-            formats: Formats::Pools,
             idle_ratio: 16,
             strikes,
         };

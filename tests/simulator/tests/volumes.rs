@@ -13,10 +13,10 @@ use simulator::stats::Stats;
 use simulator::volumes::scenes::{
     blank_disk_first, brief_takeover, design, full_pool, given_up, interrupted_resync,
     late_questions, missed_snapshots, outage, replayed_stream, restart_after_reboot,
-    silent_destination, slow_flush, stalled_exclusion, stalled_question, third_unmarked, too_few,
-    uneven, unheard, unheard_after_rest, unmarked_after_flush,
+    silent_destination, stalled_exclusion, stalled_question, third_unmarked, too_few, uneven,
+    unheard, unmarked_after_flush,
 };
-use simulator::volumes::{Formats, Plan, RARE, Strike, Strikes, run, run_plan, run_seed};
+use simulator::volumes::{Plan, RARE, Strike, Strikes, run, run_plan, run_seed};
 
 use crate::sample::{campaign, seed};
 
@@ -86,7 +86,6 @@ fn a_rolled_back_copy_wins_after_a_reform_although_its_disk_names_a_dropped_memb
     for seed in 1..=3 {
         let plan = Plan {
             copies: 3,
-            formats: Formats::Pools,
             idle_ratio: 16,
             strikes: vec![
                 (100_000, Strike::Snapshot),
@@ -164,12 +163,11 @@ fn a_read_of_old_zeros_does_not_complete_a_pending_discard() {
 
 /// Something is lost, or differs, with a fault, where the worst happens to so many copies to which `scene` leads.
 /// Replicas that never come in step do not count: that alone could be slowness.
-fn demand_on(formats: Formats, mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
+fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
     let seen = (1..FAULT_SEEDS).find_map(|seed| {
         let strikes = scene(&mut Dice::new(seed));
         let plan = Plan {
             copies,
-            formats,
             idle_ratio: [1, 16, 16][seed as usize % 3],
             strikes,
         };
@@ -184,21 +182,8 @@ fn demand_on(formats: Formats, mutation: Mutation, copies: u8, scene: fn(&mut Di
         }
         is_the_faults.then_some((seed, violation))
     });
-    println!("on {formats:?}, {mutation:?}: {seen:?}");
-    assert!(seen.is_some(), "on {formats:?}, {mutation:?} was not seen");
-}
-
-/// The same on both formats.
-fn demand(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
-    demand_on(Formats::Extents, mutation, copies, scene);
-    demand_on(Formats::Pools, mutation, copies, scene);
-}
-
-/// The same for a fault that spoils the bitmap of recent writes. A pool uses that only with a copy on extents: between
-/// pools the stamps on the disks say what differs.
-fn demand_with_bitmaps(mutation: Mutation, copies: u8, scene: fn(&mut Dice) -> Strikes) {
-    demand_on(Formats::Extents, mutation, copies, scene);
-    demand_on(Formats::ExtentsOn(1), mutation, copies, scene);
+    println!("{mutation:?}: {seen:?}");
+    assert!(seen.is_some(), "{mutation:?} was not seen");
 }
 
 /// Anything may happen.
@@ -274,18 +259,6 @@ fn volumes_handed_to_any_is_seen() {
 }
 
 #[test]
-fn volumes_own_disk_first_is_seen() {
-    demand_with_bitmaps(Mutation::OwnDiskFirst, 2, |dice| {
-        unheard_after_rest(dice, 1)
-    });
-}
-
-#[test]
-fn volumes_turn_ends_at_once_is_seen() {
-    demand_with_bitmaps(Mutation::TurnEndsAtOnce, 2, slow_flush);
-}
-
-#[test]
 fn volumes_too_few_copies_is_seen() {
     demand(Mutation::TooFewCopies, 2, too_few);
 }
@@ -301,63 +274,33 @@ fn volumes_members_unmarked_is_seen() {
 }
 
 #[test]
-fn volumes_tail_ignored_is_seen() {
-    demand_with_bitmaps(Mutation::TailIgnored, 3, |dice| unheard_after_rest(dice, 2));
-}
-
-#[test]
 fn volumes_shorter_reach_ignored_is_seen() {
-    demand_on(
-        Formats::Pools,
-        Mutation::ShorterReachIgnored,
-        2,
-        missed_snapshots,
-    );
+    demand(Mutation::ShorterReachIgnored, 2, missed_snapshots);
 }
 
 #[test]
 fn volumes_follower_changes_ignored_is_seen() {
-    demand_on(
-        Formats::Pools,
-        Mutation::FollowerChangesIgnored,
-        2,
-        missed_snapshots,
-    );
+    demand(Mutation::FollowerChangesIgnored, 2, missed_snapshots);
 }
 
 #[test]
 fn volumes_resume_limit_ignored_is_seen() {
-    demand_on(
-        Formats::Pools,
-        Mutation::ResumeLimitIgnored,
-        2,
-        interrupted_resync,
-    );
+    demand(Mutation::ResumeLimitIgnored, 2, interrupted_resync);
 }
 
 #[test]
 fn volumes_snapshots_not_resynced_is_seen() {
-    demand_on(
-        Formats::Pools,
-        Mutation::SnapshotsNotResynced,
-        2,
-        missed_snapshots,
-    );
+    demand(Mutation::SnapshotsNotResynced, 2, missed_snapshots);
 }
 
 #[test]
 fn volumes_tombstones_untold_is_seen() {
-    demand_on(
-        Formats::Pools,
-        Mutation::TombstonesUntold,
-        2,
-        missed_snapshots,
-    );
+    demand(Mutation::TombstonesUntold, 2, missed_snapshots);
 }
 
 #[test]
 fn volumes_full_write_dropped_is_seen() {
-    demand_on(Formats::Pools, Mutation::FullWriteDropped, 2, full_pool);
+    demand(Mutation::FullWriteDropped, 2, full_pool);
 }
 
 #[test]

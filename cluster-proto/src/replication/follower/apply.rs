@@ -9,54 +9,48 @@ use super::rereads::Rereads;
 use super::state::{ReplicaState, RequestKind};
 use crate::bulk::frame::StreamKey;
 use crate::replication::block_version::BlockVersion;
-use crate::replication::pool::{Dataset, set_background};
+use crate::replication::pool::Dataset;
 use crate::replication::queue::{Action, DiskState, Entry, SectorRange};
 use crate::replication::record::DIGEST;
 use crate::replication::status::{Differing, FollowerHealth};
-use crate::replication::verification::{accept, each_block, is_settled, verify_read};
-use crate::replication::{BLOCK, Board, Damage, Operation, Position, ReplicaMetadata, Tag};
+use crate::replication::{BLOCK, Board, Operation, Position, ReplicaMetadata, Tag};
 
 impl ReplicaState {
     pub(super) fn poll(&mut self, board: &mut impl Board) {
-        let has_pool = board.pool().is_some();
         let is_complete = |entry: &Entry<RequestKind>| match entry.part {
             RequestKind::Write { received } => received == entry.run.bytes(),
             _ => true,
         };
         let operation = |entry: &Entry<RequestKind>| match entry.part {
-            _ if has_pool && entry.action != Action::None => None,
+            _ if entry.action != Action::None => None,
             RequestKind::Write { .. } => is_complete(entry).then_some(Operation::Write),
             RequestKind::Compare {
                 rereads: Some(_), ..
             } => None,
-            RequestKind::Compare { .. } | RequestKind::Fetch { .. } | RequestKind::Lost { .. } => {
-                Some(Operation::Read)
-            }
+            RequestKind::Compare { .. } | RequestKind::Fetch { .. } => Some(Operation::Read),
             RequestKind::Flush { .. } | RequestKind::Mark { .. } | RequestKind::Update => None,
         };
         // The queue drains in order, so only a resync or a check that has it to itself can wait for other guests.
         let is_background = (self.is_resyncing || self.queue.has_reads())
             && !self.queue.is_recent(self.last_urgent);
         if is_background {
-            set_background(board, true);
+            board.pool().set_background(true);
         }
-        if has_pool && self.has_failed {
+        if self.has_failed {
             self.queue.drop_updates();
-        } else if has_pool {
+        } else {
             let held_from = self.pending_boundary().unwrap_or(u64::MAX);
             let is_ready = |it: &Entry<RequestKind>| it.number < held_from && is_complete(it);
             self.queue.submit_updates(board, is_ready, |_| false);
         }
-        if !has_pool || self.queue.has_reads() {
+        if self.queue.has_reads() {
             self.queue.submit(board, operation, |_| false);
-        }
-        if has_pool && self.queue.has_reads() {
             self.queue
                 .iter_mut()
                 .for_each(|it| Rereads::submit(it, board));
         }
         if is_background {
-            set_background(board, false);
+            board.pool().set_background(false);
         }
         self.queue.release(Entry::is_settled);
         // A flush or a metadata write waits for all earlier requests.
@@ -79,9 +73,7 @@ impl ReplicaState {
             self.report_full();
         }
         if !self.tasks.is_idle()
-            && let Some(pruned) = board
-                .pool()
-                .and_then(|it| self.tasks.poll(it, self.queue.oldest()))
+            && let Some(pruned) = self.tasks.poll(board.pool(), self.queue.oldest())
         {
             match (pruned, self.pool_status()) {
                 (Pruned::Durable(count), Some(status)) => status.pruned = count,
@@ -90,12 +82,12 @@ impl ReplicaState {
             }
             self.is_status_due = true;
         }
-        let is_saved = |_: &mut u64| board.intents().is_some_and(|it| it.is_barrier_done());
+        let is_saved = |_: &mut u64| board.barriers().is_done();
         if let (Some(flush), Some(extension)) = (self.saving.take_if(is_saved), &mut self.extension)
         {
             (extension.saved, self.is_status_due) = (flush, true);
         }
-        let has_failed = |_: &mut u64| board.intents().is_some_and(|it| it.has_barrier_failed());
+        let has_failed = |_: &mut u64| board.barriers().has_failed();
         if self.saving.take_if(has_failed).is_some() {
             self.is_status_due = true;
             self.fail();
@@ -105,13 +97,10 @@ impl ReplicaState {
     /// Makes the owner continue without this replica, and try another stream later.
     #[cold]
     fn report_full(&mut self) {
-        self.is_status_due |= match self.pool_status() {
-            Some(status) => !core::mem::replace(&mut status.is_full, true),
-            None => {
-                core::mem::replace(&mut self.status.standing, FollowerHealth::NoVolumes)
-                    == FollowerHealth::Ready
-            }
-        };
+        let was_full = self
+            .pool_status()
+            .map(|it| core::mem::replace(&mut it.is_full, true));
+        self.is_status_due |= was_full == Some(false);
     }
 
     /// Marks the replica as unusable until it is resynced. Queued flushes and metadata writes are dropped, since they
@@ -144,15 +133,13 @@ impl ReplicaState {
         let may_fail = entry.snapshot.is_some()
             || matches!(
                 entry.part,
-                RequestKind::Compare { .. } | RequestKind::Fetch { .. } | RequestKind::Lost { .. }
+                RequestKind::Compare { .. } | RequestKind::Fetch { .. }
             );
         if !succeeded && !may_fail || self.has_failed {
             self.is_status_due = true;
             return self.fail();
         }
         let (run, at) = (entry.run, entry.at);
-        // If a checksum is not in memory yet, the read is queued again. The disk accepts it once the checksum is
-        // loaded.
         match entry.part {
             RequestKind::Write { .. } | RequestKind::Update => {}
             RequestKind::Flush {
@@ -160,15 +147,11 @@ impl ReplicaState {
                 barrier_number,
             } => {
                 self.status.flushed = self.status.flushed.max(number);
-                if let Some((barrier_number, intents)) = barrier_number.zip(board.intents()) {
-                    intents.flushed(barrier_number);
+                if let Some(barrier_number) = barrier_number {
+                    board.barriers().flushed(barrier_number);
                     self.saving = Some(number);
                 }
             }
-            RequestKind::Lost { checksum } => match board.set_checksum(run, checksum) {
-                true => board.report(run, Damage::Found),
-                false => entry.disk = DiskState::Waits,
-            },
             RequestKind::Mark {
                 metadata,
                 counts,
@@ -187,12 +170,12 @@ impl ReplicaState {
                     true => has_wanted_version(board, entry),
                     false => Poll::Ready(true),
                 };
-                let damaged = damaged_blocks(board, run, at, succeeded);
-                let (Poll::Ready(is_wanted), Some(damaged)) = (is_wanted, damaged) else {
+                // The read is queued again if the version is not in memory yet.
+                let Poll::Ready(is_wanted) = is_wanted else {
                     entry.disk = DiskState::Waits;
                     return;
                 };
-                let is_sent = is_wanted && damaged == 0;
+                let is_sent = is_wanted && succeeded;
                 let read = board.memory(at, if is_sent { run.bytes() } else { 0 });
                 self.fetched = Vec::from_slice(read).ok().map(|bytes| (number, bytes));
             }
@@ -203,7 +186,7 @@ impl ReplicaState {
                 match rereads {
                     Some(rereads) => rereads.complete(succeeded),
                     // A resync may overwrite the whole segment.
-                    None if succeeded || self.is_resyncing || board.pool().is_none() => {}
+                    None if succeeded || self.is_resyncing => {}
                     None => *rereads = Some(Rereads::new(run.all_blocks())),
                 }
                 let Some(damaged) = rereads.map_or(Some(0), Rereads::damaged) else {
@@ -215,16 +198,6 @@ impl ReplicaState {
                     true => differing_blocks(board, key, run, at) | damaged,
                     false => run.all_blocks(),
                 };
-                // Only bytes on which both copies agree get new checksums. The rest gets them when it is written.
-                if !accept(board, run, at, run.all_blocks() & !differ) {
-                    *rereads = None;
-                    entry.disk = DiskState::Waits;
-                    return;
-                }
-                if differ != 0 && succeeded {
-                    let wrong = damaged_blocks(board, run, at, succeeded).unwrap_or(0);
-                    each_block(wrong).for_each(|it| board.report(run.block(it), Damage::Found));
-                }
                 // No more comparisons are in flight than results are kept, so the owner has seen the oldest one.
                 self.status.compared.rotate_right(1);
                 self.status.compared[0] = Differing {
@@ -247,10 +220,7 @@ fn has_wanted_version(board: &mut impl Board, fetch: &Entry<RequestKind>) -> Pol
         volume: fetch.run.volume,
         snapshot: fetch.snapshot,
     };
-    let Some(pool) = board.pool() else {
-        return Poll::Ready(false);
-    };
-    let own = pool.block_version(dataset, fetch.run.first);
+    let own = board.pool().block_version(dataset, fetch.run.first);
     own.map(|own| own.matches(&wanted))
 }
 
@@ -265,18 +235,4 @@ fn differing_blocks(board: &mut impl Board, key: &StreamKey, run: SectorRange, a
         differ |= u16::from(key.digest(block) != u64::from_le_bytes(*its)) << index;
     }
     differ
-}
-
-/// The blocks that were not read, or fail settled checksums. None: the checksums are not in memory yet.
-fn damaged_blocks(
-    board: &mut impl Board,
-    run: SectorRange,
-    at: usize,
-    is_read: bool,
-) -> Option<u16> {
-    match (is_read, is_settled(board, &run)) {
-        (false, _) => Some(run.all_blocks()),
-        (true, false) => Some(0),
-        (true, true) => verify_read(board, run, at).map(|it| it.wrong),
-    }
 }

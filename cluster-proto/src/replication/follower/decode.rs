@@ -7,9 +7,9 @@ use crate::ids::Incarnation;
 use crate::replication::pool::{Dataset, WHOLE_VOLUME};
 use crate::replication::pool_messages::{POOL_RECORD_SPACE, PoolRecord, PoolStatus, ResumePoint};
 use crate::replication::queue::{Action, Entry, SectorRange};
-use crate::replication::record::{EXTENDED, HEAD, Record};
+use crate::replication::record::{HEAD, Record};
 use crate::replication::status::{Extension, FollowerHealth};
-use crate::replication::{Board, Damage, PEERS, Position, RING};
+use crate::replication::{Board, Damage, Position, RING};
 use crate::wire::codec::{Malformed, whole};
 
 /// No chunk is taken while more of the ring buffer is in use. The rest is for the records that one chunk can release.
@@ -67,17 +67,13 @@ impl ReplicaState {
             let Record::Hello { incarnation, .. } = record else {
                 return Err(Malformed::Range);
             };
-            // Tracking of what the owner's disk may lack starts over with each stream.
-            board.changes().follow(self.owner);
-            let pool = board.pool().map(PoolStatus::new);
-            let intents = board
-                .intents()
-                .filter(|_| Record::extension(head) == EXTENDED);
-            self.extension = intents.map(|it| Extension {
-                barrier_number: it.barrier_number(),
+            board.barriers().take_changes();
+            self.extension = Some(Extension {
+                barrier_number: board.barriers().number(),
                 saved: 0,
-                pool,
+                pool: PoolStatus::new(board.pool()),
             });
+            self.is_status_due = true;
             return self.on_hello(incarnation, payload);
         }
         match record {
@@ -89,7 +85,7 @@ impl ReplicaState {
                 };
                 self.mark_incomplete()?;
                 self.push_action(run, run.bytes(), action, RequestKind::Write { received: 0 })?;
-                self.note_write(board, run, position);
+                self.note_write(board, position);
                 (self.is_partial, self.next_position) = (true, position);
                 self.fill(board, payload)
             }
@@ -107,13 +103,13 @@ impl ReplicaState {
                         barrier_number,
                     },
                 )?;
-                if let Some(barrier_number) = barrier_number {
-                    self.on_barrier(board, barrier_number);
+                if barriers {
+                    self.saving = None;
+                    board.barriers().begin();
                 }
                 if let Some(pool) = self.pool_status() {
                     pool.summary = None;
                 }
-                self.has_tail |= !self.is_resyncing;
                 self.position = position;
                 Ok(())
             }
@@ -126,12 +122,6 @@ impl ReplicaState {
                 let at = self.push(run, bytes, request)?.at;
                 let digests = board.memory(at + run.bytes(), payload.len());
                 digests.copy_from_slice(payload);
-                if self.is_resyncing {
-                    while self.tail.front() == Some(&run) {
-                        self.tail.pop_front();
-                    }
-                    self.report_tail();
-                }
                 Ok(())
             }
             Record::Fetch { number, run } => {
@@ -143,28 +133,17 @@ impl ReplicaState {
                 Ok(())
             }
             Record::Lost { run, checksum } => {
-                if board.pool().is_some() {
-                    self.mark_incomplete()?;
-                    self.push_action(run, 0, Action::Lose { checksum }, RequestKind::Update)?;
-                    board.report(run, Damage::Found);
-                } else {
-                    self.push(run, run.bytes(), RequestKind::Lost { checksum })?;
-                }
-                board.changes().note(&run);
+                self.mark_incomplete()?;
+                self.push_action(run, 0, Action::Lose { checksum }, RequestKind::Update)?;
+                board.report(run, Damage::Found);
+                board.barriers().note_change();
                 Ok(())
             }
-            Record::Settle { is_whole } => {
-                if let Some(intents) = board.intents() {
-                    intents.settle(is_whole);
-                }
-                Ok(())
-            }
-            Record::Mark => self.on_mark(whole(payload)?, board.pool().is_some()),
-            _ if board.pool().is_none() => Err(Malformed::Range),
+            Record::Mark => self.on_mark(whole(payload)?),
             Record::Discard { run, position } => {
                 self.mark_incomplete()?;
                 self.push_action(run, 0, Action::Discard, RequestKind::Update)?;
-                self.note_write(board, run, position);
+                self.note_write(board, position);
                 self.position = position.unwrap_or(self.position);
                 Ok(())
             }
@@ -193,9 +172,7 @@ impl ReplicaState {
                 let version = board.memory(entry.at + run.bytes(), payload.len());
                 version.copy_from_slice(payload);
                 let volume = run.volume;
-                let state = board
-                    .pool()
-                    .and_then(|it| it.state(Dataset { volume, snapshot }));
+                let state = board.pool().state(Dataset { volume, snapshot });
                 entry.snapshot = state.and(snapshot);
                 if snapshot.is_none() {
                     self.last_urgent = entry.number;
@@ -211,28 +188,17 @@ impl ReplicaState {
         }
     }
 
-    /// Records where the write or discard that was just queued changes the volumes.
-    fn note_write(&mut self, board: &mut impl Board, run: SectorRange, position: Option<Position>) {
-        board.changes().note(&run);
-        if let Some(intents) = board.intents() {
-            intents.expect_write(&run);
-        }
+    /// Notes the write or discard that was just queued.
+    fn note_write(&mut self, board: &mut impl Board, position: Option<Position>) {
+        board.barriers().note_write();
         if position.is_some() {
             self.last_urgent = self.queue.next_number() - 1;
         }
-        // A resyncing replica needs no tail: it joins the set only when all members have what it has.
         let Some(position) = position.filter(|_| !self.is_resyncing) else {
             return;
         };
         if let Some(entry) = self.queue.newest_mut().filter(|_| self.is_in_history) {
             entry.sequence = position.number;
-        }
-        // A longer discard is sent only while all members have pools, and those do not ask for the tail.
-        if run.is_segment() {
-            if self.tail.is_full() {
-                self.tail.pop_front();
-            }
-            self.tail.extend([run]);
         }
     }
 
@@ -319,17 +285,6 @@ impl ReplicaState {
         Ok(())
     }
 
-    /// A barrier begins, so the one before has ended on the disks of all members.
-    fn on_barrier(&mut self, board: &mut impl Board, barrier_number: u32) {
-        let ended = core::mem::replace(&mut self.last_barrier_number, barrier_number);
-        board.changes().on_barrier();
-        (0..PEERS).for_each(|at| board.changes().expect_barrier_number(at, ended));
-        self.saving = None;
-        if let Some(intents) = board.intents() {
-            intents.begin_barrier();
-        }
-    }
-
     fn on_hello(&mut self, incarnation: Incarnation, payload: &[u8]) -> Result<(), Malformed> {
         if incarnation != self.incarnation {
             return Err(Malformed::Range);
@@ -340,7 +295,7 @@ impl ReplicaState {
         if !fits {
             self.status.standing = FollowerHealth::NoVolumes;
             // The volumes may have no space to grow until a snapshot is deleted.
-            self.takes_only_prunes = its.len() == self.sizes.len() && self.pool_status().is_some();
+            self.takes_only_prunes = its.len() == self.sizes.len();
         }
         self.has_hello = true;
         Ok(())

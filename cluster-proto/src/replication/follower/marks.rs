@@ -1,6 +1,6 @@
 //! When a follower's disk records that its copy is incomplete.
 //!
-//! A resync begins with metadata that has no replica ID. A pool defers writing that until the resync first changes the
+//! A resync begins with metadata that has no replica ID. The follower defers writing that until the resync first changes the
 //! copy. Until then the copy is what it was before, and may be the only one left if the owner's disk fails.
 
 use super::state::{ReplicaState, RequestKind};
@@ -10,22 +10,15 @@ use crate::wire::codec::Malformed;
 
 impl ReplicaState {
     /// Handles the owner's `Mark` record.
-    pub(super) fn on_mark(
-        &mut self,
-        mut metadata: ReplicaMetadata,
-        has_pool: bool,
-    ) -> Result<(), Malformed> {
+    pub(super) fn on_mark(&mut self, mut metadata: ReplicaMetadata) -> Result<(), Malformed> {
         let was_resyncing = core::mem::replace(&mut self.is_resyncing, metadata.name == 0);
-        if was_resyncing {
-            self.tail.clear();
-        }
         self.deferred_mark = None;
         if self.is_resyncing {
             metadata.members = ReplicaMetadata::INCOMPLETE.members;
         } else {
             self.tasks.answer = None;
         }
-        if self.is_resyncing && !was_resyncing && has_pool && self.metadata.name != 0 {
+        if self.is_resyncing && !was_resyncing && self.metadata.name != 0 {
             self.deferred_mark = Some(metadata);
             self.status.marked = self.status.marked.saturating_add(1);
             self.is_status_due = true;

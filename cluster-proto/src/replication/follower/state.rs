@@ -1,14 +1,14 @@
 //! What a follower knows about its replica, and what a new stream resets.
 
-use heapless::{Deque, Vec};
+use heapless::Vec;
 
 use super::pool_tasks::PoolTasks;
 use super::rereads::Rereads;
-use crate::ids::{BoardId, Incarnation};
+use crate::ids::Incarnation;
 use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::replication::pool_messages::{DamagedBlock, PoolStatus};
-use crate::replication::queue::{DiskState, ENTRIES, RequestQueue, SectorRange};
-use crate::replication::status::{Extension, FollowerHealth, FollowerStatus, Tail};
+use crate::replication::queue::{DiskState, RequestQueue};
+use crate::replication::status::{Extension, FollowerHealth, FollowerStatus};
 use crate::replication::{BLOCK, Position, ReplicaMetadata};
 
 /// What a queued request does.
@@ -16,7 +16,7 @@ use crate::replication::{BLOCK, Position, ReplicaMetadata};
 pub(super) enum RequestKind {
     /// A write, of which `received` bytes have arrived.
     Write { received: usize },
-    /// A flush of all earlier requests. It has a barrier number if it starts a [barrier](crate::replication::changes).
+    /// A flush of all earlier requests. It has a barrier number if it starts a [barrier](crate::replication::barriers).
     Flush {
         number: u64,
         barrier_number: Option<u32>,
@@ -35,8 +35,6 @@ pub(super) enum RequestKind {
     /// A read of sectors that the owner needs for a repair. If it `has_version`, that follows the space for the sectors
     /// in the ring buffer.
     Fetch { number: u64, has_version: bool },
-    /// A block that is to get this checksum. It is read only to keep its place among the writes.
-    Lost { checksum: u32 },
     /// A change to a pool other than a write.
     Update,
 }
@@ -45,8 +43,6 @@ pub(super) enum RequestKind {
 pub(super) struct ReplicaState {
     pub queue: RequestQueue<RequestKind>,
     pub incarnation: Incarnation,
-    /// The board that sends the current stream.
-    pub owner: BoardId,
     /// The size of each volume, in sectors.
     pub sizes: Vec<u64, MAX_GUEST_VOLUMES>,
     pub has_hello: bool,
@@ -67,16 +63,11 @@ pub(super) struct ReplicaState {
     pub last_boundary: u64,
     /// The number of the newest entry that the guest may be waiting for.
     pub last_urgent: u64,
-    /// The most recent writes (see [`Tail`]), valid if `has_tail`. No owner has more writes in flight than this holds.
-    pub tail: Deque<SectorRange, ENTRIES>,
-    pub has_tail: bool,
     pub metadata: ReplicaMetadata,
     pub status: FollowerStatus,
-    /// The extension of the status, if the owner understands it.
+    /// The extension of the status, once the owner's `Hello` has come.
     pub extension: Option<Extension>,
-    /// The number of the last barrier that has begun in this stream.
-    pub last_barrier_number: u32,
-    /// The flush of the barrier whose checksums are being saved.
+    /// The flush of the barrier whose number is being stored.
     pub saving: Option<u64>,
     /// True if the status has changed, or the owner has asked for it.
     pub is_status_due: bool,
@@ -92,14 +83,12 @@ pub(super) struct ReplicaState {
 
 impl ReplicaState {
     pub(super) fn begin(&mut self) {
-        // An interrupted resync may have removed ranges from the tail without repairing them.
-        self.has_tail &= !self.is_resyncing;
         // The copy keeps its replica ID, so it must not claim the position of a flush that came during the resync.
         if self.deferred_mark.take().is_some() {
             self.position = Position::UNKNOWN;
         }
         (self.has_hello, self.is_resyncing, self.fetched) = (false, false, None);
-        (self.extension, self.last_barrier_number, self.saving) = (None, 0, None);
+        (self.extension, self.saving) = (None, None);
         self.takes_only_prunes = false;
         (self.is_in_history, self.tasks) = (false, PoolTasks::default());
         if core::mem::take(&mut self.is_partial)
@@ -123,7 +112,7 @@ impl ReplicaState {
                     *number = 0
                 }
                 RequestKind::Mark { counts, .. } => *counts = false,
-                RequestKind::Write { .. } | RequestKind::Lost { .. } | RequestKind::Update => {}
+                RequestKind::Write { .. } | RequestKind::Update => {}
             }
         }
         let standing = match self.has_failed {
@@ -131,20 +120,11 @@ impl ReplicaState {
             false => FollowerHealth::Ready,
         };
         self.status = FollowerStatus::new(standing, self.position, self.reported_metadata());
-        self.report_tail();
         self.is_status_due = true;
     }
 
-    /// The pool's part of the status, if there is a pool and the owner understands it.
+    /// The pool's part of the status, once the owner's `Hello` has come.
     pub(super) fn pool_status(&mut self) -> Option<&mut PoolStatus> {
-        self.extension.as_mut()?.pool.as_mut()
-    }
-
-    pub(super) fn report_tail(&mut self) {
-        self.status.tail = match self.tail.front() {
-            _ if !self.has_tail => Tail::Unknown,
-            Some(run) => Tail::Next(*run),
-            None => Tail::Empty,
-        };
+        Some(&mut self.extension.as_mut()?.pool)
     }
 }

@@ -6,14 +6,14 @@ use super::{Repair, Step};
 use crate::bulk::Chunk;
 use crate::ids::BoardId;
 use crate::replication::fault::Mutation;
+use crate::replication::fetch::Fetch;
 use crate::replication::owner::Owner;
 use crate::replication::peer::{Progress, Stream};
 use crate::replication::pool::Dataset;
-use crate::replication::read_repair::Fetch;
 use crate::replication::status::FollowerHealth;
 use crate::replication::summary::ReplicaSummary;
-use crate::replication::verification::{is_settled, is_void, verify};
-use crate::replication::{Board, Damage, NO_CHECKSUM};
+use crate::replication::verification::{is_void, verify};
+use crate::replication::{Board, Damage};
 
 /// How a replica is known to have the version of the block that the owner has lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,8 +22,8 @@ pub(super) enum Proof {
     InSync,
     /// It is sent the owner's [version](crate::replication::block_version), and answers only if its own matches.
     Version,
-    /// Extents record no versions, so the checksum and the [write intents](crate::replication::intents) decide.
-    Extents,
+    /// Neither copy has been written since its disk was converted to a pool, so they have no versions yet.
+    Unwritten,
     /// There is none. Its bytes repair nothing, but show whether they are worth keeping.
     None,
 }
@@ -34,9 +34,6 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let Some(fetch) = &self.fetch else {
             return self.ask_next_replica(repair, board);
         };
-        if !fetch.is_for_repair() {
-            return Poll::Pending;
-        }
         let (from, has_come) = fetch.progress();
         let stream = self.streams().find(|it| it.board == from);
         let standing = stream.and_then(|it| Some(it.status.as_ref()?.standing));
@@ -113,34 +110,28 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             .streams()
             .filter(|it| !repair.block.asked.has(it.board));
         let Some(stream) = unasked.max_by_key(|it| it.progress == Progress::InSync) else {
-            return self.give_up_block(repair, board);
+            self.give_up_block(repair, board);
+            return Poll::Ready(());
         };
-        // Its first status tells whether the replica is in a pool.
+        // Its first status tells how far the replica has come.
         if stream.status.is_none() {
             return Poll::Pending;
         }
         let (from, block) = (stream.board, repair.current().0);
-        let proof = self.proof_for(stream, repair, board.pool().is_some());
+        let proof = self.proof_for(stream, repair);
         let mut fetch = Fetch::for_repair(block, from, self.fetches + 1);
         let fault = self.queue.fault;
         let trusts_any =
             fault.is(Mutation::RepairFromAnyCopy) || fault.is(Mutation::RepairUnverified);
-        if let Some(pool) = board
-            .pool()
-            .filter(|_| proof == Proof::Version && !trusts_any)
-        {
+        if proof == Proof::Version && !trusts_any {
             let dataset = Dataset {
                 volume: block.volume,
                 snapshot: repair.snapshot,
             };
             fetch.snapshot = repair.snapshot;
-            fetch.version = Some(ready!(pool.block_version(dataset, block.first)));
+            fetch.version = Some(ready!(board.pool().block_version(dataset, block.first)));
         }
         repair.block.asked.set(from, true);
-        // Extents have no snapshots.
-        if proof == Proof::Extents && repair.snapshot.is_some() {
-            return Poll::Ready(());
-        }
         repair.block.proof = proof;
         self.fetches += 1;
         self.fetch = Some(fetch);
@@ -148,8 +139,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
     }
 
     /// The proof on which a repair from the replica at the end of `stream` has to rest.
-    fn proof_for(&self, stream: &Stream<R>, repair: &Repair, has_pool: bool) -> Proof {
-        // Members that have just been converted share no history yet, and still are as their extents were.
+    fn proof_for(&self, stream: &Stream<R>, repair: &Repair) -> Proof {
+        // Members that have just been converted share no history yet.
         let is_as_converted = self.summary_at_start == ReplicaSummary::default()
             && self.was_in_sync_at_start(stream.board)
             && !self.membership.was_forced
@@ -159,28 +150,22 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
         let lacks_write = self.queue.overlaps(&repair.current().0, |it| {
             it.number < repair.number && it.part.unsent_to.has(stream.board)
         });
-        if !has_pool || !stream.has_pool() {
-            Proof::Extents
-        } else if stream.progress == Progress::InSync && !lacks_write && repair.snapshot.is_none() {
+        if stream.progress == Progress::InSync && !lacks_write && repair.snapshot.is_none() {
             Proof::InSync
         } else if is_as_converted {
-            Proof::Extents
+            Proof::Unwritten
         } else {
             Proof::Version
         }
     }
 
     /// Decides whether the bytes that came from a replica are the right ones. If so, the entry has them.
-    fn judge(&mut self, repair: &mut Repair, from: BoardId, board: &mut impl Board) -> Poll<bool> {
+    fn judge(&mut self, repair: &Repair, from: BoardId, board: &mut impl Board) -> Poll<bool> {
         let (block, at) = repair.current();
-        let is_in_sync = self.in_sync().has(from);
         // Such a replica has every write that was flushed before this board started.
-        let is_recent = is_in_sync
+        let is_recent = self.in_sync().has(from)
             || self.was_in_sync_at_start(from)
             || self.queue.fault.is(Mutation::RepairFromAnyCopy);
-        let place = self.peer_index(from);
-        let is_untouched = place.is_some_and(|it| !board.changes().may_differ(it, &block));
-        let is_settled = is_settled(board, &block);
         let is_void = is_void(board, &block);
         let Some(theirs) = self.fetch.as_mut().map(Fetch::bytes) else {
             return Poll::Ready(false);
@@ -198,66 +183,27 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return Poll::Pending;
         };
         let is_unverified = self.queue.fault.is(Mutation::RepairUnverified);
-        let is_right = if repair.block.proof != Proof::Extents {
-            verified.wrong == 0 || is_void || is_unverified
-        } else if verified.right != 0 || is_unverified {
-            // A stale checksum is that of bytes which were overwritten since, and an old replica still has those.
-            // Beside a forced copy any other may be old, since a standalone board's writes leave no trace.
-            let may_be_newer =
-                self.membership.was_forced && repair.block.is_readable && !is_in_sync;
-            is_settled || is_recent && !may_be_newer
-        } else {
-            let is_refuted = verified.wrong != 0 && is_settled && !is_void;
-            let is_current = is_in_sync || is_recent && is_untouched;
-            (is_void || !repair.block.is_readable) && !is_refuted && is_current
-        };
+        let is_plausible = verified.wrong == 0 || is_void;
+        // Without versions, a block that has no checksum needs a replica that has missed nothing.
+        let is_proven = repair.block.proof != Proof::Unwritten || verified.right != 0 || is_recent;
+        let is_right = is_plausible && is_proven || is_unverified;
         if is_right {
             own.copy_from_slice(theirs);
-        } else if is_in_sync {
-            repair.block.agreeing.set(from, own == theirs);
-            repair.block.dissenting.set(from, own != theirs);
         }
         Poll::Ready(is_right)
     }
 
-    /// No replica has bytes that pass the checksum: either that is stale, or the block is lost.
-    fn give_up_block(&mut self, repair: &mut Repair, board: &mut impl Board) -> Poll<()> {
-        let (block, at) = repair.current();
-        let state = repair.block;
-        let is_agreed = !state.agreeing.is_empty() && state.dissenting.is_empty();
-        let fault = self.queue.fault;
-        let may_be_stale = match is_settled(board, &block) {
-            true => fault.is(Mutation::LoneCopyTrusted),
-            false => !fault.is(Mutation::StaleChecksumFails),
-        };
-        let is_readable =
-            state.is_readable || fault.is(Mutation::LoneCopyTrusted) && board.pool().is_some();
-        if is_readable && (is_agreed || may_be_stale) {
-            // Without its old checksum the block cannot be rolled back after the guest has seen it.
-            let is_noted = match is_agreed {
-                true => board.accept(block, at),
-                false => board.set_checksum(block, NO_CHECKSUM),
-            };
-            if !is_noted {
-                return Poll::Pending;
-            }
-            repair.finish_block();
-        } else {
-            // The comparison settles this checksum, which may describe what an old replica still holds.
-            let is_compared = self
-                .queue
-                .get_mut(repair.number)
-                .is_some_and(|it| it.part.is_comparing());
-            if is_compared && !is_settled(board, &block) && !board.set_checksum(block, NO_CHECKSUM)
-            {
-                return Poll::Pending;
-            }
-            if repair.snapshot.is_none() && !self.is_written_after(repair.number, &block) {
-                board.report(block, Damage::Found);
-            }
-            repair.found.is_unreadable |= !state.is_readable;
-            repair.found.lost |= repair.finish_block();
+    /// No replica has bytes that pass the checksum, so the block is lost.
+    fn give_up_block(&self, repair: &mut Repair, board: &mut impl Board) {
+        let (block, _) = repair.current();
+        let bit = repair.finish_block();
+        if self.queue.fault.is(Mutation::LoneCopyTrusted) {
+            return;
         }
-        Poll::Ready(())
+        if repair.snapshot.is_none() && !self.is_written_after(repair.number, &block) {
+            board.report(block, Damage::Found);
+        }
+        repair.found.is_unreadable = true;
+        repair.found.lost |= bit;
     }
 }

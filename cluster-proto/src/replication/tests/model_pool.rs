@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::task::Poll;
 
 use super::*;
+use crate::replication::barriers::Barriers;
 use crate::replication::block_version::BlockVersion;
-use crate::replication::intents::WriteIntents;
 use crate::replication::pool::{
     Dataset, DatasetState, Filter, PoolVolumes, SnapshotInfo, Stretch, Update,
 };
@@ -70,11 +70,8 @@ pub struct ModelPool {
     pub is_full: bool,
     /// Its completions are held back.
     pub is_stalled: bool,
-    /// It passes for a board with extents.
-    pub hides_pool: bool,
     memory: Vec<u8>,
-    changes: Changes<Vec<u64>>,
-    intents: WriteIntents,
+    barriers: Barriers,
     /// Whether each request has succeeded; `None` if the pool was full.
     ended: Vec<(Tag, Option<bool>)>,
 }
@@ -84,17 +81,13 @@ fn sectors(run: SectorRange) -> Range<u64> {
 }
 
 impl ModelPool {
-    fn new(card: Card) -> Self {
+    pub fn new(card: Card) -> Self {
         Self {
-            changes: Changes::new(Regions::of(&[card.volume.state.sectors]), |words| {
-                vec![0; words]
-            }),
             card,
             is_full: false,
             is_stalled: false,
-            hides_pool: false,
             memory: vec![0; RING],
-            intents: WriteIntents::for_pool([]),
+            barriers: Barriers::default(),
             ended: Vec::new(),
         }
     }
@@ -117,22 +110,15 @@ impl ModelPool {
     }
 
     fn take_ended(&mut self) -> Vec<(Tag, Option<bool>)> {
-        if self.intents.take_save_request() {
-            self.intents.checksums_written(true);
-            self.intents.begin_record();
-            self.intents.end_record(true);
+        if self.barriers.is_due() {
+            self.barriers.begin_record();
+            self.barriers.end_record(true);
         }
         self.ended.extract_if(.., |_| !self.is_stalled).collect()
     }
 }
 
 impl Board for ModelPool {
-    type Map = Vec<u64>;
-
-    fn changes(&mut self) -> &mut Changes<Vec<u64>> {
-        &mut self.changes
-    }
-
     fn memory(&mut self, at: usize, bytes: usize) -> &mut [u8] {
         &mut self.memory[at..][..bytes]
     }
@@ -168,12 +154,12 @@ impl Board for ModelPool {
         })
     }
 
-    fn intents(&mut self) -> Option<&mut WriteIntents> {
-        Some(&mut self.intents)
+    fn barriers(&mut self) -> &mut Barriers {
+        &mut self.barriers
     }
 
-    fn pool(&mut self) -> Option<&mut dyn PoolVolumes> {
-        if self.hides_pool { None } else { Some(self) }
+    fn pool(&mut self) -> &mut dyn PoolVolumes {
+        self
     }
 }
 
@@ -340,7 +326,7 @@ impl Cluster {
     }
 
     pub fn step(&mut self) {
-        static KEY: std::sync::LazyLock<StreamKey> = std::sync::LazyLock::new(|| Pair::new().key);
+        static KEY: std::sync::LazyLock<StreamKey> = std::sync::LazyLock::new(stream_key);
         self.now.0 += self.step_us;
         if let Some(change) = self.owner.proposed_change() {
             (self.set.generation, self.set.forced) = (change.to, false);
@@ -348,7 +334,7 @@ impl Cluster {
         }
         if self.owner.wants_link(OTHER) {
             let ring = vec![Chunk::EMPTY; 64];
-            self.follower.begin(OWN.board, ring.clone());
+            self.follower.begin(ring.clone());
             self.owner.connect(OTHER, (KEY.clone(), ring), self.now, 7);
             self.next_chunk = 0;
         }
@@ -448,11 +434,9 @@ impl Cluster {
         }
     }
 
-    /// Returns the number of sectors that the owner took.
-    pub fn discard(&mut self, run: SectorRange) -> u32 {
-        let taken = self.owner.discard(&mut self.own, run, 1);
+    pub fn discard(&mut self, run: SectorRange) {
+        self.owner.discard(&mut self.own, run, 1);
         assert_eq!(self.until(|it| it.owner.next_done()), (1, true));
-        taken
     }
 
     pub fn change(&mut self, change: &VolumeChange) -> Result<(), ChangeError> {

@@ -9,7 +9,7 @@ use crate::replication::lineage::Lineage;
 use crate::replication::owner::OwnerError;
 use crate::replication::pool::UNPROVEN_PREFIX;
 use crate::replication::queue::{Action, RequestQueue};
-use crate::replication::volume_change::{ChangeError, VolumeChange};
+use crate::replication::volume_change::VolumeChange;
 use crate::replication::{NO_CHECKSUM, SEGMENT};
 
 /// Two copies in sync, with data in 40 segments.
@@ -59,7 +59,7 @@ fn an_old_card_is_simply_behind_on_either_board() {
         cluster.write(1_000_000..1_000_003, 2);
         cluster.restart();
         cluster.resync();
-        assert_eq!(cluster.discard(run(0, 256)), 256);
+        cluster.discard(run(0, 256));
         match is_owners {
             true => cluster.own.card = old,
             false => cluster.its.card = old,
@@ -206,22 +206,6 @@ fn all_copies_grow_and_a_snapshot_keeps_its_size() {
     cluster.its.card.snapshots.clear();
     cluster.restart();
     cluster.resync();
-}
-
-#[test]
-fn a_copy_on_extents_gets_zeros_and_prevents_snapshots() {
-    let mut card = Card::new();
-    card.volume.state.sectors = 512;
-    let mut cluster = Cluster::boot(1, card.clone(), card);
-    cluster.its.hides_pool = true;
-    assert_eq!(compared_segments(&mut cluster), 4);
-    cluster.write(1..2, 1);
-    assert_eq!(cluster.discard(run(128, 256)), 128);
-    assert_eq!(
-        [&cluster.own, &cluster.its].map(|it| it.card.volume.blocks.get(&128)),
-        [None, Some(&0)]
-    );
-    assert_eq!(cluster.snapshot(1), Err(ChangeError::NeedsPool));
 }
 
 #[test]

@@ -132,6 +132,7 @@ impl TestBoard {
             usb: Box::new(usb.clone()),
             boot: BootDisk::of(usb.state().bootargs, None),
             package: package.as_ref(),
+            loader: None,
             hooks,
         };
         usb.reset();

@@ -116,7 +116,7 @@ fn a_members_console_cannot_overrule_the_cluster() {
 #[test]
 fn a_committed_command_outlives_a_power_cut_of_all_boards() {
     let mut cluster = Cluster::start_with(3, &[guest("web"), guest("db")], || {
-        Some(FakeDisk::formatted())
+        Some(FakeDisk::with_pool())
     });
     let outcome = cluster.submit(Operation::Want {
         guest: WEB,
@@ -135,7 +135,9 @@ fn a_committed_command_outlives_a_power_cut_of_all_boards() {
 fn a_guest_finds_its_writes_on_the_board_that_takes_over() {
     let guest = disk_guest("db", &[replicated("data")]);
     let drive = Drive::of(&guest, 0);
-    let mut cluster = Cluster::start_with(3, &[guest], || Some(FakeDisk::formatted()));
+    let mut cluster = Cluster::start_with(3, &[guest], || {
+        Some(FakeDisk::with_pool().with_volume("data", storage::Kind::Thin, 1))
+    });
     cluster.io(drive, Io::Write(7, vec![5; 1024])).unwrap();
     cluster.run_ms(2_000);
     cluster.io(drive, Io::Write(9, vec![5; 512])).unwrap();

@@ -71,12 +71,10 @@ fn variables_survive_a_reset_with_or_without_a_volume() {
 }
 
 #[test]
-fn variables_survive_a_power_cut_on_a_pool_and_on_extents() {
-    for disk in [pool, FakeDisk::formatted] {
-        at_every_step(&mut start(1, Some(local("data")), disk), |cluster| {
-            cluster.reboot(0)
-        });
-    }
+fn variables_survive_a_power_cut() {
+    at_every_step(&mut start(1, Some(local("data")), pool), |cluster| {
+        cluster.reboot(0)
+    });
 }
 
 #[test]

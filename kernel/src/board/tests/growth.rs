@@ -19,7 +19,7 @@ use crate::upgrade::tests::boot_card;
 pub const SMALL_SECTORS: u64 = MIN_DISK_BYTES / 512;
 const LARGE_SECTORS: u64 = 4 * SMALL_SECTORS;
 /// Where a card's volume partition starts.
-const START: u64 = 8192;
+pub const START: u64 = 8192;
 
 fn ask(cluster: &Cluster, board: usize) -> JobStatus {
     cluster.boards[board].machine.select();

@@ -569,3 +569,57 @@ fn a_board_that_boots_from_a_plain_stick_uses_its_card() {
         assert_eq!(BootDisk::of(bootargs, Some(loader)), expected);
     }
 }
+
+/// Copies of a disk with a pool, after a newer release has written its label or its superblocks.
+fn newer_copies(disk: &FakeDisk) -> [FakeDisk; 3] {
+    [
+        disk.image().with_newer_label(0),
+        disk.image().with_newer_label(1),
+        disk.image().with_newer_superblocks(),
+    ]
+}
+
+#[test]
+fn a_spare_disk_of_a_newer_release_is_neither_erased_nor_adopted() {
+    let mut lab = Lab::new(1);
+    for newer in newer_copies(&pool()) {
+        lab.ssd.replace_with(&newer);
+        for source in [PoolSource::Copy, PoolSource::Existing, PoolSource::Empty] {
+            assert_failed(&lab.prepare("usb1", source), "newer release");
+        }
+        assert!(lab.ssd.equals(&newer));
+    }
+}
+
+#[test]
+fn a_card_of_a_newer_release_is_neither_formatted_nor_redirected() {
+    let mut lab = Lab::new(1);
+    for newer in newer_copies(&pool()) {
+        lab.card.replace_with(&newer);
+        lab.cluster.reboot(0);
+        for name in ["card", "usb1"] {
+            assert_failed(&lab.prepare(name, PoolSource::Empty), "newer release");
+        }
+        assert!(lab.card.equals(&newer) && lab.ssd.equals(&blank_disk()));
+    }
+}
+
+#[test]
+fn a_boards_usb_disk_of_a_newer_release_is_left_alone() {
+    let mut lab = Lab::new(1);
+    let ssd = lab.ssd.clone();
+    lab.use_disk("usb1", PoolSource::Copy);
+    for copy in 0..2 {
+        let newer = ssd.image().with_newer_label(copy);
+        let before = newer.image();
+        lab.boot_with(&[&newer]);
+        assert!(lab.media().has_unreadable_disk() && lab.logged("newer release"));
+        assert_failed(&lab.prepare("usb1", PoolSource::Empty), "newer release");
+        assert!(newer.equals(&before));
+    }
+    // The card's other copies of its redirect are not written over a newer one.
+    let newer = lab.card.image().with_newer_label(1);
+    lab.card.replace_with(&newer);
+    lab.boot_with(&[&ssd]);
+    assert!(lab.media().has_unreadable_disk() && lab.card.equals(&newer));
+}

@@ -1,6 +1,7 @@
 //! Tests of whole boards, on the [rig](super::rig). A failed test prints the logs of all its boards.
 
 mod checks;
+mod conversion;
 mod dead_guests;
 mod failover;
 mod flash;

@@ -1,4 +1,4 @@
-//! Guests with replicated volumes, on pools, on extents, and on both.
+//! Guests with replicated volumes.
 
 mod checks;
 mod disk_recovery;
@@ -178,34 +178,21 @@ impl Lab {
 }
 
 #[test]
-fn unaligned_writes_survive_a_failover_and_a_resync_between_any_formats() {
-    for has_pool in [[true, true], [true, false], [false, true], [false, false]] {
-        let mut lab = Lab::replicated(|board| {
-            if has_pool[board % 2] {
-                pool()
-            } else {
-                FakeDisk::formatted()
-            }
-        });
-        let mut data = Vec::from_iter((0..MAX_BYTES).map(|at| (at / 512) as u8));
-        lab.cluster
-            .io(lab.drive, Io::Write(11, data.clone()))
-            .unwrap();
-        if has_pool[0] {
-            lab.cluster.io(lab.drive, Io::Discard(14, 300)).unwrap();
-            data[3 * 512..303 * 512].fill(0);
-        }
-        lab.cluster.boards[0].kill();
-        lab.write(0, 2);
-        lab.cluster.reboot(0);
-        lab.wait_for_members(&[0, 1]);
-        lab.cluster.boards[1].kill();
-        assert!(
-            lab.cluster.io(lab.drive, Io::Read(11, MAX_BYTES)) == Ok(data),
-            "{has_pool:?}"
-        );
-        lab.expect(0, 2);
-    }
+fn unaligned_writes_survive_a_failover_and_a_resync() {
+    let mut lab = Lab::replicated(|_| pool());
+    let mut data = Vec::from_iter((0..MAX_BYTES).map(|at| (at / 512) as u8));
+    lab.cluster
+        .io(lab.drive, Io::Write(11, data.clone()))
+        .unwrap();
+    lab.cluster.io(lab.drive, Io::Discard(14, 300)).unwrap();
+    data[3 * 512..303 * 512].fill(0);
+    lab.cluster.boards[0].kill();
+    lab.write(0, 2);
+    lab.cluster.reboot(0);
+    lab.wait_for_members(&[0, 1]);
+    lab.cluster.boards[1].kill();
+    assert!(lab.cluster.io(lab.drive, Io::Read(11, MAX_BYTES)) == Ok(data));
+    lab.expect(0, 2);
 }
 
 #[test]
@@ -230,7 +217,7 @@ fn snapshots_reach_all_copies_even_one_that_was_away() {
 }
 
 #[test]
-fn a_snapshot_includes_local_volumes_and_needs_pools() {
+fn a_snapshot_includes_local_volumes() {
     let mut lab = Lab::boot(&[replicated("data"), local("log")], |_| {
         pool().with_volume("log", Kind::Thin, 1)
     });
@@ -239,14 +226,6 @@ fn a_snapshot_includes_local_volumes_and_needs_pools() {
         ["data@one", "log@one"].map(|it| lab.first_byte(0, it)),
         [Some(1), Some(0)]
     );
-    let mut lab = Lab::replicated(|board| {
-        if board == 0 {
-            pool()
-        } else {
-            FakeDisk::formatted()
-        }
-    });
-    assert_eq!(lab.snapshot(1, "one"), Err(ChangeError::Failed));
 }
 
 #[test]
@@ -277,35 +256,33 @@ fn a_protected_guest_keeps_its_grown_volume_on_the_standby() {
 
 #[test]
 fn a_local_volume_follows_its_running_guest_to_another_board() {
-    for disk in [pool, FakeDisk::formatted] {
-        let mut lab = Lab::boot(&[local("data")], |_| disk());
-        let has_two = |it: &Cluster| {
-            it.state(0, |state| {
-                state.replicas(DB).is_some_and(|it| it.in_sync.len() == 2)
-            })
-        };
-        lab.under_load(
-            Operation::Replicate {
-                guest: DB,
-                to: BoardId(1),
-            },
-            has_two,
-        );
-        lab.under_load(
-            Operation::Migrate {
-                guest: DB,
-                to: Some(BoardId(1)),
-                downtime: None,
-            },
-            |it| it.owner("db") == Some(1),
-        );
-        lab.cluster.run_ms(100);
-        lab.under_load(Operation::Localize { guest: DB }, |it| {
-            it.boards[1].logged("on this board alone") == 1
-        });
-        lab.cluster.boards[0].kill();
-        lab.expect(0, 1);
-    }
+    let mut lab = Lab::boot(&[local("data")], |_| pool());
+    let has_two = |it: &Cluster| {
+        it.state(0, |state| {
+            state.replicas(DB).is_some_and(|it| it.in_sync.len() == 2)
+        })
+    };
+    lab.under_load(
+        Operation::Replicate {
+            guest: DB,
+            to: BoardId(1),
+        },
+        has_two,
+    );
+    lab.under_load(
+        Operation::Migrate {
+            guest: DB,
+            to: Some(BoardId(1)),
+            downtime: None,
+        },
+        |it| it.owner("db") == Some(1),
+    );
+    lab.cluster.run_ms(100);
+    lab.under_load(Operation::Localize { guest: DB }, |it| {
+        it.boards[1].logged("on this board alone") == 1
+    });
+    lab.cluster.boards[0].kill();
+    lab.expect(0, 1);
 }
 
 #[test]

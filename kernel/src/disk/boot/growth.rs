@@ -10,7 +10,7 @@ use el2_hyp::volume::{Extent, Sector};
 use storage::Pool;
 use storage::label::PoolLabel;
 
-use super::{BlockingIo, BootError};
+use super::{BlockingIo, BootError, Unopened};
 use crate::disk::{DiskDriver, pool_boot};
 use crate::pool::take_growth_request;
 use crate::{alert, info, random};
@@ -45,7 +45,7 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
         &mut self,
         mut found: FoundPool,
         must_grow: bool,
-    ) -> Result<Option<FoundPool>, BootError> {
+    ) -> Result<FoundPool, Unopened> {
         let is_requested = take_growth_request(&mut found.pool) || must_grow;
         let health = found.pool.health();
         // Opening the pool again would hide that it has dropped writes.
@@ -54,10 +54,10 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
             .filter(|it| pool_boot::fits_in_memory(it.label()))
             .filter(|_| health.failure.is_none() && !health.dropped_sync);
         let Some(growth) = growth else {
-            return Ok(Some(found));
+            return Ok(found);
         };
         if !pool_boot::grow_heap(growth.label()) || !self.enlarge_partition(&growth)? {
-            return Ok(Some(found));
+            return Ok(found);
         }
         let (partition, id) = (growth.partition(), u64::from_le_bytes(random::draw()));
         match self.with_device(partition, |it| growth.grow_pool(it, &mut found.pool, id))? {
@@ -70,7 +70,7 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
         drop(found);
         match self.find_label(partition)? {
             Some(label) => self.open_pool(partition, label),
-            None => Err(BootError::Unwritable),
+            None => Err(BootError::Unwritable.into()),
         }
     }
 
@@ -99,11 +99,6 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
         let is_settled =
             slots.is_none_or(|it| matches!(self.boot_choice(&it), Some(BootChoice::Usual(_))));
         is_settled.then_some(growth)
-    }
-
-    fn boot_choice(&mut self, slots: &BootSlots) -> Option<BootChoice> {
-        let at = slots.choice(&self.read_sector(slots.start.first())?)?;
-        BootChoice::read(&self.read_sector(at)?)
     }
 
     /// Returns false, with an alert, if the partition table cannot be written.

@@ -21,7 +21,6 @@ impl From<volume_change::ChangeError> for ChangeError {
     fn from(error: volume_change::ChangeError) -> Self {
         match error {
             volume_change::ChangeError::Busy => Self::Busy,
-            volume_change::ChangeError::NeedsPool => Self::Failed,
             volume_change::ChangeError::Full => Self::Full,
             volume_change::ChangeError::Failed => Self::Failed,
         }

@@ -105,13 +105,6 @@ impl<S: Store> ReplicaGroup<S> {
         view.writer().is_none() && self.view.as_ref().is_some_and(|it| it.writer().is_some())
     }
 
-    /// Returns false if the volumes are new to the cluster or forced, and so may have been written outside it.
-    pub fn is_established(&self) -> bool {
-        self.view
-            .as_ref()
-            .is_some_and(|it| !it.replicas.forced && it.replicas.generation != 0)
-    }
-
     /// Returns true if the group is winding down.
     pub fn is_retired(&self) -> bool {
         self.is_retired

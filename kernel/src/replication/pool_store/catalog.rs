@@ -1,15 +1,15 @@
 //! A replica's datasets in the pool's catalog. Each change here can be repeated after [`Error::Busy`].
 //!
-//! Replication's part of a dataset's metadata holds the [`ReplicaMetadata`] and the [`IntentRecord`] as on extents, and
-//! then the [`Lineage`] and the [`Tombstones`].
+//! Replication's part of a dataset's metadata holds the [`ReplicaMetadata`] and the [`BarrierRecord`], and then
+//! the [`Lineage`] and the [`Tombstones`].
 
 use alloc::vec::Vec;
 use core::ops::Range;
 
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::ReplicaMetadata;
+use cluster_proto::replication::barriers::BarrierRecord;
 use cluster_proto::replication::block_version::BlockVersion;
-use cluster_proto::replication::intents::IntentRecord;
 use cluster_proto::replication::lineage::Lineage;
 use cluster_proto::replication::pool::{Dataset, DatasetState, SnapshotInfo};
 use cluster_proto::replication::tombstones::Tombstones;
@@ -23,7 +23,7 @@ use storage::{
 
 use super::{ChangeError, Volume};
 
-const _: () = assert!(ReplicaMetadata::BYTES + IntentRecord::BYTES <= Lineage::OFFSET);
+const _: () = assert!(ReplicaMetadata::BYTES + BarrierRecord::BYTES <= Lineage::OFFSET);
 const _: () = assert!(Tombstones::OFFSET + Tombstones::BYTES <= REPLICATION_BYTES);
 
 /// The replica metadata in replication's part of a dataset's metadata; `None` if the volume has never been a replica.
@@ -63,8 +63,8 @@ pub fn block_version(
     })
 }
 
-pub fn intent_record(dataset: &DatasetInfo<'_>) -> Option<IntentRecord> {
-    IntentRecord::read(&dataset.metadata().replication[ReplicaMetadata::BYTES..])
+pub fn barrier_record(dataset: &DatasetInfo<'_>) -> BarrierRecord {
+    BarrierRecord::read(&dataset.metadata().replication[ReplicaMetadata::BYTES..])
 }
 
 pub fn sectors_of(dataset: &DatasetInfo<'_>) -> u64 {
@@ -208,7 +208,7 @@ pub fn set_metadata(
     pool: &mut Pool,
     volumes: &[DatasetId],
     metadata: &ReplicaMetadata,
-    record: &IntentRecord,
+    record: &BarrierRecord,
 ) -> Result<()> {
     let bytes = [metadata.to_bytes(), record.to_bytes()];
     for &volume in volumes {

@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use cluster_proto::replication::intents::IntentRecord;
+use cluster_proto::replication::barriers::BarrierRecord;
 use cluster_proto::replication::tombstones::Tombstones;
 use cluster_proto::replication::{ReplicaMetadata, Tag};
 use storage::DatasetId;
@@ -23,7 +23,7 @@ enum Task {
     Metadata {
         tag: Option<Tag>,
         metadata: ReplicaMetadata,
-        record: IntentRecord,
+        record: BarrierRecord,
     },
     Prune(Prune),
 }
@@ -66,7 +66,7 @@ impl<A: PoolAccess> PoolStore<A> {
 
     #[cold]
     pub(super) fn begin_metadata_write(&mut self, tag: Option<Tag>, metadata: ReplicaMetadata) {
-        let record = self.intents.begin_record();
+        let record = self.barriers.begin_record();
         self.begin(Task::Metadata {
             tag,
             metadata,
@@ -117,7 +117,7 @@ impl<A: PoolAccess> PoolStore<A> {
             }
             (Step::Ended { succeeded }, Task::Metadata { tag, metadata, .. }) => {
                 self.durable_change = None;
-                self.intents.end_record(succeeded);
+                self.barriers.end_record(succeeded);
                 if succeeded {
                     self.metadata = metadata;
                 }

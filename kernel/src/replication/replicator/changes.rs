@@ -12,7 +12,7 @@ use storage::dataset_info::Role;
 use storage::requests::BLOCK_SECTORS;
 
 use super::device::VolumeAddress;
-use super::{AnyStore, Replica, Replicator};
+use super::{Replica, Replicator};
 use crate::disk::DiskDriver;
 use crate::guests::{DeviceAddress, GuestHost};
 use crate::replication::store::{ChangeError, Store as _};
@@ -72,12 +72,11 @@ impl<D: DiskDriver> Replicator<D> {
             if is_deletion && replica.group.follower().is_some_and(|it| it.is_full()) {
                 return Poll::Ready(Ok(()));
             }
-            if let (AnyStore::Pool(store), Some(slot), Some(parts)) = (
-                replica.group.store_mut(),
-                replica.guest_slot,
-                self.parts.get(),
-            ) {
-                store.set_local_volumes(parts.pool.datasets_of(slot));
+            if let Some((slot, parts)) = replica.guest_slot.zip(self.parts.get()) {
+                replica
+                    .group
+                    .store_mut()
+                    .set_local_volumes(parts.pool.datasets_of(slot));
             }
             replica.group.change(request, &change)
         };
@@ -95,14 +94,6 @@ impl<D: DiskDriver> Replicator<D> {
         };
         self.find_volume(volume)
             .and_then(|it| self.with(it.group, is_owner))
-            == Some(true)
-    }
-
-    /// Returns true if this volume belongs to a replica whose guest has run since it was created or forced.
-    #[cold]
-    pub fn is_established(&self, volume: &str) -> bool {
-        self.find_volume(volume)
-            .and_then(|it| self.with(it.group, |replica| replica.group.is_established()))
             == Some(true)
     }
 

@@ -1,6 +1,6 @@
 //! Converts a running guest's volumes from local to replicated, or back.
 //!
-//! The guest's requests go either straight to the disk or through a group, and one path must be drained before the
+//! The guest's requests go either straight to the pool or through a group, and one path must be drained before the
 //! other is used. So the group reports no free slots for a moment, and the devices wait as they do for a full queue.
 //! [`in_flight`](Guest::in_flight) takes each device's lock, so it counts every request that was
 //! started before the path changed.
@@ -9,8 +9,9 @@ use cluster_proto::ids::Span;
 use el2_hyp::guest::Guest;
 use el2_hyp::host::Host;
 use el2_hyp::machine::VIRTIO_SLOTS;
+use storage::VolumeName;
 
-use super::{Replicator, Volume};
+use super::Replicator;
 use crate::disk::{DiskDriver, Holder, VolumeError};
 use crate::guests::DeviceAddress;
 use crate::info;
@@ -35,12 +36,12 @@ impl<D: DiskDriver> Replicator<D> {
     fn attach_locally(
         &self,
         guest: usize,
-        volumes: &[Volume],
+        volumes: &[VolumeName],
         pool: &BoardPool,
     ) -> Result<(), VolumeError> {
         for device in (0..VIRTIO_SLOTS as usize).map(|device| DeviceAddress { guest, device }) {
             if let Some(route) = self.route_of(device) {
-                pool.attach(device, volumes[usize::from(route.volume)].name.as_str())?;
+                pool.attach(device, volumes[usize::from(route.volume)].as_str())?;
             }
         }
         Ok(())
@@ -71,10 +72,9 @@ impl<D: DiskDriver> Replicator<D> {
             (Some(Conversion::ToLocal), Some(guest))
                 if in_flight == 0 && group.owner().is_some() && group.is_idle() =>
             {
-                if parts.pool.is_present()
-                    && self
-                        .attach_locally(guest.id, &replica.volumes, parts.pool)
-                        .is_err()
+                if self
+                    .attach_locally(guest.id, &replica.volumes, parts.pool)
+                    .is_err()
                 {
                     // Memory is short, so the guest waits for the next attempt.
                     return parts.pool.detach(guest.id);

@@ -60,7 +60,7 @@ impl<D: DiskDriver> Replicator<D> {
         self.routes[device.guest][device.device].store(route, Ordering::SeqCst);
     }
 
-    /// Sends all requests of a guest straight to the disk from now on.
+    /// Sends all requests of a guest straight to the pool from now on.
     pub(super) fn unroute(&self, guest: usize) {
         self.routes[guest]
             .iter()
@@ -69,12 +69,8 @@ impl<D: DiskDriver> Replicator<D> {
 
     #[cold]
     pub(super) fn find_volume(&self, name: &str) -> Option<VolumeAddress> {
-        let position = |replica: &mut Replica<D>| {
-            replica
-                .volumes
-                .iter()
-                .position(|it| it.name.as_str() == name)
-        };
+        let position =
+            |replica: &mut Replica<D>| replica.volumes.iter().position(|it| it.as_str() == name);
         self.existing().find_map(|group| {
             Some(VolumeAddress {
                 group,
@@ -93,11 +89,8 @@ impl<D: DiskDriver> Replicator<D> {
         let attach = |replica: &mut Replica<D>| {
             self.attach_guest(target.group, replica, device.guest)?;
             let volume = usize::from(target.volume);
-            Extent::new(
-                replica.volumes[volume].extent.first(),
-                replica.group.store().sizes()[volume],
-            )
-            .ok_or(VolumeError::Unknown)
+            Extent::new(Sector(0), replica.group.store().sizes()[volume])
+                .ok_or(VolumeError::Unknown)
         };
         let extent = self
             .with(target.group, attach)
@@ -143,8 +136,6 @@ impl<D: DiskDriver> Replicator<D> {
 }
 
 impl<D: DiskDriver> ReplicatedDevice<D> {
-    /// `first` counts from the start of the disk. It becomes an offset in the volume here, since each board keeps the
-    /// volume somewhere else.
     fn push(
         &mut self,
         tag: Tag,
@@ -161,18 +152,12 @@ impl<D: DiskDriver> ReplicatedDevice<D> {
         let VolumeAddress { group, volume } = self.target;
         let mut replica = self.replicator.replicas[group].lock();
         let replica = replica.as_mut().ok_or(Refused)?;
-        let start = replica
-            .volumes
-            .get(usize::from(volume))
-            .ok_or(Refused)?
-            .extent
-            .first();
         let range = match kind {
             RequestKind::Flush => SectorRange::NONE,
             _ if sectors == 0 => return Err(Refused),
             _ => SectorRange {
                 volume,
-                first: first.0.checked_sub(start.0).ok_or(Refused)?,
+                first: first.0,
                 sectors,
             },
         };

@@ -12,7 +12,7 @@ use cluster_proto::placement::{choose_live, pinned_by_volume};
 use cluster_proto::replication::PEERS;
 use cluster_proto::state::types::{Reason, Replicas};
 
-use super::{AnyStore, Conversion, Replica, Replicator};
+use super::{Conversion, Replica, Replicator};
 use crate::disk::DiskDriver;
 use crate::guests::DeviceAddress;
 use crate::limits::BoardAgent;
@@ -106,10 +106,7 @@ impl<D: DiskDriver> Replica<D> {
 
     /// Treats this copy as failed, so that the guest's requests go back to its devices. Returns false if it cannot.
     fn abandon_overdue_disk(&mut self) -> bool {
-        let AnyStore::Pool(store) = self.group.store_mut() else {
-            return false;
-        };
-        let has_disowned = store.disown_requests();
+        let has_disowned = self.group.store_mut().disown_requests();
         if has_disowned {
             self.group.abandon_disk();
         }

@@ -12,6 +12,7 @@ use cluster_proto::state::types::Reason;
 use el2_hyp::device::virtio::block::disk::DmaSegment;
 use el2_hyp::gate::Cleared;
 use el2_hyp::guest::Guest;
+use storage::VolumeName;
 
 use super::report;
 use crate::disk::DiskDriver;
@@ -21,7 +22,6 @@ use crate::random;
 use crate::replication::host::{GroupEvent, GroupHost, RequestId};
 use crate::replication::parts::ReplicaParts;
 use crate::replication::store::MAX_GUEST_REQUESTS;
-use crate::replication::volumes::Volume;
 
 /// The network addresses of the other replicas' boards, where they are known.
 pub type Endpoints = heapless::LinearMap<BoardId, Endpoint, PEERS>;
@@ -37,7 +37,7 @@ pub struct GuestCompletion {
 pub struct BoardHost<'a, D: 'static, B> {
     pub id: GuestId,
     pub guest: Option<&'a Guest>,
-    pub volumes: &'a [Volume],
+    pub volumes: &'a [VolumeName],
     pub parts: &'a ReplicaParts<D>,
     pub endpoints: &'a Endpoints,
     pub batch: &'a B,

@@ -12,7 +12,6 @@ use super::{NO_GROUP, RESCHEDULED, Replicator};
 use crate::disk::DiskDriver;
 use crate::net::NetHost;
 use crate::net::datagram::FrameBuffer;
-use crate::replication::any_store::AnyStore;
 use crate::replication::bits::each_bit;
 use crate::replication::parts::MAX_GROUPS;
 use crate::time::{self, Ticks, now_micros, ticks_at};
@@ -54,9 +53,9 @@ impl<D: DiskDriver> Replicator<D> {
     #[inline(never)]
     fn poll_groups(&self, host: &impl NetHost) {
         let mut woken = self.woken.take_all() & !RESCHEDULED;
-        let Some(parts) = self.parts.get() else {
+        if !self.parts.is_completed() {
             return self.due.store(Ticks::NEVER, Ordering::Relaxed);
-        };
+        }
         if woken & NO_GROUP != 0 {
             woken = woken & !NO_GROUP | self.busy.load(Ordering::Relaxed);
         }
@@ -82,12 +81,6 @@ impl<D: DiskDriver> Replicator<D> {
         }
         let due = ticks_at(poller.earliest).min(self.workers.check_at());
         self.due.store(due, Ordering::Relaxed);
-        if !parts.pool.is_present() {
-            if self.checksums.poll(now, parts.disk) {
-                self.request_poll();
-            }
-            parts.disk.start_submitted();
-        }
     }
 
     pub(super) fn poll_group(
@@ -132,9 +125,7 @@ impl<D: DiskDriver> Replicator<D> {
         }
         // A guest that has arrived has the sizes of its record.
         let has_arrived = replica.group.epoch() != epoch;
-        if let AnyStore::Pool(store) = replica.group.store_mut() {
-            replica.must_announce_sizes |= store.take_growth() || has_arrived;
-        }
+        replica.must_announce_sizes |= replica.group.store_mut().take_growth() || has_arrived;
         if replica.must_seal && replica.group.is_idle() {
             replica.must_seal = false;
             parts.pool.seal();

@@ -8,30 +8,23 @@ use cluster_proto::agent::KeeperStatus;
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::StreamSecret;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::replication::PEERS;
-use cluster_proto::replication::changes::Regions;
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::state::types::{self, VolumeKind};
 use el2_hyp::lock::Mutex;
-use el2_hyp::volume::{Extent, Sector};
 use storage::VolumeName;
-use storage::requests::BLOCK_SECTORS;
 
 use super::device::VolumeAddress;
 use super::evacuation::Evacuation;
 use super::repairs::PendingRepairs;
-use super::{
-    AnyStore, BoardExtents, Conversion, Endpoints, MAX_GROUPS, PoolStore, Replica, ReplicaParts,
-    Replicator, each_bit,
-};
+use super::{Conversion, Endpoints, MAX_GROUPS, PoolStore, Replica, ReplicaParts, Replicator};
 use crate::disk::{DiskDriver, Holder, VolumeError};
 use crate::guests::DeviceAddress;
 use crate::limits::{BoardAgent, BoardClusterState};
 use crate::net::datagram::BULK_PORT;
 use crate::replication::group::{FOLLOWER_HEAP_BYTES, OWNER_HEAP_BYTES, ReplicaGroup};
-use crate::replication::store::{Store as _, VolumeSizes};
+use crate::replication::store::Store as _;
 use crate::replication::view::{ClusterView, LocalBoard};
-use crate::replication::volumes::{GroupDisk, Volume};
+use crate::replication::volumes::GroupDisk;
 use crate::time::now_micros;
 use crate::{memory, warn};
 
@@ -45,8 +38,6 @@ pub struct Reconciler {
     reconciled: AtomicU64,
     /// The same for the state for which missing volumes were last reported, so that the warning comes once.
     warned: AtomicU64,
-    /// The heap that each group's dirty bitmaps take.
-    bitmap_bytes: [AtomicUsize; MAX_GROUPS],
     /// How much the heap has been grown for groups. It cannot shrink.
     heap_bytes: AtomicUsize,
     repairs: Mutex<Option<Box<PendingRepairs>>>,
@@ -59,7 +50,6 @@ impl Reconciler {
         Self {
             reconciled: AtomicU64::new(0),
             warned: AtomicU64::new(0),
-            bitmap_bytes: [const { AtomicUsize::new(0) }; _],
             heap_bytes: AtomicUsize::new(0),
             repairs: Mutex::new(None),
             has_disk_recovered: AtomicBool::new(false),
@@ -72,15 +62,12 @@ impl<D: DiskDriver> Replica<D> {
     fn close(self) {
         let mut store = self.group.into_store();
         store.release_ring();
-        match store {
-            AnyStore::Extents(store) => BoardExtents::close_store(store),
-            AnyStore::Pool(store) => _ = store.close(),
-        }
+        store.close();
     }
 
     /// Returns true if the group consists of exactly these volumes, in this order.
     fn has_names<'a>(&self, names: impl Iterator<Item = &'a str>) -> bool {
-        names.eq(self.volumes.iter().map(|it| it.name.as_str()))
+        names.eq(self.volumes.iter().map(VolumeName::as_str))
     }
 }
 
@@ -234,9 +221,9 @@ impl<D: DiskDriver> Replicator<D> {
         {
             return is_usable.then_some(()).ok_or(VolumeError::Taken);
         }
-        let parts = self.parts.get().ok_or(VolumeError::NoTable)?;
+        let parts = self.parts.get().ok_or(VolumeError::NoPool)?;
         if parts.pool.lock().is_some_and(|it| it.is_disk_lost()) {
-            return Err(VolumeError::NoTable);
+            return Err(VolumeError::NoPool);
         }
         let index = self.existing.load(Ordering::Relaxed).trailing_ones() as usize;
         if index >= MAX_GROUPS {
@@ -250,29 +237,20 @@ impl<D: DiskDriver> Replicator<D> {
         let mut volumes = Vec::new();
         for name in replicated_volumes(state, id) {
             let name = VolumeName::new(name).ok_or(VolumeError::Unknown)?;
-            match find_volume(parts, &name)? {
-                _ if parts.disk.holders().of(&name) != holder => return Err(VolumeError::Taken),
-                (_, true) => return Err(VolumeError::ReadOnly),
-                (extent, false) => volumes.push(Volume { name, extent }),
+            let is_read_only = is_read_only(parts, &name)?;
+            if parts.disk.holders().of(&name) != holder {
+                return Err(VolumeError::Taken);
             }
+            if is_read_only {
+                return Err(VolumeError::ReadOnly);
+            }
+            volumes.push(name);
         }
 
-        let sizes: VolumeSizes = volumes.iter().map(|it| it.extent.sectors()).collect();
-        let bitmap_bytes = (Regions::of(&sizes).words() * size_of::<u64>()).next_power_of_two();
-        self.reconciler.bitmap_bytes[index].store((1 + PEERS) * bitmap_bytes, Ordering::Relaxed);
         self.reserve_memory(1 << index, u64::from(guest.is_some()) << index)?;
-        let disk = GroupDisk::new(parts, &self.rings, index, volumes.clone());
-        let store = match parts.pool.is_present() {
-            true => {
-                let names: Vec<_> = replicated_volumes(state, id).collect();
-                AnyStore::Pool(PoolStore::open(disk, &names).ok_or(VolumeError::TooManyReplicas)?)
-            }
-            false => AnyStore::Extents(BoardExtents::open_store(
-                disk,
-                &self.checksums,
-                guest.is_some(),
-            )?),
-        };
+        let disk = GroupDisk::new(parts, &self.rings, volumes.clone());
+        let names: Vec<_> = replicated_volumes(state, id).collect();
+        let store = PoolStore::open(disk, &names).ok_or(VolumeError::TooManyReplicas)?;
         let mut replica = Box::new(Replica {
             group: ReplicaGroup::new(id, store, Fault::NONE),
             volumes: volumes.clone(),
@@ -296,24 +274,18 @@ impl<D: DiskDriver> Replicator<D> {
 
         match holder {
             Some(holder) => parts.disk.holders().transfer(holder, Holder::Group(index)),
-            None => volumes.iter().for_each(|it| {
-                parts
-                    .disk
-                    .holders()
-                    .add(it.name.clone(), Holder::Group(index))
-            }),
+            None => volumes
+                .iter()
+                .for_each(|it| parts.disk.holders().add(it.clone(), Holder::Group(index))),
         }
         *self.replicas[index].lock() = Some(replica);
         self.existing.fetch_or(1 << index, Ordering::Relaxed);
         self.group_of_guest[usize::from(id.0)].store(index as u8 + 1, Ordering::Relaxed);
         // The new group has no view of the cluster yet.
         self.reconciler.reconciled.store(0, Ordering::Relaxed);
-        for (volume, Volume { name, extent }) in (0..).zip(volumes) {
+        for (volume, name) in (0..).zip(volumes) {
             if let Some(guest) = guest
-                && let Some(device) = parts
-                    .pool
-                    .device_of(guest.id, &name)
-                    .or_else(|| guest.slot_of(extent).filter(|_| !parts.pool.is_present()))
+                && let Some(device) = parts.pool.device_of(guest.id, &name)
             {
                 self.route(
                     DeviceAddress {
@@ -335,15 +307,9 @@ impl<D: DiskDriver> Replicator<D> {
     pub(super) fn reserve_memory(&self, created: u64, attached: u64) -> Result<(), VolumeError> {
         let groups = self.existing.load(Ordering::Relaxed) | created;
         let attached = (self.attached.load(Ordering::Relaxed) | attached).count_ones() as usize;
-        let Reconciler {
-            bitmap_bytes,
-            heap_bytes,
-            ..
-        } = &self.reconciler;
-        let heap_of = |index: usize| {
-            GROUP_HEAP_BYTES + FOLLOWER_HEAP_BYTES + bitmap_bytes[index].load(Ordering::Relaxed)
-        };
-        let needed = each_bit(groups).map(heap_of).sum::<usize>() + attached * OWNER_HEAP_BYTES;
+        let heap_bytes = &self.reconciler.heap_bytes;
+        let needed = groups.count_ones() as usize * (GROUP_HEAP_BYTES + FOLLOWER_HEAP_BYTES)
+            + attached * OWNER_HEAP_BYTES;
         while heap_bytes.load(Ordering::Relaxed) < needed {
             memory::grow_heap(HEAP_STEP_BYTES).ok_or(VolumeError::Memory)?;
             heap_bytes.fetch_add(HEAP_STEP_BYTES, Ordering::Relaxed);
@@ -411,26 +377,17 @@ impl<D: DiskDriver> Replicator<D> {
     }
 }
 
-/// Returns a volume's sectors on a disk of either format, and whether it is read-only.
-fn find_volume(
+/// Whether a volume of the pool cannot be written.
+fn is_read_only(
     parts: &ReplicaParts<impl DiskDriver>,
     name: &VolumeName,
-) -> Result<(Extent, bool), VolumeError> {
-    let Some(queue) = parts.pool.lock() else {
-        return parts.disk.find(name);
-    };
+) -> Result<bool, VolumeError> {
+    let queue = parts.pool.lock().ok_or(VolumeError::NoPool)?;
     let dataset = queue
         .pool()
         .find(name.as_str())
         .ok_or(VolumeError::Unknown)?;
-    let extent = Extent::new(
-        Sector(0),
-        u64::from(dataset.properties.blocks) * BLOCK_SECTORS,
-    );
-    Ok((
-        extent.ok_or(VolumeError::Unknown)?,
-        dataset.metadata().is_read_only || parts.disk.is_read_only(),
-    ))
+    Ok(dataset.metadata().is_read_only || parts.disk.is_read_only())
 }
 
 /// Gives a group its view, or winds it down. Returns false if that has to be repeated. Sets `may_repair` if the group

@@ -5,11 +5,11 @@ use cluster_proto::replication::ResyncStats;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::owner::OwnerError;
 use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
+use storage::VolumeName;
 
 use super::{Replica, Replicator};
 use crate::console::RemoteLog;
 use crate::disk::DiskDriver;
-use crate::replication::volumes::Volume;
 use crate::system::AlertKind;
 use crate::time::now_micros;
 use crate::{alert, info, warn};
@@ -119,9 +119,9 @@ pub fn diverged_copy(guest: GuestId, board: BoardId) {
 }
 
 /// Tells the operator whether the resync of these `volumes` `waits` for space to keep them as a snapshot.
-pub fn waiting_resync(log: &RemoteLog, volumes: &[Volume], waits: bool) {
+pub fn waiting_resync(log: &RemoteLog, volumes: &[VolumeName], waits: bool) {
     match volumes.first().filter(|_| waits) {
-        Some(Volume { name, .. }) => log.raise(
+        Some(name) => log.raise(
             AlertKind::ResyncWaits,
             format_args!(
                 "volume {} may have writes that its guest lacks, so its resync waits for space to keep it as a \

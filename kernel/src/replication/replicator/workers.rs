@@ -101,8 +101,7 @@ impl Workers {
 }
 
 impl<D: DiskDriver> Replicator<D> {
-    /// Makes the other cores workers. Call it before there is a group, and only on a board with a pool: the checksums
-    /// of extents belong to the housekeeping core.
+    /// Makes the other cores workers. Call it before there is a group.
     pub fn spread_over_cores(&self) {
         let count = (cores::online() - 1).min(MAX_WORKERS);
         self.workers.count.store(count as u8, Ordering::Relaxed);

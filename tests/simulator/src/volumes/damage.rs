@@ -7,7 +7,6 @@ use cluster_proto::replication::queue::SectorRange;
 
 use super::checksums::{BLOCK_SECTORS, BlockId, blocks_of};
 pub use super::disk::Decay;
-use super::disk::Disk as _;
 use super::node::Node;
 use super::world::{GUEST, World};
 use crate::violation::{Violation, violation};
@@ -28,22 +27,8 @@ impl World {
 
     /// Damages one in `of` of the blocks of a board's disk.
     pub(super) fn damage(&mut self, at: usize, how: Decay, of: u64) {
-        // Extents promise nothing for the last seconds' writes, whichever disk has yet to get their checksums.
-        let spared: Vec<_> = self
-            .boards
-            .iter()
-            .filter_map(Node::extents)
-            .flat_map(|it| it.recent_blocks())
-            .collect();
-        self.boards[at].disk().decay(how, of, &spared);
+        self.boards[at].disk().decay(how, of);
         self.boards[at].disk().drive().has_decayed = true;
-        // On extents, bytes on which all copies agree count as verified.
-        for other in (0..self.boards.len()).filter(|other| *other != at) {
-            if let Some((one, other)) = self.boards[at].extents().zip(self.boards[other].extents())
-            {
-                self.guest.unguarded.extend(one.damaged_like(other));
-            }
-        }
         self.is_damaged = true;
     }
 
@@ -65,9 +50,6 @@ impl World {
         let blocks = inner.map(|it| (usize::from(range.volume), it / BLOCK_SECTORS));
         if self.expects_repair && self.newest().in_sync(GUEST).len() < 2 {
             self.beyond_repair.extend(blocks);
-        } else if self.is_only_pool_damaged() {
-            // The pool has no checksum for the result, so extents can repair it only while they stay in sync.
-            self.unprovable.extend(blocks);
         }
         let is_on_damaged_disk =
             (self.owner()).is_some_and(|at| self.boards[at].disk().drive().has_decayed);
@@ -80,32 +62,15 @@ impl World {
     pub(super) fn note_power_cut(&mut self, at: usize) {
         if self.expects_repair {
             let mut blocks = Vec::from_iter(self.guest.unflushed());
-            // The only pool may fall back to a damaged version that the extents have overwritten. They cannot prove
-            // their own version, which may be torn, or keep it in a snapshot.
-            if self.is_only_pool_damaged() {
-                self.beyond_repair.extend(&blocks);
-                self.beyond_repair.extend(&self.unprovable);
-            }
-            blocks.extend(
-                self.boards[at]
-                    .pool()
-                    .into_iter()
-                    .flat_map(|it| it.rewritten_last()),
-            );
+            blocks.extend(self.boards[at].disk().rewritten_last());
             self.note_unshared_writes(blocks);
         }
-    }
-
-    fn is_only_pool_damaged(&mut self) -> bool {
-        let mut pools = self.boards.iter_mut().filter_map(Node::pool);
-        pools.next().is_some_and(|it| it.drive().has_decayed) && pools.next().is_none()
     }
 
     /// Another copy may lack writes to these blocks. Pools record a write by chunk, so that copy cannot prove that it
     /// has the version of any other block there.
     fn note_unshared_writes(&mut self, blocks: impl IntoIterator<Item = BlockId>) {
-        let pools = self.boards.iter_mut().filter_map(Node::pool).count();
-        if self.expects_repair && pools > 1 {
+        if self.expects_repair {
             for (volume, block) in blocks {
                 let first = block - block % BLOCKS;
                 self.unprovable
@@ -116,7 +81,7 @@ impl World {
 
     /// A block whose version no copy can prove may stay lost, but only if a board has kept it in a snapshot of its own.
     fn note_kept_blocks(&mut self) {
-        for pool in self.boards.iter_mut().filter_map(Node::pool) {
+        for pool in self.boards.iter_mut().map(Node::disk) {
             // The operator's snapshots have small IDs.
             for contents in pool.snapshots().split_off(&u32::MAX.into()).values() {
                 let intact = contents.sectors().filter(|it| it.2.is_some());

@@ -1,4 +1,4 @@
-//! What the world can do to a board's disk of either format, and what it can see there.
+//! What the world can do to a board's disk, and what it can see there.
 //!
 //! Every sector of a volume is filled with one number.
 
@@ -6,7 +6,6 @@ use cluster_proto::ids::Micros;
 
 use super::checksums::{BLOCK_SECTORS, BlockId};
 use crate::dice::Dice;
-use crate::violation::Violation;
 
 /// The requests that a disk takes at once.
 pub const QUEUE_DEPTH: usize = 16;
@@ -42,10 +41,6 @@ pub struct Drive {
     pub has_failed_to_store: bool,
     /// Some of its blocks were damaged on purpose.
     pub has_decayed: bool,
-    /// Damaged blocks that have lost their checksums in one of the ways that the limits allow.
-    pub unguarded: Vec<BlockId>,
-    /// What the replication has done that no disk allows.
-    pub violation: Option<Violation>,
 }
 
 impl Drive {
@@ -60,8 +55,6 @@ impl Drive {
             has_failed_a_transfer: false,
             has_failed_to_store: false,
             has_decayed: false,
-            unguarded: Vec::new(),
-            violation: None,
         }
     }
 }
@@ -97,24 +90,6 @@ impl Contents {
             })
         })
     }
-}
-
-/// A disk that answers in any order, forgets part of what was not flushed, may fail, and may be damaged.
-pub trait Disk {
-    /// Its timing and errors.
-    fn drive(&mut self) -> &mut Drive;
-    /// When its next request ends.
-    fn due(&self) -> Option<Micros>;
-    /// What the volumes hold now.
-    fn contents(&mut self) -> Contents;
-    /// Cuts the power. Any part of what was unflushed or in flight may survive.
-    fn lose_power(&mut self);
-    /// Copies what is durable.
-    fn take_image(&mut self);
-    /// Makes the disk go back to that copy at its next loss of power.
-    fn restore_image_later(&mut self);
-    /// Damages one in `of` of the blocks whose checksums are durable, other than the `spared` ones.
-    fn decay(&mut self, how: Decay, of: u64, spared: &[BlockId]);
 }
 
 /// The number that a sector is filled with.

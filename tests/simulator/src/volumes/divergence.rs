@@ -8,7 +8,7 @@ use crate::violation::{Violation, violation};
 impl World {
     /// Stops the guest in order to force a copy. Returns false if the operator is busy.
     pub(super) fn request_force(&mut self, at: usize) -> bool {
-        let is_possible = self.operator.is_idle() && self.has_only_pools();
+        let is_possible = self.operator.is_idle();
         if is_possible {
             self.operator.force = Some(at);
             self.submit(Operation::Restart { guest: GUEST });
@@ -31,8 +31,10 @@ impl World {
         // An ended group has to be replaced. The disk is flushed, so that the guest starts with what it holds now.
         let disk = board.take_disk();
         board.insert_disk(disk);
-        let pool = board.pool().expect("all boards have pools");
-        pool.run_job(|_, _| Ok(())).expect("it does nothing");
+        board
+            .disk()
+            .run_job(|_, _| Ok(()))
+            .expect("it does nothing");
         let (id, contents) = (board.id, board.disk().contents());
         if board.metadata().name == 0 {
             return Ok(());

@@ -48,7 +48,7 @@ pub struct Guest {
     token: u32,
     /// The last token before its last start.
     started_after: u32,
-    /// Blocks about which nothing is promised any more: they were damaged, and have lost their checksums.
+    /// Blocks about which nothing is promised any more: a rollback has restored them from a damaged snapshot.
     pub unguarded: BTreeSet<BlockId>,
     /// The number of writes that have succeeded.
     pub acknowledged: u64,

@@ -4,8 +4,8 @@
 //!
 //! - [`world`] has the time, the network and the cluster state. [`leader`] decides where the guest runs, and
 //!   `keepers` who resyncs its replicas while it does not.
-//! - [`node`] is a board. It runs the kernel's replica group and stores on a [`disk`]: a pool ([`pool_disk`], on a
-//!   [`medium`]), or extents ([`extent_disk`], with its [`checksums`]).
+//! - [`node`] is a board. It runs the kernel's replica group on a pool ([`pool_disk`], with its [`checksums`]),
+//!   which lies on a [`medium`] with the timing and errors of a [`disk`].
 //! - `workload` makes the guest's requests, and [`guest`] remembers what it was told.
 //! - [`operator`] moves copies, `snapshots` changes volumes, and [`damage`] rots disks. [`scenes`] combines those.
 //! - `divergence` forces an older copy, and checks that the newer data outlives its resync.
@@ -16,7 +16,6 @@ pub mod checksums;
 pub mod damage;
 pub mod disk;
 mod divergence;
-pub mod extent_disk;
 mod fixture;
 pub mod guest;
 mod keepers;
@@ -35,7 +34,6 @@ use cluster_proto::ids::Micros;
 use cluster_proto::replication::fault::{Fault, Mutation};
 use cluster_proto::state::types::Operation;
 
-use crate::dice::Dice;
 use crate::stats::Stats;
 use crate::violation::{Violation, violation};
 use damage::Decay;
@@ -45,56 +43,11 @@ use world::{GUEST, HEALTHY, WITHOUT, World};
 /// What goes wrong, and how many microseconds after what went wrong before.
 pub type Strikes = Vec<(u64, Strike)>;
 
-/// The formats of the boards' disks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Formats {
-    /// All have extents.
-    Extents,
-    /// All have pools.
-    Pools,
-    /// Only this one has extents.
-    ExtentsOn(u8),
-    /// Only this one has a pool.
-    PoolOn(u8),
-}
-
-impl Formats {
-    /// Pools for half of the runs, and a quarter each for extents and a mixture.
-    pub fn any(dice: &mut Dice, copies: u8) -> Self {
-        let at = dice.below(copies.into()) as u8;
-        match dice.below(8) {
-            0 => Self::ExtentsOn(at),
-            1 => Self::PoolOn(at),
-            2 | 3 => Self::Extents,
-            _ => Self::Pools,
-        }
-    }
-
-    /// The deliberate fault of a board. In a mixture only pools make it, so that a violation is theirs.
-    fn fault_on(self, board: u8, fault: Fault) -> Fault {
-        match self == Self::Extents || self.has_pool(board) {
-            true => fault,
-            false => Fault::NONE,
-        }
-    }
-
-    fn has_pool(self, board: u8) -> bool {
-        match self {
-            Self::Extents => false,
-            Self::Pools => true,
-            Self::ExtentsOn(at) => at != board,
-            Self::PoolOn(at) => at == board,
-        }
-    }
-}
-
 /// A run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     /// How many boards have the volumes.
     pub copies: u8,
-    /// What their disks have.
-    pub formats: Formats,
     /// The guest turns to its volumes in one of so many steps. One that always does keeps the order full.
     pub idle_ratio: u64,
     /// What goes wrong.
@@ -246,12 +199,6 @@ impl World {
         let keepers = self.keepers();
         let keeping = self.boards.iter_mut().filter(|it| keepers.has(it.id));
         keeping.map(|it| it.disk().contents()).collect()
-    }
-
-    fn set_full(&mut self, at: usize, is_full: bool) {
-        if let Some(pool) = self.boards[at].pool() {
-            pool.set_full(is_full);
-        }
     }
 
     /// The disk of a board works again. A board on which it has failed is started anew.
@@ -420,7 +367,7 @@ impl World {
                 "swap"
             }
             Strike::Full(at, is_full) => {
-                self.set_full(at, is_full);
+                self.boards[at].disk().set_full(is_full);
                 "ballast"
             }
             Strike::Snapshot if self.request_snapshot() => "change",
@@ -471,7 +418,7 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         world.boards[at].disk().drive().slowness = 500;
         world.repair(at);
         world.boot(at);
-        world.set_full(at, false);
+        world.boards[at].disk().set_full(false);
     }
     (world.is_idle, world.is_healed) = (false, true);
     if world.is_stopped() {
@@ -483,7 +430,6 @@ fn both_phases(world: &mut World, plan: &Plan) -> Result<(), Violation> {
         world.check_volumes()?;
         settle(world)?;
     }
-    // Without damage, a resync has to leave no stale checksum behind.
     if world.expects_repair || !world.has_seen_damage() {
         let all = world.contents();
         let has_good_copy =

@@ -8,18 +8,17 @@ use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Epoch, Era, Incarnation, Micros};
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::replication::queue::SectorRange;
-use cluster_proto::replication::{Board as _, ReplicaMetadata, SECTOR};
+use cluster_proto::replication::{ReplicaMetadata, SECTOR};
 use cluster_proto::state::types::{Phase, Reason};
 use el2_hyp::addr::Pa;
 use el2_hyp::device::virtio::block::disk::{DmaSegment, Tag};
 use el2_hyp::gate::{Cleared, Gate};
 use kernel::replication::{
-    AnyStore, ClusterView, ExtentStore, GroupEvent, GroupHost, GuestRequest, LocalBoard, PoolStore,
-    ReplicaGroup, RequestId, RequestKind, Store as _,
+    ClusterView, GroupEvent, GroupHost, GuestRequest, LocalBoard, PoolStore, ReplicaGroup,
+    RequestId, RequestKind, Store as _,
 };
 
-use super::disk::{Disk, GARBAGE, fill, number};
-use super::extent_disk::ExtentDisk;
+use super::disk::{GARBAGE, fill, number};
 use super::fixture::{Agreed, GUEST, NAMES};
 use super::pool_disk::PoolDisk;
 use crate::dice::Dice;
@@ -29,20 +28,10 @@ static SECRET: LazyLock<StreamSecret> = LazyLock::new(|| StreamSecret::new(&[7; 
 /// These streams are in the clear.
 static NO_SESSIONS: Keyring = Keyring::new();
 
-/// A disk that no group is using.
-pub type ClosedDisk = AnyStore<ExtentDisk, PoolDisk>;
-type Group = ReplicaGroup<AnyStore<ExtentStore<ExtentDisk>, PoolStore<PoolDisk>>>;
+type Group = ReplicaGroup<PoolStore<PoolDisk>>;
 
 /// Frames, each with the board that it is for.
 pub type Frames = Vec<(BoardId, Vec<u8>)>;
-
-/// An empty disk with volumes of so many sectors.
-pub fn new_disk(has_pool: bool, sizes: &[u64], seed: u64) -> ClosedDisk {
-    match has_pool {
-        true => AnyStore::Pool(PoolDisk::new(sizes, seed)),
-        false => AnyStore::Extents(ExtentDisk::new(sizes, seed)),
-    }
-}
 
 /// The guest on one board in one epoch.
 #[derive(Clone, Copy)]
@@ -190,7 +179,7 @@ pub struct Node {
 
 impl Node {
     /// One that has just been switched on for the first time.
-    pub fn new(id: BoardId, disk: ClosedDisk, seed: u64, fault: Fault) -> Self {
+    pub fn new(id: BoardId, disk: PoolDisk, seed: u64, fault: Fault) -> Self {
         let mut node = Self {
             id,
             incarnation: Incarnation(seed | 1),
@@ -217,21 +206,17 @@ impl Node {
     }
 
     /// Drops the group, with all that it has in memory.
-    pub fn take_disk(&mut self) -> ClosedDisk {
-        match self.group.take().expect("it has a disk").into_store() {
-            AnyStore::Extents(store) => AnyStore::Extents(store.close()),
-            AnyStore::Pool(store) => AnyStore::Pool(store.close()),
-        }
+    pub fn take_disk(&mut self) -> PoolDisk {
+        self.group
+            .take()
+            .expect("it has a disk")
+            .into_store()
+            .close()
     }
 
     /// Creates a new group on a disk.
-    pub fn insert_disk(&mut self, disk: ClosedDisk) {
-        let store = match disk {
-            AnyStore::Extents(disk) => AnyStore::Extents(ExtentStore::open(disk)),
-            AnyStore::Pool(disk) => {
-                AnyStore::Pool(PoolStore::open(disk, &NAMES).expect("the volumes exist"))
-            }
-        };
+    pub fn insert_disk(&mut self, disk: PoolDisk) {
+        let store = PoolStore::open(disk, &NAMES).expect("the volumes exist");
         (self.group, self.reconciled) = (
             Some(Box::new(ReplicaGroup::new(GUEST, store, self.fault))),
             None,
@@ -254,52 +239,24 @@ impl Node {
     }
 
     /// Its disk.
-    pub fn disk(&mut self) -> &mut dyn Disk {
-        match self.group_mut().store_mut() {
-            AnyStore::Extents(store) => store.access_mut(),
-            AnyStore::Pool(store) => store.access(),
-        }
-    }
-
-    /// Its disk, if that has extents.
-    pub fn extents(&self) -> Option<&ExtentDisk> {
-        match self.group().store() {
-            AnyStore::Extents(store) => Some(store.access()),
-            AnyStore::Pool(_) => None,
-        }
-    }
-
-    /// Its disk, if that has a pool.
-    pub fn pool(&mut self) -> Option<&mut PoolDisk> {
-        match self.group_mut().store_mut() {
-            AnyStore::Extents(_) => None,
-            AnyStore::Pool(store) => Some(store.access()),
-        }
+    pub fn disk(&mut self) -> &mut PoolDisk {
+        self.group_mut().store_mut().access()
     }
 
     /// What its disk says about the replica.
     pub fn metadata(&self) -> ReplicaMetadata {
-        match self.group().store() {
-            AnyStore::Extents(store) => store.access().durable_metadata(),
-            AnyStore::Pool(store) => store.metadata(),
-        }
+        self.group().store().metadata()
     }
 
     /// Whether that is being written.
     pub fn is_writing_metadata(&self) -> bool {
-        match self.group().store() {
-            AnyStore::Extents(store) => store.is_writing_metadata(),
-            AnyStore::Pool(store) => store.is_writing_metadata(),
-        }
+        self.group().store().is_writing_metadata()
     }
 
     /// It loses its power, with all that is in its memory.
     pub fn lose_power(&mut self) {
         let mut disk = self.take_disk();
-        match &mut disk {
-            AnyStore::Extents(disk) => disk.lose_power(),
-            AnyStore::Pool(disk) => disk.lose_power(),
-        }
+        disk.lose_power();
         self.insert_disk(disk);
         self.disk().drive().has_failed_to_store = false;
         self.host.read_buffers.clear();
@@ -315,10 +272,7 @@ impl Node {
 
     /// Whether its disk has failed a write since it was switched on.
     pub fn has_failed(&mut self) -> bool {
-        self.group().has_disk_failed()
-            || self
-                .pool()
-                .is_some_and(|it| it.pool().health().failure.is_some())
+        self.group().has_disk_failed() || self.disk().pool().health().failure.is_some()
     }
 
     /// Takes a frame.
@@ -383,19 +337,8 @@ impl Node {
 
     fn poll_disk(&mut self, now: Micros) {
         self.disk().drive().clock = now;
-        let must_wake = match self.pool() {
-            Some(disk) => disk.poll() && !self.group().is_idle(),
-            None => self.disk().due().is_some_and(|due| due <= now),
-        };
-        if must_wake {
+        if self.disk().poll() && !self.group().is_idle() {
             self.wake_group();
-        }
-        if let Some(AnyStore::Extents(store)) = self.group.as_mut().map(|it| it.store_mut()) {
-            store.access_mut().intents = store.intents().cloned();
-            let mut deliver = |buffer, data: &[u8]| self.host.copy_to_guest(&[buffer], 0, data);
-            while let Some((name, succeeded)) = store.access_mut().next_completion(&mut deliver) {
-                store.complete(name.io, name.id, succeeded);
-            }
         }
     }
 

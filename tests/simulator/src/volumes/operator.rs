@@ -4,7 +4,8 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::state::types::Operation;
 
-use super::node::{ClosedDisk, Node, new_disk};
+use super::node::Node;
+use super::pool_disk::PoolDisk;
 use super::world::{GUEST, World};
 use crate::violation::violation;
 
@@ -75,7 +76,7 @@ impl World {
         if is_done {
             self.kill(at);
             let seed = self.dice.roll();
-            self.boards[at] = Node::new(new, self.new_disk(at), seed, self.newest().fault);
+            self.boards[at] = Node::new(new, self.new_disk(), seed, self.newest().fault);
             self.boards[at].sees = self.states.len() - 1;
             self.fence_gone(id);
         }
@@ -93,16 +94,12 @@ impl World {
     pub fn replace(&mut self, at: usize) {
         self.kill(at);
         self.proposals.clear();
-        let disk = self.new_disk(at);
+        let disk = self.new_disk();
         self.boards[at].insert_disk(disk);
     }
 
-    /// An empty disk in the format that this board has.
-    fn new_disk(&mut self, at: usize) -> ClosedDisk {
-        new_disk(
-            self.boards[at].extents().is_none(),
-            &self.largest_sizes(),
-            self.dice.roll(),
-        )
+    /// An empty disk.
+    fn new_disk(&mut self) -> PoolDisk {
+        PoolDisk::new(&self.largest_sizes(), self.dice.roll())
     }
 }

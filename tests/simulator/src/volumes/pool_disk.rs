@@ -14,7 +14,7 @@ use storage::requests::{
 use storage::{DatasetId, Device, DiskError, Error, Extent, Geometry, Kind, Pool, Queue};
 
 use super::checksums::{BLOCK_SECTORS, BlockId, checksum_of_bytes};
-use super::disk::{Contents, Decay, Disk, Drive, GARBAGE, QUEUE_DEPTH, is_uniform, number};
+use super::disk::{Contents, Decay, Drive, GARBAGE, QUEUE_DEPTH, is_uniform, number};
 use super::fixture::NAMES;
 use super::medium::{Image, MEDIUM_BYTES, Medium};
 
@@ -286,18 +286,19 @@ impl PoolDisk {
         }
         all
     }
-}
 
-impl Disk for PoolDisk {
-    fn drive(&mut self) -> &mut Drive {
+    /// Its timing and errors.
+    pub fn drive(&mut self) -> &mut Drive {
         &mut self.drive
     }
 
-    fn due(&self) -> Option<Micros> {
+    /// When its next request ends.
+    pub fn due(&self) -> Option<Micros> {
         self.in_flight.iter().map(|it| it.due).min()
     }
 
-    fn contents(&mut self) -> Contents {
+    /// What the volumes hold now.
+    pub fn contents(&mut self) -> Contents {
         Contents(
             NAMES
                 .map(|name| self.read_dataset(self.volume(name)))
@@ -305,7 +306,8 @@ impl Disk for PoolDisk {
         )
     }
 
-    fn lose_power(&mut self) {
+    /// Cuts the power. Any part of what was unflushed or in flight may survive.
+    pub fn lose_power(&mut self) {
         for InFlight { command, .. } in std::mem::take(&mut self.in_flight) {
             if command.kind == CommandKind::Write && self.drive.dice.below(2) == 0 {
                 self.medium
@@ -325,15 +327,18 @@ impl Disk for PoolDisk {
         (self.queue, self.observer) = open(&mut self.medium);
     }
 
-    fn take_image(&mut self) {
+    /// Copies what is durable.
+    pub fn take_image(&mut self) {
         self.image = Some(self.medium.durable.clone());
     }
 
-    fn restore_image_later(&mut self) {
+    /// Makes the disk go back to that copy at its next loss of power.
+    pub fn restore_image_later(&mut self) {
         self.restores_image = true;
     }
 
-    fn decay(&mut self, how: Decay, of: u64, spared: &[BlockId]) {
+    /// Damages one in `of` of the volumes' blocks.
+    pub fn decay(&mut self, how: Decay, of: u64) {
         // Damage to a write that is not sealed would pass for a torn write.
         self.finish_all();
         if self
@@ -342,7 +347,7 @@ impl Disk for PoolDisk {
         {
             return;
         }
-        for (volume, name) in NAMES.iter().enumerate() {
+        for name in NAMES {
             let dataset = self.volume(name);
             for block in 0..self
                 .pool()
@@ -350,7 +355,6 @@ impl Disk for PoolDisk {
                 .map_or(0, |it| it.properties.blocks)
             {
                 if self.drive.dice.below(of) == 0
-                    && !spared.contains(&(volume, block as usize))
                     && let Ok(Extent::Data(read)) =
                         self.run_job(|pool, io| pool.begin_read(io, dataset, block..block + 1))
                 {

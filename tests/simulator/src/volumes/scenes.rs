@@ -4,7 +4,7 @@
 use cluster_proto::ids::Span;
 use cluster_proto::state::types::ReplicaRules;
 
-use super::{Formats, Plan, Strike, Strikes};
+use super::{Plan, Strike, Strikes};
 use crate::dice::Dice;
 
 /// How long an owner waits for a board that is not heard.
@@ -119,7 +119,7 @@ pub fn silent_destination(dice: &mut Dice) -> Strikes {
 
 /// A board is lost while its slow disk flushes what it got before it was in step, or soon after.
 #[must_use]
-pub fn slow_flush(dice: &mut Dice) -> Strikes {
+fn slow_flush(dice: &mut Dice) -> Strikes {
     let at = dice.pick(2);
     vec![
         (1, Strike::Slow(at, 200_000)),
@@ -150,22 +150,6 @@ pub fn unheard(dice: &mut Dice) -> Strikes {
         (dice.below(20_000), Strike::Kill(at)),
         (dice.below(200_000), Strike::Boot(at)),
         (1, Strike::Cut(at, false)),
-    ]
-}
-
-/// The first writes after a rest, which has emptied the bitmaps, do not reach the `deaf` board. The owner is lost, and
-/// the guest leaves those sectors alone until the copies have been resynced.
-#[must_use]
-pub fn unheard_after_rest(dice: &mut Dice, deaf: usize) -> Strikes {
-    vec![
-        (1, Strike::Idle(true)),
-        (12_000_000, Strike::Deaf(deaf, true)),
-        (1, Strike::Idle(false)),
-        (10_000 + dice.below(20_000), Strike::Kill(0)),
-        (1, Strike::Idle(true)),
-        (1, Strike::Deaf(deaf, false)),
-        (1_000_000, Strike::Boot(0)),
-        (2_000_000, Strike::Idle(false)),
     ]
 }
 
@@ -453,22 +437,21 @@ pub fn design(seed: u64) -> Plan {
         strikes.push((pause, strike));
     }
     let idle_ratio = IDLE_RATIOS[dice.pick(IDLE_RATIOS.len())];
-    let formats = Formats::any(&mut dice, copies);
-    if formats != Formats::Extents {
-        for _ in 0..dice.below(POOL_STRIKES) {
-            let strike = (dice.below(100_000), any_pool_strike(&mut dice, copies));
-            // The scene's own timing is left alone.
-            let at = if dice.below(4) == 0 {
-                0
-            } else {
-                strikes.len() - dice.pick(count as usize)
-            };
-            strikes.insert(at, strike);
-        }
+    // The seeds that tests pin depend on the number of rolls.
+    dice.roll();
+    dice.roll();
+    for _ in 0..dice.below(POOL_STRIKES) {
+        let strike = (dice.below(100_000), any_pool_strike(&mut dice, copies));
+        // The scene's own timing is left alone.
+        let at = if dice.below(4) == 0 {
+            0
+        } else {
+            strikes.len() - dice.pick(count as usize)
+        };
+        strikes.insert(at, strike);
     }
     Plan {
         copies,
-        formats,
         idle_ratio,
         strikes,
     }

@@ -8,7 +8,7 @@ use cluster_proto::replication::queue::SectorRange;
 use cluster_proto::replication::volume_change::VolumeChange;
 use cluster_proto::service::jobs::{NewSnapshot, ReplicaRank};
 use cluster_proto::state::types::{Operation, Phase};
-use kernel::replication::{AnyStore, Store as _};
+use kernel::replication::Store as _;
 use kernel::volumes::{RollbackTarget, take_snapshot};
 
 use super::disk::Contents;
@@ -128,28 +128,19 @@ impl World {
 
     pub(super) fn request_growth(&mut self, volume: u8, by: u64) -> bool {
         self.operator.has_grown = true;
-        // The job that grows extents is not simulated.
-        self.has_only_pools()
-            && self.request(VolumeChange::Grow {
-                volume,
-                sectors: self.guest.size(volume) + by,
-            })
+        self.request(VolumeChange::Grow {
+            volume,
+            sectors: self.guest.size(volume) + by,
+        })
     }
 
     pub(super) fn request_rollback(&mut self) -> bool {
-        let Some(id) = self
-            .any_snapshot()
-            .filter(|_| self.operator.is_idle() && self.has_only_pools())
-        else {
+        let Some(id) = self.any_snapshot().filter(|_| self.operator.is_idle()) else {
             return false;
         };
         self.operator.rollback = Some(id);
         self.submit(Operation::Restart { guest: GUEST });
         true
-    }
-
-    pub(super) fn has_only_pools(&self) -> bool {
-        self.boards.iter().all(|it| it.extents().is_none())
     }
 
     /// Follows up on what the operator waits for.
@@ -254,12 +245,10 @@ impl World {
             time: info.time,
         };
         let volumes = NAMES.map(|it| it.try_into().expect("short"));
-        if let AnyStore::Pool(disk) = &mut disk {
-            disk.run_job(|pool, _| {
-                take_snapshot(pool, &volumes, &kept, Some(RollbackTarget { id, rank }))
-            })
-            .expect("a working pool can always roll back");
-        }
+        disk.run_job(|pool, _| {
+            take_snapshot(pool, &volumes, &kept, Some(RollbackTarget { id, rank }))
+        })
+        .expect("a working pool can always roll back");
         self.boards[at].insert_disk(disk);
         self.submit(Operation::Force {
             guest: GUEST,
@@ -291,9 +280,7 @@ impl World {
                 continue;
             }
             let mut disk = board.take_disk();
-            if let AnyStore::Pool(disk) = &mut disk {
-                disk.grow(&sizes);
-            }
+            disk.grow(&sizes);
             board.insert_disk(disk);
         }
     }
@@ -315,10 +302,7 @@ impl World {
         &mut self,
         at: usize,
     ) -> Result<BTreeMap<u64, Contents>, Violation> {
-        let mut snapshots = self.boards[at]
-            .pool()
-            .map(|it| it.snapshots())
-            .unwrap_or_default();
+        let mut snapshots = self.boards[at].disk().snapshots();
         for (id, contents) in &snapshots {
             if !self.has_seen_damage()
                 && let Some(block) = contents.first_bad(|_| true)
@@ -365,8 +349,7 @@ impl World {
             let Operator { taken, deleted, .. } = &self.operator;
             let is_right = taken.iter().all(|it| found.contains_key(it))
                 && !deleted.iter().any(|it| found.contains_key(it));
-            // An owner on extents passes no snapshots on.
-            if !is_right && self.has_only_pools() && self.keepers().has(self.boards[at].id) {
+            if !is_right && self.keepers().has(self.boards[at].id) {
                 let detail = format!(
                     "board {at} has {:?}; taken {taken:?}, deleted {deleted:?}",
                     found.keys()

@@ -116,7 +116,7 @@ impl World {
     fn lineages(&mut self) -> String {
         let mut lines = Vec::new();
         for (at, board) in self.boards.iter_mut().enumerate() {
-            let Some(disk) = board.pool() else { continue };
+            let disk = board.disk();
             for volume in NAMES.iter().filter_map(|it| disk.pool().find(it)) {
                 let lineage = Lineage::read(&volume.metadata().replication[Lineage::OFFSET..]);
                 lines.push(format!("board {at} at {}: {lineage:?}", volume.position));
@@ -269,8 +269,7 @@ impl World {
             ..near
         };
         let at = self.dice.pick(self.boards.len());
-        let board = &mut self.boards[at];
-        if board.pool().is_some() && board.wake_group().repair_block(block, None) {
+        if self.boards[at].wake_group().repair_block(block, None) {
             self.stats.see("mended");
         }
     }

@@ -18,7 +18,8 @@ use super::checksums::BlockId;
 use super::fixture::NAMES;
 pub use super::fixture::{Agreed, GUEST, SIZES};
 use super::guest::Guest;
-use super::node::{Frames, Node, new_disk};
+use super::node::{Frames, Node};
+use super::pool_disk::PoolDisk;
 use super::snapshots::Operator;
 use crate::dice::Dice;
 use crate::stats::Stats;
@@ -136,12 +137,7 @@ impl World {
             boards: (0..plan.copies)
                 .map(|at| {
                     let seed = seed ^ (u64::from(at) + 1) << 32;
-                    Node::new(
-                        BoardId(at),
-                        new_disk(plan.formats.has_pool(at), &SIZES, seed),
-                        seed,
-                        plan.formats.fault_on(at, fault),
-                    )
+                    Node::new(BoardId(at), PoolDisk::new(&SIZES, seed), seed, fault)
                 })
                 .collect(),
             frames: Vec::new(),
@@ -320,9 +316,6 @@ impl World {
     /// A board loses its power, and what it has sent and nobody has.
     pub fn kill(&mut self, at: usize) {
         self.boards[at].lose_power();
-        self.guest
-            .unguarded
-            .extend(self.boards[at].disk().drive().unguarded.drain(..));
         if let Err(violation) = self.check_snapshots_of(at) {
             self.violation = Err(violation);
         }
@@ -454,10 +447,7 @@ impl World {
             board.sees += self.dice.pick(newest - board.sees + 1);
         }
         let output = board.poll(self.now, &self.states[board.sees]);
-        let drive = board.disk().drive();
-        self.guest.unguarded.extend(drive.unguarded.drain(..));
-        self.is_damaged |= drive.has_failed_a_transfer;
-        drive.violation.take().map_or(Ok(()), Err)?;
+        self.is_damaged |= board.disk().drive().has_failed_a_transfer;
         output
             .events
             .iter()

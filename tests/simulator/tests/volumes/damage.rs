@@ -5,7 +5,7 @@ use cluster_proto::replication::fault::Mutation;
 use simulator::dice::Dice;
 use simulator::volumes::damage::Decay;
 use simulator::volumes::scenes::{design, reform_after_rollback};
-use simulator::volumes::{Formats, Plan, Strike, Strikes, run, run_plan};
+use simulator::volumes::{Plan, Strike, Strikes, run, run_plan};
 
 use crate::sample::{campaign, seed};
 
@@ -15,7 +15,7 @@ const SEEDS: (u64, u64) = (8, 300);
 const FAULT_SEEDS: u64 = 300;
 /// Microseconds in which the guest writes a good deal, and in which a resync ends.
 const BUSY: u64 = 600_000;
-/// Microseconds without a write after which all checksums are durable and all write intents cleared.
+/// Microseconds without a write after which the last barrier has ended.
 const QUIET: u64 = 6_500_000;
 
 type Scene = fn(&mut Dice, usize) -> Strikes;
@@ -27,39 +27,20 @@ fn plan(seed: u64, scene: Scene) -> Plan {
         copies: copies as u8,
         idle_ratio: [4, 16][dice.pick(2)],
         strikes: scene(&mut dice, copies),
-        formats: Formats::any(&mut dice, copies as u8),
     }
 }
 
 fn holds(scene: Scene) {
-    holds_for(|seed| plan(seed, scene));
-}
-
-fn holds_on_pools(scene: Scene) {
-    holds_for(|seed| Plan {
-        formats: Formats::Pools,
-        ..plan(seed, scene)
-    });
-}
-
-fn holds_for(plan: impl Fn(u64) -> Plan) {
     let first = seed();
     for seed in first..first + campaign(SEEDS.0, SEEDS.1) {
-        let failure = run_plan(seed, plan(seed)).1;
+        let failure = run_plan(seed, plan(seed, scene)).1;
         assert!(failure.is_none(), "{failure:#?}");
     }
 }
 
 fn is_seen(mutation: Mutation, scene: Scene) {
-    is_seen_on(Formats::Extents, mutation, scene);
-}
-
-fn is_seen_on(formats: Formats, mutation: Mutation, scene: Scene) {
     let seen = (1..FAULT_SEEDS).find_map(|seed| {
-        let plan = Plan {
-            formats,
-            ..plan(seed, scene)
-        };
+        let plan = plan(seed, scene);
         let violation = run(seed, &plan, Some(mutation)).1.err()?;
         (violation.property != "wholeness").then(|| {
             let faultless = run(seed, &plan, None).1;
@@ -67,8 +48,8 @@ fn is_seen_on(formats: Formats, mutation: Mutation, scene: Scene) {
             (seed, violation)
         })
     });
-    println!("on {formats:?}, {mutation:?}: {seen:?}");
-    assert!(seen.is_some(), "on {formats:?}, {mutation:?} was not seen");
+    println!("{mutation:?}: {seen:?}");
+    assert!(seen.is_some(), "{mutation:?} was not seen");
 }
 
 fn any_decay(dice: &mut Dice) -> Decay {
@@ -134,7 +115,7 @@ fn damage_of_the_only_copy(dice: &mut Dice, copies: usize) -> Strikes {
     strikes
 }
 
-/// A board goes on alone and loses its power under load. Its checksums are stale, and describe what the others hold.
+/// A board goes on alone and loses its power under load.
 fn outage_of_the_only_copy(dice: &mut Dice, copies: usize) -> Strikes {
     let only = dice.pick(copies);
     let others = (0..copies).filter(|at| *at != only);
@@ -236,8 +217,7 @@ fn swapped_disks(dice: &mut Dice, copies: usize) -> Strikes {
     strikes
 }
 
-/// The disk of a dropped member comes back in the board of one that stayed. It holds what the stale checksums of the
-/// third board describe.
+/// The disk of a dropped member comes back in the board of one that stayed.
 fn stale_disk_in_a_members_board(dice: &mut Dice, copies: usize) -> Strikes {
     if copies == 2 {
         return swapped_disks(dice, copies);
@@ -281,26 +261,26 @@ fn damage_of_the_owner_under_load(dice: &mut Dice, _: usize) -> Strikes {
 
 #[test]
 fn a_check_under_load_keeps_the_good_copy_of_a_lost_block() {
-    holds_on_pools(damage_of_the_owner_under_load);
+    holds(damage_of_the_owner_under_load);
 }
 
 #[test]
 fn an_old_version_with_the_same_checksum_repairs_nothing() {
     let scene: Scene = |dice, copies| colliding(damage_beside_old_copies(dice, copies));
-    holds_on_pools(scene);
-    is_seen_on(Formats::Pools, Mutation::RepairFromAnyCopy, scene);
-    is_seen_on(Formats::Pools, Mutation::LostBlockKept, scene);
+    holds(scene);
+    is_seen(Mutation::RepairFromAnyCopy, scene);
+    is_seen(Mutation::LostBlockKept, scene);
 }
 
 #[test]
 fn colliding_versions_never_reach_the_guest_whatever_else_happens() {
-    holds_on_pools(|dice, copies| colliding(damage_among_anything(dice, copies)));
+    holds(|dice, copies| colliding(damage_among_anything(dice, copies)));
 }
 
 #[test]
 fn colliding_versions_are_repaired_from_a_copy_in_sync() {
-    holds_on_pools(|dice, copies| colliding(damage_and_outage_at_rest(dice, copies)));
-    holds_on_pools(|dice, copies| colliding(damage_of_the_owner_under_load(dice, copies)));
+    holds(|dice, copies| colliding(damage_and_outage_at_rest(dice, copies)));
+    holds(|dice, copies| colliding(damage_of_the_owner_under_load(dice, copies)));
 }
 
 #[test]
@@ -308,28 +288,19 @@ fn a_check_covers_a_copy_that_has_just_joined() {
     const SEED: u64 = 436_882_278;
     let failure = run_plan(SEED, plan(SEED, damage_and_outage)).1;
     assert!(failure.is_none(), "{failure:#?}");
-    holds_on_pools(damage_of_a_returning_copy);
-    is_seen_on(
-        Formats::Pools,
-        Mutation::CheckSkipsJoiningCopy,
-        damage_of_a_returning_copy,
-    );
+    holds(damage_of_a_returning_copy);
+    is_seen(Mutation::CheckSkipsJoiningCopy, damage_of_a_returning_copy);
 }
 
 #[test]
 fn an_old_copy_does_not_replace_a_lost_block() {
-    holds_on_pools(lost_blocks_beside_an_old_copy);
-    is_seen_on(
-        Formats::Pools,
-        Mutation::RepairFromAnyCopy,
-        lost_blocks_beside_an_old_copy,
-    );
+    holds(lost_blocks_beside_an_old_copy);
+    is_seen(Mutation::RepairFromAnyCopy, lost_blocks_beside_an_old_copy);
 }
 
 #[test]
 fn damage_is_repaired_after_an_outage() {
     holds(damage_and_outage);
-    is_seen(Mutation::ResyncUnverified, damage_and_outage);
 }
 
 #[test]
@@ -342,25 +313,13 @@ fn a_damaged_block_that_is_partly_written_without_its_good_copy_stays_an_error()
 /// In this seed's plan the guest overwrites unreadable blocks of its board's pool, and all boards lose their power.
 const OVERWRITTEN_DAMAGE: u64 = 951_705_806;
 
-fn overwritten_damage_on_pools() -> Plan {
-    Plan {
-        formats: Formats::Pools,
-        ..plan(OVERWRITTEN_DAMAGE, damage_and_outage)
-    }
-}
-
-#[test]
-fn a_damaged_block_whose_overwrite_extents_cannot_prove_stays_an_error() {
-    // The overwrite is torn with the first seed, and partial with the others.
-    for seed in [OVERWRITTEN_DAMAGE, 92, 154] {
-        let failure = run_plan(seed, plan(OVERWRITTEN_DAMAGE, damage_and_outage)).1;
-        assert!(failure.is_none(), "{failure:#?}");
-    }
+fn overwritten_damage() -> Plan {
+    plan(OVERWRITTEN_DAMAGE, damage_and_outage)
 }
 
 #[test]
 fn an_unflushed_version_of_a_damaged_block_is_kept_when_its_copy_returns_late() {
-    let mut plan = overwritten_damage_on_pools();
+    let mut plan = overwritten_damage();
     let boot = plan
         .strikes
         .iter()
@@ -375,7 +334,7 @@ fn an_unflushed_version_of_a_damaged_block_is_kept_when_its_copy_returns_late() 
 fn a_checkpoint_does_not_undo_a_repair_on_a_pool_with_little_space() {
     // The damaged copy is the owner's, and then a follower's.
     for seed in [70, 134] {
-        let failure = run_plan(seed, overwritten_damage_on_pools()).1;
+        let failure = run_plan(seed, overwritten_damage()).1;
         assert!(failure.is_none(), "{failure:#?}");
     }
 }
@@ -383,17 +342,11 @@ fn a_checkpoint_does_not_undo_a_repair_on_a_pool_with_little_space() {
 #[test]
 fn damage_of_the_only_copy_is_an_error_on_every_later_copy() {
     holds(damage_of_the_only_copy);
-    is_seen(Mutation::LoneCopyTrusted, damage_of_the_only_copy);
-    is_seen(Mutation::UnreadableIsSent, damage_of_the_only_copy);
-    is_seen(Mutation::LostBlockUntold, damage_of_the_only_copy);
 }
 
 #[test]
-fn stale_checksums_cause_neither_errors_nor_a_rollback() {
+fn an_outage_of_the_only_copy_causes_neither_errors_nor_a_rollback() {
     holds(outage_of_the_only_copy);
-    // A pool writes each checksum with its block, so it has no stale ones.
-    is_seen(Mutation::StaleChecksumFails, outage_of_the_only_copy);
-    is_seen(Mutation::RepairFromAnyCopy, outage_of_the_only_copy);
 }
 
 #[test]
@@ -402,37 +355,18 @@ fn damage_never_reaches_the_guest_whatever_else_happens() {
 }
 
 #[test]
-fn a_block_that_was_rewritten_after_rot_and_before_a_power_cut_counts_as_recent() {
-    let seed = 966_868_398;
-    let failure = run_plan(seed, plan(seed, damage_among_anything)).1;
-    assert!(failure.is_none(), "{failure:#?}");
-}
-
-#[test]
-fn a_disk_that_has_gone_back_is_compared_as_a_whole() {
+fn a_disk_that_has_gone_back_is_resynced() {
     holds(one_board_goes_back);
-    is_seen(Mutation::ReturningBarrierIgnored, one_board_goes_back);
-    // Between pools the old disk's own stamps say what it lacks.
-    is_seen_on(
-        Formats::ExtentsOn(1),
-        Mutation::ReturningBarrierIgnored,
-        one_board_goes_back,
-    );
 }
 
 #[test]
 fn no_guest_starts_on_a_disk_that_is_behind_another() {
     holds(outage_of_a_disk_that_kept_nothing);
-    is_seen(
-        Mutation::OwnBarrierIgnored,
-        outage_of_a_disk_that_kept_nothing,
-    );
 }
 
 #[test]
 fn no_guest_starts_on_a_disk_that_is_behind_the_cluster_state() {
     holds(cold_standby_put_back);
-    is_seen(Mutation::StaleMarkCounts, cold_standby_put_back);
 }
 
 #[test]
@@ -443,45 +377,33 @@ fn disks_that_change_boards_lose_nothing() {
 #[test]
 fn a_stale_disk_in_a_members_board_repairs_nothing() {
     holds(stale_disk_in_a_members_board);
-    // A pool's checksum refutes the stale bytes. A block that a resync has marked as lost has none, but that resync's
-    // barriers give the stale disk away.
-    is_seen(
-        Mutation::RepairFromSwappedDisk,
-        stale_disk_in_a_members_board,
-    );
 }
 
 #[test]
-fn on_pools_a_bad_block_that_is_passed_on_is_seen() {
+fn a_bad_block_that_is_passed_on_is_seen() {
     for mutation in [
         Mutation::UnreadableIsSent,
         Mutation::LostBlockUntold,
         Mutation::ResyncUnverified,
         Mutation::LoneCopyTrusted,
     ] {
-        is_seen_on(Formats::Pools, mutation, damage_of_the_only_copy);
+        is_seen(mutation, damage_of_the_only_copy);
     }
 }
 
 #[test]
-fn on_pools_a_start_on_an_old_disk_is_seen() {
-    is_seen_on(
-        Formats::Pools,
+fn a_start_on_an_old_disk_is_seen() {
+    is_seen(
         Mutation::OwnBarrierIgnored,
         outage_of_a_disk_that_kept_nothing,
     );
-    is_seen_on(
-        Formats::Pools,
-        Mutation::StaleMarkCounts,
-        cold_standby_put_back,
-    );
+    is_seen(Mutation::StaleMarkCounts, cold_standby_put_back);
 }
 
 #[test]
-fn between_pools_the_member_that_has_come_furthest_wins() {
-    holds_on_pools(outage_of_a_disk_that_lacks_a_moment);
-    is_seen_on(
-        Formats::Pools,
+fn the_member_that_has_come_furthest_wins() {
+    holds(outage_of_a_disk_that_lacks_a_moment);
+    is_seen(
         Mutation::LaterWritesIgnored,
         outage_of_a_disk_that_lacks_a_moment,
     );
@@ -490,16 +412,10 @@ fn between_pools_the_member_that_has_come_furthest_wins() {
 #[test]
 fn an_old_copy_repairs_only_what_has_not_changed() {
     holds(damage_beside_old_copies);
-    for formats in [Formats::Extents, Formats::Pools] {
-        is_seen_on(
-            formats,
-            Mutation::RepairUnverified,
-            damage_beside_old_copies,
-        );
-    }
+    is_seen(Mutation::RepairUnverified, damage_beside_old_copies);
 }
 
 #[test]
 fn a_reform_does_not_undo_a_rollback() {
-    holds_on_pools(|dice, _| reform_after_rollback(dice));
+    holds(|dice, _| reform_after_rollback(dice));
 }

@@ -3,7 +3,7 @@
 use cluster_proto::replication::fault::Mutation;
 use simulator::dice::Dice;
 use simulator::stats::Stats;
-use simulator::volumes::{Formats, Plan, Strike, Strikes, run, run_plan};
+use simulator::volumes::{Plan, Strike, Strikes, run, run_plan};
 
 use crate::sample::{campaign, seed};
 
@@ -22,7 +22,6 @@ fn plan(seed: u64, scene: fn(&mut Dice, usize) -> Strikes) -> Plan {
         copies: copies as u8,
         idle_ratio: [4, 16][dice.pick(2)],
         strikes: scene(&mut dice, copies),
-        formats: Formats::Pools,
     }
 }
 

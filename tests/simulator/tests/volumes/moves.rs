@@ -2,7 +2,7 @@
 
 use simulator::dice::Dice;
 use simulator::stats::Stats;
-use simulator::volumes::{Formats, Plan, Strike, Strikes, run, run_plan};
+use simulator::volumes::{Plan, Strike, Strikes, run, run_plan};
 
 use crate::sample::{campaign, seed};
 
@@ -13,7 +13,6 @@ fn run_with_spare_board(seeds: u64, strikes: impl Fn(&mut Dice) -> Strikes) -> S
         let mut dice = Dice::new(!seed);
         let mut plan = Plan {
             copies: 3,
-            formats: Formats::Pools,
             idle_ratio: 1 + dice.below(20),
             strikes: vec![(0, Strike::Resize(2)), (50_000, Strike::Idle(false))],
         };
@@ -43,7 +42,6 @@ fn a_board_that_learns_late_of_its_copys_removal_keeps_following_after_a_move_to
     const SEED: u64 = 951_705_649;
     let plan = Plan {
         copies: 3,
-        formats: Formats::Pools,
         idle_ratio: 15,
         strikes: vec![
             (0, Strike::Resize(2)),

@@ -60,11 +60,9 @@ fn a_guest_sees_neither_an_error_nor_a_reboot_when_its_disk_fails() {
     for fault in FAULTS {
         Lab::replicated(|_| pool()).evacuate_under_load(fault, 0);
     }
-    for disk in [pool, FakeDisk::formatted] {
-        for fault in [Fault::Gone, Fault::RefusesWrites] {
-            for steps in [1, 2, 3, 5, 8] {
-                Lab::replicated(|_| disk()).evacuate_under_load(fault, steps);
-            }
+    for fault in [Fault::Gone, Fault::RefusesWrites] {
+        for steps in [1, 2, 3, 5, 8] {
+            Lab::replicated(|_| pool()).evacuate_under_load(fault, steps);
         }
     }
 }

@@ -198,27 +198,6 @@ fn a_waiting_guest_can_be_stopped_and_deleted() {
 }
 
 #[test]
-fn a_board_of_an_unknown_release_is_not_locked_out_by_the_reason() {
-    // A cluster with nothing but pools needs version 7 anyway.
-    let mut lab = Lab::replicated(|board| match board {
-        2 => FakeDisk::formatted(),
-        _ => pool(),
-    });
-    lab.cluster.execute(Operation::Admit {
-        board: BoardId(3),
-        name: "off".try_into().unwrap(),
-        witness: false,
-        edition: 1,
-    });
-    let _ = lab.overfill(&[0]);
-    lab.cluster
-        .run_until("the follower has the guest", |it| it.owner("db") == Some(1));
-    lab.cluster.run_ms(200);
-    assert_eq!(lab.departures(), [Reason::StartFailed]);
-    assert!(lab.cluster.state(2, |state| state.terms.version < 7));
-}
-
-#[test]
 fn a_protected_guest_resumes_on_its_standby() {
     let mut lab = Lab::with_ballast(&[replicated("data")]);
     let protect = Operation::Protect {

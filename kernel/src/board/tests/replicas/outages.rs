@@ -66,23 +66,21 @@ fn an_outage_drops_no_copy_even_with_the_shortest_timeout() {
 
 #[test]
 fn a_fenced_board_resumes_its_writes_in_flight_and_keeps_the_copy() {
-    for disk in [pool, FakeDisk::formatted] {
-        let mut lab = Lab::replicated(|_| disk());
-        lab.cluster.delay_failover();
-        for (round, down_ms) in (1..).zip([1_000, 12_000, 1_000, 1_000]) {
-            let tickets = lab.start_requests(round + 1, 3 * u32::from(round - 1));
-            lab.cluster.outage([down_ms, 0, 0]);
-            lab.expect_success(tickets);
-            lab.expect_written(round + 1);
-            assert_eq!(
-                lab.cluster.count_events([OutOfStep, Fenced]),
-                [0, round.into()]
-            );
-        }
-        lab.cluster.reboot(0);
-        lab.expect_written(5);
-        assert_eq!(lab.cluster.owner("db"), Some(1));
+    let mut lab = Lab::replicated(|_| pool());
+    lab.cluster.delay_failover();
+    for (round, down_ms) in (1..).zip([1_000, 12_000, 1_000, 1_000]) {
+        let tickets = lab.start_requests(round + 1, 3 * u32::from(round - 1));
+        lab.cluster.outage([down_ms, 0, 0]);
+        lab.expect_success(tickets);
+        lab.expect_written(round + 1);
+        assert_eq!(
+            lab.cluster.count_events([OutOfStep, Fenced]),
+            [0, round.into()]
+        );
     }
+    lab.cluster.reboot(0);
+    lab.expect_written(5);
+    assert_eq!(lab.cluster.owner("db"), Some(1));
 }
 
 #[test]
@@ -102,30 +100,28 @@ fn a_follower_that_restarts_while_the_owner_is_fenced_is_resynced() {
 
 #[test]
 fn a_fenced_board_resumes_a_guest_with_a_local_volume() {
-    for disk in [pool, FakeDisk::formatted] {
-        let mut lab = Lab::boot(&[local("data")], |_| disk());
-        lab.cluster.delay_failover();
-        lab.cluster.isolate(0);
-        let mut tickets = lab.start_requests(2, 1);
-        while !lab.cluster.boards[0]
-            .parts
-            .guests
-            .find(0)
-            .unwrap()
-            .guest
-            .is_frozen()
-        {
-            if tickets.iter().all(|it| it.answer().is_some()) {
-                tickets = lab.start_requests(2, 0);
-            }
-            lab.cluster.step();
+    let mut lab = Lab::boot(&[local("data")], |_| pool());
+    lab.cluster.delay_failover();
+    lab.cluster.isolate(0);
+    let mut tickets = lab.start_requests(2, 1);
+    while !lab.cluster.boards[0]
+        .parts
+        .guests
+        .find(0)
+        .unwrap()
+        .guest
+        .is_frozen()
+    {
+        if tickets.iter().all(|it| it.answer().is_some()) {
+            tickets = lab.start_requests(2, 0);
         }
-        lab.cluster.outage([2_000, 0, 0]);
-        lab.expect_success(tickets);
-        lab.expect_written(2);
-        assert_eq!(lab.cluster.count_events([Fenced]), [1]);
-        assert_eq!(lab.cluster.boards[0].logged("is to start here"), 1);
+        lab.cluster.step();
     }
+    lab.cluster.outage([2_000, 0, 0]);
+    lab.expect_success(tickets);
+    lab.expect_written(2);
+    assert_eq!(lab.cluster.count_events([Fenced]), [1]);
+    assert_eq!(lab.cluster.boards[0].logged("is to start here"), 1);
 }
 
 #[test]

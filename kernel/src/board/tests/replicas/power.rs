@@ -59,15 +59,13 @@ fn every_write_survives_and_nothing_is_resynced() {
 }
 
 #[test]
-fn the_last_write_to_a_local_volume_survives_on_either_format() {
-    for disk in [pool, FakeDisk::formatted] {
-        let mut lab = Lab::boot(&[local("data")], |_| disk());
-        lab.write(BLOCK_BYTES as u64 / 512, 7);
-        shut_down(&mut lab.cluster, None);
-        wait_until_off(&mut lab.cluster, &[0, 1, 2]);
-        (0..3).for_each(|board| lab.cluster.reboot(board));
-        lab.expect(BLOCK_BYTES as u64 / 512, 7);
-    }
+fn the_last_write_to_a_local_volume_survives() {
+    let mut lab = Lab::boot(&[local("data")], |_| pool());
+    lab.write(BLOCK_BYTES as u64 / 512, 7);
+    shut_down(&mut lab.cluster, None);
+    wait_until_off(&mut lab.cluster, &[0, 1, 2]);
+    (0..3).for_each(|board| lab.cluster.reboot(board));
+    lab.expect(BLOCK_BYTES as u64 / 512, 7);
 }
 
 #[test]

@@ -4,11 +4,10 @@ use super::*;
 use crate::testing::disk_program::Ticket;
 
 const POSTPONED: &str = "guest db resumes, and is paused again later";
-const GIVEN_UP: &str = "guest db stays here: its disk requests take too long";
 
 /// Starts a migration to board 1 while a write hangs on the owner's disk.
-fn migrating_with_hung_write(disk: fn() -> FakeDisk) -> (Lab, FakeDisk, Ticket) {
-    let disks = [disk(), disk(), disk()];
+fn migrating_with_hung_write() -> (Lab, FakeDisk, Ticket) {
+    let disks = [pool(), pool(), pool()];
     let mut lab = Lab::replicated(|board| disks[board].clone());
     disks[0].state().is_hung = true;
     let write = lab.drive.start(Io::Write(8, vec![2; BLOCK_BYTES]));
@@ -23,7 +22,7 @@ fn migrating_with_hung_write(disk: fn() -> FakeDisk) -> (Lab, FakeDisk, Ticket) 
 
 #[test]
 fn a_stall_only_delays_the_migration() {
-    let (mut lab, disk, write) = migrating_with_hung_write(pool);
+    let (mut lab, disk, write) = migrating_with_hung_write();
     lab.cluster.run_until_logged(0, POSTPONED);
     lab.cluster.run_until_logged(0, POSTPONED);
     lab.cluster.run_ms(500);
@@ -38,19 +37,8 @@ fn a_stall_only_delays_the_migration() {
 
 #[test]
 fn a_disk_that_answers_nothing_is_left_behind() {
-    let (mut lab, _, write) = migrating_with_hung_write(pool);
+    let (mut lab, _, write) = migrating_with_hung_write();
     lab.cluster.wait_for(write).unwrap();
     assert_eq!((lab.cluster.owner("db"), lab.drive.boots()), (Some(1), 1));
     lab.expect(8, 2);
-}
-
-#[test]
-fn a_request_that_never_ends_keeps_a_guest_on_extents_where_it_is() {
-    let (mut lab, disk, write) = migrating_with_hung_write(FakeDisk::formatted);
-    lab.cluster.run_until_logged(0, GIVEN_UP);
-    assert_eq!(lab.cluster.boards[0].logged(POSTPONED), 6);
-    disk.state().is_hung = false;
-    lab.cluster.wait_for(write).unwrap();
-    lab.expect(8, 2);
-    assert_eq!(lab.cluster.owner("db"), Some(0));
 }

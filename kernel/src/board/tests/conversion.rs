@@ -1,0 +1,143 @@
+//! Boards convert their disks from extents to pools at boot, and leave alone what they cannot read.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use disk_layout::slots::{BootChoice, SLOTS};
+use platform::tree::Loader;
+use storage::label::PoolLabel;
+
+use super::cluster::Cluster;
+use super::growth::{SMALL_SECTORS, START, flashed_card};
+use crate::agent::MemberHost as _;
+use crate::disk::{BootContext, DiskContents, DiskState};
+use crate::pool::{BoardPool, checksum};
+use crate::testing::disk_program::{Drive, Io};
+use crate::testing::package::{disk_guest, local, replicated};
+use crate::testing::{FakeDisk, log};
+
+/// Where the volume of [`FakeDisk::with_extents`] starts, and the first area of that disk's journal.
+const DATA: u64 = 2048;
+const JOURNAL: u64 = 16;
+/// Where the second copy of a label or table starts.
+const SECOND_COPY: u64 = 1024;
+
+fn old_disk() -> FakeDisk {
+    let disk = FakeDisk::with_extents(SMALL_SECTORS);
+    disk.write(DATA + 8, &[5; 4096]);
+    disk
+}
+
+/// Boots a board from the disk, and checks that it stays byte for byte the same.
+#[track_caller]
+fn assert_left_alone(disk: &FakeDisk, state: DiskState, advice: &str) {
+    let before = disk.image();
+    let cluster = Cluster::start_with(1, &[], || Some(disk.clone()));
+    let board = &cluster.boards[0];
+    board.machine.select();
+    assert_eq!(board.parts.disk.get().unwrap().state(), state);
+    assert!(board.core.media().unwrap().has_unreadable_disk());
+    assert!(board.logged("alert Disk") > 0 && board.logged(advice) > 0);
+    assert!(disk.equals(&before));
+}
+
+#[test]
+fn guests_find_their_data_in_a_cluster_and_on_a_standalone_board() {
+    for (boards, backing) in [(1, local("data")), (3, replicated("data"))] {
+        let guest = disk_guest("db", &[backing]);
+        let drive = Drive::of(&guest, 0);
+        let mut cluster = Cluster::start_with(boards, &[guest], || Some(old_disk()));
+        assert_eq!(cluster.boards[0].logged("converting it to a pool"), 1);
+        assert_eq!(cluster.io(drive, Io::Read(8, 4096)), Ok(vec![5; 4096]));
+        cluster.reboot(0);
+        assert_eq!(cluster.boards[0].logged("converting it to a pool"), 0);
+        assert_eq!(cluster.io(drive, Io::Read(8, 4096)), Ok(vec![5; 4096]));
+    }
+}
+
+#[test]
+fn a_power_cut_at_any_flush_loses_neither_the_volume_nor_the_journal() {
+    let (disk, images) = (old_disk(), Rc::new(RefCell::new(Vec::new())));
+    disk.write(JOURNAL, &[7; 512]);
+    // The table has to be repaired first.
+    disk.write(SECOND_COPY, &[0; 512]);
+    let (same, taken) = (disk.clone(), images.clone());
+    disk.state().after_flush = Some(Rc::new(move || taken.borrow_mut().push(same.image())));
+    disk.boot();
+    let images = images.take();
+    assert!(images.len() >= 6);
+    for image in images {
+        let pool = BoardPool::new();
+        let opened = image.open(&pool);
+        assert_eq!(opened.state(), DiskState::Pool);
+        assert!(pool.lock().unwrap().pool().find("data").is_some());
+        assert_eq!(image.read(opened.journal_start()[0].0, 1), [7; 512]);
+        assert_eq!(image.read(DATA + 8, 8), [5; 4096]);
+    }
+}
+
+#[test]
+fn a_trial_boot_writes_nothing() {
+    let card = flashed_card(BootChoice::Trial(0), true, 2 * SMALL_SECTORS);
+    card.write(START, &old_disk().read(0, DATA));
+    let before = card.image();
+    let boot_from = |slot: usize| {
+        let loader = Loader {
+            partition: SLOTS[slot].into(),
+            can_try: true,
+        };
+        let (mut driver, hooks) = (card.clone(), FakeDisk::hooks());
+        let boot = BootContext::new(&mut driver, hooks, None, Some(loader));
+        DiskContents::load(&mut driver, hooks, &boot).state()
+    };
+    assert_eq!(boot_from(1), DiskState::Extents);
+    assert!(card.equals(&before));
+    assert_eq!(boot_from(0), DiskState::Pool);
+}
+
+#[test]
+fn extents_that_do_not_fit_in_place_are_left_alone() {
+    let small = FakeDisk::with_extents(SMALL_SECTORS / 4);
+    assert_left_alone(&small, DiskState::Extents, "hearth volume convert");
+}
+
+#[test]
+fn a_failed_conversion_leaves_the_extents_for_the_next_boot() {
+    let disk = old_disk();
+    disk.write(JOURNAL, &[7; 512]);
+    disk.state().worn = 8192..65536;
+    assert_eq!(disk.boot().state(), DiskState::Extents);
+    assert!(log().contains("hearth volume convert"));
+    disk.cut_power();
+    assert_eq!(disk.boot().state(), DiskState::Pool);
+}
+
+#[test]
+fn a_label_or_superblock_of_a_newer_release_is_left_alone() {
+    let mut disks = vec![FakeDisk::with_pool().with_newer_superblocks()];
+    for copy in 0..2 {
+        let card = FakeDisk::with_pool();
+        let blank = PoolLabel::blank(SMALL_SECTORS * 512, 0).unwrap();
+        for (offset, bytes) in &blank.copies(SMALL_SECTORS * 512, checksum)[1..] {
+            card.write(offset / 512, bytes);
+        }
+        disks.extend([FakeDisk::with_pool(), old_disk(), card].map(|it| it.with_newer_label(copy)));
+    }
+    for disk in disks {
+        assert_left_alone(&disk, DiskState::UnknownFormat, "newer release");
+    }
+}
+
+#[test]
+fn a_damaged_table_does_not_count_as_blank() {
+    let disk = old_disk();
+    disk.write(1, &[0xff; 512]);
+    disk.write(SECOND_COPY + 1, &[0xff; 512]);
+    assert_left_alone(&disk, DiskState::Damaged, "hearth volume check");
+}
+
+#[test]
+fn a_blank_disk_that_is_too_small_for_a_pool_raises_an_alert() {
+    assert_eq!(FakeDisk::default().boot().state(), DiskState::Blank);
+    assert!(log().contains("alert Disk: disk: it has 16 MiB for volumes, and a pool needs 64"));
+}

@@ -1,0 +1,88 @@
+//! Converts what earlier releases have stored, at boot (`docs/internals/conversion.md`).
+//!
+//! This is the only file of the kernel that uses the converter. Everything else knows only today's formats.
+
+use cluster_proto::service::datasets::ConvertObstacle;
+use el2_hyp::volume::Extent;
+use hearth_convert::extents::table::Condition;
+use hearth_convert::extents::{ExtentDisk, Plan, needed_bytes};
+use storage::Device;
+use storage::label::PoolLabel;
+
+use crate::disk::{BootContext, DiskState, fits_in_memory, grow_heap};
+use crate::pool::checksum;
+use crate::{alert, info, random};
+
+/// A disk's conversion logs its progress after so many GiB of volumes.
+const PROGRESS_GIB: u64 = 16;
+const CONVERT_ADVICE: &str = "Switch the board off, and run `hearth volume convert DISK`";
+
+/// Converts a disk with extents to a pool in place, with its journal. Returns the label, for which the heap has grown.
+///
+/// # Errors
+/// The disk has no usable volume table, or keeps its extents. An alert says why it keeps them.
+#[cold]
+#[inline(never)]
+pub(crate) fn convert_disk(
+    device: &mut dyn Device,
+    partition: Extent,
+    boot: &BootContext<'_>,
+) -> Result<PoolLabel, DiskState> {
+    let old = ExtentDisk::read(device).map_err(|_| DiskState::Damaged)?;
+    if boot.is_on_trial {
+        info!("disk: it has extents, which are converted to a pool once this image is kept");
+        return Err(DiskState::Extents);
+    }
+    let plan = plan(&old, partition).ok_or(DiskState::Extents)?;
+    // Without a package nothing says that the board was in a cluster.
+    let uses = match boot.package.map(|it| it.manifest()) {
+        Some(manifest) => old.uses(&mut manifest.guests(), manifest.is_standalone()),
+        None => old.uses(&mut core::iter::empty(), true),
+    };
+    let volumes = old.table.volumes().len();
+    info!("disk: converting it to a pool, with its {volumes} volumes and its journal");
+    let mut log_progress = |bytes: u64| {
+        if bytes.is_multiple_of(PROGRESS_GIB << 30) {
+            info!("disk: {} GiB converted", bytes >> 30);
+        }
+    };
+    let id = u64::from_le_bytes(random::draw());
+    // The label decides, since it may be on the disk even after an error.
+    let _ = old.convert(device, &plan, uses, id, &mut log_progress);
+    let Some(label) = PoolLabel::find(device, checksum) else {
+        alert!(
+            Disk,
+            "disk: its extents are not converted: it has failed a request. {CONVERT_ADVICE}"
+        );
+        return Err(DiskState::Extents);
+    };
+    info!("disk: it is converted");
+    Ok(label)
+}
+
+/// Plans the conversion and grows the heap for its pool, or raises an alert that says what is in the way.
+fn plan(old: &ExtentDisk, partition: Extent) -> Option<Plan<'_>> {
+    if old.condition == Condition::MaybeOutdated {
+        alert!(
+            Disk,
+            "disk: its extents are not converted: one copy of the volume table is damaged, and the other may be \
+             outdated. {CONVERT_ADVICE}"
+        );
+        return None;
+    }
+    let mib = needed_bytes(&old.table, partition) >> 20;
+    let reason = match Plan::new(&old.table, partition) {
+        Ok(plan) if fits_in_memory(plan.label()) => {
+            return grow_heap(plan.label()).then_some(plan);
+        }
+        Ok(_) => "this board has too little memory for so large a pool".into(),
+        Err(ConvertObstacle::TooSmall) => alloc::format!("a pool needs {mib} MiB"),
+        Err(ConvertObstacle::NoSpace) => alloc::format!("that needs {mib} MiB free in one piece"),
+        Err(_) => "a volume is in the way".into(),
+    };
+    alert!(
+        Disk,
+        "disk: its extents are not converted: {reason}. {CONVERT_ADVICE}"
+    );
+    None
+}
