@@ -325,7 +325,7 @@ fn state_version_5_matches_its_answers() {
     let state = check_site("384702d/state-5", WITH_WITNESS);
     // This guest never ran, but version 5 did not record that.
     let late = guest_named(&state, &json!("late"));
-    assert_eq!(state.has_run(late), Some(true));
+    assert!(state.additions[late.at()].life.has_run);
 }
 
 #[test]
@@ -341,10 +341,9 @@ fn state_version_8_matches_its_answers() {
 #[test]
 fn state_version_9_matches_its_answers() {
     let state = check_site("384702d/state-9", WITH_WITNESS);
-    let [later, spare] = ["later", "spare"].map(|it| guest_named(&state, &json!(it)));
+    let life = |name| state.additions[guest_named(&state, &json!(name)).at()].life;
     // It was created as `late` and renamed, both after version 9 began.
-    assert_eq!(state.creation_id(later), Some(Index(31)));
-    assert_eq!(state.named_at(later), Some(Index(32)));
-    assert_eq!(state.has_run(later), Some(false));
-    assert_eq!(state.has_run(spare), Some(true));
+    let later = life("later");
+    assert_eq!((later.created_at, later.named_at), (Index(31), Index(32)));
+    assert!(!later.has_run && life("spare").has_run);
 }
