@@ -69,7 +69,7 @@ pub struct Arguments {
     #[arg(long)]
     all: bool,
     /// How long a board may take to rejoin the cluster after its restart; then it goes back to its old image.
-    #[arg(long, visible_alias = "patience", value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS")]
     #[arg(default_value_t = UpgradeRequest::DEFAULT_TRIAL_TIMEOUT_S)]
     #[arg(value_parser = clap::value_parser!(u64).range(UpgradeRequest::TRIAL_TIMEOUTS_S))]
     trial_timeout: u64,

@@ -312,7 +312,7 @@ struct Check {
     #[arg(value_name = "NAME|DISK")]
     name: PathBuf,
     /// Also overwrite differing blocks of which no checksum shows the right one, with those on the guest's board.
-    #[arg(long, visible_alias = "mend")]
+    #[arg(long)]
     repair: bool,
     #[command(flatten)]
     wait: WaitOptions,
