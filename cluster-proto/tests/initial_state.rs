@@ -92,18 +92,10 @@ fn packed(own: u8, boards: usize, images: u16, guests: &[Guest]) -> Vec<u8> {
 }
 
 fn packed_boards(own: u8, boards: &[Board], images: u16, guests: &[Guest]) -> Vec<u8> {
-    let summary = Summary {
-        cluster: name("home"),
-        board: BoardNumber(own),
-        console: ConsoleMode::Focus,
-        key: None,
-        boards: 0,
-        images: 0,
-        guests: 0,
-    };
+    let summary = Summary::new(name("home"), BoardNumber(own));
     let images: Vec<Image> = (0..images).map(image).collect();
     let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-    let bytes = encode(summary, boards, &images, guests, &mut buffer);
+    let bytes = encode(&summary, boards, &images, Workload::of(guests), &mut buffer);
     bytes.unwrap().to_vec()
 }
 

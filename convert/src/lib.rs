@@ -5,10 +5,15 @@
 //!
 //! - [`extents`]: disks in the format before pools.
 //! - [`journal`]: the journals of voters.
+//! - [`manifest`]: the manifests of boot packages and backups.
+//! - `configuration`: older keys of `cluster.toml`. A board does not have this module.
 #![cfg_attr(not(test), no_std)]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 
+#[cfg(not(target_os = "none"))]
+pub mod configuration;
 pub mod extents;
 pub mod journal;
+pub mod manifest;

@@ -11,6 +11,7 @@ use cluster_proto::package::{GuestView, ImageView, Package};
 use cluster_proto::timing::LEASE_MS_MIN;
 use cluster_proto::wire::auth::cluster_tag;
 use hearth_common::report::{EXIT_CODES, Failure};
+use hearth_convert::manifest::open_package;
 use hearth_pack::protect;
 use hearth_pack::{Balancing, Devices, Size, crc32c, digest};
 use serde::Serialize;
@@ -102,7 +103,8 @@ pub fn run(arguments: &Arguments) -> Result<Contents, Failure> {
 
 /// The contents, or everything that is wrong with them.
 fn contents(path: PathBuf, archive: &[u8]) -> Result<Contents, Vec<String>> {
-    let package = Package::parse(archive).map_err(|error| vec![error.to_string()])?;
+    let mut converted = Vec::new();
+    let package = open_package(archive, &mut converted).map_err(|error| vec![error.to_string()])?;
     let mut wrong: Vec<_> = package.damage().iter().map(ToString::to_string).collect();
     let mut guests = Vec::new();
     let mut checked = Checked::default();

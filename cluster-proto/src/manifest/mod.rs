@@ -5,27 +5,24 @@
 //! cluster state, so its types stand here. They cannot hold what would be wrong: a [`Name`] is a DNS label, a
 //! [`VcpuCount`] is one to eight, and decoding goes through the same checks as the operator's text.
 //!
-//! Its bytes ([`encode`], [`ManifestView`]): a head of [`HEAD_BYTES`] with magic, version, length and
-//! CRC-32C of the rest; then, in postcard's encoding one behind the other, a [`Summary`] and as many
-//! [`Board`]s, [`Image`]s and [`Guest`]s as that says. Where a network card may do more than the usual ([`NicRules`]),
-//! or a guest is to stay on its board or is protected, that follows, and the version is another. Records are decoded
-//! one at a time, so that a board needs no room for all of them at once. Module `extension` has addresses, groups and
-//! services, and `policies` has failover delays, checks and the rejoin grace.
+//! Its bytes ([`encode`], [`ManifestView`]) are a head of [`HEAD_BYTES`], a [`Summary`], and lists of records in the
+//! protocol's encoding. `docs/reference/formats.md` has the layout.
 
 mod codec;
 mod disk;
-mod extension;
 mod nic;
-mod policies;
 #[cfg(test)]
 mod tests;
 
-use crate::limits::{BOARDS, GUESTS, IMAGES, IMAGES_PER_GUEST};
+use crate::ids::{GuestId, GuestSet};
+use crate::limits::{BOARDS, GUESTS, IMAGES, IMAGES_PER_GUEST, REJOIN_GRACE_MS};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 use heapless::Vec;
-use serde::{Deserialize, Serialize};
 
 pub use crate::state::nic_rules::NicRules;
-use crate::state::types::CONTAINER_SERIAL;
+use crate::state::types::{
+    CONTAINER_SERIAL, GroupSpec, GuestPolicy, ServiceSpec, VolumeOptionList,
+};
 pub use crate::state::types::{MachineOptions, NicAddress, Protection, ReplicaRules};
 pub use crate::values::devices::{
     DiskSize, Ipv4Cidr, MAX_DISKS, MAX_GUEST_DISKS, MAX_GUEST_VOLUMES, MAX_NIC_MACS, MAX_NIC_RULES,
@@ -33,13 +30,11 @@ pub use crate::values::devices::{
 };
 pub use crate::values::{CommandLine, Digest, MemoryMib, Name, OutOfRange, VcpuCount};
 pub use codec::{
-    EncodeError, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, encode,
-    encode_with_policies, encode_workload,
+    EncodeError, Envelope, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, VERSION,
+    encode,
 };
 pub use disk::{Backing, Disk};
-pub use extension::{Group, Workload};
 pub use nic::{Nic, addresses_of, rules_of};
-pub use policies::Policies;
 
 /// Most boards in a cluster, witnesses among them.
 pub const MAX_BOARDS: usize = 16;
@@ -51,60 +46,91 @@ pub const MAX_IMAGES: usize = IMAGES;
 pub const DEFAULT_PRIORITY: Priority = Priority(100);
 
 /// A board's place in its cluster's list, below [`MAX_BOARDS`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BoardNumber(pub u8);
 
 /// An image's place in its manifest's list, below [`MAX_IMAGES`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ImageNumber(pub u16);
 
 /// Who goes first when not every guest fits: the greater runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Priority(pub u8);
 
-/// Whose output a board's console shows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ConsoleMode {
-    /// One guest at a time, which also gets the input; the operator switches.
-    #[default]
-    Focus,
-    /// All guests' lines, each behind its guest's name.
-    All,
+macro_rules! numbers {
+    ($($name:ident),*) => {$(
+        impl Wire for $name {
+            fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+                self.0.put(to)
+            }
+
+            fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+                Wire::get(from).map(Self)
+            }
+        }
+    )*};
+}
+numbers!(BoardNumber, ImageNumber, Priority);
+
+choice! {
+    /// Whose output a board's console shows.
+    #[derive(Default)]
+    ConsoleMode {
+        /// One guest at a time, which also gets the input; the operator switches.
+        #[default]
+        Focus = 0,
+        /// All guests' lines, each behind its guest's name.
+        All = 1,
+    }
 }
 
-/// What stands before the lists.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Summary {
-    /// The cluster's name.
-    pub cluster: Name,
-    /// The board that this package is for.
-    pub board: BoardNumber,
-    /// What that board's console shows.
-    pub console: ConsoleMode,
-    /// The CRC-32C of the cluster's key, if the package has one: a board whose key is damaged would be mute without
-    /// knowing why.
-    pub key: Option<u32>,
-    /// How many boards follow, 1 to [`MAX_BOARDS`].
-    pub boards: u8,
-    /// How many images follow, up to [`MAX_IMAGES`].
-    pub images: u16,
-    /// How many guests follow, up to [`MAX_GUESTS`].
-    pub guests: u8,
+record! {
+    /// What stands before the lists.
+    Summary {
+        /// The cluster's name.
+        cluster: Name,
+        /// The board that this package is for.
+        board: BoardNumber,
+        /// What that board's console shows.
+        console: ConsoleMode,
+        /// The CRC-32C of the cluster's key, if the package has one: a board whose key is damaged would be mute without
+        /// knowing why.
+        key: Option<u32>,
+        /// The cluster's rejoin grace, in milliseconds.
+        rejoin_grace_ms: u32,
+        /// True if the only board is a cluster with one voter, and not standalone.
+        is_cluster_of_one: bool,
+    }
 }
 
-/// A board of the cluster, or a witness.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Board {
-    /// Its name, different from every other board's.
-    pub name: Name,
-    /// How much memory it has, where the operator says so.
-    pub memory: Option<MemoryMib>,
-    /// Its own place on the network, where the operator gives it one.
-    pub address: Option<Ipv4Cidr>,
-    /// Its own Ethernet address, where it is not to be its network card's.
-    pub mac: Option<Mac>,
-    /// Whether it is a witness: a program on any machine that votes and runs no guest.
-    pub witness: bool,
+impl Summary {
+    /// The summary of a package without a key, for a cluster with the default settings.
+    pub fn new(cluster: Name, board: BoardNumber) -> Self {
+        Self {
+            cluster,
+            board,
+            console: ConsoleMode::default(),
+            key: None,
+            rejoin_grace_ms: REJOIN_GRACE_MS,
+            is_cluster_of_one: false,
+        }
+    }
+}
+
+record! {
+    /// A board of the cluster, or a witness.
+    Board {
+        /// Its name, different from every other board's.
+        name: Name,
+        /// How much memory it has, where the operator says so.
+        memory: Option<MemoryMib>,
+        /// Its own place on the network, where the operator gives it one.
+        address: Option<Ipv4Cidr>,
+        /// Its own Ethernet address, where it is not to be its network card's.
+        mac: Option<Mac>,
+        /// Whether it is a witness: a program on any machine that votes and runs no guest.
+        witness: bool,
+    }
 }
 
 impl Board {
@@ -133,66 +159,61 @@ impl Board {
     }
 }
 
-/// An image that travels in the package, under the name of its digest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Image {
-    /// SHA-256 of its bytes: its name, and how a later copy is known to be the same.
-    pub digest: Digest,
-    /// Its length in bytes.
-    pub length: u32,
-    /// CRC-32C of its bytes, which a board can check at boot with one instruction for eight of them.
-    pub crc32c: u32,
+record! {
+    /// An image that travels in the package, under the name of its digest.
+    #[derive(Copy)]
+    Image {
+        /// SHA-256 of its bytes: its name, and how a later copy is known to be the same.
+        digest: Digest,
+        /// Its length in bytes.
+        length: u32,
+        /// CRC-32C of its bytes, which a board can check at boot with one instruction for eight of them.
+        crc32c: u32,
+    }
 }
 
-/// A guest: a virtual machine and what starts in it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Guest {
-    /// Its name, different from every other guest's.
-    pub name: Name,
-    /// Its processors.
-    pub vcpus: VcpuCount,
-    /// Its memory.
-    pub memory: MemoryMib,
-    /// Who goes first when not all fit.
-    pub priority: Priority,
-    /// What it starts with.
-    pub kernel: ImageNumber,
-    /// What it finds in memory besides.
-    pub initrd: Option<ImageNumber>,
-    /// What its kernel is told.
-    pub command_line: CommandLine,
-    /// The board whose disk has its volumes, where the operator names one.
-    pub board: Option<BoardNumber>,
-    /// The boards that it may run on, bit *n* for board *n*; none for all.
-    pub allowed: u16,
-    /// Guests of one group other than 0 never share a board.
-    pub apart: u8,
-    /// Whether it is started in the beginning.
-    pub starts: bool,
-    /// Its disks, in the order in which it finds them.
-    pub disks: Vec<Disk, MAX_GUEST_DISKS, u8>,
-    /// Its network cards, in the order in which it finds them.
-    pub nics: Vec<Nic, MAX_NICS, u8>,
-    /// Whether it has a virtio console besides its PL011.
-    pub virtio_console: bool,
-    /// Whether it has a source of random numbers.
-    pub entropy: bool,
-    /// Whether the cluster leaves it on a board that is short of cores. A manifest has that behind all guests.
-    #[serde(skip)]
-    pub stay: bool,
-    /// What is left of its memory when its board is lost. A manifest has that behind all guests, too.
-    #[serde(skip, default = "unprotected")]
-    pub protect: Protection,
-    /// Guests with the same number, other than 0, run on different boards where they can. Stored since version 8.
-    #[serde(skip)]
-    pub prefer_apart: u8,
-    /// How it boots, and the optional parts of its machine. Stored since version 8.
-    #[serde(skip)]
-    pub machine: MachineOptions,
-}
-
-fn unprotected() -> Protection {
-    Protection::None
+record! {
+    /// A guest: a virtual machine and what starts in it.
+    Guest {
+        /// Its name, different from every other guest's.
+        name: Name,
+        /// Its processors.
+        vcpus: VcpuCount,
+        /// Its memory.
+        memory: MemoryMib,
+        /// Who goes first when not all fit.
+        priority: Priority,
+        /// What it starts with.
+        kernel: ImageNumber,
+        /// What it finds in memory besides.
+        initrd: Option<ImageNumber>,
+        /// What its kernel is told.
+        command_line: CommandLine,
+        /// The board whose disk has its volumes, where the operator names one.
+        board: Option<BoardNumber>,
+        /// The boards that it may run on, bit *n* for board *n*; none for all.
+        allowed: u16,
+        /// Guests of one group other than 0 never share a board.
+        apart: u8,
+        /// Whether it is started in the beginning.
+        starts: bool,
+        /// Its disks, in the order in which it finds them.
+        disks: Vec<Disk, MAX_GUEST_DISKS, u8>,
+        /// Its network cards, in the order in which it finds them.
+        nics: Vec<Nic, MAX_NICS, u8>,
+        /// Whether it has a virtio console besides its PL011.
+        virtio_console: bool,
+        /// Whether it has a source of random numbers.
+        entropy: bool,
+        /// Whether the cluster leaves it on a board that is short of cores.
+        stay: bool,
+        /// What is left of its memory when its board is lost.
+        protect: Protection,
+        /// Guests with the same number, other than 0, run on different boards where they can.
+        prefer_apart: u8,
+        /// How it boots, and the optional parts of its machine.
+        machine: MachineOptions,
+    }
 }
 
 impl Guest {
@@ -207,6 +228,52 @@ impl Guest {
             matches!(it.backing, Backing::Ephemeral { .. })
                 && it.serial.as_str() == CONTAINER_SERIAL
         })
+    }
+
+    /// Whether its NICs are valid, and it can run on one of `hosts`. Otherwise it would run nowhere, and nobody would
+    /// say so.
+    fn is_valid(&self, hosts: u16) -> bool {
+        let is_host = |board: BoardNumber| hosts.unbounded_shr(board.0.into()) & 1 != 0;
+        self.board.is_none_or(is_host)
+            && (self.allowed == 0 || self.allowed & hosts != 0)
+            && self.nics.iter().all(Nic::is_valid)
+    }
+}
+
+record! {
+    /// A group of copies of one guest.
+    Group {
+        /// Its name, size and addresses.
+        spec: GroupSpec,
+        /// The position in the manifest's list of the guest that is copied. That guest never runs.
+        template: GuestId,
+    }
+}
+
+/// Everything that a cluster runs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Workload<'a> {
+    /// The guests, groups' templates among them.
+    pub guests: &'a [Guest],
+    /// The options of each guest's volumes. Guests beyond the end have the defaults.
+    pub volume_options: &'a [VolumeOptionList],
+    /// The guests that each guest starts after, by position. Guests beyond the end start after none.
+    pub after: &'a [GuestSet],
+    /// Each guest's failover delay and check. Guests beyond the end have neither.
+    pub policies: &'a [GuestPolicy],
+    /// Up to [`GROUPS`](crate::limits::GROUPS) groups.
+    pub groups: &'a [Group],
+    /// Up to [`SERVICES`](crate::limits::SERVICES) services. Their back ends are positions in `guests` and `groups`.
+    pub services: &'a [ServiceSpec],
+}
+
+impl<'a> Workload<'a> {
+    /// These guests, and nothing else.
+    pub fn of(guests: &'a [Guest]) -> Self {
+        Self {
+            guests,
+            ..Self::default()
+        }
     }
 }
 

@@ -1,14 +1,12 @@
 //! A manifest survives its encoding, and nothing else passes for one.
 
-mod versions;
-
 use std::vec;
 use std::vec::Vec;
 
 use proptest::prelude::*;
 
 use super::*;
-use crate::package::crc32c;
+use crate::state::types::{CheckProbe, GuestCheck};
 
 /// A board without a word on its memory.
 fn board(name: &str) -> Board {
@@ -22,17 +20,18 @@ fn board(name: &str) -> Board {
 }
 
 fn summary(board: u8) -> Summary {
-    let cluster = Name::new("home").unwrap();
-    let console = ConsoleMode::All;
-    Summary {
-        cluster,
-        board: BoardNumber(board),
-        console,
-        key: None,
-        boards: 0,
-        images: 0,
-        guests: 0,
-    }
+    Summary::new(Name::new("home").unwrap(), BoardNumber(board))
+}
+
+/// A manifest without groups and services.
+fn encode_guests<'b>(
+    summary: Summary,
+    boards: &[Board],
+    images: &[Image],
+    guests: &[Guest],
+    buffer: &'b mut [u8],
+) -> Result<&'b [u8], EncodeError> {
+    encode(&summary, boards, images, Workload::of(guests), buffer)
 }
 
 /// A guest of which nothing is said but what has to be.
@@ -167,11 +166,8 @@ prop_compose! {
 
 /// Replaces the records and makes length and checksum right again.
 fn seal(records: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::from(*b"HEARTHPK\x03\0\0\0");
-    bytes.extend(u32::try_from(records.len()).unwrap().to_le_bytes());
-    bytes.extend(crc32c(records).to_le_bytes());
-    bytes.extend(records);
-    bytes
+    let version = VERSION;
+    [&Envelope { version, records }.head()[..], records].concat()
 }
 
 proptest! {
@@ -190,7 +186,7 @@ proptest! {
         let mut summary = summary(u8::try_from(count - 1).unwrap());
         summary.console = if console { ConsoleMode::All } else { ConsoleMode::Focus };
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-        let bytes = encode(summary.clone(), &boards, &images, &guests, &mut buffer).unwrap();
+        let bytes = encode_guests(summary.clone(), &boards, &images, &guests, &mut buffer).unwrap();
         let view = ManifestView::parse(bytes).unwrap();
         prop_assert_eq!(view.summary().board, summary.board);
         prop_assert_eq!(view.summary().console, summary.console);
@@ -203,7 +199,7 @@ proptest! {
     #[test]
     fn a_changed_bit_is_noticed(guests in prop::collection::vec(any_guest(), 1..4), place: prop::sample::Index) {
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-        let mut bytes = encode(summary(0), &[board("a")], &[], &guests, &mut buffer).unwrap().to_vec();
+        let mut bytes = encode_guests(summary(0), &[board("a")], &[], &guests, &mut buffer).unwrap().to_vec();
         let bit = place.index(bytes.len() * 8);
         bytes[bit / 8] ^= 1 << (bit % 8);
         prop_assert!(ManifestView::parse(&bytes).is_err());
@@ -213,7 +209,7 @@ proptest! {
     #[test]
     fn forged_records_never_panic(records in prop::collection::vec(any::<u8>(), 0..512)) {
         if let Ok(view) = ManifestView::parse(&seal(&records)) {
-            prop_assert_eq!(view.guests().count(), usize::from(view.summary().guests));
+            prop_assert_eq!(view.guests().count(), view.policies().count());
         }
     }
 }
@@ -236,7 +232,12 @@ fn the_largest_cluster_fits() {
     let nic = Nic {
         mac,
         rules,
-        address: None,
+        address: Some(NicAddress {
+            address: [10, 7, 0, 1],
+            prefix: 24,
+            gateway: Some([10, 7, 0, 254]),
+            dns: [[10, 8, 0, 1]; 3].into_iter().collect(),
+        }),
     };
     let guest = Guest {
         name: longest.clone(),
@@ -276,20 +277,20 @@ fn the_largest_cluster_fits() {
     ];
     let (images, guests) = (vec![image; MAX_IMAGES], vec![guest; MAX_GUESTS]);
     let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-    let bytes = encode(summary(15), &boards, &images, &guests, &mut buffer).unwrap();
+    let bytes = encode_guests(summary(15), &boards, &images, &guests, &mut buffer).unwrap();
     assert_eq!(
         ManifestView::parse(bytes).unwrap().guests().count(),
         MAX_GUESTS
     );
 
     let mut small = vec![0; 1000];
-    let full = encode(summary(0), &boards, &images, &guests, &mut small);
+    let full = encode_guests(summary(0), &boards, &images, &guests, &mut small);
     assert_eq!(full, Err(EncodeError::Buffer));
     let images = vec![image; MAX_IMAGES + 1];
-    let many = encode(summary(0), &boards, &images, &[], &mut buffer);
+    let many = encode_guests(summary(0), &boards, &images, &[], &mut buffer);
     assert_eq!(many, Err(EncodeError::Count));
     assert_eq!(
-        encode(summary(0), &[], &[], &[], &mut buffer),
+        encode_guests(summary(0), &[], &[], &[], &mut buffer),
         Err(EncodeError::Count)
     );
 }
@@ -297,7 +298,7 @@ fn the_largest_cluster_fits() {
 #[test]
 fn each_damage_has_its_name() {
     let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-    let sound = encode(summary(0), &[board("a")], &[], &[], &mut buffer)
+    let sound = encode_guests(summary(0), &[board("a")], &[], &[], &mut buffer)
         .unwrap()
         .to_vec();
     let records = &sound[HEAD_BYTES..];
@@ -310,6 +311,10 @@ fn each_damage_has_its_name() {
     assert_eq!(with(0, b'h'), ManifestError::NotAManifest);
     assert_eq!(parse(b"HEARTHPK"), ManifestError::NotAManifest);
     assert_eq!(with(8, 1), ManifestError::Version { found: 1 });
+    assert_eq!(
+        std::format!("{}", with(8, 11)),
+        "has format version 11, which is newer than this release's 10: use the release that wrote it"
+    );
     assert_eq!(with(16, sound[16] ^ 1), ManifestError::Checksum);
     let (said, found) = (records.len() as u32, records.len() as u32 - 1);
     assert_eq!(
@@ -329,17 +334,66 @@ fn each_damage_has_its_name() {
     );
     assert_eq!(
         parse(&seal(&records[..records.len() - 1])),
-        ManifestError::Record { index: 0 }
+        ManifestError::Record { index: 1 }
     );
-    // home, board 1 of 1: a board that is not in the list.
+    let forged = |index: usize, value: u8| {
+        let mut records = records.to_vec();
+        records[index] = value;
+        parse(&seal(&records))
+    };
+    // The records begin with the name's length, `home` and the board's number.
+    assert_eq!(forged(6, 1), ManifestError::Summary, "no such board");
+    assert_eq!(forged(4, b' '), ManifestError::Summary, "no DNS label");
+}
+
+/// A manifest with one guest that has a NIC with these rules, and a check.
+fn with_policy(rejoin_grace_ms: u32, failover_delay_ms: u32, rules: NicRules) -> Vec<u8> {
+    let mut guest = plain_guest("web");
+    let nic = Nic {
+        rules,
+        ..Mac::new([2, 0, 0, 0, 0, 1]).unwrap().into()
+    };
+    guest.nics.push(nic).unwrap();
+    let summary = Summary {
+        rejoin_grace_ms,
+        ..summary(0)
+    };
+    let workload = Workload {
+        guests: &[guest],
+        policies: &[GuestPolicy {
+            failover_delay_ms,
+            check: Some(GuestCheck::new(CheckProbe::Tcp { port: 22 })),
+        }],
+        ..Workload::default()
+    };
+    let mut buffer = vec![0; MAX_MANIFEST_BYTES];
+    let bytes = encode(&summary, &[board("a")], &[], workload, &mut buffer);
+    bytes.unwrap().to_vec()
+}
+
+#[test]
+fn policies_and_nic_rules_are_checked() {
+    let bytes = with_policy(5, 7, NicRules::default());
+    let view = ManifestView::parse(&bytes).unwrap();
+    assert_eq!(view.rejoin_grace_ms(), 5);
+    assert!(view.policies().map(|it| it.failover_delay_ms).eq([7]));
+
+    let error = |bytes: Vec<u8>| ManifestView::parse(&bytes).unwrap_err();
+    let no_vlan = NicRules {
+        vlan: Some(0),
+        ..NicRules::default()
+    };
     assert_eq!(
-        parse(&seal(b"\x04home\x01\x00\x00\x01\x00\x00")),
+        error(with_policy(600_001, 0, NicRules::default())),
         ManifestError::Summary
     );
-    // A name that is no label, under a right checksum.
     assert_eq!(
-        parse(&seal(b"\x04ho e\x00\x00\x00\x01\x00\x00")),
-        ManifestError::Summary
+        error(with_policy(0, 0, no_vlan)),
+        ManifestError::Record { index: 1 }
+    );
+    assert_eq!(
+        error(with_policy(0, 600_001, NicRules::default())),
+        ManifestError::Record { index: 2 }
     );
 }
 
@@ -379,7 +433,7 @@ fn a_guest_of_no_board_is_noticed() {
     let mut guest = plain_guest("web");
     guest.board = Some(BoardNumber(1));
     let boards = [board("a"), board("b")];
-    let bytes = encode(
+    let bytes = encode_guests(
         summary(0),
         &boards,
         &[],
@@ -391,7 +445,7 @@ fn a_guest_of_no_board_is_noticed() {
     assert_eq!(first.first_board(), BoardNumber(1));
     let mut refused = |boards: &[Board], guest: &Guest| {
         let guests = [first.clone(), guest.clone()];
-        let bytes = encode(summary(0), boards, &[], &guests, &mut buffer).unwrap();
+        let bytes = encode_guests(summary(0), boards, &[], &guests, &mut buffer).unwrap();
         ManifestView::parse(bytes).map(|_| ()).unwrap_err()
     };
     guest.board = Some(BoardNumber(2));
@@ -418,7 +472,7 @@ fn a_witness_is_no_host() {
     let mut boards = [board("a"), board("w"), board("b")];
     boards[1].witness = true;
     let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-    let bytes = encode(summary(0), &boards, &[], &[], &mut buffer).unwrap();
+    let bytes = encode_guests(summary(0), &boards, &[], &[], &mut buffer).unwrap();
     assert_eq!(ManifestView::parse(bytes).unwrap().hosts(), 0b101);
 }
 

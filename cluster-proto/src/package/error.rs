@@ -109,7 +109,7 @@ pub enum Fault {
     },
     /// The manifest is unsound.
     Manifest(ManifestError),
-    /// The manifest refers to an image or a board that it does not list.
+    /// The manifest refers to an image that it does not list.
     NoImage,
 }
 
@@ -147,6 +147,15 @@ pub struct PackageError {
     pub entry: EntryName,
     /// What is wrong with it.
     pub what: Fault,
+}
+
+impl From<ManifestError> for PackageError {
+    fn from(error: ManifestError) -> Self {
+        Self {
+            entry: EntryName::Manifest,
+            what: Fault::Manifest(error),
+        }
+    }
 }
 
 impl fmt::Display for PackageError {

@@ -23,14 +23,15 @@ use heapless::Vec;
 
 pub use crate::checksum::{crc32c, disk_id};
 use crate::manifest::{
-    Backing, Board, BoardNumber, Guest, Image, ImageNumber, MAX_GUEST_DISKS, ManifestView, Name,
+    Backing, Board, BoardNumber, Guest, Image, ImageNumber, MAX_GUEST_DISKS, ManifestError,
+    ManifestView, Name,
 };
 
 pub use error::{EntryName, Fault, GuestError, PackageError};
 pub use outline::{PackageOutline, settings_digest};
-pub use settings::{ExtendedSettings, MAX_SETTINGS_BYTES, Settings};
+pub use settings::{MAX_SETTINGS_BYTES, Settings};
 
-use cpio::Entries;
+use cpio::{Entries, Entry};
 use error::IMAGE_NAME_BYTES;
 
 /// The manifest's entry.
@@ -49,6 +50,19 @@ pub const IMAGE_PREFIX: &str = "images/";
 /// The length of an entry's bytes, which the format keeps below 4 GiB.
 fn length_of(bytes: &[u8]) -> u32 {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX)
+}
+
+fn manifest_entry(archive: &[u8]) -> Result<Entry<'_>, PackageError> {
+    for entry in Entries::new(archive) {
+        let entry = entry.map_err(|(entry, what)| PackageError { entry, what })?;
+        if entry.name == MANIFEST_ENTRY.as_bytes() {
+            return Ok(entry);
+        }
+    }
+    Err(PackageError {
+        entry: EntryName::Manifest,
+        what: Fault::Missing,
+    })
 }
 
 /// A boot package whose manifest is sound.
@@ -136,29 +150,31 @@ impl<'a> Package<'a> {
     /// # Errors
     /// A [`PackageError`] that names the entry, if no sound manifest is found.
     pub fn parse(archive: &'a [u8]) -> Result<Self, PackageError> {
-        for entry in Entries::new(archive) {
-            let entry = entry.map_err(|(entry, what)| PackageError { entry, what })?;
-            if entry.name != MANIFEST_ENTRY.as_bytes() {
-                continue;
-            }
-            let wrong = |what| PackageError {
-                entry: EntryName::Manifest,
-                what,
-            };
-            let manifest =
-                ManifestView::parse(entry.bytes).map_err(|e| wrong(Fault::Manifest(e)))?;
-            let number = usize::from(manifest.summary().board.0);
-            let board = manifest.boards().nth(number).ok_or(wrong(Fault::NoImage))?;
-            return Ok(Self {
-                archive,
-                manifest,
-                board,
-                after_manifest: entry.next,
-            });
-        }
-        Err(PackageError {
-            entry: EntryName::Manifest,
-            what: Fault::Missing,
+        Self::with_manifest(archive, Self::stored_manifest(archive)?)
+    }
+
+    /// The bytes of the entry `manifest`, which are not checked.
+    ///
+    /// # Errors
+    /// The archive has no such entry, or is broken before it.
+    pub fn stored_manifest(archive: &'a [u8]) -> Result<&'a [u8], PackageError> {
+        manifest_entry(archive).map(|entry| entry.bytes)
+    }
+
+    /// Like [`Self::parse`], but `manifest` stands in for the entry of that name. The images stay where they are.
+    ///
+    /// # Errors
+    /// As for [`Self::parse`].
+    pub fn with_manifest(archive: &'a [u8], manifest: &'a [u8]) -> Result<Self, PackageError> {
+        let after_manifest = manifest_entry(archive)?.next;
+        let manifest = ManifestView::parse(manifest)?;
+        let number = usize::from(manifest.summary().board.0);
+        let board = manifest.boards().nth(number);
+        Ok(Self {
+            archive,
+            board: board.ok_or(ManifestError::Summary)?,
+            manifest,
+            after_manifest,
         })
     }
 
@@ -193,18 +209,13 @@ impl<'a> Package<'a> {
 
     /// What the description says beyond the manifest. Where that is damaged it is as if nothing were said.
     pub fn settings(&self) -> Settings {
-        self.extended_settings().base
-    }
-
-    /// The same with the later settings.
-    pub fn extended_settings(&self) -> ExtendedSettings {
-        self.find_settings().unwrap_or(Settings::default().into())
+        self.find_settings().unwrap_or_default()
     }
 
     /// The [digest](settings_digest) of the settings of the package's board.
     pub fn settings_digest(&self) -> u64 {
         let console = self.manifest.summary().console;
-        settings_digest(&self.board, console, &self.extended_settings())
+        settings_digest(&self.board, console, &self.settings())
     }
 
     /// The bytes of the entry with the configuration's text; empty if there is none.
@@ -214,17 +225,15 @@ impl<'a> Package<'a> {
         entry.map_or(&[], |it| it.bytes)
     }
 
-    fn find_settings(&self) -> Result<ExtendedSettings, PackageError> {
+    fn find_settings(&self) -> Result<Settings, PackageError> {
         let entry = Entries::new(self.archive)
             .flatten()
             .find(|entry| entry.name == SETTINGS_ENTRY.as_bytes());
-        let settings = entry.map(|entry| ExtendedSettings::decode(entry.bytes));
-        settings
-            .unwrap_or(Ok(Settings::default().into()))
-            .map_err(|what| {
-                let entry = EntryName::of(SETTINGS_ENTRY.as_bytes());
-                PackageError { entry, what }
-            })
+        let settings = entry.map(|entry| Settings::decode(entry.bytes));
+        settings.unwrap_or(Ok(Settings::default())).map_err(|what| {
+            let entry = EntryName::of(SETTINGS_ENTRY.as_bytes());
+            PackageError { entry, what }
+        })
     }
 
     /// The key, checked; nothing if none was packed.

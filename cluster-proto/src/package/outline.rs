@@ -1,11 +1,10 @@
 //! What boards and tools compare of boot packages, without having them.
 
-use super::{ExtendedSettings, MAX_SETTINGS_BYTES, Settings};
+use super::{MAX_SETTINGS_BYTES, Settings};
 use crate::checksum::fnv1a;
 use crate::ids::BoardSet;
 use crate::manifest::{Board, ConsoleMode};
 use crate::state::ClusterState;
-use crate::timing::Timing;
 use crate::wire::codec::record;
 
 record! {
@@ -44,18 +43,9 @@ impl PackageOutline {
 ///
 /// Other boards' addresses are left out: of any two boards, the one that was packed last can find the other.
 #[must_use]
-pub fn settings_digest(board: &Board, console: ConsoleMode, settings: &ExtendedSettings) -> u64 {
-    // These follow from the configuration's history, and not from its contents.
-    let base = Settings {
-        edition: 0,
-        date: 0,
-        former_pace: Timing::DEFAULT,
-        former_key: None,
-        ..settings.base
-    };
-    let settings = ExtendedSettings { base, ..*settings };
+pub fn settings_digest(board: &Board, console: ConsoleMode, settings: &Settings) -> u64 {
     let mut encoded = [0; MAX_SETTINGS_BYTES];
-    let length = settings.encode(&mut encoded);
+    let length = settings.without_history().encode(&mut encoded);
     let network = board.address;
     let gateway = network.and_then(|it| it.gateway());
     let parts: [&[u8]; 6] = [

@@ -1,8 +1,7 @@
 //! What a description says of its cluster beyond the manifest: the archive's entry `settings`.
 //!
-//! It is a list of fields, each a number, a length and a value, and the CRC-32C of them all behind it. A field that is
-//! not known is passed over, so that a package for a newer board is one for an older board, too, that does without.
-//! What is as it is in every cluster is left out, and an empty entry, too.
+//! It is a list of fields, each a number, a length and a value, and the CRC-32C of them all behind it. Defaults are
+//! left out, and so is an empty entry. Unknown fields are ignored.
 
 use super::{Fault, KEY_BYTES, crc32c};
 use crate::ids::BoardSet;
@@ -25,7 +24,7 @@ const ENCRYPT: u8 = 9;
 const NO_SPECTRE_MITIGATIONS: u8 = 10;
 
 /// What the entry says.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Which edition of the description it is; a later one has a higher number. Zero: they are not counted.
     pub edition: u32,
@@ -46,48 +45,43 @@ pub struct Settings {
     pub encrypt: bool,
     /// The cluster's former key, while boards are packed anew with another.
     pub former_key: Option<[u8; KEY_BYTES]>,
-}
-
-/// All that the entry says. Programs build [`Settings`] from its fields, so later settings stand here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct ExtendedSettings {
-    /// The earlier ones.
-    pub base: Settings,
-    /// Whether boards mitigate Spectre. They do by default.
+    /// Whether boards mitigate Spectre.
     pub spectre_mitigations: bool,
 }
 
-impl From<Settings> for ExtendedSettings {
-    fn from(base: Settings) -> Self {
+impl Default for Settings {
+    fn default() -> Self {
         Self {
-            base,
+            edition: 0,
+            ntp: None,
+            date: 0,
+            pace: Timing::DEFAULT,
+            former_pace: Timing::DEFAULT,
+            links: BoardSet::default(),
+            escape: None,
+            encrypt: false,
+            former_key: None,
             spectre_mitigations: true,
         }
     }
 }
 
 impl Settings {
-    /// As [`ExtendedSettings::encode`], with the defaults of the later settings.
+    /// The same without the fields that follow from the configuration's history, and not from its contents.
     #[must_use]
-    pub fn encode(&self, to: &mut [u8; MAX_SETTINGS_BYTES]) -> usize {
-        ExtendedSettings::from(*self).encode(to)
+    pub fn without_history(&self) -> Self {
+        Self {
+            edition: 0,
+            date: 0,
+            former_pace: Timing::DEFAULT,
+            former_key: None,
+            ..*self
+        }
     }
 
-    /// As [`ExtendedSettings::decode`], without the later settings.
-    ///
-    /// # Errors
-    /// The bytes are not those that were packed.
-    pub fn decode(bytes: &[u8]) -> Result<Self, Fault> {
-        ExtendedSettings::decode(bytes).map(|it| it.base)
-    }
-}
-
-impl ExtendedSettings {
     /// Writes the entry's bytes. Returns how many there are: none if there is nothing to say.
     #[must_use]
     pub fn encode(&self, to: &mut [u8; MAX_SETTINGS_BYTES]) -> usize {
-        let base = &self.base;
         let mut used = 0;
         let mut field = |number: u8, value: &[u8]| {
             // Values are a few bytes long.
@@ -95,32 +89,32 @@ impl ExtendedSettings {
             to[used + 2..used + 2 + value.len()].copy_from_slice(value);
             used += 2 + value.len();
         };
-        if base.edition != 0 {
-            field(EDITION, &base.edition.to_le_bytes());
+        if self.edition != 0 {
+            field(EDITION, &self.edition.to_le_bytes());
         }
-        if base.pace != Timing::DEFAULT {
-            field(TIMEOUT, &base.pace.milliseconds().to_le_bytes());
+        if self.pace != Timing::DEFAULT {
+            field(TIMEOUT, &self.pace.milliseconds().to_le_bytes());
         }
-        if base.former_pace != Timing::DEFAULT {
-            let ms = base.former_pace.milliseconds();
+        if self.former_pace != Timing::DEFAULT {
+            let ms = self.former_pace.milliseconds();
             field(FORMER_TIMEOUT, &ms.to_le_bytes());
         }
-        if let Some(server) = base.ntp {
+        if let Some(server) = self.ntp {
             field(NTP, &server);
         }
-        if base.date != 0 {
-            field(DATE, &base.date.to_le_bytes());
+        if self.date != 0 {
+            field(DATE, &self.date.to_le_bytes());
         }
-        if !base.links.is_empty() {
-            field(LINKS, &base.links.0.to_le_bytes());
+        if !self.links.is_empty() {
+            field(LINKS, &self.links.0.to_le_bytes());
         }
-        if let Some(key) = base.escape {
+        if let Some(key) = self.escape {
             field(ESCAPE, &[key]);
         }
-        if base.encrypt {
+        if self.encrypt {
             field(ENCRYPT, &[]);
         }
-        if let Some(key) = &base.former_key {
+        if let Some(key) = &self.former_key {
             field(FORMER_KEY, key);
         }
         if !self.spectre_mitigations {
@@ -148,8 +142,7 @@ impl ExtendedSettings {
             return Err(damaged);
         }
         let pace = |bytes| Timing::new(u16::from_le_bytes(bytes)).ok_or(damaged);
-        let mut all = Self::from(Settings::default());
-        let settings = &mut all.base;
+        let mut settings = Self::default();
         while let [number, length, rest @ ..] = fields {
             let (value, rest) = rest.split_at_checked((*length).into()).ok_or(damaged)?;
             match (*number, value) {
@@ -166,13 +159,13 @@ impl ExtendedSettings {
                 (FORMER_KEY, key) if key.len() == KEY_BYTES => {
                     settings.former_key = key.try_into().ok();
                 }
-                (NO_SPECTRE_MITIGATIONS, []) => all.spectre_mitigations = false,
+                (NO_SPECTRE_MITIGATIONS, []) => settings.spectre_mitigations = false,
                 (1..=NO_SPECTRE_MITIGATIONS, _) => return Err(damaged),
                 _ => {}
             }
             fields = rest;
         }
-        fields.is_empty().then_some(all).ok_or(damaged)
+        fields.is_empty().then_some(settings).ok_or(damaged)
     }
 }
 
@@ -198,6 +191,7 @@ mod tests {
             escape: Some(0x0f),
             encrypt: true,
             former_key: Some([7; KEY_BYTES]),
+            spectre_mitigations: false,
         };
         assert_eq!(Settings::decode(&encoded(&settings)), Ok(settings));
         assert_eq!(encoded(&Settings::default()), []);
@@ -205,13 +199,11 @@ mod tests {
 
     #[test]
     fn only_turning_mitigations_off_takes_a_field() {
-        let mut settings = ExtendedSettings::from(Settings::default());
-        let mut room = [0; MAX_SETTINGS_BYTES];
-        assert_eq!(settings.encode(&mut room), 0);
-        settings.spectre_mitigations = false;
-        let length = settings.encode(&mut room);
-        assert_eq!(room[..length - CHECKSUM_BYTES], [10, 0]);
-        assert_eq!(ExtendedSettings::decode(&room[..length]), Ok(settings));
+        let bytes = encoded(&Settings {
+            spectre_mitigations: false,
+            ..Settings::default()
+        });
+        assert_eq!(bytes[..bytes.len() - CHECKSUM_BYTES], [10, 0]);
     }
 
     #[test]

@@ -9,8 +9,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::manifest::{
-    BoardNumber, CommandLine, ConsoleMode, DEFAULT_PRIORITY, Digest, Disk, DiskSize,
-    MAX_MANIFEST_BYTES, MemoryMib, Serial, Summary, VcpuCount, encode,
+    BoardNumber, CommandLine, DEFAULT_PRIORITY, Digest, Disk, DiskSize, MAX_MANIFEST_BYTES,
+    MemoryMib, Serial, Summary, VcpuCount, Workload, encode,
 };
 
 /// The archive of `entries`, written by another hand than ours.
@@ -86,13 +86,8 @@ fn disk(image: u16) -> Disk {
 fn entries(guests: &[Guest], contents: &[&[u8]]) -> Vec<(String, Vec<u8>)> {
     let name = |text| Name::new(text).unwrap();
     let summary = Summary {
-        cluster: name("home"),
-        board: BoardNumber(0),
-        console: ConsoleMode::Focus,
         key: Some(crc32c(&KEY)),
-        boards: 0,
-        images: 0,
-        guests: 0,
+        ..Summary::new(name("home"), BoardNumber(0))
     };
     let images: Vec<_> = contents.iter().map(|bytes| image(bytes)).collect();
     let mut buffer = vec![0; MAX_MANIFEST_BYTES];
@@ -103,7 +98,14 @@ fn entries(guests: &[Guest], contents: &[&[u8]]) -> Vec<(String, Vec<u8>)> {
         mac: None,
         witness: false,
     }];
-    let manifest = encode(summary, &boards, &images, guests, &mut buffer).unwrap();
+    let manifest = encode(
+        &summary,
+        &boards,
+        &images,
+        Workload::of(guests),
+        &mut buffer,
+    )
+    .unwrap();
     let mut entries = vec![
         (MANIFEST_ENTRY.to_string(), manifest.to_vec()),
         (KEY_ENTRY.to_string(), KEY.to_vec()),
@@ -351,7 +353,7 @@ fn the_key_is_the_one_that_was_packed_or_none() {
     view.key = None;
     let boards: Vec<_> = ManifestView::parse(&sound[0].1).unwrap().boards().collect();
     let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-    let manifest = encode(view, &boards, &[], &[], &mut buffer).unwrap();
+    let manifest = encode(&view, &boards, &[], Workload::default(), &mut buffer).unwrap();
     let mut keyless = sound.clone();
     keyless[0].1 = manifest.to_vec();
     assert_eq!(found(&keyless), (None, None));

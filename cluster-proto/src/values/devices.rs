@@ -97,7 +97,7 @@ impl fmt::Display for Mac {
 }
 
 /// A host's IPv4 address, with its prefix length and its gateway.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "RawIpv4Cidr", into = "RawIpv4Cidr")]
 pub struct Ipv4Cidr {
     address: Ipv4Addr,
@@ -105,7 +105,7 @@ pub struct Ipv4Cidr {
     gateway: Option<Ipv4Addr>,
 }
 
-/// The encoding of an [`Ipv4Cidr`] in a manifest: address, prefix length, gateway.
+/// The serialised form of an [`Ipv4Cidr`]: address, prefix length, gateway.
 type RawIpv4Cidr = ([u8; 4], u8, Option<[u8; 4]>);
 
 impl Ipv4Cidr {
@@ -188,7 +188,7 @@ impl fmt::Display for Ipv4Cidr {
 }
 
 /// How large a disk is: whole sectors of [`DiskSize::SECTOR_BYTES`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u32")]
 pub struct DiskSize(u32);
 
@@ -237,7 +237,7 @@ impl TryFrom<u32> for DiskSize {
 }
 
 /// A disk's serial number: 1 to 20 visible characters (VIRTIO 1.2, section 5.2.6.1, `VIRTIO_BLK_ID_BYTES`).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String<{ Serial::MAX_BYTES }, u8>")]
 pub struct Serial(String<{ Serial::MAX_BYTES }, u8>);
 

@@ -2,6 +2,7 @@
 //! [`crate::manifest`].
 
 pub mod devices;
+mod wire;
 
 use core::fmt;
 
@@ -127,7 +128,7 @@ impl fmt::Display for Name {
 }
 
 /// A guest's command line: any text without control characters.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String<{ CommandLine::MAX_BYTES }>")]
 pub struct CommandLine(String<{ CommandLine::MAX_BYTES }>);
 
@@ -164,7 +165,7 @@ impl TryFrom<String<{ CommandLine::MAX_BYTES }>> for CommandLine {
 }
 
 /// How many processors a guest has.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u8")]
 pub struct VcpuCount(u8);
 
@@ -199,7 +200,7 @@ impl TryFrom<u8> for VcpuCount {
 }
 
 /// An amount of memory in MiB, a whole number of the 2 MiB blocks that stage 2 maps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "u32")]
 pub struct MemoryMib(u32);
 

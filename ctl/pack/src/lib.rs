@@ -30,7 +30,9 @@ pub use board_disk::extents::Conversion;
 pub use config::address_map::{AddressMap, Claim};
 pub use config::backup;
 pub use config::disk_pins::{DiskPin, DiskPins, ephemeral_disks};
-pub use config::full_state::{FullClusterState, configuration_digest, is_standalone};
+pub use config::full_state::{
+    FullClusterState, comparable_digest, configuration_digest, is_standalone,
+};
 pub use config::group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use config::guest::cloud;
 pub use config::guest::container;

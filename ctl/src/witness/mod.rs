@@ -21,7 +21,7 @@ use cluster_proto::initial_state::initial_state;
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::manifest::ManifestView;
 use cluster_proto::node::{FrameKey, Recovered, Setup};
-use cluster_proto::package::{Package, Settings};
+use cluster_proto::package::Settings;
 use cluster_proto::service::time::Source;
 use cluster_proto::wire::auth::ClusterKey;
 use hearth_client::{Code, Done, Error, WithCode as _};
@@ -30,6 +30,7 @@ use hearth_common::private;
 use hearth_common::report::{Answer, EXIT_CODES};
 use hearth_common::state;
 use hearth_common::wire::{GROUP, PORT, UdpWire, Wire};
+use hearth_convert::manifest::open_package;
 use hearth_lab as lab;
 use hearth_pack::{self as pack, secret};
 use lab_clock::{Instant, instant};
@@ -248,7 +249,8 @@ fn boot(identity: &Identity, keyring: &Keyring) -> io::Result<Box<Voter>> {
 /// From the package that was packed for a witness.
 fn from_package(path: &Path) -> Result<Identity, Error> {
     let archive = fs::read(path).map_err(|error| Error::file("read", path, error))?;
-    let package = Package::parse(&archive)
+    let mut converted = Vec::new();
+    let package = open_package(&archive, &mut converted)
         .map_err(|error| Error::file("use", path, error).with_code(Code::Damaged))?;
     let board = package.board();
     if !board.witness {

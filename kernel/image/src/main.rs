@@ -133,7 +133,7 @@ extern "C" fn kernel_main(tree_address: usize, started_at: u64) -> ! {
     }
     let is_mitigated = package
         .as_ref()
-        .is_none_or(|it| it.extended_settings().spectre_mitigations);
+        .is_none_or(|it| it.settings().spectre_mitigations);
     let hardware = Hardware {
         interface,
         list_registers: interface.count(),

@@ -3,9 +3,9 @@
 use std::io::Write as _;
 
 use cluster_proto::manifest::{
-    Backing, Board, BoardNumber, CommandLine, ConsoleMode, DEFAULT_PRIORITY, Digest, Disk, Guest,
-    Image, ImageNumber, Ipv4Cidr, MAX_MANIFEST_BYTES, Mac, MemoryMib, Name, Nic, NicRules,
-    Protection, ReplicaRules, Serial, Summary, VcpuCount, encode,
+    Backing, Board, BoardNumber, CommandLine, DEFAULT_PRIORITY, Digest, Disk, Guest, Image,
+    ImageNumber, Ipv4Cidr, MAX_MANIFEST_BYTES, Mac, MemoryMib, Name, Nic, NicRules, Protection,
+    ReplicaRules, Serial, Summary, VcpuCount, Workload, encode,
 };
 use cluster_proto::package::{EntryName, KEY_BYTES, KEY_ENTRY, MANIFEST_ENTRY, Package, crc32c};
 use cluster_proto::state::types::{MachineOptions, VARIABLES_SERIAL};
@@ -127,13 +127,8 @@ pub fn package(board: u8, boards: u8, guests: &[Guest]) -> Package<'static> {
 /// The bytes of that package.
 pub fn archive(board: u8, boards: u8, guests: &[Guest]) -> Vec<u8> {
     let summary = Summary {
-        cluster: Name::new(CLUSTER).unwrap(),
-        board: BoardNumber(board),
-        console: ConsoleMode::Focus,
         key: Some(crc32c(&KEY)),
-        boards: 0,
-        images: 0,
-        guests: 0,
+        ..Summary::new(Name::new(CLUSTER).unwrap(), BoardNumber(board))
     };
     let boards = Vec::from_iter((0..boards).map(|number| Board {
         name: Name::new(&format!("board-{number}")).unwrap(),
@@ -159,10 +154,10 @@ pub fn archive(board: u8, boards: u8, guests: &[Guest]) -> Vec<u8> {
     add(
         MANIFEST_ENTRY,
         encode(
-            summary,
+            &summary,
             &boards,
             &images,
-            guests,
+            Workload::of(guests),
             &mut vec![0; MAX_MANIFEST_BYTES],
         )
         .unwrap(),

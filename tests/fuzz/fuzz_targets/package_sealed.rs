@@ -2,6 +2,7 @@
 //! would keep a fuzzer from ever reaching the code behind them.
 #![no_main]
 
+use cluster_proto::manifest::{Envelope, VERSION};
 use cluster_proto::package::{MANIFEST_ENTRY, Package, crc32c};
 use libfuzzer_sys::fuzz_target;
 
@@ -24,10 +25,8 @@ fn add(archive: &mut Vec<u8>, name: &str, bytes: &[u8]) {
 
 fuzz_target!(|input: (&[u8], &[u8])| {
     let (records, rest) = input;
-    let mut manifest = Vec::from(*b"HEARTHPK\x03\0\0\0");
-    manifest.extend((records.len() as u32).to_le_bytes());
-    manifest.extend(crc32c(records).to_le_bytes());
-    manifest.extend(records);
+    let version = VERSION;
+    let manifest = [&Envelope { version, records }.head()[..], records].concat();
     let mut archive = Vec::new();
     add(&mut archive, MANIFEST_ENTRY, &manifest);
     archive.extend(rest);
@@ -35,7 +34,7 @@ fuzz_target!(|input: (&[u8], &[u8])| {
     let Ok(package) = Package::parse(&archive) else {
         return;
     };
-    let said = usize::from(package.manifest().summary().guests);
+    let said = package.manifest().policies().count();
     assert_eq!(package.guests().count(), said);
     for view in package.guests().flatten() {
         assert_eq!(view.disks.len(), view.guest.disks.len());

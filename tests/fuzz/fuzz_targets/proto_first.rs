@@ -4,12 +4,10 @@
 use std::cell::RefCell;
 
 use cluster_proto::initial_state::initial_state;
-use cluster_proto::manifest::ManifestView;
+use cluster_proto::manifest::{ManifestView, VERSION};
 use cluster_proto::package::crc32c;
 use cluster_proto::state::ClusterState;
 use libfuzzer_sys::fuzz_target;
-
-const VERSION: u32 = 3;
 
 thread_local! {
     static CLUSTER_STATE: RefCell<Box<ClusterState<16, 64, 128>>> = RefCell::new(Box::new(ClusterState::new()));

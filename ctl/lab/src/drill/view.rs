@@ -11,12 +11,12 @@ use std::time::Duration;
 use cluster_proto::client::{Question, Reply, gather};
 use cluster_proto::ids::{BoardId, Era, Micros, Term};
 use cluster_proto::node::FrameKey;
-use cluster_proto::package::Package;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::{Phase, Protection};
 use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
 use cluster_proto::wire::message::{Role, Status};
 use hearth_common::wire::{PORT, Wire};
+use hearth_convert::manifest::open_package;
 use hearth_pack::FullClusterState;
 use lab_clock::Instant;
 
@@ -89,7 +89,8 @@ impl Viewer {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(trouble(&error)),
         };
-        let package = Package::parse(&archive).map_err(|error| trouble(&error))?;
+        let mut converted = Vec::new();
+        let package = open_package(&archive, &mut converted).map_err(|error| trouble(&error))?;
         let Some(key) = package.key() else {
             return Ok(None);
         };
@@ -395,7 +396,8 @@ impl Viewer {
 /// Of which edition of its configuration a package is, and whether it has a former key, too, as far as it can be read.
 fn edition(path: &Path) -> Option<(u32, bool)> {
     let archive = fs::read(path).ok()?;
-    let package = Package::parse(&archive).ok()?;
+    let mut converted = Vec::new();
+    let package = open_package(&archive, &mut converted).ok()?;
     let settings = package.settings();
     Some((settings.edition, settings.former_key.is_some()))
 }

@@ -49,6 +49,19 @@ impl AppliedConfiguration {
         self.set_outdated(false)
     }
 
+    /// Replaces a digest that another release has recorded, and that says nothing here, by that of `package`. This is
+    /// right only if none of the package's source files has been written since the record.
+    fn convert(&self, package: &PackageInfo) -> Result<(), Failure> {
+        let is_incomparable = fs::read_to_string(&self.0)
+            .is_ok_and(|it| hearth_pack::comparable_digest(&it).is_none());
+        let is_unchanged =
+            package.date <= hearth_common::source::newest(std::iter::once(self.0.as_path()));
+        match is_incomparable && is_unchanged && !self.is_outdated() {
+            true => self.set(&hearth_pack::configuration_digest(&package.state)),
+            false => Ok(()),
+        }
+    }
+
     /// True if the cluster has resumed from its disks, and its file has changes that it has not got since.
     pub fn is_outdated(&self) -> bool {
         self.0.with_extension("outdated").exists()
@@ -170,6 +183,7 @@ pub fn choose_packages(
         return install().map(|()| Start::Current);
     };
     let digest = hearth_pack::configuration_digest(&first.new.state);
+    applied.convert(&first.new)?;
 
     let needs_old = |it: &Inspected| {
         !it.resumes_with(&it.new) && it.old.as_ref().is_some_and(|old| it.resumes_with(old))

@@ -9,10 +9,11 @@ use cluster_proto::journal_area::{self, Found, JournalOwner};
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::manifest::{Board, ConsoleMode, MAX_BOARDS, Mac, Name};
 use cluster_proto::node::{FrameKey, Node, Recovered, Setup};
-use cluster_proto::package::{KEY_BYTES, Package, Settings};
+use cluster_proto::package::{KEY_BYTES, Settings};
 use cluster_proto::state::types::ClusterSettings;
 use cluster_proto::timing::Timing;
 use cluster_proto::wire::auth::ClusterKey;
+use hearth_convert::manifest::open_package;
 use hearth_pack::FullClusterState;
 
 /// What a board gets only from its package, and never from `hearth apply`.
@@ -24,7 +25,6 @@ pub struct BoardSetup {
     boards: Vec<Board>,
     console: ConsoleMode,
     settings: Settings,
-    spectre_mitigations: bool,
 }
 
 /// A package without its images.
@@ -32,6 +32,8 @@ pub struct PackageInfo {
     pub setup: BoardSetup,
     /// The initial cluster state.
     pub state: Box<FullClusterState>,
+    /// When the newest of its source files was written, in seconds since 1970.
+    pub date: u32,
     /// What its board marks its journal with. A standalone board keeps none.
     pub owner: Option<JournalOwner>,
 }
@@ -40,7 +42,8 @@ impl PackageInfo {
     /// Reads the package of a board with this NIC. Returns `None` if the file is missing or damaged.
     pub fn read(path: &Path, nic: [u8; 6]) -> Option<Self> {
         let bytes = fs::read(path).ok()?;
-        let package = Package::parse(&bytes)
+        let mut converted = Vec::new();
+        let package = open_package(&bytes, &mut converted)
             .ok()
             .filter(|it| it.damage().is_none())?;
         let mut state = Box::new(FullClusterState::new());
@@ -52,7 +55,6 @@ impl PackageInfo {
             board: BoardId(package.board_number().0),
             boards: package.manifest().boards().collect(),
             console: package.manifest().summary().console,
-            spectre_mitigations: package.extended_settings().spectre_mitigations,
             // These three follow from the file's history, not from its contents.
             settings: Settings {
                 edition: 0,
@@ -69,6 +71,7 @@ impl PackageInfo {
         Some(Self {
             setup,
             state,
+            date: package.settings().date,
             owner: (!package.manifest().is_standalone()).then_some(owner),
         })
     }

@@ -132,6 +132,22 @@ fn a_changed_file_resumes_from_new_packages() {
 }
 
 #[test]
+fn a_record_of_another_release_counts_until_the_file_is_written() {
+    for (age_s, expected) in [(0, Start::Current), (60, Start::Outdated)] {
+        let lab = Lab::used(false);
+        lab.pack("db", BOARDS);
+        let applied = AppliedConfiguration::in_folder(lab.folder.path());
+        applied.set("d626c6d80a66ceb7").unwrap();
+        let record = fs::File::options().write(true).open(&applied.0).unwrap();
+        let written = record.metadata().unwrap().modified().unwrap();
+        record
+            .set_modified(written - std::time::Duration::from_secs(age_s))
+            .unwrap();
+        assert_eq!(lab.up(), Ok(expected));
+    }
+}
+
+#[test]
 fn a_cluster_resumes_with_a_new_key_and_without_its_packages() {
     let lab = Lab::used(false);
     fs::remove_file(&lab.alpha[0].package).unwrap();

@@ -63,7 +63,7 @@ pub fn read_cluster(table: &Located<&DeTable<'_>>, problems: &mut Vec<Problem>) 
         .truth("standalone", true)
         .filter(|_| keys.has("standalone"));
     let range = LEASE_MS_MIN.into()..=LEASE_MS_MAX.into();
-    let timeout = keys.timeout(
+    let timeout = keys.time(
         "failover_timeout",
         Unit::MILLISECONDS,
         range,

@@ -3,6 +3,7 @@
 use cluster_proto::ids::GuestId;
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::state::ClusterState;
+use cluster_proto::wire::frame::VERSION;
 
 /// The cluster state of a cluster of default capacity.
 pub type FullClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;
@@ -12,7 +13,15 @@ pub fn is_standalone(state: &FullClusterState, id: GuestId) -> bool {
     !state.is_successor(id) && !state.is_template(id) && state.group_of(id).is_none()
 }
 
-/// Identifies a configuration by its initial cluster state.
+/// Identifies a configuration by its initial cluster state. Each protocol version encodes that differently, so the text
+/// begins with the version.
 pub fn configuration_digest(initial: &FullClusterState) -> String {
-    format!("{:016x}", initial.package_digest())
+    format!("{VERSION}:{:016x}", initial.package_digest())
+}
+
+/// The package digest in a stored [`configuration_digest`]. It is `None` for that of another protocol version, which
+/// cannot be compared with today's.
+pub fn comparable_digest(stored: &str) -> Option<u64> {
+    let digits = stored.strip_prefix(&format!("{VERSION}:"))?;
+    u64::from_str_radix(digits, 16).ok()
 }

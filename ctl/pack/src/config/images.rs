@@ -173,19 +173,12 @@ pub struct Images {
     notes: Vec<String>,
     /// The images of volumes that are not there. That matters only if the volume does not exist either.
     pub(crate) missing: BTreeSet<String>,
-    /// The package's rejoin grace. It is here because a new field of `Plan` would break that struct's users.
-    pub(crate) rejoin_grace_ms: u32,
-    /// Whether the only board is a cluster. It is here for the same reason.
-    pub(crate) is_cluster_of_one: bool,
-    /// Whether `spectre_mitigations` is turned off. It is here for the same reason.
-    pub(crate) is_unmitigated: bool,
     pub(crate) progress: Progress,
 }
 
 impl Images {
     pub(crate) fn new(progress: Progress) -> Self {
         Self {
-            rejoin_grace_ms: cluster_proto::limits::REJOIN_GRACE_MS,
             progress,
             ..Self::default()
         }

@@ -17,7 +17,8 @@ use hearth_common::private::{Access, PartialFile};
 use hearth_common::report::Failure;
 use serde::Deserialize;
 
-use crate::config::disk_pins::{DiskPin, DiskPins, PinnedDisks};
+use crate::config::disk_pins::{DiskPins, PinnedDisks};
+use crate::config::full_state::comparable_digest;
 use crate::config::guest::container::ContainerPin;
 use crate::config::pins::{Pin, PinnedSeeds};
 use crate::secret;
@@ -25,19 +26,6 @@ use crate::secret;
 const ABOUT: &str = "\
 # hearth keeps this file beside the cluster's description. Do not edit it, and put it under version control with that.
 ";
-
-/// The table with the digests of guests' cloud-init seeds. It is kept in [`Lock::later`], where earlier releases
-/// preserve it too, since a new field would break that struct's users.
-const SEEDS: &str = "seeds";
-/// The table with the pins of container guests, which is kept there too.
-const CONTAINERS: &str = "containers";
-/// The table with the names that renamed guests have left, and what stands for each in the addresses of its next guest.
-const VACATED: &str = "vacated";
-
-/// The table with the pins of guests' disks.
-const DISKS: &str = "disks";
-/// The list of the boards that could take no copy when the cluster was last asked about a new guest.
-const UNUSABLE_BOARDS: &str = "unusable_boards";
 
 /// What is kept.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq)]
@@ -50,12 +38,12 @@ pub struct Lock {
     /// What tells the newest from another.
     #[serde(default)]
     pub digest: String,
-    /// What boards that were packed from the newest say of their package.
+    /// The [digest](crate::configuration_digest) of the newest's initial state, which boards report of their packages.
     pub package: Option<String>,
     /// The names of boards and witnesses, by number; empty where one was removed.
     #[serde(default)]
     pub boards: Vec<String>,
-    /// The longest `patience` of all editions that boards may still have, milliseconds; none: the usual one.
+    /// The longest `failover_timeout` of all editions that boards may still have, milliseconds; none: the usual one.
     pub patience: Option<u16>,
     /// Guests whose addresses were made for another name.
     #[serde(default)]
@@ -67,7 +55,20 @@ pub struct Lock {
     /// What guests with firmware keep.
     #[serde(default)]
     pub machines: BTreeMap<String, Pin>,
-    /// What a later `hearth` keeps here, as it is.
+    /// The SHA-256 of each guest's cloud-init seeds; `None` if none were ever recorded.
+    pub seeds: Option<BTreeMap<String, Vec<String>>>,
+    /// The pins of guests' disks; `None` if none were ever recorded.
+    pub disks: Option<DiskPins>,
+    /// The pins of container guests.
+    #[serde(default)]
+    pub containers: BTreeMap<String, Vec<ContainerPin>>,
+    /// The names that renamed guests have left, and what stands for each in the addresses of its next guest.
+    #[serde(default)]
+    pub vacated: BTreeMap<String, String>,
+    /// The boards that could take no copy when the cluster was last asked about a new guest.
+    #[serde(default)]
+    pub unusable_boards: Vec<String>,
+    /// All other keys, which are written back as they are.
     #[serde(flatten)]
     pub later: BTreeMap<String, toml::Value>,
 }
@@ -116,10 +117,6 @@ impl Lock {
         if self.boards.len() > MAX_BOARDS {
             return Err(format!("it names more than {MAX_BOARDS} boards"));
         }
-        self.try_containers()
-            .map_err(|error| error.message().to_string())?;
-        self.try_disk_pins()
-            .map_err(|error| error.message().to_string())?;
         let mut addresses = self.addresses.values().flatten();
         match addresses.find(|it| it.parse::<Mac>().is_err()) {
             Some(wrong) => Err(format!("\"{wrong}\" is no Ethernet address")),
@@ -175,11 +172,15 @@ impl Lock {
         if let Some(ms) = self.patience {
             let _ = writeln!(text, "patience = {ms}");
         }
-        for (key, value) in self
-            .later
-            .iter()
-            .filter(|it| ![SEEDS, CONTAINERS, DISKS].contains(&it.0.as_str()))
-        {
+        let mut others = self.later.clone();
+        if !self.unusable_boards.is_empty() {
+            let names = self.unusable_boards.clone();
+            others.insert("unusable_boards".into(), names.into());
+        }
+        if !self.vacated.is_empty() {
+            others.insert("vacated".into(), self.vacated.clone().into());
+        }
+        for (key, value) in others {
             let _ = writeln!(text, "{key} = {value}");
         }
         if !self.names.is_empty() {
@@ -194,22 +195,23 @@ impl Lock {
                 let _ = writeln!(text, "{guest:?} = {addresses:?}");
             }
         }
-        if let Some(seeds) = self.cloud_seeds() {
-            let _ = writeln!(text, "\n[{SEEDS}]");
+        if let Some(seeds) = &self.seeds {
+            let _ = writeln!(text, "\n[seeds]");
             for (guest, digests) in seeds {
                 let _ = writeln!(text, "{guest:?} = {digests:?}");
             }
         }
-        if let Some(pins) = self.later.get(DISKS).and_then(toml::Value::as_table) {
-            let _ = writeln!(text, "\n[{DISKS}]");
+        if let Some(pins) = &self.disks {
+            let _ = writeln!(text, "\n[disks]");
             for (guest, pin) in pins {
+                let pin = toml::Value::try_from(pin).expect("pins have only texts and numbers");
                 let _ = writeln!(text, "{guest:?} = {pin}");
             }
         }
-        for (guest, pins) in self.containers() {
+        for (guest, pins) in &self.containers {
             for pin in pins {
-                let keys = toml::to_string(&pin).unwrap_or_default();
-                let _ = write!(text, "\n[[{CONTAINERS}.{guest:?}]]\n{keys}");
+                let keys = toml::to_string(pin).unwrap_or_default();
+                let _ = write!(text, "\n[[containers.{guest:?}]]\n{keys}");
             }
         }
         for (guest, pin) in &self.machines {
@@ -232,93 +234,61 @@ impl Lock {
 
     /// Records the SHA-256 of these guests' cloud-init seeds. From then on, a guest without an entry has no seed.
     pub fn pin_cloud_seeds(&mut self, seeds: BTreeMap<String, Vec<String>>) {
-        let mut all = self.cloud_seeds().unwrap_or_default();
-        all.extend(seeds);
-        self.later.insert(SEEDS.into(), all.into());
+        self.seeds.get_or_insert_default().extend(seeds);
     }
 
     /// Records that no guest has a cloud-init seed.
     pub fn clear_cloud_seeds(&mut self) {
-        self.later.insert(SEEDS.into(), toml::Table::new().into());
+        self.seeds = Some(BTreeMap::new());
     }
 
     /// The pins of container guests, by name. A guest with pending changes has two, of which the newer comes first.
     pub fn containers(&self) -> BTreeMap<String, Vec<ContainerPin>> {
-        self.try_containers().unwrap_or_default()
-    }
-
-    fn try_containers(&self) -> Result<BTreeMap<String, Vec<ContainerPin>>, toml::de::Error> {
-        self.later
-            .get(CONTAINERS)
-            .map_or(Ok(BTreeMap::new()), |it| it.clone().try_into())
+        self.containers.clone()
     }
 
     /// Replaces the pins of all container guests.
     pub fn set_containers(&mut self, pins: &BTreeMap<String, Vec<ContainerPin>>) {
-        self.later.remove(CONTAINERS);
-        if !pins.is_empty() {
-            self.later.insert(
-                CONTAINERS.into(),
-                toml::Value::try_from(pins).expect("pins have only texts and numbers"),
-            );
-        }
+        self.containers.clone_from(pins);
     }
 
     /// The pins of the guests' disks; `None` if none were ever recorded, so that any guest may be an existing one.
     pub fn disk_pins(&self) -> Option<DiskPins> {
-        self.try_disk_pins().ok()?
-    }
-
-    fn try_disk_pins(&self) -> Result<Option<DiskPins>, toml::de::Error> {
-        let table = self.later.get(DISKS);
-        table.map(|it| it.clone().try_into()).transpose()
+        self.disks.clone()
     }
 
     /// Replaces the pins of all guests' disks. From then on, a guest without one is new.
     pub fn set_disk_pins(&mut self, pins: &DiskPins) {
-        let table = toml::Value::try_from(pins).expect("pins have only texts and numbers");
-        self.later.insert(DISKS.into(), table);
+        self.disks = Some(pins.clone());
     }
 
     /// What is known of the disks of a guest, which may have had a `former` name.
     pub(crate) fn pinned_disks(&self, name: Option<&Name>, former: Option<&Name>) -> PinnedDisks {
-        let Some(pins) = self.later.get(DISKS) else {
+        let Some(pins) = &self.disks else {
             return PinnedDisks::Unrecorded;
         };
         let mut names = self.pin_names(name, former);
-        let pin: Option<DiskPin> =
-            names.find_map(|it| pins.get(it.as_str())?.clone().try_into().ok());
+        let pin = names.find_map(|it| pins.get(it.as_str()).cloned());
         PinnedDisks::Recorded(pin.unwrap_or_default())
     }
 
     /// Records the boards that do not count for the default number of copies.
     pub fn set_unusable_boards(&mut self, names: Vec<String>) {
-        self.later.remove(UNUSABLE_BOARDS);
-        if !names.is_empty() {
-            self.later.insert(UNUSABLE_BOARDS.into(), names.into());
-        }
+        self.unusable_boards = names;
     }
 
     pub(crate) fn is_unusable_board(&self, name: &Name) -> bool {
-        let names = self
-            .later
-            .get(UNUSABLE_BOARDS)
-            .and_then(toml::Value::as_array);
-        names.is_some_and(|all| all.iter().any(|it| it.as_str() == Some(name.as_str())))
-    }
-
-    fn cloud_seeds(&self) -> Option<BTreeMap<String, Vec<String>>> {
-        self.later.get(SEEDS)?.clone().try_into().ok()
+        self.unusable_boards.iter().any(|it| it == name.as_str())
     }
 
     /// The seeds of a guest that has a pin, and may have had a `former` name.
     pub(crate) fn pinned_seeds(&self, name: Option<&Name>, former: Option<&Name>) -> PinnedSeeds {
-        let Some(mut seeds) = self.cloud_seeds() else {
+        let Some(seeds) = &self.seeds else {
             return PinnedSeeds::Unrecorded;
         };
         let digests = self
             .pin_names(name, former)
-            .find_map(|it| seeds.remove(it.as_str()));
+            .find_map(|it| seeds.get(it.as_str()).cloned());
         PinnedSeeds::Recorded(digests.unwrap_or_default())
     }
 
@@ -384,9 +354,8 @@ impl Lock {
 
     /// For which name a guest's addresses are made.
     pub fn seed<'a>(&'a self, guest: &'a str) -> &'a str {
-        let vacated = || self.later.get(VACATED)?.get(guest)?.as_str();
-        let first = self.names.get(guest).map(String::as_str);
-        first.or_else(vacated).unwrap_or(guest)
+        let first = self.names.get(guest).or(self.vacated.get(guest));
+        first.map_or(guest, String::as_str)
     }
 
     /// Records that a guest gets another name, and that its table spells out its addresses and UUID from now on. The
@@ -399,42 +368,23 @@ impl Lock {
             self.names.remove(name);
             self.addresses.remove(name);
         }
-        let mut containers = self.containers();
-        containers.remove(new);
-        if let Some(pins) = containers.remove(old) {
-            containers.insert(new.into(), pins);
+        rename(&mut self.containers, old, new);
+        rename(&mut self.machines, old, new);
+        if let Some(pins) = &mut self.disks {
+            rename(pins, old, new);
         }
-        self.set_containers(&containers);
-        if let Some(mut pins) = self.disk_pins() {
-            pins.remove(new);
-            if let Some(pin) = pins.remove(old) {
-                pins.insert(new.into(), pin);
-            }
-            self.set_disk_pins(&pins);
+        if let Some(seeds) = &mut self.seeds {
+            rename(seeds, old, new);
         }
-        self.machines.remove(new);
-        if let Some(pin) = self.machines.remove(old) {
-            self.machines.insert(new.into(), pin);
-        }
-        if let Some(mut seeds) = self.cloud_seeds() {
-            seeds.remove(new);
-            if let Some(digests) = seeds.remove(old) {
-                seeds.insert(new.into(), digests);
-            }
-            self.later.insert(SEEDS.into(), seeds.into());
-        }
-        let vacated = self.later.get(VACATED).and_then(toml::Value::as_table);
-        let mut vacated = vacated.cloned().unwrap_or_default();
         // No guest's name has a dot.
         let substitute = format!("{old}.{:016x}", secret::random_number()?);
-        vacated.insert(old.into(), substitute.into());
-        self.later.insert(VACATED.into(), vacated.into());
+        self.vacated.insert(old.into(), substitute);
         Ok(())
     }
 
     /// What boards that were packed from the newest edition say of their package, if that is known.
     pub fn package(&self) -> Option<u64> {
-        u64::from_str_radix(self.package.as_ref()?, 16).ok()
+        comparable_digest(self.package.as_ref()?)
     }
 
     /// Takes note of an edition that is told from others by `digest`. Returns whether it is a new one.
@@ -443,6 +393,14 @@ impl Lock {
         self.edition += u32::from(new);
         (self.digest, self.boards) = (digest, boards);
         new
+    }
+}
+
+/// Gives `new` the entry of `old`, or none if that has none.
+fn rename<T>(entries: &mut BTreeMap<String, T>, old: &str, new: &str) {
+    entries.remove(new);
+    if let Some(entry) = entries.remove(old) {
+        entries.insert(new.into(), entry);
     }
 }
 
@@ -492,6 +450,21 @@ mod tests {
         assert!(Lock::read(&configuration).is_err());
         fs::write(path_of(&configuration), "addresses.db = [\"02:00\"]\n").unwrap();
         assert!(Lock::read(&configuration).is_err());
+    }
+
+    #[test]
+    fn only_a_package_digest_of_this_protocol_version_counts() {
+        let package = |digest: String| {
+            let lock = Lock {
+                package: Some(digest),
+                ..Lock::default()
+            };
+            lock.package()
+        };
+        let state = Box::new(crate::FullClusterState::new());
+        let digest = state.package_digest();
+        assert_eq!(package(crate::configuration_digest(&state)), Some(digest));
+        assert_eq!(package(format!("{digest:016x}")), None);
     }
 
     #[test]

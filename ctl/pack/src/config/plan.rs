@@ -12,6 +12,7 @@ use cluster_proto::state::types::GuestPolicy;
 use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::{Problem, Source};
+use hearth_convert::configuration;
 use toml::de::DeTable;
 
 use crate::config::address_map::AddressMap;
@@ -294,7 +295,7 @@ pub fn load_known_guest(
     conclude(files, problems)
 }
 
-/// The text as TOML.
+/// The text as TOML, with today's keys.
 ///
 /// # Errors
 /// Its slips, one for each line.
@@ -319,7 +320,16 @@ fn parse(source: &Source) -> Result<DeTable<'_>, Vec<Problem>> {
         problems.dedup_by_key(|problem| source.locate(problem).line());
         return Err(problems);
     }
-    Ok(document.into_inner())
+    let mut document = document.into_inner();
+    let conflicts = configuration::convert(&mut document);
+    if conflicts.is_empty() {
+        return Ok(document);
+    }
+    let problem = |it: configuration::Conflict| {
+        let message = format!("`{}` and `{}` are the same setting", it.older, it.current);
+        Problem::at(it.span, message, format!("keep `{}`", it.current))
+    };
+    Err(conflicts.into_iter().map(problem).collect())
 }
 
 /// Reads the whole document. A value that is wrong is noted in `problems`; there is no plan then.
@@ -431,9 +441,8 @@ fn read(
         board: number?,
         console: cluster.console,
         key: None,
-        boards: 0,
-        images: 0,
-        guests: 0,
+        rejoin_grace_ms: cluster.rejoin_grace_ms,
+        is_cluster_of_one: is_lone && !is_standalone,
     };
     let mut plan = Plan {
         summary,
@@ -444,6 +453,7 @@ fn read(
             encrypt: cluster.encrypt,
             pace: cluster.pace,
             links,
+            spectre_mitigations: cluster.spectre_mitigations,
             ..Settings::default()
         },
         guests,
@@ -454,9 +464,6 @@ fn read(
         services,
         images,
     };
-    plan.images.rejoin_grace_ms = cluster.rejoin_grace_ms;
-    plan.images.is_unmitigated = !cluster.spectre_mitigations;
-    plan.images.is_cluster_of_one = is_lone && !is_standalone;
     let has_delay = plan.machines().any(|it| it.policy.failover_delay_ms != 0);
     if is_standalone && (has_delay || cluster.rejoin_grace_ms != REJOIN_GRACE_MS) {
         plan.images

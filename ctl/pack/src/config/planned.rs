@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::{Backing, Board, Guest, Image, ImageNumber, Summary};
-use cluster_proto::package::{ExtendedSettings, Settings, settings_digest};
+use cluster_proto::package::{Settings, settings_digest};
 use cluster_proto::state::types::{ServiceSpec, VolumeOptionList};
 use hearth_common::report::Failure;
 use hearth_init_protocol::settings::Settings as ContainerSettings;
@@ -75,24 +75,13 @@ impl Plan {
 
     /// True if its only board runs without a cluster.
     pub fn is_standalone(&self) -> bool {
-        self.boards.len() < 2 && !self.images.is_cluster_of_one
+        self.boards.len() < 2 && !self.summary.is_cluster_of_one
     }
 
     /// The [digest](settings_digest) that a board reports if it has booted from a package of this plan.
     pub fn settings_digest(&self, board: BoardId) -> Option<u64> {
         let board = self.boards.get(board.at())?;
-        Some(settings_digest(
-            board,
-            self.summary.console,
-            &self.extended_settings(),
-        ))
-    }
-
-    /// What its packages' entry `settings` says.
-    pub(crate) fn extended_settings(&self) -> ExtendedSettings {
-        let mut settings = ExtendedSettings::from(self.settings);
-        settings.spectre_mitigations = !self.images.is_unmitigated;
-        settings
+        Some(settings_digest(board, self.summary.console, &self.settings))
     }
 
     /// Whether the package is for a witness.

@@ -8,17 +8,17 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::initial_state::{InitialStateError, initial_state};
 use cluster_proto::limits::{BOARD_REPLICAS, GUESTS, VOLUMES};
 use cluster_proto::manifest::{
-    Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Policies, Workload,
-    encode_with_policies,
+    Board, BoardNumber, Group, Guest, Image, MAX_MANIFEST_BYTES, ManifestView, Summary, Workload,
+    encode,
 };
-use cluster_proto::package::{MAX_SETTINGS_BYTES, Settings};
+use cluster_proto::package::MAX_SETTINGS_BYTES;
 use cluster_proto::state::types::ClusterSettings;
-use cluster_proto::timing::Timing;
 use hearth_common::report::Failure;
 use hearth_common::source::Problem;
+use hearth_convert::manifest::earlier_encoding;
 
 use crate::config::disk_pins::DiskPin;
-use crate::config::full_state::FullClusterState;
+use crate::config::full_state::{FullClusterState, configuration_digest};
 use crate::config::guest::container::ContainerPin;
 use crate::config::guest::disks::new_volume::volume_options;
 use crate::config::images::digest;
@@ -32,6 +32,13 @@ impl Plan {
     /// # Errors
     /// There is too much in it.
     pub fn manifest(&self, key: Option<u32>) -> Result<Vec<u8>, String> {
+        self.encode(&Summary {
+            key,
+            ..self.summary.clone()
+        })
+    }
+
+    fn encode(&self, summary: &Summary) -> Result<Vec<u8>, String> {
         let guests: Vec<Guest> = self.machines().map(|it| it.guest.clone()).collect();
         let templates = (0..=u16::MAX).map(GuestId).skip(self.guests.len());
         let specs = self.groups.iter().map(|it| it.spec.clone());
@@ -45,27 +52,14 @@ impl Plan {
         let workload = Workload {
             volume_options: &options.collect::<Vec<_>>(),
             after: &Vec::from_iter(self.guests.iter().map(|it| it.after)),
+            policies: &Vec::from_iter(self.machines().map(|it| it.policy.clone())),
             guests: &guests,
             groups: &groups,
             services: &self.services,
         };
-        let policies = Policies {
-            rejoin_grace_ms: self.images.rejoin_grace_ms,
-            is_cluster_of_one: self.images.is_cluster_of_one,
-            guests: &Vec::from_iter(self.machines().map(|it| it.policy.clone())),
-        };
         let images: Vec<Image> = self.images.iter().map(|found| found.image).collect();
-        let mut summary = self.summary.clone();
-        summary.key = key;
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-        let bytes = encode_with_policies(
-            summary,
-            &self.boards,
-            &images,
-            workload,
-            policies,
-            &mut buffer,
-        );
+        let bytes = encode(summary, &self.boards, &images, workload, &mut buffer);
         Ok(bytes.map_err(|error| error.to_string())?.to_vec())
     }
 
@@ -132,37 +126,43 @@ impl Plan {
             }
         }
         self.pin_machines(lock);
-        // Every board's package is of the same edition.
-        let mut plan = self.summary.clone();
-        plan.board = BoardNumber(0);
-        let summary = core::mem::replace(&mut self.summary, plan);
-        let manifest = self.manifest(None);
-        self.summary = summary;
-        let mut room = [0; MAX_SETTINGS_BYTES];
-        let mut settings = self.extended_settings();
-        settings.base = Settings {
-            edition: 0,
-            former_pace: Timing::DEFAULT,
-            former_key: None,
-            ..self.settings
-        };
-        let length = settings.encode(&mut room);
-        let mut bytes = manifest.map_err(Failure::Trouble)?;
-        bytes.extend(&room[..length]);
-        let name = |board: &Board| match board.is_unused() {
-            true => String::new(),
-            false => board.name.to_string(),
-        };
-        lock.follow(
-            digest(&bytes).to_string(),
-            self.boards.iter().map(name).collect(),
-        );
         let package = self.first_cluster_state().map_err(Failure::Trouble)?;
-        lock.package = Some(format!("{:016x}", package.package_digest()));
+        self.number_edition(lock, &package)
+            .map_err(Failure::Trouble)?;
         self.pin_containers(lock, &package);
         self.pin_disks(lock, &package);
         self.settings.edition = lock.edition;
         self.settings.former_pace = lock.pace();
+        Ok(())
+    }
+
+    /// Gives the configuration the next number, unless it is the lock's newest. `state` is the one with which the
+    /// cluster begins.
+    fn number_edition(&self, lock: &mut Lock, state: &FullClusterState) -> Result<(), String> {
+        // Every board's package is of the same edition.
+        let manifest = self.encode(&Summary {
+            board: BoardNumber(0),
+            key: None,
+            ..self.summary.clone()
+        })?;
+        let mut settings = [0; MAX_SETTINGS_BYTES];
+        let length = self.settings.without_history().encode(&mut settings);
+        let digest_of =
+            |manifest: &[u8]| digest(&[manifest, &settings[..length]].concat()).to_string();
+        let name = |board: &Board| match board.is_unused() {
+            true => String::new(),
+            false => board.name.to_string(),
+        };
+        let boards = self.boards.iter().map(name).collect();
+
+        // A new number for an unchanged configuration would let an outdated copy pass for the one that was applied.
+        let view = ManifestView::parse(&manifest).map_err(|error| error.to_string())?;
+        if earlier_encoding(&view).is_some_and(|it| digest_of(&it) == lock.digest) {
+            lock.boards = boards;
+            return Ok(());
+        }
+        lock.follow(digest_of(&manifest), boards);
+        lock.package = Some(configuration_digest(state));
         Ok(())
     }
 

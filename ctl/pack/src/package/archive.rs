@@ -105,7 +105,7 @@ fn write_archive(
         writer.finish()?;
     }
     let mut room = [0; MAX_SETTINGS_BYTES];
-    let length = plan.extended_settings().encode(&mut room);
+    let length = plan.settings.encode(&mut room);
     if length > 0 {
         // A few bytes; whoever reads it finds it by its name.
         add(&mut out, SETTINGS_ENTRY, u32::MAX, &room[..length])?;
@@ -129,7 +129,7 @@ fn sound(archive: &[u8], plan: &Plan, key: &[u8; KEY_BYTES]) -> Result<(), Strin
     if package.key().as_ref() != Some(key) {
         return Err("the key changed in packing".to_string());
     }
-    if package.extended_settings() != plan.extended_settings() {
+    if package.settings() != plan.settings {
         return Err("the settings changed in packing".to_string());
     }
     let mut checked = HashSet::new();

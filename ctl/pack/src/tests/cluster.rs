@@ -231,7 +231,7 @@ fn mistakes_of_copies_have_their_line() {
         (
             format!("{two}patience = 0"),
             17,
-            "`patience` is out of range",
+            "`replica_timeout` is out of range",
         ),
         (
             two.replace("copies", "min_copies"),
@@ -244,7 +244,7 @@ fn mistakes_of_copies_have_their_line() {
                 two.replace("'a'", "'b'")
             ),
             21,
-            "another disk of this guest has patience = 5",
+            "another disk of this guest has replica_timeout = 5s",
         ),
         (
             two.replace("volume = 'a'", "image = 'initrd'"),

@@ -124,7 +124,7 @@ fn released_cluster() -> TempDir {
     packed(&folder, NAS);
     let path = folder.path().join("cluster.toml");
     let mut lock = Lock::read(&path).unwrap().unwrap();
-    lock.later.clear();
+    (lock.seeds, lock.disks) = (None, None);
     lock.write(&path).unwrap();
     folder
 }
@@ -189,28 +189,6 @@ fn a_file_with_user_data_is_used_as_it_is() {
         "user_data = 'own.yaml'",
     );
     assert_eq!(user_data(&packed(&folder, &text)), own);
-}
-
-#[test]
-fn the_new_keys_keep_earlier_releases_out() {
-    let folder = new_cluster();
-    for (line, is_new) in [
-        ("", false),
-        ("agent = true", true),
-        ("on_poweroff = 'stop'", true),
-    ] {
-        pack(&folder, &format!("{SOUND}{line}"), Some("alpha")).unwrap();
-        let state = whole(&folder.path().join("cluster.toml"))
-            .unwrap()
-            .0
-            .first_cluster_state()
-            .unwrap();
-        assert_eq!(
-            state.terms.version >= cluster_proto::wire::frame::SERVICES_SINCE,
-            is_new,
-            "{line}"
-        );
-    }
 }
 
 #[test]

@@ -29,14 +29,7 @@ fn the_settings_reach_the_first_cluster_state_and_a_groups_members() {
         &format!("{keys}\n{group}\n{keys}"),
     ));
     let state = plan.first_cluster_state().unwrap();
-    assert_eq!(
-        (
-            state.terms.version,
-            state.rejoin_grace(),
-            state.guests().count()
-        ),
-        (8, Span(0), 4)
-    );
+    assert_eq!((state.rejoin_grace(), state.guests().count()), (Span(0), 4));
     let check = GuestCheck {
         probe: probe("http:80/up").unwrap(),
         startup_s: 300,
@@ -58,7 +51,6 @@ fn defaults_that_are_written_out_leave_the_package_as_it_is() {
         explicit.manifest(None),
         planned(&cluster("", "")).manifest(None)
     );
-    assert_eq!(explicit.first_cluster_state().unwrap().terms.version, 5);
 }
 
 #[test]
@@ -137,11 +129,10 @@ fn turning_spectre_mitigations_off_is_a_setting_that_boards_report() {
     ]
     .map(|setting| planned(&cluster(setting, "")));
     let digest = |plan: &Plan| plan.settings_digest(cluster_proto::ids::BoardId(0));
-    assert!(default.extended_settings().spectre_mitigations);
-    assert!(!off.extended_settings().spectre_mitigations);
+    assert!(default.settings.spectre_mitigations);
+    assert!(!off.settings.spectre_mitigations);
     assert_eq!(digest(&default), digest(&on));
     assert_ne!(digest(&default), digest(&off));
-    // The manifest keeps its version, so boards of earlier releases take the package.
     assert_eq!(default.manifest(None), off.manifest(None));
 }
 

@@ -137,27 +137,6 @@ fn addresses_do_not_clash_across_vlans() {
 }
 
 #[test]
-fn only_a_package_that_needs_it_has_the_new_version() {
-    let manifest = |more: &str| {
-        let folder = folder();
-        let text = format!(
-            "cluster.name = 'home'\ncluster.dns = '10.7.0.9'\n\
-             [[guest]]\nname = 'web'\nmemory = 16\nkernel = 'flat.bin'\n{more}"
-        );
-        let archive = fs::read(pack(&folder, &text, None).unwrap().package).unwrap();
-        Package::parse(&archive)
-            .unwrap()
-            .manifest()
-            .bytes()
-            .to_vec()
-    };
-    assert_eq!(manifest("prefer_apart = 0"), manifest(""));
-    assert_eq!(manifest("nic = [{ mac = '06:48:53:00:00:01' }]")[8], 3);
-    assert_eq!(manifest("prefer_apart = 1")[8], 8);
-    assert_eq!(manifest("nic = [{ address = '10.7.0.11/24' }]")[8], 8);
-}
-
-#[test]
 fn a_resealed_manifest_with_any_bit_changed_is_refused_or_usable() {
     let folder = folder();
     pack(&folder, CLUSTER, Some("alpha")).unwrap();

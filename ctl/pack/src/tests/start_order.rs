@@ -27,7 +27,6 @@ fn the_order_reaches_the_first_cluster_state() {
         [0, 1, 2].map(|it| state.dependencies(GuestId(it))),
         [0b110, 0b100, 0].map(GuestSet::from_bits)
     );
-    assert_eq!(state.terms.version, 7);
 }
 
 #[test]

@@ -79,7 +79,7 @@ fn a_timeout_needs_its_unit_and_has_one_name_at_a_time() {
 #[test]
 fn a_wrong_amount_is_reported_at_its_line() {
     let cases = [
-        (0, "'1m'", "`patience` is out of range"),
+        (0, "'1m'", "`failover_timeout` is out of range"),
         (1, "'2s'", "\"2s\" is not a size"),
         (2, "'3M'", "`memory` is an odd number of MiB"),
         (3, "'1.2G'", "\"1.2G\" is not a whole number of MiB"),

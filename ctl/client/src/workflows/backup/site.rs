@@ -1,19 +1,20 @@
 //! A cluster's guests, groups and services, in the form of a boot package's manifest.
 //!
-//! Every later release reads that format, and its decoder checks every value.
+//! Every later release converts that format, and its decoder checks every value.
 
 use std::collections::BTreeMap;
 
 use cluster_proto::guest_from_state::{GuestDefinition, guest_definition};
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
 use cluster_proto::manifest::{
-    self, Backing, Board, BoardNumber, ConsoleMode, Group, Guest, Image, ImageNumber,
-    MAX_MANIFEST_BYTES, ManifestView, Summary, Workload,
+    self, Backing, Board, BoardNumber, Group, Guest, Image, ImageNumber, MAX_MANIFEST_BYTES,
+    ManifestView, Summary, Workload,
 };
 use cluster_proto::state::types::{
     Backends, DeviceSpec, Digest, ServiceSpec, VolumeOptionList, Wanted,
 };
 use data_encoding::HEXLOWER;
+use hearth_convert::manifest::convert;
 use hearth_pack::FullClusterState;
 
 use super::schedule::is_backed_up;
@@ -174,26 +175,18 @@ impl Site {
 
     /// The manifest in hexadecimal.
     pub fn encode(&self, cluster: &manifest::Name) -> Result<String> {
-        let summary = Summary {
-            cluster: cluster.clone(),
-            board: BoardNumber(0),
-            console: ConsoleMode::default(),
-            key: None,
-            boards: 0,
-            images: 0,
-            guests: 0,
-        };
+        let summary = Summary::new(cluster.clone(), BoardNumber(0));
         let workload = Workload {
             guests: &self.guests,
             volume_options: &self.volume_options,
             after: &self.after,
+            policies: &[],
             groups: &self.groups,
             services: &self.services,
         };
         let mut buffer = vec![0; MAX_MANIFEST_BYTES];
-        let bytes =
-            manifest::encode_workload(summary, &self.boards, &self.images, workload, &mut buffer)
-                .map_err(cannot_describe)?;
+        let bytes = manifest::encode(&summary, &self.boards, &self.images, workload, &mut buffer)
+            .map_err(cannot_describe)?;
         // What could not be read on the day of the restore is refused today.
         ManifestView::parse(bytes).map_err(cannot_describe)?;
         Ok(HEXLOWER.encode(bytes))
@@ -207,18 +200,14 @@ impl Site {
         let bytes = HEXLOWER
             .decode(text.as_bytes())
             .map_err(|_| unreadable("it is not hexadecimal".into()))?;
+        let bytes = convert(&bytes).map_err(|why| unreadable(why.to_string()))?;
         let view = ManifestView::parse(&bytes).map_err(|why| unreadable(why.to_string()))?;
-        let guests: Vec<_> = view.guests().collect();
-        let mut volume_options: Vec<_> = view.volume_options().collect();
-        volume_options.resize(guests.len(), VolumeOptionList::new());
-        let mut after: Vec<_> = view.dependencies().collect();
-        after.resize(guests.len(), GuestSet::EMPTY);
         Ok(Self {
             boards: view.boards().collect(),
             images: view.images().collect(),
-            guests,
-            volume_options,
-            after,
+            guests: view.guests().collect(),
+            volume_options: view.volume_options().collect(),
+            after: view.dependencies().collect(),
             groups: view.groups().collect(),
             services: view.services().collect(),
         })

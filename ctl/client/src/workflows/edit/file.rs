@@ -3,6 +3,7 @@
 
 use cluster_proto::manifest::{Backing, Guest};
 use hearth_common::source::Source;
+use hearth_convert::configuration::OLDER_TIMEOUT_KEY;
 use hearth_pack::Uuid;
 use toml_edit::{Array, ArrayOfTables, DocumentMut, Item, Table, TableLike, Value, value};
 
@@ -15,7 +16,12 @@ use crate::{Client, ClusterView, Code, Result, WithCode as _};
 /// How the name of the folder with images from the cluster ends.
 const FIRMWARE_FOLDER: &str = ".firmware/";
 /// The keys of one disk that count for all volumes of its guest.
-const SHARED_DISK_KEYS: [&str; 4] = ["min_copies", "replica_timeout", "patience", "replace_after"];
+const SHARED_DISK_KEYS: [&str; 4] = [
+    "min_copies",
+    "replica_timeout",
+    OLDER_TIMEOUT_KEY,
+    "replace_after",
+];
 
 /// True if the client's configuration file has a table for that guest.
 ///

@@ -1,6 +1,7 @@
 //! Edits the boards of `cluster.toml`, and the keys of guests that depend on them. Comments stay.
 
 use hearth_common::source::Source;
+use hearth_convert::configuration::OLDER_TIMEOUT_KEY;
 use toml_edit::{ArrayOfTables, DocumentMut, InlineTable, Item, Table, TableLike, Value, value};
 
 use crate::Result;
@@ -8,7 +9,12 @@ use crate::operations::load::document_of;
 use crate::workflows::create::configuration::{has, put, replace, tables, with_text};
 
 /// The keys of a disk that need several copies.
-const REPLICA_KEYS: [&str; 4] = ["min_copies", "replica_timeout", "patience", "replace_after"];
+const REPLICA_KEYS: [&str; 4] = [
+    "min_copies",
+    "replica_timeout",
+    OLDER_TIMEOUT_KEY,
+    "replace_after",
+];
 
 /// A configuration that is being edited.
 pub struct ConfigurationFile {

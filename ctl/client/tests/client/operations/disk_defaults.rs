@@ -47,7 +47,7 @@ fn set_copies(client: &mut Client, volume: &str, copies: u8) {
 fn forget_disks(rig: &Rig) {
     let path = rig.path("cluster.toml");
     let mut lock = Lock::read(&path).unwrap().unwrap();
-    lock.later.remove("disks").unwrap();
+    lock.disks.take().unwrap();
     lock.write(&path).unwrap();
 }
 

@@ -15,9 +15,6 @@ use crate::config::syntax::reported::{self, Checked, Reported, report};
 /// How alike a wrong key and a known one must be to be taken for a slip (Jaro-Winkler, 0 to 1).
 const ALIKE: f64 = 0.75;
 
-/// What earlier releases call both `failover_timeout` and `replica_timeout`.
-pub const FORMER_TIMEOUT_KEY: &str = "patience";
-
 /// One of [`crate::parse`]'s functions.
 type Parser<T> = fn(&str) -> Result<T, String>;
 
@@ -381,35 +378,6 @@ impl<'p, 'a, 'i> Keys<'p, 'a, 'i> {
             return None;
         }
         self.amount(key, unit, range, example)
-    }
-
-    /// The name under which this table has the timeout `key`: that, or [`FORMER_TIMEOUT_KEY`].
-    pub fn timeout_key(&self, key: &'static str) -> &'static str {
-        match self.table.contains_key(FORMER_TIMEOUT_KEY) && !self.table.contains_key(key) {
-            true => FORMER_TIMEOUT_KEY,
-            false => key,
-        }
-    }
-
-    /// As [`Self::amount`], for a timeout that may also have its former name. Only there may it be a bare number,
-    /// because that means milliseconds in one table and seconds in another.
-    pub fn timeout(
-        &mut self,
-        key: &'static str,
-        unit: Unit,
-        range: RangeInclusive<u32>,
-        example: &str,
-    ) -> Option<Located<u32>> {
-        let key = self.timeout_key(key);
-        if key == FORMER_TIMEOUT_KEY {
-            return self.amount(key, unit, range, example);
-        }
-        if let Some(former) = self.table.get(FORMER_TIMEOUT_KEY).filter(|_| self.has(key)) {
-            self.refused.push(FORMER_TIMEOUT_KEY);
-            let message = format!("`{FORMER_TIMEOUT_KEY}` and `{key}` are the same setting");
-            self.problem(former.span(), message, format!("keep `{key}`"));
-        }
-        self.time(key, unit, range, example)
     }
 
     /// `number` if it is in `range`; otherwise notes the range, with `suffix` behind it.

@@ -18,12 +18,11 @@ use crate::config::syntax::reported::Checked;
 use crate::config::syntax::values::limit;
 
 /// The keys that only a volume has.
-const VOLUME_KEYS: [&str; 6] = [
+const VOLUME_KEYS: [&str; 5] = [
     "volume",
     "copies",
     "min_copies",
     "replica_timeout",
-    crate::config::syntax::keys::FORMER_TIMEOUT_KEY,
     "replace_after",
 ];
 

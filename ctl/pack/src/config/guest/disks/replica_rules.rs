@@ -26,7 +26,7 @@ impl DeclaredRules {
     /// Reads the keys of one more disk, which has `copies` copies.
     pub fn read(&mut self, keys: &mut Keys<'_, '_, '_>, copies: u8) {
         let min_copies = keys.number(MIN_COPIES, 1..=REPLICAS as u32, "min_copies = 2");
-        let timeout = keys.timeout(
+        let timeout = keys.time(
             TIMEOUT,
             Unit::SECONDS,
             1..=ReplicaRules::MAX_TIMEOUT_S.into(),
@@ -40,7 +40,7 @@ impl DeclaredRules {
         );
         for (key, given, declared) in [
             (MIN_COPIES, min_copies, &mut self.min_copies),
-            (keys.timeout_key(TIMEOUT), timeout, &mut self.timeout_s),
+            (TIMEOUT, timeout, &mut self.timeout_s),
             (REPLACE_AFTER, replace_after, &mut self.replace_after_s),
         ] {
             let Some(Located { value, span }) = given else {
