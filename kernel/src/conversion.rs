@@ -2,10 +2,9 @@
 //!
 //! This is the only file of the kernel that uses the converter. Everything else knows only today's formats.
 
-use cluster_proto::service::datasets::ConvertObstacle;
 use el2_hyp::volume::Extent;
 use hearth_convert::extents::table::Condition;
-use hearth_convert::extents::{ExtentDisk, Plan, needed_bytes};
+use hearth_convert::extents::{ConvertObstacle, ExtentDisk, Plan, needed_bytes};
 use storage::Device;
 use storage::label::PoolLabel;
 

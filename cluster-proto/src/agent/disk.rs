@@ -39,9 +39,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 digest,
                 is_stored: host.can_load_image(&digest),
             },
-            ServiceMessage::AskPool {} => ServiceMessage::Pool {
-                report: encode_optional(Some(&host.pool_report()), &mut buffer),
-            },
             ServiceMessage::AskDatasets { from } => ServiceMessage::Datasets {
                 from,
                 page: encode_optional(Some(&host.datasets(from)), &mut buffer),
@@ -59,10 +56,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                         status: JobError::Interrupted.into(),
                     }
                 }
-                Ok(request)
-                    if matches!(&request.task, JobTask::Rollback { volumes, .. }
-                        if volumes.iter().any(|it| self.is_guarded_by_keeper(it))) =>
-                {
+                Ok(request) if self.replaces_guarded_replica(&request.task) => {
                     ServiceMessage::JobIs {
                         id: request.id,
                         status: JobError::InUse.into(),
@@ -87,11 +81,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.send_message(sender, &answer, host);
     }
 
-    /// True if `volume` is a replica here whose contents must not be replaced until its copy is forced again.
-    pub(super) fn is_guarded_by_keeper(&self, volume: &str) -> bool {
+    /// True if a task would replace the contents of a replica here that must keep them until its copy is forced again.
+    fn replaces_guarded_replica(&self, task: &JobTask) -> bool {
+        let volumes = match task {
+            JobTask::Rollback { volumes, .. } => &volumes[..],
+            JobTask::Exchange { name, .. } => core::slice::from_ref(name),
+            _ => return false,
+        };
         let (state, here) = (self.node.cluster_state(), self.node.board());
         state.volumes.all().any(|it| {
-            it.name == volume
+            volumes.contains(&it.name)
                 && state.boards_of(it).has(here)
                 && !state.may_replace_contents(it.guest)
         })

@@ -18,9 +18,8 @@ use crate::replication::comparison::Comparison;
 use crate::service::alerts::Alert;
 use crate::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
 use crate::service::checkpoints::BoardCheckpoints;
-use crate::service::contents::CHUNK_PIECE;
 use crate::service::damage::{DamageLog, DamagePage};
-use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
+use crate::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use crate::service::diagnostics;
 use crate::service::fetch::Store;
 use crate::service::guest_agent::{GuestAgentReply, GuestAgentRequest, MessagePart};
@@ -33,10 +32,10 @@ use crate::service::media;
 use crate::service::nics::GuestNicCounters;
 use crate::service::overlays::FullDisks;
 use crate::service::progress::Progress;
+use crate::service::resyncs::Resyncs;
 use crate::service::sd_card::{CardState, CardStep};
 use crate::service::seal::Seal;
 use crate::service::silent::SilentGuests;
-use crate::service::volumes::{DiskVolumes, Resyncs, VolumeError, VolumeRequest, VolumeState};
 use crate::service::{SaveRefusal, StartError};
 use crate::state::ClusterState;
 use crate::state::readiness::Readiness;
@@ -241,19 +240,14 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         FullDisks::new()
     }
 
-    /// One page of the volumes on the board's disk, from the given index; `None` without such a disk.
-    fn volumes(&self, _from: u8) -> Option<DiskVolumes> {
+    /// The free bytes of the board's pool, if it has one. Unlike the whole report, this is asked for often.
+    fn pool_free_bytes(&self) -> Option<u64> {
         None
     }
 
     /// The format, space and health of the board's disk.
     fn disk_report(&self, _: &ClusterState<B, G, D>) -> DiskReport {
         DiskReport::new(DiskFormat::None)
-    }
-
-    /// Whether the board's pool can grow, and has room for its images.
-    fn pool_report(&self) -> PoolReport {
-        PoolReport::default()
     }
 
     /// One page of the volumes, snapshots and templates in the board's pool.
@@ -330,25 +324,6 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     fn unstarted(&self, _: GuestId) -> StartError {
         StartError::new()
     }
-
-    /// Starts a command on a volume. A repeated call returns its progress.
-    fn change_volume(&mut self, _: &VolumeRequest) -> VolumeState {
-        VolumeState::refused(VolumeError::NoDisk)
-    }
-
-    /// Takes data for the volume that the command with this id fills, and returns the progress. The pair is the chunk
-    /// and the fragment within it.
-    fn fill_volume(&mut self, _id: u64, _: (u32, u8), _: &[u8]) -> VolumeState {
-        VolumeState::refused(VolumeError::NoDisk)
-    }
-
-    /// Seeks the first non-empty chunk, from the given one, of the volume that the command with this id reads.
-    fn seek_volume(&mut self, _id: u64, _chunk: u32) -> VolumeState {
-        VolumeState::refused(VolumeError::NoDisk)
-    }
-
-    /// Reads one fragment of the chunk that [`Self::seek_volume`] found.
-    fn read_volume(&mut self, _id: u64, _fragment: u8, _: &mut [u8; CHUNK_PIECE]) {}
 
     /// The board's temperature and throttling, if its firmware reports them.
     fn health(&mut self) -> Option<BoardHealth> {
@@ -443,17 +418,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     /// `None` if the guest is not on this board.
     fn listen(&mut self, guest: GuestId, from: u64, to: &mut [u8]) -> Option<(u64, usize)>;
 
-    /// Sends input to a guest's console. Returns true if the guest is on this board.
-    fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool;
-
     /// Gives a guest's console as many of these bytes as it has space for, and returns how many that is.
-    fn offer_input(&mut self, guest: GuestId, bytes: &[u8]) -> usize {
-        if self.type_in(guest, bytes) {
-            bytes.len()
-        } else {
-            0
-        }
+    fn offer_input(&mut self, _: GuestId, _: &[u8]) -> usize {
+        0
     }
+
     /// Starts a tool's request to a guest's `qemu-guest-agent`, or reports how far it is.
     fn ask_guest_agent(&mut self, _guest: GuestId, _request: GuestAgentRequest) -> GuestAgentReply {
         GuestAgentReply::absent()
@@ -575,10 +544,6 @@ impl<T: NoGuests, const B: usize, const G: usize, const D: usize> GuestHost<B, G
 
     fn listen(&mut self, _: GuestId, _: u64, _: &mut [u8]) -> Option<(u64, usize)> {
         None
-    }
-
-    fn type_in(&mut self, _: GuestId, _: &[u8]) -> bool {
-        false
     }
 }
 

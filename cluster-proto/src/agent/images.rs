@@ -4,8 +4,8 @@
 //! cluster state. That is only a hint: a board that lacks an image it is listed for is skipped, and corrects the entry.
 //! A second board fetches a spare copy of every image that a guest needs, so that no image is lost with one board.
 //!
-//! This file decides what to download and from whom, and exchanges pieces, which every release understands. `streams`
-//! carries the bytes instead where both ends can, and `retention` decides which images a board keeps.
+//! This file decides what to download and from whom, and exchanges pieces while no stream flows. `streams` carries
+//! the bytes otherwise, and `retention` decides which images a board keeps.
 
 mod retention;
 mod streams;

@@ -4,15 +4,13 @@ use super::host::AgentHost;
 use super::{Agent, EffectSink, node_and_out};
 use crate::ids::GuestSet;
 use crate::limits::MAX_DEVICE_SPEC;
-use crate::service::contents::CHUNK_PIECE;
 use crate::service::load::{MAX_COUNTS, MAX_HISTORIES, MAX_LOAD};
 use crate::service::nics::MAX_NIC_COUNTERS;
-use crate::service::volumes::{VolumeError, VolumeRequest, VolumeState, VolumeTask};
 use crate::service::{
-    CONSOLE_BYTES, ServiceMessage, WINDOW, checkpoints, damage, overlays, silent, volumes,
+    CONSOLE_BYTES, ServiceMessage, checkpoints, damage, overlays, resyncs, silent,
 };
 use crate::wire::auth::Authenticator;
-use crate::wire::codec::{Wire, Writer, whole};
+use crate::wire::codec::{Wire, Writer};
 use crate::wire::frame::{MAX_BODY, Party, Recipient};
 
 /// What there is, encoded; no bytes if there is nothing.
@@ -46,11 +44,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     None => self.send_message(from, &ServiceMessage::Elsewhere { guest }, host),
                 }
             }
-            Ok(ServiceMessage::Type { guest, bytes }) => {
-                if !host.type_in(guest, bytes) {
-                    self.send_message(from, &ServiceMessage::Elsewhere { guest }, host);
-                }
-            }
             Ok(
                 request @ (ServiceMessage::Input { .. }
                 | ServiceMessage::AskLog { .. }
@@ -58,7 +51,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             ) => self.on_console_request(from, &request, host),
             Ok(
                 request @ (ServiceMessage::AskDisk {}
-                | ServiceMessage::AskPool {}
                 | ServiceMessage::AskArchived { .. }
                 | ServiceMessage::AskDatasets { .. }
                 | ServiceMessage::AskMedia { .. }
@@ -100,16 +92,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(ServiceMessage::AskAddresses { guest }) => {
                 self.send_learned_addresses(from, guest, host)
             }
-            Ok(asked @ (ServiceMessage::AskAsleep {} | ServiceMessage::AskSuspended {})) => {
+            Ok(ServiceMessage::AskSuspended {}) => {
                 let slots = GuestSet::ALL.iter().take(self.node.copy_slots());
                 let guests: GuestSet = slots.filter(|it| host.is_asleep(*it)).collect();
-                let answer = match asked {
-                    ServiceMessage::AskAsleep {} => ServiceMessage::Asleep {
-                        guests: guests.0[0],
-                    },
-                    _ => ServiceMessage::Suspended { guests },
-                };
-                self.send_message(from, &answer, host);
+                self.send_message(from, &ServiceMessage::Suspended { guests }, host);
             }
             Ok(ServiceMessage::Wake { guest }) => {
                 let answer = match host.wake(guest) {
@@ -142,18 +128,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 let disks = encode_optional(Some(&host.full_disks()), &mut buffer);
                 self.send_message(from, &ServiceMessage::Full { disks }, host);
             }
-            Ok(ServiceMessage::AskVolumes { from: first }) => {
-                let mut buffer = [0; volumes::MAX_BYTES];
-                let volumes = encode_optional(host.volumes(first).as_ref(), &mut buffer);
-                self.send_message(from, &ServiceMessage::Volumes { volumes }, host);
-            }
             Ok(ServiceMessage::AskDamage { from: first }) => {
                 let mut buffer = [0; damage::MAX_BYTES];
                 let page = encode_optional(Some(&host.damage(first)), &mut buffer);
                 self.send_message(from, &ServiceMessage::Damage { from: first, page }, host);
             }
             Ok(ServiceMessage::AskRenewals {}) => {
-                let mut buffer = [0; volumes::MAX_RESYNCS];
+                let mut buffer = [0; resyncs::MAX_RESYNCS];
                 let renewals = encode_optional(Some(&host.renewals()), &mut buffer);
                 self.send_message(from, &ServiceMessage::Renewals { renewals }, host);
             }
@@ -171,37 +152,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 let why = host.unstarted(guest);
                 let why = why.as_bytes();
                 self.send_message(from, &ServiceMessage::Unstarted { guest, why }, host);
-            }
-            Ok(ServiceMessage::Volume { order }) => {
-                if let (Party::Operator(_), Ok(order)) = (from, whole::<VolumeRequest>(order)) {
-                    let state = match order.task {
-                        VolumeTask::Exchange if self.is_guarded_by_keeper(&order.name) => {
-                            VolumeState::refused(VolumeError::Taken)
-                        }
-                        _ => host.change_volume(&order),
-                    };
-                    let id = order.id;
-                    self.send_message(from, &ServiceMessage::VolumeIs { id, state }, host);
-                }
-            }
-            Ok(ServiceMessage::Contents {
-                id,
-                chunk,
-                piece,
-                asks,
-                bytes,
-            }) => {
-                if let Party::Operator(_) = from {
-                    let state = host.fill_volume(id, (chunk, piece), bytes);
-                    if asks {
-                        self.send_message(from, &ServiceMessage::VolumeIs { id, state }, host);
-                    }
-                }
-            }
-            Ok(ServiceMessage::AskContents { id, chunk, pieces }) => {
-                if let Party::Operator(_) = from {
-                    self.send_volume_contents(from, id, (chunk, pieces), host);
-                }
             }
             Ok(ServiceMessage::AskHealth {}) => {
                 if let Party::Operator(_) = from {
@@ -261,7 +211,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::Goes { .. }
                 | ServiceMessage::Geared { .. }
                 | ServiceMessage::Counted { .. }
-                | ServiceMessage::Asleep { .. }
                 | ServiceMessage::Suspended { .. }
                 | ServiceMessage::Awake { .. }
                 | ServiceMessage::Silent { .. }
@@ -271,10 +220,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 | ServiceMessage::Counts { .. }
                 | ServiceMessage::Image { .. }
                 | ServiceMessage::CardIs { .. }
-                | ServiceMessage::Volumes { .. }
-                | ServiceMessage::VolumeIs { .. }
                 | ServiceMessage::Disk { .. }
-                | ServiceMessage::Pool { .. }
                 | ServiceMessage::Archived { .. }
                 | ServiceMessage::Datasets { .. }
                 | ServiceMessage::JobIs { .. }
@@ -295,36 +241,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             Ok(message) => self.on_image_message(from, &message, host),
         }
-    }
-
-    /// Sends what a volume holds from a chunk on: as many of the wanted pieces as a session has room for, and which
-    /// there are.
-    fn send_volume_contents<H: AgentHost<B, G, D>>(
-        &mut self,
-        to: Party,
-        id: u64,
-        (from, wanted): (u32, u64),
-        host: &mut H,
-    ) {
-        let state = host.seek_volume(id, from);
-        if let Some(found) = state.gathered.filter(|it| it.has_room) {
-            let chunk = found.chunk;
-            let wanted = if chunk == from { wanted } else { u64::MAX };
-            let pieces = (0..u64::BITS as u8).filter(|it| found.missing & wanted & 1 << it != 0);
-            for piece in pieces.take(WINDOW as usize) {
-                let mut bytes = [0; CHUNK_PIECE];
-                host.read_volume(id, piece, &mut bytes);
-                let contents = ServiceMessage::Contents {
-                    id,
-                    chunk,
-                    piece,
-                    asks: false,
-                    bytes: &bytes,
-                };
-                self.send_message(to, &contents, host);
-            }
-        }
-        self.send_message(to, &ServiceMessage::VolumeIs { id, state }, host);
     }
 
     /// Sends a service message.

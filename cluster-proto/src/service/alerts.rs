@@ -1,7 +1,7 @@
 //! Alerts: what only a board itself can know and its operator has to, such as a disk that has failed.
 //!
 //! They are not in the cluster state, since a board in trouble may be unable to have anything agreed. A tool asks each
-//! board. An alert carries its own text and severity, so a tool can show the kinds of later releases, too.
+//! board. An alert carries its own text and severity, so a tool can show kinds that it does not know.
 
 use core::fmt::{self, Write};
 

@@ -1,4 +1,4 @@
-//! What a board's data plane knows of services and of its guests' addresses. Known since version 7.
+//! What a board's data plane knows of services and of its guests' addresses.
 
 use heapless::Vec;
 
@@ -34,9 +34,9 @@ tagged! {
         },
         /// The guest's answer is not HTTP.
         4 => NotHttp {},
-        /// The guest cannot answer, because its gateway does not. Only for a guest's own check; known since version 8.
+        /// The guest cannot answer, because its gateway does not. Only for a guest's own check.
         5 => NoRoute {},
-        /// A container's HEALTHCHECK fails. Only for a guest's own check; known since version 8.
+        /// A container's HEALTHCHECK fails. Only for a guest's own check.
         6 => Unhealthy {},
     }
 }

@@ -7,11 +7,8 @@ use crate::ids::GuestId;
 use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
-/// The first protocol version whose boards answer these queries and take [jobs](super::jobs). Earlier boards stay
-/// silent, so a tool looks at the version first.
+/// The first protocol version whose boards have pools.
 pub const POOLS_SINCE: u8 = 7;
-/// The first protocol version whose boards send a [`PoolReport`], grow their pools, and keep all images there.
-pub const GROWTH_SINCE: u8 = 8;
 /// The most entries of a [`DatasetPage`].
 pub const PAGE_ENTRIES: usize = 6;
 /// The most guests that a report names as waiting for space.
@@ -25,33 +22,15 @@ const _: () = assert!(9 + PAGE_ENTRIES * ENTRY_BYTES <= MAX_BYTES && MAX_BYTES <
 
 choice! {
     /// How a disk keeps its volumes.
+    #[derive(Default)]
     DiskFormat {
         /// There is no disk, or it has no volumes that the board can use.
+        #[default]
         None = 0,
         /// Each volume is a run of sectors.
         Extents = 1,
         /// A pool.
         Pool = 2,
-    }
-}
-
-choice! {
-    /// Why a disk with extents cannot become a pool now.
-    ConvertObstacle {
-        /// The disk is smaller than [`DiskReport::convert_needs_bytes`].
-        TooSmall = 0,
-        /// Less than that is free.
-        NoSpace = 1,
-        /// The disk is read-only or has failed.
-        Unwritable = 2,
-        /// The board lacks the memory for a pool.
-        NoMemory = 3,
-        /// A volume lies in the disk's last 4 MiB.
-        EndInUse = 4,
-        /// A volume does not consist of whole chunks.
-        Misaligned = 5,
-        /// The conversion at this boot has failed.
-        Failed = 6,
     }
 }
 
@@ -75,22 +54,30 @@ record! {
 }
 
 record! {
+    /// What a pool would gain by taking the unused space of its disk.
+    #[derive(Copy, Default)]
+    PoolGrowth {
+        /// The added capacity.
+        bytes: u64,
+        /// The board has too little memory for the tables of that larger pool.
+        lacks_memory: bool,
+    }
+}
+
+record! {
     /// The state of a board's disk.
+    #[derive(Default)]
     DiskReport {
         /// Its format.
         format: DiskFormat,
         /// What volumes can occupy.
         bytes: u64,
-        /// What they and their snapshots do occupy.
+        /// What they and their snapshots do occupy, as of the last checkpoint.
         used_bytes: u64,
         /// What is set aside for the unwritten parts of volumes that are not thin.
         reserved_bytes: u64,
         /// What is neither used nor reserved.
         free_bytes: u64,
-        /// Why it cannot be converted, if it has extents.
-        convert_obstacle: Option<ConvertObstacle>,
-        /// The space that a conversion needs.
-        convert_needs_bytes: u64,
         /// What a conversion has taken over and has no checksums yet.
         unverified_bytes: u64,
         /// The RAM that the pool occupies.
@@ -99,42 +86,13 @@ record! {
         scrub: ScrubReport,
         /// The guests that are paused at a write until there is space.
         waiting: Vec<GuestId, MAX_WAITING>,
-    }
-}
-
-impl DiskReport {
-    /// A report with all figures at zero.
-    #[must_use]
-    pub fn new(format: DiskFormat) -> Self {
-        Self {
-            format,
-            bytes: 0,
-            used_bytes: 0,
-            reserved_bytes: 0,
-            free_bytes: 0,
-            convert_obstacle: None,
-            convert_needs_bytes: 0,
-            unverified_bytes: 0,
-            memory_bytes: 0,
-            scrub: ScrubReport::default(),
-            waiting: Vec::new(),
-        }
-    }
-}
-
-record! {
-    /// What a board reports about its pool beyond the [`DiskReport`], which earlier tools read and which cannot grow.
-    #[derive(Copy, Default)]
-    PoolReport {
-        /// The capacity that the pool would gain by taking the unused space of its disk.
-        growth_bytes: u64,
-        /// The board has too little memory for the tables of that larger pool.
-        growth_lacks_memory: bool,
-        /// The size of the images that it should keep, and has no room for.
+        /// How the pool could grow.
+        growth: PoolGrowth,
+        /// The size of the images that the pool should keep, and has no room for.
         unkept_image_bytes: u64,
-        /// The disk's latency and written bytes, whatever its format.
+        /// The disk's latency and written bytes.
         activity: DiskActivity,
-        /// The most that will be used when the log has been applied. The [`DiskReport`] is as of the last checkpoint.
+        /// The most that will be used when the log has been applied.
         max_used_bytes: u64,
         /// The same for what is used or reserved.
         max_promised_bytes: u64,
@@ -144,6 +102,17 @@ record! {
         is_count_outdated: bool,
         /// It is being counted.
         is_counting: bool,
+    }
+}
+
+impl DiskReport {
+    /// A report with all figures at zero.
+    #[must_use]
+    pub fn new(format: DiskFormat) -> Self {
+        Self {
+            format,
+            ..Self::default()
+        }
     }
 }
 

@@ -38,7 +38,7 @@ tagged! {
         },
         /// Asks for Hearth's version. Witnesses answer this request, too.
         3 => Version {},
-        /// Asks for a page of the configuration in the board's boot package. Known since protocol version 9.
+        /// Asks for a page of the configuration in the board's boot package.
         4 => Configuration {
             /// The offset in bytes.
             from: u32,

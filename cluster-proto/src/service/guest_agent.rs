@@ -18,7 +18,7 @@ choice! {
         /// Ends or abandons the freeze with the same token.
         Thaw = 2,
         /// The answer of a container's init to the message with the same token. The board sends all pages from the
-        /// offset on. Known since version 8.
+        /// offset on.
         Stream = 3,
     }
 }

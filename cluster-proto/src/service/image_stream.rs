@@ -258,7 +258,7 @@ impl<R: AsMut<[Chunk]>> ImageReceiver<R> {
         self.has_backlog
     }
 
-    /// True once the source has sent a chunk. One that does not know streams is sent no acks.
+    /// True once the source has sent a chunk. One that has no free stream is sent no acks.
     pub fn is_answered(&self) -> bool {
         self.receiver.delivered() > 0
     }

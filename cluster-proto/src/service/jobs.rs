@@ -1,11 +1,9 @@
-//! A tool's jobs for a board's disk, since [`POOLS_SINCE`](super::datasets::POOLS_SINCE). Those that every release
-//! knows are in [`volumes`](super::volumes).
+//! A tool's jobs for a board's disk.
 //!
 //! A job has a random ID. A board carries it out once, and answers each repetition of the request with its status.
 
 use heapless::Vec;
 
-use super::volumes::VolumeError;
 use crate::ids::BoardId;
 use crate::manifest::MAX_GUEST_VOLUMES;
 use crate::replication::block_version::BlockVersion;
@@ -139,8 +137,6 @@ tagged! {
         },
         /// Waits for a checkpoint and for deletions, and then counts what snapshots hold.
         7 => Measure {},
-        /// Turns a disk with extents into a pool.
-        8 => Convert {},
         /// Creates a volume or template from a stream. It takes over what an interrupted import of that name has left.
         9 => Import {
             /// Its name.
@@ -160,13 +156,13 @@ tagged! {
             base: Option<u64>,
             /// What is sent.
             mode: ExportMode,
-            /// The part that is read; `None` for all of it. It needs a pool.
+            /// The part that is read; `None` for all of it.
             window: Option<ChunkWindow>,
             /// As for an import.
             cluster: u32,
         },
         /// Creates a volume from a stream, as a clone in which only the chunks that differ are written. The result has
-        /// the stream's bytes whatever the base holds. This and what follows is known since version 8.
+        /// the stream's bytes whatever the base holds.
         11 => ImportOver {
             /// Its name.
             name: Name,
@@ -184,7 +180,7 @@ tagged! {
         12 => Repair {
             /// What is damaged.
             origin: Origin,
-            /// The [chunk](super::contents::CHUNK).
+            /// The [chunk](super::volume_stream::CHUNK).
             chunk: u32,
             /// The version of the bytes, from their [export](ExportMode::Versioned).
             version: BlockVersion,
@@ -194,10 +190,10 @@ tagged! {
         /// Restarts the board, whose pool takes the unused space of its disk meanwhile.
         13 => GrowPool {},
         /// Starts to count what snapshots hold, without waiting for a long checkpoint. The
-        /// [pool's report](super::datasets::PoolReport) shows when that has ended.
+        /// [disk's report](super::datasets::DiskReport) shows when that has ended.
         14 => Refresh {},
         /// Clones a snapshot, and writes or discards the chunks that a stream names. All others keep their contents.
-        /// It continues an interrupted patch with the same name and ID. It is known since version 9.
+        /// It continues an interrupted patch with the same name and ID.
         15 => Patch {
             /// The name of the clone, which becomes a thin volume unless `snapshot` is given.
             name: Name,
@@ -225,6 +221,30 @@ tagged! {
             /// What it is a clone of.
             origin: Option<Origin>,
         },
+        /// Deletes an unused volume, or its interrupted import. It ends when the space is free.
+        17 => Remove {
+            /// Its name.
+            name: Name,
+            /// Its snapshots are deleted too. Otherwise a volume that has any is refused.
+            with_snapshots: bool,
+        },
+        /// Replaces an unused volume with another in one step. Snapshots stay with the name.
+        18 => Exchange {
+            /// The volume's name.
+            name: Name,
+            /// The volume that gets that name. It must have no snapshots.
+            replacement: Name,
+            /// The new name of the replaced volume.
+            keep_as: Name,
+        },
+        /// Takes snapshots of a guest's volumes when the [save](super::ServiceMessage::Save) that has the job's ID
+        /// pauses the guest. They are listed and exported as one volume, in which each follows the other.
+        19 => SnapshotOnSave {
+            /// The name of that volume.
+            name: Name,
+            /// The guest's volumes.
+            volumes: VolumeNames,
+        },
     }
 }
 
@@ -244,7 +264,7 @@ impl JobTask {
 }
 
 record! {
-    /// A part of a volume, in [chunks](super::contents::CHUNK). What lies beyond the volume's end is ignored.
+    /// A part of a volume, in [chunks](super::volume_stream::CHUNK). What lies beyond the volume's end is ignored.
     #[derive(Copy)]
     ChunkWindow {
         /// The first chunk.
@@ -259,7 +279,7 @@ choice! {
     ExportMode {
         /// The data. A damaged block ends the job.
         Verified = 0,
-        /// The data, without stopping at damage. A pool sends a damaged block as zeros.
+        /// The data, without stopping at damage. A damaged block is sent as zeros.
         Salvage = 1,
         /// Only where the data is.
         Ranges = 2,
@@ -283,8 +303,6 @@ choice! {
     JobError {
         /// The board has no disk with volumes, or one that can only be read.
         NoDisk = 0,
-        /// This disk, or that of another in-sync copy, has extents.
-        NeedsPool = 1,
         /// Too many jobs are running, or memory is short. A later job may succeed.
         Busy = 2,
         /// The name is in use.
@@ -314,24 +332,6 @@ choice! {
     }
 }
 
-/// The nearest reason that every release knows.
-impl From<JobError> for VolumeError {
-    fn from(error: JobError) -> Self {
-        match error {
-            JobError::NoDisk => Self::NoDisk,
-            JobError::Busy => Self::Busy,
-            JobError::Exists => Self::Exists,
-            JobError::NotFound | JobError::Invalid => Self::Unknown,
-            JobError::NoSpace | JobError::TooManySnapshots | JobError::TooManyDatasets => {
-                Self::NoRoom
-            }
-            JobError::InUse | JobError::NeedsPool | JobError::Interrupted => Self::Taken,
-            JobError::DiskFailed | JobError::Damaged | JobError::Incomplete => Self::Disk,
-            JobError::Abandoned => Self::Silent,
-        }
-    }
-}
-
 record! {
     /// A point from which an import can continue.
     #[derive(Copy, Default)]
@@ -348,10 +348,7 @@ tagged! {
     #[derive(Copy)]
     JobStatus {
         /// The board is working on it.
-        0 => Running {
-            /// How much is done, in thousandths.
-            done: u16,
-        },
+        0 => Running {},
         /// An import takes its stream.
         1 => Receiving {
             /// What an earlier import has left.

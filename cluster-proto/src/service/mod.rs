@@ -10,7 +10,7 @@
 //! - Saves: only the request and a refusal are service messages. The guest travels in a [bulk stream](crate::bulk).
 //! - Guests: migration [`progress`], [`checkpoints`], counters of [`nics`], [`silent`] guests, full [`overlays`],
 //!   [`guest_health`] and the [`balancing`] of services. Requests to a [`guest_agent`] are relayed by its board.
-//! - Disks: [`volumes`], their [`contents`], a pool's [`datasets`] and [`jobs`], and [`damage`]. Imports and exports
+//! - Disks: a pool's [`datasets`] and [`jobs`], its [`damage`], and [`resyncs`]. Imports and exports
 //!   travel in a [`volume_stream`].
 //! - Boards: [`load`], [`health`], [`alerts`], the [`time`] of day, and upgrades of the [`sd_card`] under a [`seal`].
 //!   Their self-test is among the [`diagnostics`], and their attached disks are [`media`].
@@ -18,7 +18,6 @@
 pub mod alerts;
 pub mod balancing;
 pub mod checkpoints;
-pub mod contents;
 pub mod damage;
 pub mod datasets;
 pub mod diagnostics;
@@ -36,6 +35,7 @@ pub mod media;
 pub mod nics;
 pub mod overlays;
 pub mod progress;
+pub mod resyncs;
 pub mod sd_card;
 pub mod seal;
 pub mod silent;
@@ -43,7 +43,6 @@ pub mod silent;
 mod tests;
 pub mod time;
 pub mod volume_stream;
-pub mod volumes;
 
 use crate::encryption::is_sealed;
 use crate::ids::{Epoch, GuestId, GuestSet, Incarnation, MigrationId, ServiceId};
@@ -53,13 +52,11 @@ use crate::replication::comparison::Comparison;
 use crate::state::types::Digest;
 use crate::wire::codec::{choice, tagged};
 use crate::wire::frame::{HEADER, MAX_BODY, is_service_message};
-use contents::CHUNK_PIECE;
 use health::BoardHealth;
 use progress::Progress;
 use sd_card::{CardState, CardStep};
 use seal::Seal;
 use time::TimeOfDay;
-use volumes::VolumeState;
 
 /// Bytes of an image in one piece; the last of an image may be shorter.
 pub const PIECE: usize = 1_280;
@@ -77,9 +74,7 @@ pub const LAST_OUTPUT_BYTES: usize = 4 * CONSOLE_BYTES;
 
 const _: () = assert!(1 + 32 + 4 + PIECE <= MAX_BODY && 1 + 2 + 8 + CONSOLE_BYTES <= MAX_BODY);
 const _: () = assert!(
-    1 + 32 + 4 + PIECE + MAX_FRAME - MAX_BODY <= PATH_FRAME
-        && CONSOLE_BYTES < PIECE
-        && CHUNK_PIECE < PIECE,
+    1 + 32 + 4 + PIECE + MAX_FRAME - MAX_BODY <= PATH_FRAME && CONSOLE_BYTES < PIECE,
     "pieces and consoles pass a tunnel"
 );
 const _: () = assert!(WINDOW <= u16::BITS);
@@ -162,7 +157,8 @@ tagged! {
             /// Its bytes.
             length: u32,
         },
-        /// Answers [`Offer`](Self::Offer): so much is here. When that is all of it, the image is here whole and checked.
+        /// Answers [`Offer`](Self::Offer): so much is here. When that is all of it, the image is here whole and
+        /// checked.
         4 => Have {
             /// Which.
             digest: Digest,
@@ -192,14 +188,7 @@ tagged! {
             /// What was said.
             bytes: &'a [u8] where len <= CONSOLE_BYTES,
         },
-        /// From a tool: input for a guest's console.
-        8 => Type {
-            /// Which guest's.
-            guest: GuestId,
-            /// What.
-            bytes: &'a [u8] where len <= CONSOLE_BYTES,
-        },
-        /// Answers [`Listen`](Self::Listen), [`Type`](Self::Type) and [`Wake`](Self::Wake): the guest does not run on this
+        /// Answers [`Listen`](Self::Listen) and [`Wake`](Self::Wake): the guest does not run on this
         /// board.
         9 => Elsewhere {
             /// Which.
@@ -217,7 +206,8 @@ tagged! {
             /// How it goes; none if the board knows of no move.
             progress: Option<Progress>,
         },
-        /// From a tool: it is to be sent a running guest, by a bulk stream of this name. Repeated, it asks how that goes.
+        /// From a tool: it is to be sent a running guest, by a bulk stream of this name. Repeated, it asks how that
+        /// goes.
         10 => Save {
             /// Which.
             guest: GuestId,
@@ -235,14 +225,14 @@ tagged! {
             /// Why.
             why: SaveRefusal,
         },
-        /// How late it is, told unasked, or to who [asks](Self::AskTime). Known since version 6, as the question.
+        /// How late it is, told unasked, or to who [asks](Self::AskTime).
         14 => Time {
             /// As the sender knows it; none if it does not.
             time: Option<TimeOfDay>,
         },
         /// How late is it?
         15 => AskTime {},
-        /// From a tool: what has a guest beyond its description in the cluster state? Known since version 6, as the answer.
+        /// From a tool: what has a guest beyond its description in the cluster state?
         16 => AskGear {
             /// Which.
             guest: GuestId,
@@ -254,7 +244,7 @@ tagged! {
             /// Its [`DeviceSpec`](crate::state::types::DeviceSpec), encoded; nothing if the board could not start it.
             gear: &'a [u8],
         },
-        /// From a tool: what has passed a guest's network cards? Known since version 6, as the answer.
+        /// From a tool: what has passed a guest's network cards?
         18 => AskCards {
             /// Which guest's.
             guest: GuestId,
@@ -266,14 +256,7 @@ tagged! {
             /// Its [`GuestNicCounters`](cards::GuestNicCounters), encoded; nothing if it does not run on this board.
             cards: &'a [u8],
         },
-        /// From a tool: which guests sleep on this board? Known since version 6, as all that follow.
-        20 => AskAsleep {},
-        /// Answers [`AskAsleep`](Self::AskAsleep).
-        21 => Asleep {
-            /// A bit for each of the first 64 guests, by its number.
-            guests: u64,
-        },
-        /// From a tool: like [`AskAsleep`](Self::AskAsleep), for all guests. Known since version 7.
+        /// From a tool: which guests are suspended on this board?
         90 => AskSuspended {},
         /// Answers [`AskSuspended`](Self::AskSuspended).
         91 => Suspended {
@@ -290,14 +273,14 @@ tagged! {
             /// Which.
             guest: GuestId,
         },
-        /// From a tool: which of the board's guests run without a sign of life? Known since version 6, as the answer.
+        /// From a tool: which of the board's guests run without a sign of life?
         24 => AskSilent {},
         /// Answers [`AskSilent`](Self::AskSilent).
         25 => Silent {
             /// [`SilentGuests`](silent::SilentGuests), encoded.
             guests: &'a [u8],
         },
-        /// From a tool: how busy is the board? Known since version 6, as all that follow.
+        /// From a tool: how busy is the board?
         26 => AskLoad {},
         /// Answers [`AskLoad`](Self::AskLoad), and is sent to the leader unasked.
         27 => Load {
@@ -323,8 +306,8 @@ tagged! {
             /// [`Counts`](load::Counts), encoded; nothing if the guest is not here.
             counts: &'a [u8],
         },
-        /// From a tool: which image does the board run? One that upgrades boards says so, for as long as it may be silent.
-        /// Known since version 6, as the answer.
+        /// From a tool: which image does the board run? One that upgrades boards says so, for as long as it may be
+        /// silent.
         32 => AskImage {
             /// The tool's number; 0 for one that only asks.
             tool: u64,
@@ -338,8 +321,7 @@ tagged! {
             /// The number of the tool that upgrades boards; 0 if none does.
             tool: u64,
         },
-        /// From a tool: a board that boots from a card is to take a step of its upgrade. Known since version 6, as the
-        /// answer.
+        /// From a tool: a board that boots from a card is to take a step of its upgrade.
         34 => Card {
             /// Which.
             step: CardStep,
@@ -353,63 +335,18 @@ tagged! {
             /// How far it is.
             state: CardState,
         },
-        /// From a tool: which disks of the board's guests are full, or nearly so? Known since version 6, as the answer.
+        /// From a tool: which disks of the board's guests are full, or nearly so?
         36 => AskFull {},
         /// Answers [`AskFull`](Self::AskFull).
         37 => Full {
             /// [`FullDisks`](overlays::FullDisks), encoded.
             disks: &'a [u8],
         },
-        /// From a tool: which volumes are on the board's disk? Known since version 6, as all that follow.
-        38 => AskVolumes {
-            /// Those from this one on.
-            from: u8,
-        },
-        /// Answers [`AskVolumes`](Self::AskVolumes).
-        39 => Volumes {
-            /// [`DiskVolumes`](volumes::DiskVolumes), encoded; nothing if there is no disk with volumes.
-            volumes: &'a [u8],
-        },
-        /// From a tool: something is to be done with a volume. Repeated, it asks how that goes.
-        40 => Volume {
-            /// A [`VolumeRequest`](volumes::VolumeRequest), encoded.
-            order: &'a [u8],
-        },
-        /// Answers [`Volume`](Self::Volume), and [`Contents`](Self::Contents) that ask for it.
-        41 => VolumeIs {
-            /// Of which order: its number.
-            id: u64,
-            /// How far the board is with it.
-            state: VolumeState,
-        },
-        /// From a tool: what a volume is to hold that it has ordered. To one: what it holds.
-        44 => Contents {
-            /// By which order: its number.
-            id: u64,
-            /// The chunk. 2^32 - 1 without bytes: the order is called off.
-            chunk: u32,
-            /// Which piece of it.
-            piece: u8,
-            /// The tool waits to be told what is missing; a board asks nothing.
-            asks: bool,
-            /// The piece's [bytes](contents::CHUNK_PIECE); none: no chunk follows.
-            bytes: &'a [u8] where len <= CHUNK_PIECE,
-        },
-        /// From a tool: what does a volume hold that it reads? Answered by some [`Contents`](Self::Contents), and by
-        /// [`VolumeIs`](Self::VolumeIs).
-        45 => AskContents {
-            /// By which order: its number.
-            id: u64,
-            /// From which chunk on.
-            chunk: u32,
-            /// The pieces that are wanted of it, a bit each.
-            pieces: u64,
-        },
         /// From a tool: which copies of its guests' volumes does the board bring up to date?
         42 => AskRenewals {},
         /// Answers [`AskRenewals`](Self::AskRenewals).
         43 => Renewals {
-            /// [`Renewals`](volumes::Renewals), encoded.
+            /// [`Resyncs`](resyncs::Resyncs), encoded.
             renewals: &'a [u8],
         },
         /// From a tool: both copies of a guest's volumes are to be compared. Repeated, it asks how that goes.
@@ -440,21 +377,21 @@ tagged! {
             /// In [words](Unstarted), for an operator; none if it could when it last tried, or never did.
             why: &'a [u8],
         },
-        /// From a tool: how warm is the board? Known since version 6, as the answer.
+        /// From a tool: how warm is the board?
         50 => AskHealth {},
         /// Answers [`AskHealth`](Self::AskHealth).
         51 => Health {
             /// How it is; none if its firmware does not tell.
             health: Option<BoardHealth>,
         },
-        /// From a tool: how are the standbys of the board's guests kept up to date? Known since version 6, as the answer.
+        /// From a tool: how are the standbys of the board's guests kept up to date?
         52 => AskCheckpoints {},
         /// Answers [`AskCheckpoints`](Self::AskCheckpoints).
         53 => Checkpoints {
             /// [`BoardCheckpoints`](checkpoints::BoardCheckpoints), encoded.
             guests: &'a [u8],
         },
-        /// From a tool: what damage has the board found on its disk? Boards of older releases do not answer.
+        /// From a tool: what damage has the board found on its disk?
         54 => AskDamage {
             /// The lowest number of a finding that is wanted.
             from: u32,
@@ -466,7 +403,7 @@ tagged! {
             /// A [`DamagePage`](damage::DamagePage), encoded.
             page: &'a [u8],
         },
-        /// From a tool: [`input`] for a guest's console. Older releases answer neither this nor the requests below.
+        /// From a tool: [`input`] for a guest's console.
         64 => Input {
             /// Which guest's.
             guest: GuestId,
@@ -512,7 +449,7 @@ tagged! {
             /// An [`AlertPage`](alerts::AlertPage), encoded.
             page: &'a [u8],
         },
-        /// From a tool: what does the board know of a service? Known since version 7, as all that follow.
+        /// From a tool: what does the board know of a service?
         70 => AskService {
             /// The service.
             service: ServiceId,
@@ -566,13 +503,6 @@ tagged! {
             /// A [`DiskReport`](datasets::DiskReport), encoded.
             report: &'a [u8],
         },
-        /// From a tool: can the board's pool grow, and has it room for its images?
-        96 => AskPool {},
-        /// Answers [`AskPool`](Self::AskPool).
-        97 => Pool {
-            /// A [`PoolReport`](datasets::PoolReport), encoded.
-            report: &'a [u8],
-        },
         /// From a tool: which volumes, snapshots and templates does the board's pool have?
         82 => AskDatasets {
             /// Where the page starts: 0, or what the previous page has named.
@@ -599,25 +529,26 @@ tagged! {
             /// How far it is.
             status: jobs::JobStatus,
         },
-        /// From a tool: ends an import or export, and deletes what it has written.
+        /// From a tool: ends a job that depends on it, and deletes what it has written.
         86 => CancelJob {
             /// The job.
             id: u64,
         },
-        /// From a tool: which of the board's guests are dead, or seem so? Known since version 8, as the answer.
+        /// From a tool: which of the board's guests are dead, or seem so?
         87 => AskGuestHealth {},
-        /// Answers [`AskGuestHealth`](Self::AskGuestHealth). Unless it is empty, other boards get it with each load report.
+        /// Answers [`AskGuestHealth`](Self::AskGuestHealth). Unless it is empty, other boards get it with each load
+        /// report.
         88 => GuestHealth {
             /// A [`GuestHealthList`](guest_health::GuestHealthList), encoded.
             guests: &'a [u8],
         },
-        /// From a tool: the board's boot package has been replaced, and no other is left. Its heartbeats then show the new
-        /// one. Known since version 8.
+        /// From a tool: the board's boot package has been replaced, and no other is left. Its heartbeats then show the
+        /// new one.
         120 => Repacked {
             /// The new package.
             package: PackageOutline,
         },
-        /// From a tool: a request for [`diagnostics`]. Known since version 8, as all that follow.
+        /// From a tool: a request for [`diagnostics`].
         121 => Diagnose {
             /// A [`Request`](diagnostics::Request), encoded.
             request: &'a [u8],
@@ -655,7 +586,8 @@ tagged! {
             /// As in the request.
             padding: &'a [u8] where len <= PIECE,
         },
-        /// From a tool: a page of a message to a container's init. [`AskGuestAgent`](Self::AskGuestAgent) gets the answer.
+        /// From a tool: a page of a message to a container's init. [`AskGuestAgent`](Self::AskGuestAgent) gets the
+        /// answer.
         102 => TellInit {
             /// The guest.
             guest: GuestId,
@@ -684,7 +616,7 @@ tagged! {
             /// Fewer than [`CONSOLE_BYTES`] at the end.
             bytes: &'a [u8] where len <= CONSOLE_BYTES,
         },
-        /// From a tool: would this image outlast a power cut of the board? Boards before version 8 stay silent.
+        /// From a tool: would this image outlast a power cut of the board?
         105 => AskArchived {
             /// The image.
             digest: Digest,

@@ -19,7 +19,7 @@ choice! {
         Keep = 3,
         /// Restart from the usual one.
         GoBack = 4,
-        /// What was written is the usual one from now on, without a trial or a restart. Known since version 8.
+        /// What was written is the usual one from now on, without a trial or a restart.
         Install = 5,
     }
 }

@@ -53,10 +53,6 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             from: 98,
             bytes: b"login: "
         },
-        ServiceMessage::Type {
-            guest,
-            bytes: b"root\n"
-        },
         ServiceMessage::Elsewhere { guest },
         ServiceMessage::Follow { guest },
         ServiceMessage::Goes {
@@ -96,10 +92,6 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
         ServiceMessage::Suspended {
             guests: GuestSet::of(GuestId(239))
         },
-        ServiceMessage::AskAsleep {},
-        ServiceMessage::Asleep {
-            guests: 1 << 63 | 1
-        },
         ServiceMessage::Wake { guest },
         ServiceMessage::Awake { guest },
         ServiceMessage::AskSilent {},
@@ -120,8 +112,6 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             digest: [7; 32],
             is_stored: true
         },
-        ServiceMessage::AskPool {},
-        ServiceMessage::Pool { report: &[1] },
         ServiceMessage::AskDatasets { from: 300 },
         ServiceMessage::Datasets {
             from: 300,
@@ -186,25 +176,6 @@ fn all() -> std::vec::Vec<ServiceMessage<'static>> {
             status: guest_agent::GuestAgentStatus::Done,
             serial: 9,
             page: b"{}"
-        },
-        ServiceMessage::AskVolumes { from: 12 },
-        ServiceMessage::Volumes { volumes: &[1] },
-        ServiceMessage::Volume { order: &[2] },
-        ServiceMessage::VolumeIs {
-            id: 1 << 63,
-            state: volumes::VolumeState::refused(volumes::VolumeError::Disk)
-        },
-        ServiceMessage::Contents {
-            id: 1,
-            chunk: 70_000,
-            piece: 63,
-            asks: true,
-            bytes: &[4]
-        },
-        ServiceMessage::AskContents {
-            id: 1,
-            chunk: 2,
-            pieces: 1 << 63
         },
         ServiceMessage::Input {
             guest,
@@ -385,34 +356,15 @@ fn as_many_full_disks_as_there_can_be_are_told() {
 }
 
 #[test]
-fn as_many_volumes_as_are_told_at_once_have_room() {
-    let volume = volumes::DiskVolume {
-        name: core::iter::repeat_n('v', 63).collect(),
-        mib: 1 << 20,
-        read_only: true,
-        taken: true,
-        ready: true,
-        replica: u32::MAX,
-    };
-    let all = volumes::DiskVolumes {
-        mib: 1 << 31,
-        free_mib: 7,
-        count: 63,
-        volumes: core::iter::repeat_n(volume, volumes::VOLUMES_AT_ONCE).collect(),
-    };
-    fills(&all, volumes::MAX_BYTES);
-}
-
-#[test]
 fn as_many_copies_as_can_be_brought_up_to_date_have_room() {
-    let renewal = volumes::ResyncProgress {
+    let renewal = resyncs::ResyncProgress {
         guest: GuestId(7),
         done: 999,
         left_s: u32::MAX,
     };
-    let all: volumes::Resyncs =
+    let all: resyncs::Resyncs =
         core::iter::repeat_n(renewal, crate::limits::BOARD_REPLICAS).collect();
-    fills(&all, volumes::MAX_RESYNCS);
+    fills(&all, resyncs::MAX_RESYNCS);
 }
 
 /// Whether the most that there can be of something takes up `most` bytes, and is read.
@@ -491,7 +443,6 @@ fn what_is_cut_off_or_too_long_is_refused() {
             ServiceMessage::Piece { .. }
                 | ServiceMessage::GuestAgent { .. }
                 | ServiceMessage::Said { .. }
-                | ServiceMessage::Type { .. }
                 | ServiceMessage::Silent { .. }
                 | ServiceMessage::GuestHealth { .. }
                 | ServiceMessage::Input { .. }
@@ -500,15 +451,11 @@ fn what_is_cut_off_or_too_long_is_refused() {
                 | ServiceMessage::Full { .. }
                 | ServiceMessage::Checkpoints { .. }
                 | ServiceMessage::Damage { .. }
-                | ServiceMessage::Volumes { .. }
-                | ServiceMessage::Volume { .. }
                 | ServiceMessage::Disk { .. }
-                | ServiceMessage::Pool { .. }
                 | ServiceMessage::Datasets { .. }
                 | ServiceMessage::Job { .. }
                 | ServiceMessage::Renewals { .. }
                 | ServiceMessage::Unstarted { .. }
-                | ServiceMessage::Contents { .. }
                 | ServiceMessage::Load { .. }
                 | ServiceMessage::Courses { .. }
                 | ServiceMessage::Service { .. }
@@ -532,6 +479,64 @@ fn what_is_cut_off_or_too_long_is_refused() {
     let long_echo = [123; 1 + 8 + PIECE + 1];
     assert_eq!(ServiceMessage::get(&long_echo), Err(Malformed::Long));
     assert_eq!(ServiceMessage::get(&[200]), Err(Malformed::Range));
+}
+
+#[test]
+fn each_payload_is_bounded() {
+    // The kind, the bytes of its other fields when they are all zeros, and the longest payload.
+    for (kind, fields, most) in [
+        (1, 32 + 4, PIECE),
+        (7, 2 + 8, CONSOLE_BYTES),
+        (64, 2 + 8 + 8, CONSOLE_BYTES),
+        (67, 3 * 8, CONSOLE_BYTES),
+        (101, 11 + 1 + 4, guest_agent::PAGE_BYTES),
+        (102, 2 + 8 + 11, guest_agent::PAGE_BYTES),
+        (104, 2 + 2 + 1, CONSOLE_BYTES),
+        (123, 8, PIECE),
+        (124, 8, PIECE),
+    ] {
+        let mut bytes = std::vec![0; 1 + fields + most];
+        bytes[0] = kind;
+        assert!(ServiceMessage::get(&bytes).is_ok(), "{kind}");
+        bytes.push(0);
+        assert_eq!(ServiceMessage::get(&bytes), Err(Malformed::Long), "{kind}");
+    }
+}
+
+#[test]
+fn jobs_on_whole_volumes_match_their_golden_vectors() {
+    use crate::wire::codec::whole;
+    use jobs::JobTask;
+
+    let [a, b, c] = ["a", "b", "c"].map(|it| crate::state::types::Name::try_from(it).unwrap());
+    let remove = JobTask::Remove {
+        name: a.clone(),
+        with_snapshots: true,
+    };
+    let exchange = JobTask::Exchange {
+        name: a.clone(),
+        replacement: b.clone(),
+        keep_as: c.clone(),
+    };
+    let on_save = JobTask::SnapshotOnSave {
+        name: a,
+        volumes: [b, c].into(),
+    };
+    assert_eq!(whole(b"\x11\x01\0a\x01"), Ok(remove));
+    assert_eq!(whole(b"\x12\x01\0a\x01\0b\x01\0c"), Ok(exchange));
+    assert_eq!(whole(b"\x13\x01\0a\x02\0\x01\0b\x01\0c"), Ok(on_save));
+}
+
+#[test]
+fn the_longest_disk_report_fits_its_buffer() {
+    let mut report = datasets::DiskReport::default();
+    report.scrub.finished_at = Some(1);
+    report.waiting = [GuestId(1); datasets::MAX_WAITING].into();
+    assert!(
+        report
+            .put(&mut Writer::new(&mut [0; datasets::MAX_BYTES]))
+            .is_ok()
+    );
 }
 
 #[test]

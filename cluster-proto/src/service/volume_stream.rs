@@ -6,7 +6,6 @@
 use core::convert::Infallible;
 use core::ops::Range;
 
-use super::contents::CHUNK;
 use super::jobs::{JobError, ResumePoint};
 use crate::bulk::frame::StreamId;
 use crate::bulk::{MAX_RING, Sink, Source};
@@ -15,6 +14,8 @@ use crate::replication::block_version::BlockVersion;
 use crate::state::types::Digest;
 use crate::wire::codec::{Malformed, Reader, Wire as _, Writer, tagged};
 
+/// The bytes of a chunk, which a disk reads or writes at once.
+pub const CHUNK: usize = 64 << 10;
 /// How often a sender sends a [`Record::Position`] while it finds nothing else to send.
 pub const POSITION_INTERVAL: Span = Span::millis(250);
 /// How long either end waits for a silent peer.

@@ -208,8 +208,10 @@ fn a_console_is_read_and_typed_at_where_the_guest_is() {
     }
     cluster.send_message(
         owner,
-        &ServiceMessage::Type {
+        &ServiceMessage::Input {
             guest,
+            stream: 1,
+            from: 0,
             bytes: b"root",
         },
     );

@@ -3,7 +3,7 @@
 use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, BoardSet, Span};
 use cluster_proto::state::types::*;
-use test_kit::{BoardSpec, Cluster, Disk, Pool, Resync, board_endpoint};
+use test_kit::{BoardSpec, Cluster, Disk, Resync, board_endpoint};
 
 use super::{WEB, new_cluster};
 
@@ -162,7 +162,6 @@ fn a_vacant_copy_goes_to_the_board_with_the_most_room_that_can_take_it() {
         for board in [2, 3] {
             let bytes = vec![1; usize::from(board == fuller) << 20];
             let disk = cluster.boards[board].disk.insert(Disk::default());
-            disk.pool = Some(Pool::default());
             disk.volumes.entry("ballast".into()).or_default().bytes = bytes;
         }
         cluster.run(Span::millis(2_100));

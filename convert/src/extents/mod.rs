@@ -22,5 +22,5 @@ mod trust;
 pub use copy::{CopyError, CopyPlan};
 pub use intents::layout_hash;
 pub use offline::{ExtentDisk, Segment};
-pub use plan::{Plan, erase_stale_label, needed_bytes};
+pub use plan::{ConvertObstacle, Plan, erase_stale_label, needed_bytes};
 pub use trust::VolumeUses;

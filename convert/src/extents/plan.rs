@@ -7,7 +7,6 @@ use core::ops::Range;
 use crate::extents::checksums;
 use crate::extents::metadata::{MetadataTable, PAYLOAD_BYTES};
 use crate::extents::table::{DATA_START, JOURNAL_SECTORS, JOURNAL_START, Table, UNIT_SECTORS};
-use cluster_proto::service::datasets::ConvertObstacle;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use storage::VolumeName;
 use storage::dataset_info::{Metadata, Role};
@@ -81,6 +80,19 @@ pub(super) fn old_volumes(table: &Table, replicas: &MetadataTable, random: u64) 
         volumes.push(OldVolume { properties, offset });
     }
     volumes
+}
+
+/// Why extents cannot become a pool in place.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConvertObstacle {
+    /// The disk is too small for a pool.
+    TooSmall,
+    /// Less than [`needed_bytes`] is free in one piece.
+    NoSpace,
+    /// A volume lies in the disk's last 4 MiB.
+    EndInUse,
+    /// A volume does not consist of whole chunks.
+    Misaligned,
 }
 
 /// A conversion that is possible.

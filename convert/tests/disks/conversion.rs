@@ -2,9 +2,9 @@
 
 use cluster_proto::ids::BoardSet;
 use cluster_proto::replication::ReplicaMetadata;
-use cluster_proto::service::datasets::ConvertObstacle;
 use disk_layout::checksum;
 use fastrand::Rng;
+use hearth_convert::extents::ConvertObstacle;
 use hearth_convert::extents::table::{Condition, JOURNAL_START, TableError, Volume};
 use hearth_convert::extents::verify;
 use hearth_convert::extents::{ExtentDisk, Plan, layout_hash, needed_bytes};

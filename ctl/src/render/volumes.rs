@@ -22,15 +22,10 @@ impl Render for VolumeList {
         for disk in &self.boards {
             let (all, free) = (Size(disk.bytes), Size(disk.free_bytes));
             let summary = format!("{}: {all}, space for a volume of {free}", disk.board);
-            if disk.has_pool() {
-                writeln!(f, "{summary}; {} used", size(disk.used_bytes))?;
-                write_pool(f, disk)?;
-                if disk.is_estimated() {
-                    writeln!(f, "  {ESTIMATED}")?;
-                }
-            } else {
-                writeln!(f, "{summary}")?;
-                write_extents(f, disk)?;
+            writeln!(f, "{summary}; {} used", Size(disk.used_bytes))?;
+            write_pool(f, disk)?;
+            if disk.is_estimated() {
+                writeln!(f, "  {ESTIMATED}")?;
             }
         }
         if !self.without.is_empty() {
@@ -43,21 +38,6 @@ impl Render for VolumeList {
 
 fn size(bytes: Option<u64>) -> String {
     table::or_dash(bytes.map(Size))
-}
-
-/// Lists the volumes of a disk with extents.
-fn write_extents(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
-    let Some(width) = disk.volumes.iter().map(|it| it.name.len()).max() else {
-        return writeln!(f, "  no volumes");
-    };
-    for volume in &disk.volumes {
-        let size = Size(volume.bytes).to_string();
-        let state = state(volume);
-        let comma = if state.is_empty() { "" } else { ", " };
-        let only = if volume.read_only { ", read-only" } else { "" };
-        writeln!(f, "  {:width$}  {size:>9}{comma}{state}{only}", volume.name)?;
-    }
-    Ok(())
 }
 
 /// Lists what a pool holds.
@@ -73,7 +53,7 @@ fn write_pool(f: &mut fmt::Formatter<'_>, disk: &Disk) -> fmt::Result {
             "",
             it.name,
             Size(it.bytes),
-            size(it.used_bytes),
+            Size(it.used_bytes),
             it.snapshots.len(),
             size(it.snapshot_bytes),
             flags.join(", ")

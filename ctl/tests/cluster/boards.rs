@@ -25,8 +25,6 @@ pub struct Boards {
     pub folder: tempfile::TempDir,
     names: Vec<String>,
     cluster: UdpCluster,
-    /// Where the tool sends a saved guest. Nobody answers there.
-    _bulk: Option<UdpSocket>,
 }
 
 /// `hearth` in `folder`.
@@ -77,10 +75,9 @@ impl Boards {
         fs::write(folder.path().join("kernel"), vec![1; 5_000]).unwrap();
         let specs = pack(folder.path(), text, boards);
         Self {
-            cluster: UdpCluster::start(specs, Ipv4Addr::LOCALHOST, peers, set_defaults),
+            cluster: UdpCluster::start(specs, Ipv4Addr::LOCALHOST, None, peers, set_defaults),
             folder,
             names: boards.iter().map(ToString::to_string).collect(),
-            _bulk: None,
         }
     }
 
@@ -92,7 +89,7 @@ impl Boards {
         disks: Vec<Disk>,
         class: Class,
     ) -> Self {
-        // The port for saved guests is fixed, so each such cluster takes a loopback address of its own.
+        // The port for streams is fixed, so each such cluster takes a loopback address of its own.
         let mut hosts = (1..=u8::MAX).map(|last| Ipv4Addr::new(127, 44, 0, last));
         let bound = hosts.find_map(|it| Some((it, UdpSocket::bind((it, BULK_PORT)).ok()?)));
         let (host, bulk) = bound.expect("a free loopback address");
@@ -100,7 +97,7 @@ impl Boards {
         for spec in &mut specs {
             spec.setup.capacity.class = class;
         }
-        let cluster = UdpCluster::start(specs, host, &[], |cluster| {
+        let cluster = UdpCluster::start(specs, host, Some(bulk), &[], |cluster| {
             set_defaults(cluster);
             for (board, disk) in cluster.boards.iter_mut().zip(disks) {
                 board.disk = Some(disk);
@@ -110,7 +107,6 @@ impl Boards {
             cluster,
             folder,
             names: boards.iter().map(ToString::to_string).collect(),
-            _bulk: Some(bulk),
         }
     }
 
@@ -200,8 +196,11 @@ impl Boards {
     }
 
     /// Gives each board a disk with these volumes of guests.
-    pub fn equip(&self, volumes: &'static [&'static str]) {
-        self.cluster.lock().script.volume_names = volumes;
+    pub fn equip(&self, volumes: &[&str]) {
+        for board in &mut self.cluster.lock().boards {
+            let disk = board.disk.insert(Disk::default());
+            volumes.iter().for_each(|it| disk.put(it, vec![0; 1 << 20]));
+        }
     }
 
     /// How many writes found no room on guests' disks; none while there is much.

@@ -17,9 +17,8 @@ use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::service::alerts::Alert;
 use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
 use cluster_proto::service::checkpoints::BoardCheckpoints;
-use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
-use cluster_proto::service::datasets::{DatasetPage, DiskReport, PoolReport};
+use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::diagnostics;
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::guest_agent::{GuestAgentReply, GuestAgentRequest, MessagePart};
@@ -32,10 +31,10 @@ use cluster_proto::service::media;
 use cluster_proto::service::nics::GuestNicCounters;
 use cluster_proto::service::overlays::FullDisks;
 use cluster_proto::service::progress::Progress;
+use cluster_proto::service::resyncs::Resyncs;
 use cluster_proto::service::sd_card::{CardState, CardStep};
 use cluster_proto::service::seal::Seal;
 use cluster_proto::service::silent::{MAX_SILENT, SilentGuest, SilentGuests};
-use cluster_proto::service::volumes::{DiskVolumes, Resyncs, VolumeRequest, VolumeState};
 use cluster_proto::service::{SaveRefusal, StartError};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{DeviceSpec, Digest, Protection, Reason, ReplicaObstacle};
@@ -230,23 +229,21 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
 
     // Volumes.
 
-    fn disk_report(&self, cluster: &BoardClusterState) -> DiskReport {
-        self.host
-            .volumes()
-            .report(cluster, &mut self.owned_guests().map(|it| it.0))
+    fn pool_free_bytes(&self) -> Option<u64> {
+        self.host.volumes().free_bytes()
     }
 
-    fn pool_report(&self) -> PoolReport {
-        let growth = self.host.board_disk().map(|it| it.growth());
-        self.host.volumes().with_figures(PoolReport {
+    fn disk_report(&self, cluster: &BoardClusterState) -> DiskReport {
+        let (disk, guests) = (
+            self.host.board_disk(),
+            &mut self.owned_guests().map(|it| it.0),
+        );
+        DiskReport {
+            growth: disk.map(|it| it.growth()).unwrap_or_default(),
+            activity: disk.map(|it| it.activity()).unwrap_or_default(),
             unkept_image_bytes: self.state.archived.unkept_bytes,
-            activity: self
-                .host
-                .board_disk()
-                .map(|it| it.activity())
-                .unwrap_or_default(),
-            ..growth.unwrap_or_default()
-        })
+            ..self.host.volumes().report(cluster, guests)
+        }
     }
 
     fn datasets(&self, from: u16) -> DatasetPage {
@@ -270,10 +267,6 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
 
     fn cancel_job(&mut self, job: u64) -> JobStatus {
         self.host.volumes().cancel_job(job)
-    }
-
-    fn volumes(&self, from: u8) -> Option<DiskVolumes> {
-        self.host.volumes().list(from)
     }
 
     fn volume_readiness(&self, cluster: &BoardClusterState, guest: GuestId) -> Readiness {
@@ -310,24 +303,6 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     fn provide_member_volumes(&mut self, cluster: &BoardClusterState, board: BoardId) {
         self.host.volumes().provide_for_members(cluster, board);
         self.host.volumes().mark_trial_volumes(cluster, board);
-    }
-
-    fn change_volume(&mut self, request: &VolumeRequest) -> VolumeState {
-        self.host.volumes().start_job(request)
-    }
-
-    fn fill_volume(&mut self, job: u64, (chunk, fragment): (u32, u8), bytes: &[u8]) -> VolumeState {
-        self.host
-            .volumes()
-            .write_fragment(job, chunk, fragment, bytes)
-    }
-
-    fn seek_volume(&mut self, job: u64, chunk: u32) -> VolumeState {
-        self.host.volumes().seek(job, chunk)
-    }
-
-    fn read_volume(&mut self, job: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
-        self.host.volumes().read_fragment(job, fragment, to);
     }
 
     fn compare_volumes(&mut self, guest: GuestId, id: u64, repairs: bool) -> Option<Comparison> {
@@ -393,17 +368,6 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         slot.map_or(0, |slot| {
             self.host.guests().offer_input(self.host, slot, bytes)
         })
-    }
-
-    fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool {
-        let Some(slot) = self.find(guest) else {
-            return false;
-        };
-        for &byte in bytes {
-            // A guest that does not read loses what its FIFO cannot hold, as on a real line.
-            let _ = slot.guest.receive(self.host, byte);
-        }
-        true
     }
 
     fn is_asleep(&self, guest: GuestId) -> bool {

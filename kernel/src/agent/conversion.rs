@@ -14,13 +14,13 @@ pub fn grow_pool(host: &impl MemberHost) -> JobStatus {
     };
     match disk.growth() {
         _ if !host.pool().is_present() => JobError::NoDisk.into(),
-        growth if growth.growth_bytes == 0 => JobStatus::Done {},
-        growth if growth.growth_lacks_memory => JobError::Invalid.into(),
+        growth if growth.bytes == 0 => JobStatus::Done {},
+        growth if growth.lacks_memory => JobError::Invalid.into(),
         _ if !can_restart(host) => JobError::Busy.into(),
         _ => match host.pool().request_growth() {
             Ok(()) => {
                 host.upgrade().restart();
-                JobStatus::Running { done: 0 }
+                JobStatus::Running {}
             }
             Err(storage::Error::Busy) => JobError::Busy.into(),
             Err(_) => JobError::DiskFailed.into(),

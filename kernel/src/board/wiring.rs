@@ -242,7 +242,10 @@ impl<P: Platform> NetHost for Core<P> {
                 self.replication().receive(self.net(), stream, datagram)
             }
             Some((stream, _)) if job_of(stream).is_some() => {
-                self.net().queues().volume_inbox.push(datagram);
+                self.net()
+                    .queues()
+                    .volume_inbox
+                    .push_with_port(datagram, from.port);
                 self.volumes().wake();
             }
             _ => self.board().streams.receive(from, datagram),

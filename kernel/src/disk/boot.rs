@@ -10,7 +10,7 @@ use core::fmt;
 
 use cluster_proto::package::Package;
 use cluster_proto::service::damage::Subject;
-use cluster_proto::service::datasets::PoolReport;
+use cluster_proto::service::datasets::PoolGrowth;
 use disk_layout::checksum;
 use disk_layout::partition::{self, FirstSector, PartitionError};
 use disk_layout::slots::{BootChoice, BootSlots, SLOTS};
@@ -129,7 +129,7 @@ pub struct DiskContents {
     pool: Option<Box<Pool>>,
     /// Where that partition has the journal's areas.
     pub(super) journal_start: [Sector; 2],
-    pub(super) growth: PoolReport,
+    pub(super) growth: PoolGrowth,
     /// What repairs and conversions have written while this was loaded.
     pub(super) written_bytes: u64,
 }
@@ -191,7 +191,7 @@ impl DiskContents {
             is_boot_card,
             pool: None,
             journal_start: [Sector(0); 2],
-            growth: PoolReport::default(),
+            growth: PoolGrowth::default(),
             written_bytes: 0,
         }
     }

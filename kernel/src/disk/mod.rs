@@ -39,7 +39,7 @@ use core::sync::atomic::{AtomicBool, Ordering};
 use core::task::Poll;
 
 use cluster_proto::limits::{DISK_ABSENCE, DISK_STALL, DISK_TIMEOUT};
-use cluster_proto::service::datasets::PoolReport;
+use cluster_proto::service::datasets::PoolGrowth;
 use el2_hyp::device::virtio::block::disk::Limits;
 use el2_hyp::lock::{Mutex, MutexGuard};
 use el2_hyp::volume::{Extent, Sector};
@@ -209,7 +209,7 @@ pub struct BoardDisk<D> {
     is_boot_card: bool,
     tracker: WriteTracker,
     journal_start: [Sector; 2],
-    growth: PoolReport,
+    growth: PoolGrowth,
     holders: Mutex<Holders>,
     has_failed: AtomicBool,
     /// The disk has gone or hangs. Whatever answers in its place gets no request but a recovery's.
@@ -451,8 +451,8 @@ impl<D: DiskDriver> BoardDisk<D> {
         self.state
     }
 
-    /// The part of the pool's report that says whether it can grow.
-    pub fn growth(&self) -> PoolReport {
+    /// How the pool could grow.
+    pub fn growth(&self) -> PoolGrowth {
         self.growth
     }
 

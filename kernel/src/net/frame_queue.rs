@@ -78,6 +78,26 @@ impl<const N: usize> StreamInbox<N> {
         queue.push(datagram) && queue.count == 1
     }
 
+    /// Like [`push`](Self::push), and keeps the sender's UDP port for [`drain_with_ports`](Self::drain_with_ports).
+    #[inline(never)]
+    pub fn push_with_port(&self, datagram: &[u8], port: u16) {
+        // The port comes last, so that the datagram stays aligned.
+        if let Some(slot) = self.0.lock().append(datagram.len() + size_of::<u16>()) {
+            let (head, tail) = slot.split_at_mut(datagram.len());
+            head.copy_from_slice(datagram);
+            tail.copy_from_slice(&port.to_le_bytes());
+        }
+    }
+
+    /// Like [`drain`](Self::drain), for an inbox whose datagrams all have their ports.
+    pub fn drain_with_ports(&self, count: usize, handle: &mut dyn FnMut(&[u8], u16)) -> bool {
+        self.drain(count, &mut |slot| {
+            if let Some((datagram, port)) = slot.split_last_chunk() {
+                handle(datagram, u16::from_le_bytes(*port));
+            }
+        })
+    }
+
     pub fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
     }

@@ -4,10 +4,7 @@ use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use cluster_proto::ids::Span;
-use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::jobs::{JobError, JobStatus};
-use cluster_proto::service::volume_stream::is_zero;
-use cluster_proto::service::volumes::{VolumeError, VolumeState};
 use cluster_proto::state::types::Name;
 
 /// An import whose tool has been silent for this long gives way to a new import of the same name.
@@ -58,19 +55,6 @@ impl Results {
                 .map_or_else(JobStatus::from, |()| JobStatus::Done {}),
         )
     }
-
-    /// A result as released tools know it.
-    pub fn state(&self, id: u64) -> VolumeState {
-        match self.status(id) {
-            Some(JobStatus::Failed { error }) => VolumeState::refused(error.into()),
-            Some(_) => VolumeState {
-                done: VolumeState::DONE,
-                trouble: VolumeError::None,
-                gathered: None,
-            },
-            None => VolumeState::refused(VolumeError::Busy),
-        }
-    }
 }
 
 /// Allocates a transfer's buffer. The heap is small, and running out of it must only refuse the job.
@@ -81,10 +65,4 @@ pub fn allocate<T: Clone>(value: T, count: usize) -> Result<Vec<T>, JobError> {
         .map_err(|_| JobError::Busy)?;
     buffer.resize(count, value);
     Ok(buffer)
-}
-
-/// The fragments of a chunk that are not all zeros, a bit each.
-pub fn fragments_with_data(chunk: &[u8]) -> u64 {
-    let fragments = chunk.chunks(CHUNK_PIECE).enumerate();
-    fragments.fold(0, |all, (at, bytes)| all | u64::from(!is_zero(bytes)) << at)
 }

@@ -2,13 +2,11 @@
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::{JobTask, Origin};
-use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::types::{VARIABLES_MIB, Volume};
 use storage::Pool;
 use storage::dataset_info::{Role, find, snapshots};
 
 use crate::limits::BoardClusterState;
-use crate::random;
 
 /// The task that creates a new member's volume, if `board` is to have it, lacks it, and has any template that it needs.
 pub fn creation(
@@ -39,10 +37,10 @@ pub fn creation(
     })
 }
 
-/// The request that deletes a removed member's volume, after skipping so many.
+/// The task that deletes a removed member's volume, after skipping so many.
 ///
 /// One with a snapshot is kept, since an operator wanted its data.
-pub fn removal(pool: &Pool, state: &BoardClusterState, skipped: usize) -> Option<VolumeRequest> {
+pub fn removal(pool: &Pool, state: &BoardClusterState, skipped: usize) -> Option<JobTask> {
     if state.discarded.is_empty() {
         return None;
     }
@@ -52,11 +50,8 @@ pub fn removal(pool: &Pool, state: &BoardClusterState, skipped: usize) -> Option
     });
     let mut unwanted =
         volumes.filter(|it| state.is_discarded(it) && snapshots(pool, it).next().is_none());
-    Some(VolumeRequest {
+    Some(JobTask::Remove {
         name: unwanted.nth(skipped)?.try_into().ok()?,
-        id: u64::from_le_bytes(random::draw()),
-        task: VolumeTask::Remove,
-        mib: 0,
-        others: heapless::Vec::new(),
+        with_snapshots: false,
     })
 }

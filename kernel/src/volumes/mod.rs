@@ -28,10 +28,8 @@ use cluster_proto::bulk::BATCH;
 use cluster_proto::bulk::frame::Addressee;
 use cluster_proto::ids::{BoardId, GuestId, Micros, MigrationId};
 use cluster_proto::node::FrameKey;
-use cluster_proto::service::contents::CHUNK_PIECE;
-use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
+use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
-use cluster_proto::service::volumes::{DiskVolumes, VolumeError, VolumeRequest, VolumeState};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::ReplicaObstacle;
 use el2_hyp::host::Network as _;
@@ -54,7 +52,6 @@ pub use pool::{JobHost, PoolJobs, PoolRunner, RollbackTarget, VolumeUser, take_s
 pub(crate) use pool::{MAX_JOBS, delete_dataset, free_bytes};
 pub use transfers::{ToolLink, Transfers};
 
-const NO_DISK: VolumeState = VolumeState::refused(VolumeError::NoDisk);
 /// How many jobs for members are started at once, which leaves room for those of tools.
 const MEMBER_JOBS: usize = 4;
 /// The frames that one poll takes from the inbox.
@@ -140,6 +137,11 @@ impl<D: DiskDriver> Volumes<D> {
         self.with_state(|it| it.pool.is_idle()).unwrap_or(true)
     }
 
+    /// The pool's space that is neither used nor reserved; `None` without a pool.
+    pub fn free_bytes(&self) -> Option<u64> {
+        Some(free_bytes(self.context.get()?.pool.lock()?.pool()))
+    }
+
     /// The disk's space and health. `guests` are those that this board owns.
     pub fn report(
         &self,
@@ -150,23 +152,18 @@ impl<D: DiskDriver> Volumes<D> {
             .context
             .get()
             .and_then(|it| report::of_pool(it, cluster, guests));
-        report.unwrap_or_else(|| DiskReport::new(DiskFormat::None))
+        self.with_figures(report.unwrap_or_default())
     }
 
     /// Adds to a report what the pool's log will take, and how exact the figures of used space are.
     #[cold]
-    pub(crate) fn with_figures(&self, mut report: PoolReport) -> PoolReport {
+    pub(crate) fn with_figures(&self, mut report: DiskReport) -> DiskReport {
         self.with_state(|state| {
             if let Some(queue) = self.context.get().and_then(|it| it.pool.lock()) {
                 state.pool.figures.describe(queue.pool(), &mut report);
             }
         });
         report
-    }
-
-    /// See [`PoolRunner::list`].
-    pub fn list(&self, from: u8) -> Option<DiskVolumes> {
-        self.with_jobs(|jobs, _| jobs.list(from))?
     }
 
     /// See [`PoolRunner::datasets`].
@@ -229,7 +226,7 @@ impl<D: DiskDriver> Volumes<D> {
         if let Some(it) =
             context.and_then(|it| provision::former_removal(it, cluster, board, guest))
         {
-            self.start_job(&it);
+            self.start_own_job(it);
         }
     }
 
@@ -247,10 +244,10 @@ impl<D: DiskDriver> Volumes<D> {
             .filter_map(|volume| members::creation(pool.lock()?.pool(), cluster, board, volume))
             .take(MEMBER_JOBS)
             .for_each(|task| self.start_own_job(task));
-        for request in
+        for task in
             (0..MEMBER_JOBS).map_while(|at| members::removal(pool.lock()?.pool(), cluster, at))
         {
-            self.start_job(&request);
+            self.start_own_job(task);
         }
     }
 
@@ -283,29 +280,6 @@ impl<D: DiskDriver> Volumes<D> {
     pub fn cancel_job(&self, job: u64) -> JobStatus {
         self.with_jobs(|jobs, transfers| transfers.cancel(jobs, job))
             .unwrap_or(JobError::NoDisk.into())
-    }
-
-    /// See [`PoolRunner::start`].
-    pub fn start_job(&self, request: &VolumeRequest) -> VolumeState {
-        self.with_jobs(|jobs, _| jobs.start(request))
-            .unwrap_or(NO_DISK)
-    }
-
-    /// See [`PoolRunner::write_fragment`].
-    pub fn write_fragment(&self, job: u64, chunk: u32, fragment: u8, bytes: &[u8]) -> VolumeState {
-        self.with_jobs(|jobs, _| jobs.write_fragment(job, chunk, fragment, bytes))
-            .unwrap_or(NO_DISK)
-    }
-
-    /// See [`PoolRunner::seek`].
-    pub fn seek(&self, job: u64, chunk: u32) -> VolumeState {
-        self.with_jobs(|jobs, _| jobs.seek(job, chunk))
-            .unwrap_or(NO_DISK)
-    }
-
-    /// See [`PoolRunner::read_fragment`].
-    pub fn read_fragment(&self, job: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
-        self.with_jobs(|jobs, _| jobs.read_fragment(job, fragment, to));
     }
 
     /// Makes [`poll`](Self::poll) due, for example because a frame has arrived.
@@ -378,9 +352,9 @@ impl State {
             host: &mut BoardHost::new(context),
         };
         let (due, now, inbox) = (jobs.poll(), now_micros(), &host.net().queues().volume_inbox);
-        let has_more = inbox.drain(RECEIVE_BATCH, &mut |frame| {
+        let has_more = inbox.drain_with_ports(RECEIVE_BATCH, &mut |frame, port| {
             self.transfers
-                .receive(now, jobs, host.net().keyring(), frame)
+                .receive(now, jobs, host.net().keyring(), frame, port)
         });
         let batch = host.net().batch(host);
         let streams_due = self.transfers.poll(

@@ -6,7 +6,6 @@ use cluster_proto::agent::Provision;
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::service::jobs::{JobTask, Origin};
-use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Manager, ReplicaObstacle, Volume, VolumeKind};
 use storage::VolumeName;
@@ -18,7 +17,6 @@ use super::pool::{PoolRunner, free_bytes, size};
 use crate::disk::{DiskDriver, Holder};
 use crate::limits::BoardClusterState;
 use crate::pool::backed_up_volume;
-use crate::random;
 
 /// A pool with less free space takes no replica that needs space to be written to.
 const MIN_FREE_BYTES: u64 = 4 << 20;
@@ -230,14 +228,14 @@ fn has_kept_snapshots(pool: &Pool, volume: &str) -> bool {
     snapshots(pool, volume).any(|it| backed_up_volume(&it).is_none())
 }
 
-/// The request that removes the next volume of the former copy on the board `id`, unless any of them has to stay.
+/// The task that removes the next volume of the former copy on the board `id`, unless any of them has to stay.
 #[cold]
 pub fn former_removal(
     board: &Context<impl DiskDriver>,
     state: &BoardClusterState,
     id: BoardId,
     guest: GuestId,
-) -> Option<VolumeRequest> {
+) -> Option<JobTask> {
     let mut next = None;
     for volume in state.replicated(guest) {
         let name = VolumeName::new(&volume.name)?;
@@ -253,12 +251,9 @@ pub fn former_removal(
         }
         next = Some(volume.name.clone());
     }
-    Some(VolumeRequest {
+    Some(JobTask::Remove {
         name: next?,
-        id: u64::from_le_bytes(random::draw()),
-        task: VolumeTask::Remove,
-        mib: VolumeRequest::WITH_SNAPSHOTS,
-        others: heapless::Vec::new(),
+        with_snapshots: true,
     })
 }
 

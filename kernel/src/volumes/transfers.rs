@@ -13,10 +13,9 @@ use cluster_proto::bulk::{
 use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{Era, Micros};
 use cluster_proto::node::FrameKey;
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::volume_stream::{
-    Decoder, Encoder, POSITION_INTERVAL, Record, job_of, stream_of,
+    CHUNK, Decoder, Encoder, POSITION_INTERVAL, Record, job_of, stream_of,
 };
 
 use super::jobs::{STALL_TIMEOUT, allocate};
@@ -118,6 +117,8 @@ enum End {
 struct Transfer {
     job: u64,
     tool: Endpoint,
+    /// True once an authentic frame has shown from which port the tool sends.
+    is_port_known: bool,
     key: StreamKey,
     heard_at: Micros,
     end: End,
@@ -197,6 +198,7 @@ impl Transfers {
         self.0.push(Transfer {
             job: request.id,
             tool,
+            is_port_known: false,
             key,
             heard_at: now,
             end,
@@ -212,13 +214,14 @@ impl Transfers {
         jobs.status(job).unwrap_or(JobError::Abandoned.into())
     }
 
-    /// Takes an unauthenticated frame. [`poll`](Self::poll) must follow each batch.
+    /// Takes an unauthenticated frame from this UDP port. [`poll`](Self::poll) must follow each batch.
     pub fn receive(
         &mut self,
         now: Micros,
         jobs: &mut PoolRunner<'_>,
         keyring: &Keyring,
         frame: &[u8],
+        port: u16,
     ) {
         let job = peek(frame).and_then(|it| job_of(it.0));
         let Some(transfer) = self.0.iter_mut().find(|it| Some(it.job) == job) else {
@@ -228,6 +231,10 @@ impl Transfers {
         let Some(body) = plaintext.read(Some(keyring), &transfer.key, frame) else {
             return;
         };
+        // A NAT may give the stream another port than the request. Later frames may be replays.
+        if !core::mem::replace(&mut transfer.is_port_known, true) {
+            transfer.tool.port = port;
+        }
         if core::mem::replace(&mut transfer.heard_at, now) != now {
             jobs.touch(transfer.job);
         }

@@ -130,7 +130,7 @@ impl Site {
             BoardSpec::from_package(&fs::read(folder.path().join("package")).expect("a package"))
         };
         let specs = (0..BOARDS).map(pack).collect();
-        let boards = UdpCluster::start(specs, Ipv4Addr::LOCALHOST, &[], |_| {});
+        let boards = UdpCluster::start(specs, Ipv4Addr::LOCALHOST, None, &[], |_| {});
         Self { folder, boards }
     }
 

@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 
-use cluster_proto::service::datasets::{DatasetPage, DiskReport, PoolReport};
+use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::diagnostics;
 use cluster_proto::service::guest_agent::{GuestAgentRequest, MessagePart};
 use cluster_proto::service::jobs::JobRequest;
@@ -54,7 +54,6 @@ fuzz_target!(|data: &[u8]| {
     same::<MessagePart>(body);
     same::<DatasetPage>(body);
     same::<DiskReport>(body);
-    same::<PoolReport>(body);
     same::<media::Reply>(body);
     same::<diagnostics::Request>(body);
     same::<diagnostics::Reply>(body);

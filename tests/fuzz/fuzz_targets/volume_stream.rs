@@ -2,8 +2,7 @@
 #![no_main]
 
 use cluster_proto::bulk::{CHUNK as MAX_FRAME, SAFE_CHUNK, Sink as _, Source as _};
-use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::volume_stream::{Decoder, Encoder};
+use cluster_proto::service::volume_stream::{CHUNK, Decoder, Encoder};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|data: &[u8]| {

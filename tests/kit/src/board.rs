@@ -15,7 +15,6 @@ use cluster_proto::state::types::{Digest, Reason, ReplicaObstacle};
 use crate::containers::Containers;
 use crate::disk::Disk;
 use crate::export::Export;
-use crate::import::Import;
 use crate::jobs::DiskJobs;
 
 /// A board's copy of a guest. It executes nothing, and only records what the agent did to it.
@@ -93,7 +92,6 @@ pub struct FakeBoard {
     /// Takes the place of that disk. Survives a reboot.
     pub jobs: Option<Box<dyn DiskJobs>>,
     pub(crate) containers: Containers,
-    pub(crate) import: Option<Import>,
     pub(crate) export: Option<Export>,
     /// The damage that it has found on its disk. Survives a reboot.
     pub damage: DamageLog,
@@ -124,6 +122,7 @@ impl FakeBoard {
         self.jobs = old.jobs;
         if let Some(disk) = &mut self.disk {
             disk.close(None);
+            disk.import = None;
         }
         for (digest, bytes) in packaged {
             let image = StoredImage {

@@ -249,18 +249,7 @@ impl Cluster {
                 agent.receive_stream(now, bytes, &mut host);
             }
             Some(board) if datagram.to.port == BULK_PORT => {
-                let (fake, key) = (&mut self.boards[board], &self.specs[board].setup.key);
-                if let Some(export) = &mut fake.export {
-                    export.receive(self.now, key, bytes);
-                }
-                if let Some(jobs) = &fake.jobs {
-                    jobs.receive(&fake.keyring, bytes);
-                } else if let (Some(import), Some(disk)) = (&mut fake.import, &mut fake.disk)
-                    && let Some(ack) = import.receive(self.now, (key, &fake.keyring), bytes, disk)
-                {
-                    self.network
-                        .send(self.now, datagram.to, Destination::One(datagram.from), &ack);
-                }
+                self.receive_job_frame(board, datagram.from, bytes)
             }
             Some(board) => _ = self.receive(board, datagram.path, datagram.from, bytes),
             None if datagram.to != Operator::ENDPOINT => self.outbox.push(datagram),
@@ -274,6 +263,30 @@ impl Cluster {
                 }
                 _ => {}
             },
+        }
+    }
+
+    /// Hands a frame to a board's imports and exports. They ignore one of another stream.
+    pub(crate) fn receive_job_frame(&mut self, board: usize, from: Endpoint, frame: &[u8]) {
+        let (fake, spec) = (&mut self.boards[board], &self.specs[board]);
+        if let Some(export) = &mut fake.export {
+            export.receive(self.now, &spec.setup.key, frame);
+        }
+        if let Some(jobs) = &fake.jobs {
+            jobs.receive(&fake.keyring, frame, from.port);
+        } else if let Some(disk) = &mut fake.disk
+            && let Some(mut import) = disk.import.take()
+        {
+            let keys = (&spec.setup.key, &fake.keyring);
+            if let Some(ack) = import.receive(self.now, keys, frame, disk) {
+                let own = Endpoint {
+                    port: BULK_PORT,
+                    ..spec.endpoint
+                };
+                self.network
+                    .send(self.now, own, Destination::One(from), &ack);
+            }
+            disk.import = Some(import);
         }
     }
 

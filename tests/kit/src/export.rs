@@ -7,9 +7,8 @@ use cluster_proto::bulk::frame::{Body, MAX_FRAME, StreamKey, StreamSecret};
 use cluster_proto::bulk::{Chunk, MAX_RING, Sender};
 use cluster_proto::ids::{Era, Micros};
 use cluster_proto::node::FrameKey;
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{ExportMode, JobError, JobRequest, JobTask, Origin};
-use cluster_proto::service::volume_stream::{Encoder, Record, is_zero, stream_of};
+use cluster_proto::service::volume_stream::{CHUNK, Encoder, Record, is_zero, stream_of};
 
 use crate::disk::Disk;
 use crate::pool::contents;
@@ -24,29 +23,26 @@ pub(crate) struct Export {
 }
 
 impl Export {
-    /// Reads all that the export will send. Returns `None` if the request is for another task, or there is no pool.
+    /// Reads all that the export will send. Returns `None` if the request is for another task.
     pub fn new(
         request: &JobRequest,
         tool: Endpoint,
         disk: &Disk,
     ) -> Option<Result<Self, JobError>> {
-        let (
-            JobTask::Export {
-                origin,
-                base,
-                mode,
-                window,
-                ..
-            },
-            Some(pool),
-        ) = (&request.task, &disk.pool)
+        let JobTask::Export {
+            origin,
+            base,
+            mode,
+            window,
+            ..
+        } = &request.task
         else {
             return None;
         };
         let (Origin::Volume { name }
         | Origin::Template { name }
         | Origin::Snapshot { volume: name, .. }) = origin;
-        let read = |origin: &Origin| contents(pool, &disk.volumes, origin);
+        let read = |origin: &Origin| contents(&disk.pool, &disk.volumes, origin);
         let base = base.map_or(Some(&[][..]), |id| {
             read(&Origin::Snapshot {
                 volume: name.clone(),

@@ -12,9 +12,8 @@ use cluster_proto::node::{Journal, Local};
 use cluster_proto::service::alerts::Alert;
 use cluster_proto::service::balancing::{AnnouncerReport, BackendReport, LearnedAddresses};
 use cluster_proto::service::checkpoints::BoardCheckpoints;
-use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::damage::DamagePage;
-use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport, PoolReport};
+use cluster_proto::service::datasets::{DatasetPage, DiskFormat, DiskReport};
 use cluster_proto::service::fetch::Store;
 use cluster_proto::service::guest_agent::{
     GuestAgentCommand, GuestAgentReply, GuestAgentRequest, MessagePart,
@@ -26,9 +25,6 @@ use cluster_proto::service::load::Totals;
 use cluster_proto::service::log::{LogRange, PREVIOUS_BOOT};
 use cluster_proto::service::overlays::{FullDisk, FullDisks};
 use cluster_proto::service::silent::{SilentGuest, SilentGuests};
-use cluster_proto::service::volumes::{
-    DiskVolume, DiskVolumes, VolumeError, VolumeRequest, VolumeState,
-};
 use cluster_proto::service::{SaveRefusal, StartError};
 use cluster_proto::state::readiness::Readiness;
 use cluster_proto::state::types::{Digest, Protection, Reason, ReplicaObstacle};
@@ -38,7 +34,7 @@ use crate::board::{FakeBoard, FakeGuest, OutgoingMigration, StoredImage};
 use crate::disk::Disk;
 use crate::export::Export;
 use crate::import::Import;
-use crate::network::{BULK_PORT, address_of};
+use crate::network::BULK_PORT;
 use crate::script::{CONSOLE_OUTPUT, Migrations, PowerButton, Script, Standbys};
 
 /// One board and the cluster's script, borrowed for one call into the agent.
@@ -69,18 +65,23 @@ impl Host<'_> {
         copy
     }
 
+    fn report(&self) -> DiskReport {
+        match &self.board.jobs {
+            Some(jobs) => jobs.report(),
+            None => self
+                .board
+                .disk
+                .as_ref()
+                .map(Disk::report)
+                .unwrap_or_default(),
+        }
+    }
+
     fn image_mut(&mut self, digest: &Digest) -> &mut StoredImage {
         self.board
             .images
             .get_mut(digest)
             .expect("the image was begun")
-    }
-
-    fn with_disk(&mut self, action: impl FnOnce(&mut Disk) -> VolumeState) -> VolumeState {
-        self.board
-            .disk
-            .as_mut()
-            .map_or(VolumeState::refused(VolumeError::NoDisk), action)
     }
 }
 
@@ -417,40 +418,13 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         self.board.replica_obstacle.map_or(Ok(()), Err)
     }
 
-    fn volumes(&self, from: u8) -> Option<DiskVolumes> {
-        if let Some(disk) = &self.board.disk {
-            return Some(disk.list(from));
-        }
-        let names = self.script.volume_names;
-        let volume = |&name: &&str| DiskVolume {
-            name: name.try_into().expect("a short name"),
-            mib: 1,
-            read_only: false,
-            taken: true,
-            ready: true,
-            replica: 0,
-        };
-        (!names.is_empty()).then(|| DiskVolumes {
-            mib: 64,
-            free_mib: 32,
-            count: names.len() as u8,
-            volumes: names.iter().skip(from.into()).map(volume).collect(),
-        })
+    fn pool_free_bytes(&self) -> Option<u64> {
+        let report = self.report();
+        (report.format == DiskFormat::Pool).then_some(report.free_bytes)
     }
 
     fn disk_report(&self, _: &FullState) -> DiskReport {
-        if let Some(jobs) = &self.board.jobs {
-            return jobs.report();
-        }
-        self.board
-            .disk
-            .as_ref()
-            .map_or(DiskReport::new(DiskFormat::None), Disk::report)
-    }
-
-    fn pool_report(&self) -> PoolReport {
-        let disk = self.board.disk.as_ref();
-        disk.map(|it| it.pool_report).unwrap_or_default()
+        self.report()
     }
 
     fn datasets(&self, from: u16) -> DatasetPage {
@@ -471,27 +445,27 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         let Some(disk) = &mut self.board.disk else {
             return JobError::NoDisk.into();
         };
-        // Boards on loopback do not listen on the port for streams.
-        let has_streams =
-            matches!(tool, Destination::One(at) if !address_of(at).ip().is_loopback());
-        if has_streams
-            && disk.pool.is_some()
-            && !disk.finished.contains(&request.id)
-            && let Some(import) = Import::new(request)
+        if !disk.finished.contains(&request.id)
+            && let Some(import) = Import::new(request, disk)
         {
-            self.board.import.take_if(|it| it.job != request.id);
-            self.board.import.get_or_insert(import);
-            return JobStatus::Receiving {
-                resume: ResumePoint::default(),
-            };
+            disk.import.take_if(|it| it.job != request.id);
+            return import.map_or_else(JobStatus::from, |import| {
+                disk.import.get_or_insert(import);
+                match disk.stalls {
+                    true => JobStatus::Running {},
+                    false => JobStatus::Receiving {
+                        resume: ResumePoint::default(),
+                    },
+                }
+            });
         }
-        if let (true, Destination::One(tool)) = (has_streams, tool)
+        if let Destination::One(tool) = tool
             && let Some(export) = Export::new(request, tool, disk)
         {
             self.board.export.take_if(|it| it.job != request.id);
             return export.map_or_else(JobStatus::from, |export| {
                 self.board.export.get_or_insert(export);
-                JobStatus::Running { done: 0 }
+                JobStatus::Running {}
             });
         }
         disk.run_job(request)
@@ -499,28 +473,13 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
 
     fn cancel_job(&mut self, id: u64) -> JobStatus {
         self.board.export.take_if(|it| it.job == id);
+        if let Some(disk) = &mut self.board.disk {
+            disk.import.take_if(|it| it.job == id);
+        }
         self.board
             .jobs
             .as_ref()
             .map_or(JobError::Abandoned.into(), |it| it.cancel(id))
-    }
-
-    fn change_volume(&mut self, command: &VolumeRequest) -> VolumeState {
-        self.with_disk(|disk| disk.change(command))
-    }
-
-    fn fill_volume(&mut self, id: u64, (chunk, fragment): (u32, u8), bytes: &[u8]) -> VolumeState {
-        self.with_disk(|disk| disk.fill(id, chunk, fragment, bytes))
-    }
-
-    fn seek_volume(&mut self, id: u64, chunk: u32) -> VolumeState {
-        self.with_disk(|disk| disk.seek(id, chunk))
-    }
-
-    fn read_volume(&mut self, _: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
-        if let Some(disk) = &self.board.disk {
-            disk.read(fragment, to);
-        }
     }
 
     fn has_image(&self, digest: &Digest) -> bool {
@@ -529,8 +488,7 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
 
     fn can_load_image(&self, digest: &Digest) -> bool {
         let disk = self.board.disk.as_ref();
-        self.has_image(digest)
-            && disk.is_some_and(|it| it.pool.is_some() && it.pool_report.unkept_image_bytes == 0)
+        self.has_image(digest) && disk.is_some_and(|it| it.pool.report.unkept_image_bytes == 0)
     }
 
     fn image_length(&self, digest: &Digest) -> Option<u32> {
@@ -586,13 +544,6 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         let rest = &rest[..rest.len().min(to.len())];
         to[..rest.len()].copy_from_slice(rest);
         self.has(guest).then_some((from, rest.len()))
-    }
-
-    fn type_in(&mut self, guest: GuestId, bytes: &[u8]) -> bool {
-        if self.has(guest) {
-            self.script.consoles.typed.extend(bytes);
-        }
-        self.has(guest)
     }
 
     fn ask_guest_agent(&mut self, guest: GuestId, request: GuestAgentRequest) -> GuestAgentReply {

@@ -5,12 +5,14 @@ use cluster_proto::bulk::{Chunk, MAX_RING, Receiver};
 use cluster_proto::encryption::{Keyring, Plaintext};
 use cluster_proto::ids::{Era, Micros};
 use cluster_proto::node::FrameKey;
-use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::jobs::{ImportTarget, JobRequest, JobTask, NewSnapshot};
-use cluster_proto::service::volume_stream::{Decoder, Record, content_id, stream_of};
+use cluster_proto::service::jobs::{
+    ImportTarget, JobError, JobRequest, JobTask, NewSnapshot, Origin,
+};
+use cluster_proto::service::volume_stream::{CHUNK, Decoder, Record, content_id, stream_of};
 use sha2::{Digest as _, Sha256};
 
 use crate::disk::{Disk, MIB, Snapshot, Volume};
+use crate::pool::contents;
 
 /// The ID that an import gives to a volume of `mib` MiB that begins with up to one chunk of `start`, and is otherwise
 /// zeros.
@@ -28,8 +30,7 @@ pub(crate) struct Import {
     pub job: u64,
     name: String,
     target: ImportTarget,
-    /// For a patch of the volume `name`: its base until that is read, and the snapshot that it becomes.
-    base: Option<u64>,
+    /// For a patch, the snapshot of the volume `name` that it becomes.
     snapshot: Option<NewSnapshot>,
     bytes: Vec<u8>,
     receiver: Receiver<Vec<Chunk>>,
@@ -38,36 +39,56 @@ pub(crate) struct Import {
 
 impl Import {
     /// Returns `None` if the request is for another task.
-    pub fn new(request: &JobRequest) -> Option<Self> {
+    pub fn new(request: &JobRequest, disk: &Disk) -> Option<Result<Self, JobError>> {
         let (name, mib, target, base, snapshot) = match request.task.clone() {
             JobTask::Import {
                 name, mib, target, ..
             } => (name, mib, target, None, None),
+            JobTask::ImportOver {
+                name, mib, is_thin, ..
+            } => (name, mib, ImportTarget::Volume { is_thin }, None, None),
             JobTask::Patch {
-                volume,
+                name,
                 mib,
+                volume,
                 base,
-                snapshot: snapshot @ Some(_),
-                ..
-            } => (
-                volume,
-                mib,
-                ImportTarget::Volume { is_thin: true },
-                Some(base),
                 snapshot,
-            ),
+                ..
+            } => {
+                let name = if snapshot.is_some() {
+                    volume.clone()
+                } else {
+                    name
+                };
+                let base = Some(Origin::Snapshot { volume, id: base });
+                (
+                    name,
+                    mib,
+                    ImportTarget::Volume { is_thin: true },
+                    base,
+                    snapshot,
+                )
+            }
             _ => return None,
         };
-        Some(Self {
+        let is_new_volume = matches!(target, ImportTarget::Volume { .. }) && snapshot.is_none();
+        if is_new_volume && disk.volumes.contains_key(name.as_str()) {
+            return Some(Err(JobError::Exists));
+        }
+        let base = base.map_or(Some(&[][..]), |it| contents(&disk.pool, &disk.volumes, &it));
+        let Some(mut bytes) = base.map(<[u8]>::to_vec) else {
+            return Some(Err(JobError::NotFound));
+        };
+        bytes.resize(mib as usize * MIB, 0);
+        Some(Ok(Self {
             job: request.id,
             name: name.to_string(),
             target,
-            base,
             snapshot,
-            bytes: vec![0; mib as usize * MIB],
+            bytes,
             receiver: Receiver::new(vec![Chunk::EMPTY; MAX_RING], Micros(0)),
             decoder: Decoder::new(vec![0; CHUNK]),
-        })
+        }))
     }
 
     /// Takes a frame, and returns the ack. The last one puts the result on `disk`.
@@ -79,11 +100,6 @@ impl Import {
         disk: &mut Disk,
     ) -> Option<Vec<u8>> {
         let key = StreamSecret::new(&key.key, key.cluster).stream(Era::BLANK, stream_of(self.job));
-        if let Some(id) = self.base.take() {
-            let mut snapshots = disk.volumes[&self.name].snapshots.iter();
-            let base = &snapshots.find(|it| it.id == id).expect("a base").bytes;
-            self.bytes[..base.len()].copy_from_slice(base);
-        }
         let mut plaintext = Plaintext::new();
         self.receiver
             .on_frame(
@@ -141,17 +157,12 @@ impl Import {
                     },
                 )
             }
-            (ImportTarget::Template { time }, None) => disk
-                .pool
-                .as_mut()
-                .expect("a pool")
-                .templates
-                .push(Snapshot {
-                    name,
-                    id,
-                    time,
-                    bytes,
-                }),
+            (ImportTarget::Template { time }, None) => disk.pool.templates.push(Snapshot {
+                name,
+                id,
+                time,
+                bytes,
+            }),
         }
         disk.finished.insert(self.job);
     }

@@ -6,7 +6,7 @@ use cluster_proto::ids::Micros;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::jobs::{JobRequest, JobStatus};
 
-/// Answers the messages for pools in place of a fake [`Disk`](crate::Disk).
+/// Answers the messages for disks in place of a fake [`Disk`](crate::Disk).
 pub trait DiskJobs: Send {
     /// The disk's state.
     fn report(&self) -> DiskReport;
@@ -16,8 +16,8 @@ pub trait DiskJobs: Send {
     fn run(&self, request: &JobRequest, tool: Endpoint) -> JobStatus;
     /// Cancels a job.
     fn cancel(&self, job: u64) -> JobStatus;
-    /// Takes a frame of a stream.
-    fn receive(&self, keyring: &Keyring, frame: &[u8]);
+    /// Takes a frame of a stream from this UDP port.
+    fn receive(&self, keyring: &Keyring, frame: &[u8], port: u16);
     /// Does what is due. It is called in every step of the cluster.
     fn poll(&self, now: Micros, send: &mut dyn FnMut(Endpoint, &[u8]));
     /// When the next step is needed.

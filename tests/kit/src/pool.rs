@@ -1,14 +1,14 @@
-//! What a fake disk does only if it has a pool: snapshots, clones, templates and scrubs. All of them copy their data.
+//! A fake disk's reports, and its jobs that have no stream. Snapshots, clones and templates copy their data.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hasher as _};
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::datasets::{
-    DatasetEntry, DatasetKind, DatasetPage, DiskFormat, DiskReport, PAGE_ENTRIES,
+    DatasetEntry, DatasetKind, DatasetPage, DiskReport, PAGE_ENTRIES,
 };
 use cluster_proto::service::jobs::{JobError, JobRequest, JobStatus, JobTask, NewSnapshot, Origin};
+use cluster_proto::service::volume_stream::CHUNK;
 use cluster_proto::state::types::Name;
 
 use crate::disk::{DISK_MIB, Disk, MIB, Pool, Snapshot, Volume};
@@ -65,15 +65,9 @@ impl Volume {
 
 impl Disk {
     pub(crate) fn report(&self) -> DiskReport {
-        let Some(pool) = &self.pool else {
-            return DiskReport {
-                convert_obstacle: self.convert_obstacle,
-                ..DiskReport::new(DiskFormat::Extents)
-            };
-        };
         let mut report = DiskReport {
             bytes: (DISK_MIB * MIB) as u64 + self.grown_bytes,
-            ..pool.report.clone()
+            ..self.pool.report.clone()
         };
         for volume in self.volumes.values() {
             let used = used_bytes(&volume.bytes);
@@ -93,7 +87,7 @@ impl Disk {
     pub(crate) fn datasets(&self, from: u16) -> DatasetPage {
         let mut all = Vec::new();
         for (name, volume) in &self.volumes {
-            let is_unfinished = self.pool.iter().any(|it| it.unfinished.contains(name));
+            let is_unfinished = self.pool.unfinished.contains(name);
             let differing = volume
                 .snapshots
                 .iter()
@@ -114,7 +108,7 @@ impl Disk {
                 ..entry(DatasetKind::Snapshot, name, &it.bytes)
             }));
         }
-        let templates = self.pool.iter().flat_map(|it| &it.templates);
+        let templates = self.pool.templates.iter();
         all.extend(templates.map(|it| DatasetEntry {
             id: it.id,
             time: it.time,
@@ -133,31 +127,32 @@ impl Disk {
 
     /// Runs a job that has no stream.
     pub(crate) fn run_job(&mut self, request: &JobRequest) -> JobStatus {
-        if let JobTask::Convert {} = request.task {
-            self.wants_conversion = true;
-            return JobStatus::Running { done: 0 };
-        }
         if let JobTask::GrowPool {} = request.task {
             self.wants_growth = true;
-            return JobStatus::Running { done: 0 };
+            return JobStatus::Running {};
         }
         if self.finished.contains(&request.id) {
             return JobStatus::Done {};
         }
-        if self.stalls && self.pool.is_some() {
-            return JobStatus::Running { done: 0 };
+        if self.pool.hangs {
+            return JobStatus::Running {};
         }
         if let Err(error) = self.apply(&request.task) {
             return error.into();
         }
         self.finished.insert(request.id);
-        if let (Some(guest), Some(pool)) = (self.writer(&request.task), &mut self.pool) {
-            pool.unreplicated
+        if let Some(guest) = self.writer(&request.task) {
+            self.pool
+                .unreplicated
                 .entry(guest)
                 .or_default()
                 .push(request.task.clone());
         }
-        JobStatus::Done {}
+        match request.task {
+            // A real board has to flush first, so the tool can be interrupted between two exchanges.
+            JobTask::Exchange { .. } => JobStatus::Running {},
+            _ => JobStatus::Done {},
+        }
     }
 
     /// The running guest whose volumes a task changes.
@@ -166,7 +161,9 @@ impl Disk {
             JobTask::Snapshot { volumes, .. }
             | JobTask::DeleteSnapshot { volumes, .. }
             | JobTask::Rollback { volumes, .. } => volumes.first()?,
-            JobTask::Grow { name, .. } => name,
+            JobTask::Grow { name, .. }
+            | JobTask::Remove { name, .. }
+            | JobTask::Exchange { name, .. } => name,
             _ => return None,
         };
         self.open
@@ -177,10 +174,7 @@ impl Disk {
 
     pub(crate) fn apply(&mut self, task: &JobTask) -> Result<(), JobError> {
         let is_in_use = self.writer(task).is_some();
-        let (pool, all) = (
-            self.pool.as_mut().ok_or(JobError::NeedsPool)?,
-            &mut self.volumes,
-        );
+        let (pool, all) = (&mut self.pool, &mut self.volumes);
         if pool.fails.is_some_and(|fails| fails(task)) {
             return Err(JobError::DiskFailed);
         }
@@ -198,7 +192,11 @@ impl Disk {
             JobTask::DeleteSnapshot { volumes, id } => {
                 change(volumes, &mut |it| it.snapshots.retain(|it| it.id != *id))?
             }
-            JobTask::Rollback { .. } if is_in_use => return Err(JobError::InUse),
+            JobTask::Rollback { .. } | JobTask::Remove { .. } | JobTask::Exchange { .. }
+                if is_in_use =>
+            {
+                return Err(JobError::InUse);
+            }
             JobTask::Rollback {
                 volumes, id, keep, ..
             } => change(volumes, &mut |volume| {
@@ -244,11 +242,50 @@ impl Disk {
                 pool.report.scrub.checked_bytes = used_bytes(&it.bytes)
             })?,
             JobTask::Measure {} | JobTask::Refresh {} => {}
-            // The tool then transfers plain volumes in fragments.
-            _ => return Err(JobError::NeedsPool),
+            JobTask::Remove { name, .. } => {
+                drop(all.remove(name.as_str()).ok_or(JobError::NotFound)?)
+            }
+            JobTask::Exchange {
+                name,
+                replacement,
+                keep_as,
+            } => exchange(all, name, replacement, keep_as)?,
+            JobTask::SnapshotOnSave { name, volumes } => {
+                let parts = volumes
+                    .iter()
+                    .map(|it| Some(&all.get(it.as_str())?.bytes[..]));
+                let bytes = parts
+                    .collect::<Option<Vec<_>>>()
+                    .ok_or(JobError::NotFound)?
+                    .concat();
+                self.put(name, bytes);
+            }
+            _ => return Err(JobError::Invalid),
         }
         Ok(())
     }
+}
+
+/// The snapshots stay with the name, and neither volume is a replica afterwards.
+fn exchange(
+    all: &mut BTreeMap<String, Volume>,
+    name: &str,
+    replacement: &str,
+    keep_as: &str,
+) -> Result<(), JobError> {
+    if !all.contains_key(name) || !all.contains_key(replacement) {
+        return Err(JobError::NotFound);
+    }
+    if all.contains_key(keep_as) {
+        return Err(JobError::Exists);
+    }
+    let [mut old, mut new] = [name, replacement].map(|it| Volume {
+        is_replica: false,
+        ..all.remove(it).unwrap_or_default()
+    });
+    new.snapshots = std::mem::take(&mut old.snapshots);
+    all.extend([(keep_as.into(), old), (name.into(), new)]);
+    Ok(())
 }
 
 pub(crate) fn contents<'a>(

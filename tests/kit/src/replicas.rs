@@ -16,12 +16,9 @@ pub(crate) fn resync(
     guest: GuestId,
     owner: BoardId,
 ) -> Option<SetChange> {
-    let pool = boards[owner.at()]
-        .disk
-        .as_mut()
-        .and_then(|it| it.pool.as_mut());
-    let changes = pool
-        .and_then(|it| it.unreplicated.remove(&guest))
+    let disk = boards[owner.at()].disk.as_mut();
+    let changes = disk
+        .and_then(|it| it.pool.unreplicated.remove(&guest))
         .unwrap_or_default();
     let known = state.replicas(guest)?;
     for change in &changes {

@@ -55,8 +55,6 @@ pub struct Script {
     pub symptoms: BTreeMap<GuestId, Symptom>,
     /// If set, guests' disks are nearly full, and this many writes have failed.
     pub failed_writes: Option<u64>,
-    /// The volumes that a board without a [`Disk`](crate::Disk) pretends to have.
-    pub volume_names: &'static [&'static str],
     /// Each board's memory for images, in bytes; `None` for no limit.
     pub image_capacity: Option<usize>,
     /// Boards lose every complete image of this many bytes.

@@ -10,7 +10,7 @@ use cluster_proto::agent::peers::Destination;
 use cluster_proto::ids::Span;
 
 use crate::cluster::{Cluster, STACK_BYTES};
-use crate::network::{address_of, endpoint_of};
+use crate::network::{BULK_PORT, address_of, endpoint_of};
 use crate::shared::SharedCluster;
 use crate::spec::BoardSpec;
 
@@ -26,11 +26,12 @@ pub struct UdpCluster {
 }
 
 impl UdpCluster {
-    /// Boots the boards on free ports of the loopback address `host`. `witnesses` get their multicasts. `prepare` is
-    /// called before any time passes.
+    /// Boots the boards on free ports of the loopback address `host`. `witnesses` get their multicasts. The boards share
+    /// `bulk`, the socket on the fixed port of imports and exports. `prepare` is called before any time passes.
     pub fn start(
         mut specs: Vec<BoardSpec>,
         host: Ipv4Addr,
+        bulk: Option<UdpSocket>,
         witnesses: &[SocketAddrV4],
         prepare: impl FnOnce(&mut Cluster),
     ) -> Self {
@@ -43,6 +44,9 @@ impl UdpCluster {
             socket
         };
         let sockets: Vec<_> = specs.iter_mut().map(bind).collect();
+        if let Some(bulk) = &bulk {
+            bulk.set_nonblocking(true).expect("a non-blocking socket");
+        }
         let mut cluster = Cluster::new(specs);
         cluster.network.latency = Span(0);
         cluster.network.listeners = witnesses.iter().copied().map(endpoint_of).collect();
@@ -51,7 +55,7 @@ impl UdpCluster {
         let stop = Arc::new(AtomicBool::new(false));
         let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn({
             let (cluster, stop) = (cluster.clone(), Arc::clone(&stop));
-            move || serve(&cluster, &sockets, &stop)
+            move || serve(&cluster, &sockets, bulk.as_ref(), &stop)
         });
         Self {
             addresses: cluster.addresses(),
@@ -85,7 +89,12 @@ impl Drop for UdpCluster {
     }
 }
 
-fn serve(cluster: &SharedCluster, sockets: &[UdpSocket], stop: &AtomicBool) {
+fn serve(
+    cluster: &SharedCluster,
+    sockets: &[UdpSocket],
+    bulk: Option<&UdpSocket>,
+    stop: &AtomicBool,
+) {
     let (started, origin) = (Instant::now(), cluster.lock().now);
     let mut buffer = [0; MAX_DATAGRAM_BYTES];
     while !stop.load(Ordering::Relaxed) {
@@ -101,20 +110,31 @@ fn serve(cluster: &SharedCluster, sockets: &[UdpSocket], stop: &AtomicBool) {
                     .send(now, endpoint_of(from), to, &buffer[..length]);
             }
         }
-        if cluster.deadline() > now {
-            cluster.now = now;
+        cluster.now = now;
+        let mut has_stream_frames = false;
+        while let Some(Ok((length, SocketAddr::V4(from)))) =
+            bulk.map(|it| it.recv_from(&mut buffer))
+        {
+            for board in Vec::from_iter(cluster.running()) {
+                cluster.receive_job_frame(board, endpoint_of(from), &buffer[..length]);
+            }
+            has_stream_frames = true;
+        }
+        if cluster.deadline() > now && !has_stream_frames {
             drop(cluster);
             thread::sleep(IDLE_SLEEP);
             continue;
         }
         cluster.step(now);
         for datagram in std::mem::take(&mut cluster.outbox) {
-            let board = cluster
-                .network
-                .board_at(datagram.from)
-                .expect("a board sent it");
+            let socket = match cluster.network.board_at(datagram.from) {
+                Some(board) => &sockets[board],
+                None => bulk
+                    .filter(|_| datagram.from.port == BULK_PORT)
+                    .expect("a board sent it"),
+            };
             // A full socket buffer drops the datagram, as a network may.
-            let _ = sockets[board].send_to(&datagram.bytes, address_of(datagram.to));
+            let _ = socket.send_to(&datagram.bytes, address_of(datagram.to));
         }
     }
 }

@@ -8,7 +8,7 @@ use cluster_proto::ids::{GuestId, Span};
 use cluster_proto::state::types::{Phase, ReplicaObstacle, Wanted};
 use hearth_client::clock::{Clock as _, SystemClock};
 use hearth_client::{Client, ClusterConfig, ConfigSource, Environment};
-use test_kit::{BoardSpec, Cluster, Disk, Pool, SharedCluster};
+use test_kit::{BoardSpec, Cluster, Disk, SharedCluster};
 
 use crate::simulation;
 
@@ -50,9 +50,8 @@ impl FakeSite {
         };
         let mut cluster = Cluster::new(BOARDS[..boards].iter().map(spec).collect());
         for board in &mut cluster.boards {
-            let mut disk = Disk::default();
-            disk.pool = Some(Pool::default());
-            (board.disk, board.replica_obstacle) = (Some(disk), Some(ReplicaObstacle::NoDisk));
+            board.disk = Some(Disk::default());
+            board.replica_obstacle = Some(ReplicaObstacle::NoDisk);
         }
         cluster.run_until("all boards", FOUNDING_TIMEOUT, |it| {
             it.leader().is_some() && it.state().boards().all(|it| it.1.tenure.0 != 0)

@@ -199,7 +199,7 @@ fn a_move_that_the_new_site_cannot_take_stops_nothing_and_can_be_called_off() {
 
     // Now the restore fails, after the guest was shut down.
     for board in &mut bergen.cluster.lock().boards {
-        board.disk.as_mut().unwrap().pool.as_mut().unwrap().fails = Some(|_| true);
+        board.disk.as_mut().unwrap().pool.fails = Some(|_| true);
     }
     bergen.cluster.lock().script.image_capacity = Some(0);
     let mut mistaken = database(&fleet, "bergen", "16Mi");

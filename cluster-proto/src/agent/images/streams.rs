@@ -1,7 +1,7 @@
 //! The agent's [image streams](crate::service::image_stream): one for each download, and a few to other boards.
 //!
-//! A stream is an optimisation that may fail at any time. If the peer is of an earlier release, has no free stream or
-//! cannot be reached on the bulk port, the download continues by pieces.
+//! A stream is an optimisation that may fail at any time. If the peer has no free stream, lacks the stream's key while
+//! the cluster key is being changed, or cannot be reached on the bulk port, the download continues by pieces.
 
 use heapless::Vec;
 
@@ -19,8 +19,6 @@ use crate::state::types::Digest;
 use crate::wire::auth::Authenticator;
 use crate::wire::frame::{Party, Recipient};
 
-/// The protocol version that added image streams.
-const STREAMS_SINCE: u8 = 7;
 /// The most boards to which images are streamed at a time.
 const MAX_OUTBOUND: usize = 2;
 /// One ring for every stream that can be open.
@@ -307,14 +305,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .chain(streams.key)
     }
 
-    /// Where to send a stream's frames, unless `party` is a board of an earlier release. A tool's release is not known.
+    /// Where to send a stream's frames.
     fn stream_peer(&self, party: Party) -> Option<StreamPeer> {
         let Destination::One(endpoint) = self.peers.find(Recipient::One(party))? else {
             return None;
         };
         match party {
-            Party::Board(board) => (self.node.peer(board)?.speaks >= STREAMS_SINCE)
-                .then_some(StreamPeer::Board(endpoint)),
+            Party::Board(_) => Some(StreamPeer::Board(endpoint)),
             Party::Operator(_) => Some(StreamPeer::Tool(endpoint)),
         }
     }

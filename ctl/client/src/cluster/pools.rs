@@ -7,7 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::IMAGE_COPIES;
 use cluster_proto::placement::free_mib;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::datasets::PoolReport;
+use cluster_proto::service::datasets::DiskReport;
 use cluster_proto::state::types::{Digest, Image};
 use cluster_proto::wire::codec::whole;
 
@@ -20,17 +20,17 @@ const QUIET_WAIT: Duration = Duration::from_secs(1);
 /// The slowest rate at which a board is expected to fetch and store images.
 const MIN_BYTES_PER_SECOND: u64 = 256 << 10;
 
-/// Asks whether a board's pool can grow, and has room for its images. Returns `None` if the board is silent.
-pub fn pool_report(
+/// Asks for the state of a board's disk. Returns `None` if the board is silent.
+pub fn disk_report(
     client: &mut Client,
     view: &ClusterView,
     board: BoardId,
-) -> Result<Option<PoolReport>> {
+) -> Result<Option<DiskReport>> {
     if !view.answers(board) {
         return Ok(None);
     }
-    client.query_reliably(board, &ServiceMessage::AskPool {}, |reply| match reply {
-        ServiceMessage::Pool { report } => whole(report).ok(),
+    client.query_reliably(board, &ServiceMessage::AskDisk {}, |reply| match reply {
+        ServiceMessage::Disk { report } => whole(report).ok(),
         _ => None,
     })
 }
@@ -164,7 +164,7 @@ fn count_copies(client: &mut Client, view: &ClusterView, digest: &Digest) -> Res
             copies.pending += usize::from(!view.is_disarmed(board));
         } else if is_stored_on(client, board, digest)? {
             copies.stored += 1;
-        } else if pool_report(client, view, board)?.is_some_and(|it| it.unkept_image_bytes > 0) {
+        } else if disk_report(client, view, board)?.is_some_and(|it| it.unkept_image_bytes > 0) {
             copies.full += 1;
         } else {
             copies.pending += 1;

@@ -114,7 +114,6 @@ fn has_space_for_second(view: &ClusterView, disks: &[(BoardId, Disk)], guest: Gu
     others.filter_map(|it| disk_of(disks, it)).any(|disk| {
         let mut volumes = names.iter().zip(&originals);
         volumes.all(|(name, original)| disk.check_copy(name, original).is_ok())
-            && disk.check_suits(&view.state, guest).is_ok()
             && disk.check_total(originals.iter().copied()).is_ok()
     })
 }

@@ -18,8 +18,8 @@ use storage::VolumeName;
 use crate::cluster::words::listed;
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::disks::{disks, hosts, mib, name_list};
+use crate::operations::volumes::import::Import;
 use crate::operations::volumes::import::{summarize, thin_bytes};
-use crate::operations::volumes::job::{Job, Task};
 use crate::operations::volumes::task::{run_task, wire_name};
 use crate::operations::volumes::{Disk, TemplateInfo, template_copy, volume_name};
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
@@ -91,8 +91,7 @@ pub(crate) struct Pools {
 impl Pools {
     fn query(client: &mut Client) -> Result<Self> {
         let view = client.view()?;
-        let mut disks = disks(client, &view, &[])?;
-        disks.retain(|it| it.1.has_pool());
+        let disks = disks(client, &view, &[])?;
         Ok(Self { view, disks })
     }
 
@@ -323,7 +322,7 @@ impl Request for AddTemplateRequest {
                 let target = ImportTarget::Template {
                     time: client.unix_ms() / 1000,
                 };
-                Job::new(&name, mib(bytes)?, Task::Import { image, target }).run(
+                Import::whole(&name, mib(bytes)?, target, &mut image).run(
                     client,
                     &pools.view,
                     &to,

@@ -33,7 +33,7 @@ type Listing = BTreeMap<String, String>;
 pub enum Fleet {
     /// With real pools. A board that is off keeps its last listing.
     Real(RealBoards, RefCell<[Listing; 3]>),
-    /// The kit's boards, which have extents and follow a script.
+    /// The kit's boards, which follow a script.
     Scripted(Boards),
 }
 

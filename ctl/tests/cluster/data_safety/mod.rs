@@ -38,8 +38,8 @@ pub enum Step {
     Lose(&'static str),
     /// Gives a board a volume of that name that begins with a word, or overwrites the word.
     Put(&'static str, &'static str, &'static str),
-    /// As the first step, has the row run on the kit's boards. They have extents, and their guests can be saved,
-    /// start by firmware, pass health checks and obey the power button.
+    /// As the first step, has the row run on the kit's boards. Their guests can be saved, start by firmware, pass
+    /// health checks and obey the power button.
     Scripted,
     /// Adds a template `base` that begins with that word.
     Template,

@@ -142,10 +142,6 @@ fn the_server_and_a_command_fetch_an_archive_by_its_checksum_list() {
         "good.zip"
     );
 
-    // The fake pools take no thin volume's contents.
-    for board in crate::NAMES {
-        site.boards.disk(board, |it| it.pool = None);
-    }
     let create = format!(
         "guest create nas --image {url} --checksum {list} --firmware kernel --memory 128M --stopped --save"
     );

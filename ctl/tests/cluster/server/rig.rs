@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
-use test_kit::{Disk, Pool, Volume};
+use test_kit::{Disk, Volume};
 
 use crate::NAMES;
 use crate::boards::{Boards, Migrations, TIMEOUT, hearth};
@@ -71,7 +71,6 @@ pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Option<T>) -> T {
 pub fn disks() -> Vec<Disk> {
     let disk = |names: &&[&str]| {
         let mut disk = Disk::default();
-        disk.pool = Some(Pool::default());
         for name in *names {
             let bytes = volume_bytes(name);
             disk.volumes.insert(

@@ -32,7 +32,7 @@ fn capacity(pool: &BoardPool) -> u64 {
 
 fn growth_bytes(cluster: &Cluster, board: usize) -> u64 {
     let disk = cluster.boards[board].parts.disk.get().unwrap();
-    disk.growth().growth_bytes
+    disk.growth().bytes
 }
 
 fn want(cluster: &mut Cluster, wanted: Wanted) {
@@ -69,7 +69,7 @@ fn boot(card: &FakeDisk) -> (u64, bool) {
     assert_eq!(disk.partition(), Some(stored));
     let label = PoolLabel::blank(stored.sectors() * 512, START * 512).unwrap();
     assert_eq!(capacity(&pool), label.capacity_bytes());
-    (stored.sectors(), disk.growth().growth_bytes == 0)
+    (stored.sectors(), disk.growth().bytes == 0)
 }
 
 #[test]
@@ -133,7 +133,7 @@ fn volumes_and_the_journal_outlive_a_growth_that_happens_only_on_request() {
     want(&mut cluster, Wanted::Stopped);
     for board in 0..3 {
         cluster.run_until("it takes the request", |it| {
-            ask(it, board) == JobStatus::Running { done: 0 }
+            ask(it, board) == JobStatus::Running {}
         });
         assert!(cluster.boards[board].logged("restarts the board") > 0);
     }

@@ -6,7 +6,7 @@ use cluster_proto::client::Reply;
 use cluster_proto::guest_from_manifest::{device_spec_of, guest_spec, guest_volume};
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::manifest::{Guest, MemoryMib};
-use cluster_proto::service::datasets::PoolReport;
+use cluster_proto::service::datasets::DiskReport;
 use cluster_proto::service::{PIECE, ServiceMessage, WINDOW};
 use cluster_proto::state::types::{Digest, Manager, Operation, Wanted};
 use cluster_proto::wire::codec::{Writer, whole};
@@ -161,7 +161,6 @@ fn stored() -> Cluster {
 fn the_guest_returns_after_a_power_cut_even_without_its_board() {
     let mut lab = stored();
     assert_eq!(lab.boards[0].parts.volumes.datasets(0).entries.len(), 1);
-    assert_eq!(lab.boards[0].parts.volumes.list(0).unwrap().count, 1);
     start(&mut lab);
     lab.run_until("both copies are in sync", |lab| {
         lab.state(1, |it| it.replicas(WEB).unwrap().members().len() == 2)
@@ -301,16 +300,16 @@ fn create_with_kernel(lab: &mut Cluster) -> Digest {
     digest
 }
 
-fn pool_report(lab: &mut Cluster) -> PoolReport {
+fn disk_report(lab: &mut Cluster) -> DiskReport {
     lab.to_tool.clear();
-    send(lab, &ServiceMessage::AskPool {});
+    send(lab, &ServiceMessage::AskDisk {});
     lab.run_ms(5);
     let report = lab.to_tool.iter().find_map(|frame| {
         let (_, bytes) = datagram::read(frame, TOOL, PORT)?;
         let reply = lab.tool.receive(now_micros(), bytes, &mut |_, _: &[u8]| {});
         match reply? {
             Reply::Parcel(_, reply) => match ServiceMessage::get(reply) {
-                Ok(ServiceMessage::Pool { report }) => whole(report).ok(),
+                Ok(ServiceMessage::Disk { report }) => whole(report).ok(),
                 _ => None,
             },
             _ => None,
@@ -368,7 +367,7 @@ fn a_large_image_leaves_a_pool_some_space_and_the_board_says_so() {
     let digest = create_with_kernel(&mut lab);
     lab.run_ms(1_000);
     assert_eq!(
-        pool_report(&mut lab).unkept_image_bytes,
+        disk_report(&mut lab).unkept_image_bytes,
         KERNEL_BYTES as u64
     );
 
@@ -376,7 +375,7 @@ fn a_large_image_leaves_a_pool_some_space_and_the_board_says_so() {
     advance_us(30_000_000);
     lab.run_until("it is stored", |lab| is_stored(lab, 0, digest));
     lab.run_ms(1_000);
-    assert_eq!(pool_report(&mut lab).unkept_image_bytes, 0);
+    assert_eq!(disk_report(&mut lab).unkept_image_bytes, 0);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use alloc::boxed::Box;
 
-use cluster_proto::service::datasets::PoolReport;
+use cluster_proto::service::datasets::PoolGrowth;
 use disk_layout::DiskGrowth;
 use disk_layout::partition::GROWTH_MARK;
 use disk_layout::slots::{BootChoice, BootSlots};
@@ -77,13 +77,12 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
     /// What the pool could gain.
     #[cold]
     #[inline(never)]
-    pub(super) fn describe_growth(&mut self, label: &PoolLabel) -> PoolReport {
+    pub(super) fn describe_growth(&mut self, label: &PoolLabel) -> PoolGrowth {
         let first = self.read_sector(Sector(0));
         let growth = first.and_then(|it| DiskGrowth::plan(&it, self.sectors(), label));
-        growth.map_or_else(PoolReport::default, |it| PoolReport {
-            growth_bytes: it.added_bytes(),
-            growth_lacks_memory: !pool_boot::fits_in_memory(it.label()),
-            ..PoolReport::default()
+        growth.map_or_else(PoolGrowth::default, |it| PoolGrowth {
+            bytes: it.added_bytes(),
+            lacks_memory: !pool_boot::fits_in_memory(it.label()),
         })
     }
 

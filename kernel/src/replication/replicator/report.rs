@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::ResyncStats;
 use cluster_proto::replication::comparison::Comparison;
 use cluster_proto::replication::owner::OwnerError;
-use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
+use cluster_proto::service::resyncs::{ResyncProgress, Resyncs};
 use storage::VolumeName;
 
 use super::{Replica, Replicator};

@@ -13,7 +13,7 @@ use super::host::{JobHost, ensure, job_error};
 use crate::replication::block_version;
 
 /// The reads that a stream has in flight or waiting. Each holds one of the buffers that guests use too.
-pub const STREAM_DEPTH: usize = 4;
+const STREAM_DEPTH: usize = 4;
 /// The steps of the walk in one poll.
 const WALK_STEPS: usize = 32;
 
@@ -27,7 +27,6 @@ pub struct Export {
     sources: heapless::Vec<Source, MAX_GUEST_VOLUMES>,
     base: Option<DatasetId>,
     mode: ExportMode,
-    depth: usize,
     /// The next chunk to look at.
     cursor: u32,
     /// The chunk at which the walk ends, unless the sources end before.
@@ -39,13 +38,11 @@ pub struct Export {
 }
 
 impl Export {
-    /// With a `depth` of 1, the chunks come in order.
     pub fn new(
         pool: &Pool,
         origin: &Origin,
         base: Option<u64>,
         mode: ExportMode,
-        depth: usize,
     ) -> Result<Self, JobError> {
         let (Origin::Volume { name }
         | Origin::Template { name }
@@ -74,7 +71,6 @@ impl Export {
             sources,
             base,
             mode,
-            depth,
             cursor: 0,
             end: u32::MAX,
             changed: None,
@@ -130,7 +126,7 @@ impl Export {
     fn step(&mut self, queue: &mut Requests, client: Client) -> storage::Result<u32> {
         let next = self
             .locate(self.cursor)
-            .filter(|_| queue.outstanding(client) < self.depth);
+            .filter(|_| queue.outstanding(client) < STREAM_DEPTH);
         let (&Source { dataset, blocks }, first) = next.ok_or(Error::Busy)?;
         if self.mode == ExportMode::Versioned {
             self.version = Some(self.chunk_version(queue)?);

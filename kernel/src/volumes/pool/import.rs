@@ -7,9 +7,8 @@
 use core::ops::Range;
 use core::task::{Poll, ready};
 
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{ImportTarget, JobError, Origin, ResumePoint};
-use cluster_proto::service::volume_stream::{Record, content_id};
+use cluster_proto::service::volume_stream::{CHUNK, Record, content_id};
 use cluster_proto::state::types::Name;
 use storage::dataset_info::{IMPORT_POSITION, ImportProgress, Metadata, Role, find};
 use storage::requests::{Client, Requests, Sectors};
@@ -35,8 +34,6 @@ pub struct Destination {
     pub name: Name,
     pub blocks: u32,
     pub target: ImportTarget,
-    /// The tool sends resume points and a digest.
-    pub is_resumable: bool,
     /// What it shares its equal chunks with.
     pub base: Option<Origin>,
     /// Set if the stream has only what differs from that base.
@@ -79,8 +76,7 @@ impl Destination {
             if old.metadata().id == id && self.base.is_some() {
                 return edits::delete(pool, Role::Temporary(job));
             }
-            if self.is_resumable
-                && self.base.is_none()
+            if self.base.is_none()
                 && old.metadata().id == 0
                 && old.properties.blocks <= blocks
                 && ImportProgress::from(old.metadata()).offset > 0
@@ -111,10 +107,7 @@ impl Destination {
             return patch.publish_snapshot(pool, dataset, snapshot);
         }
         let ImportTarget::Template { time } = self.target else {
-            let metadata = match self.is_resumable {
-                true => replica_state::seeded(id, pool.get(dataset)?.position),
-                false => Metadata::NEW,
-            };
+            let metadata = replica_state::seeded(id, pool.get(dataset)?.position);
             return pool.update(
                 dataset,
                 Role::Volume(&self.name).properties(self.kind(), self.blocks, &metadata),
@@ -167,7 +160,7 @@ impl Import {
         Self {
             dataset: None,
             resume: ResumePoint::default(),
-            next_chunk: (!to.is_resumable).then_some(0),
+            next_chunk: None,
             stale: 0..0,
             is_comparing: false,
             must_write: false,

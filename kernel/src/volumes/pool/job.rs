@@ -11,7 +11,6 @@ use storage::requests::Client;
 
 use super::commit::Commit;
 use super::export::Export;
-use super::fragments::Fragments;
 use super::host::JobHost;
 use super::import::Import;
 use super::measure::Measure;
@@ -43,7 +42,6 @@ pub struct Job {
     pub awaits_save: bool,
     /// It ends only when what it deletes counts as free, since a tool's next check may rely on that.
     pub frees_space: bool,
-    pub fragments: Option<Fragments>,
     pub heard_at: Micros,
     /// Why it fails. It still has to undo an import.
     failure: Option<JobError>,
@@ -60,7 +58,6 @@ impl Job {
             effect: None,
             awaits_save: false,
             frees_space: false,
-            fragments: None,
             heard_at: now,
             failure: None,
         }
@@ -72,8 +69,8 @@ impl Job {
             Work::Repair(repair) => repair.is_receiving().then(ResumePoint::default),
             _ => None,
         }
-        .map_or(JobStatus::Running { done: 0 }, |resume| {
-            JobStatus::Receiving { resume }
+        .map_or(JobStatus::Running {}, |resume| JobStatus::Receiving {
+            resume,
         })
     }
 
@@ -84,8 +81,9 @@ impl Job {
 
     /// True for an import that another could continue, and whose tool seems to be gone.
     pub fn is_stalled(&self, now: Micros) -> bool {
-        let is_resumable = matches!(&self.work, Work::Import(import) if import.to.is_resumable);
-        is_resumable && self.needs_tool() && now.since(self.heard_at) >= STALL_TIMEOUT
+        matches!(self.work, Work::Import(_))
+            && self.needs_tool()
+            && now.since(self.heard_at) >= STALL_TIMEOUT
     }
 
     fn needs_tool(&self) -> bool {
@@ -152,18 +150,8 @@ impl Job {
                     Poll::Ready(Ok(()))
                 }
             }
-            Work::Import(import) => {
-                if let Some(fragments) = &mut self.fragments {
-                    fragments.feed(import, host.queue(), client)?;
-                }
-                import.poll(host.queue(), client)
-            }
+            Work::Import(import) => import.poll(host.queue(), client),
             Work::Export(export) => {
-                match &mut self.fragments {
-                    Some(fragments) if fragments.has_ended => return Poll::Ready(Ok(())),
-                    Some(fragments) => fragments.load(export, host, client)?,
-                    None => {}
-                }
                 export.poll(host.queue(), client)?;
                 Poll::Pending
             }

@@ -2,7 +2,6 @@
 
 use cluster_proto::ids::Micros;
 use cluster_proto::service::datasets::{DatasetEntry, DatasetKind, DatasetPage, PAGE_ENTRIES};
-use cluster_proto::service::volumes::{DiskVolume, DiskVolumes, VOLUMES_AT_ONCE};
 use storage::dataset_info::Role;
 use storage::{BLOCK_BYTES, DatasetInfo, Kind, Pool};
 
@@ -19,11 +18,6 @@ pub fn free_bytes(pool: &Pool) -> u64 {
 
 pub fn size(dataset: DatasetInfo<'_>) -> u64 {
     u64::from(dataset.properties.blocks) * BLOCK_BYTES as u64
-}
-
-fn mib(bytes: u64) -> u32 {
-    // A pool has at most 4 TiB.
-    (bytes >> 20) as u32
 }
 
 impl PoolJobs {
@@ -116,40 +110,6 @@ impl PoolRunner<'_> {
             .filter(|it| it.kind == DatasetKind::Volume && it.is_ready)
         {
             entry.is_taken = self.host.user(&entry.name).is_some();
-        }
-        page
-    }
-
-    /// A page of the first 255 volumes, for released tools. They would wait for ever for an interrupted import.
-    #[cold]
-    pub(super) fn volume_page(&mut self, from: u8) -> DiskVolumes {
-        let (now, pool) = (self.host.now(), self.host.queue().pool());
-        let mut page = DiskVolumes {
-            mib: mib(pool.usage().capacity),
-            free_mib: mib(free_bytes(pool)),
-            count: 0,
-            volumes: heapless::Vec::new(),
-        };
-        let listed = pool.datasets().filter(|it| match it.role() {
-            Some(role @ Role::IncompleteVolume(_)) => self.jobs.is_filling(role, now),
-            role => matches!(role, Some(Role::Volume(_) | Role::Part { index: 0, .. })),
-        });
-        for dataset in listed.take(u8::MAX.into()) {
-            if page.count >= from && page.volumes.len() < VOLUMES_AT_ONCE {
-                page.volumes
-                    .extend(self.jobs.describe(pool, dataset, now).map(|it| DiskVolume {
-                        name: it.name,
-                        mib: mib(it.bytes),
-                        read_only: it.is_read_only,
-                        taken: it.is_taken,
-                        ready: it.is_ready,
-                        replica: it.replica,
-                    }));
-            }
-            page.count += 1;
-        }
-        for volume in &mut page.volumes {
-            volume.taken |= self.host.user(&volume.name).is_some();
         }
         page
     }

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::task::Poll;
 
-use cluster_proto::service::datasets::PoolReport;
+use cluster_proto::service::datasets::DiskReport;
 use storage::dataset_info::{Role, snapshots};
 use storage::requests::Requests;
 use storage::{Backlog, DatasetId, DatasetInfo, Error, Lsn, Pool, Reclaimable};
@@ -63,7 +63,7 @@ impl Figures {
     }
 
     /// Fills in a report's part on used space.
-    pub fn describe(&mut self, pool: &Pool, report: &mut PoolReport) {
+    pub fn describe(&mut self, pool: &Pool, report: &mut DiskReport) {
         self.update(pool);
         let usage = self.backlog.usage(pool);
         (report.max_used_bytes, report.max_promised_bytes) =

@@ -3,13 +3,12 @@
 //! They reach the board only through [`JobHost`], so the tool's tests run them too. In reading order:
 //! - `plan` turns a request into a `job`.
 //! - Most jobs `commit` one of the `edits` of the catalog. `replica_state` keeps replication's metadata right.
-//! - `import`, `export` and `repair` move data. `fragments` adapts the first two to released tools.
+//! - `import`, `export` and `repair` move data.
 //! - `listing` and `measure` describe the pool.
 
 mod commit;
 mod edits;
 mod export;
-mod fragments;
 mod host;
 mod import;
 mod job;
@@ -24,11 +23,9 @@ use alloc::vec::Vec;
 use core::task::Poll;
 
 use cluster_proto::ids::{Micros, Span};
-use cluster_proto::service::contents::CHUNK_PIECE;
 use cluster_proto::service::datasets::DatasetPage;
 use cluster_proto::service::jobs::{ImportTarget, JobError, JobRequest, JobStatus, JobTask};
 use cluster_proto::service::volume_stream::Record;
-use cluster_proto::service::volumes::{DiskVolumes, VolumeError, VolumeRequest, VolumeState};
 use storage::dataset_info::{ImportProgress, Role, find};
 use storage::requests::OnFailure;
 use storage::{DatasetId, Error};
@@ -224,28 +221,6 @@ impl PoolRunner<'_> {
         });
     }
 
-    /// Continues the jobs, and returns one's state as released tools know it.
-    fn state(&mut self, id: u64) -> VolumeState {
-        self.touch(id);
-        self.poll();
-        let Some(job) = self.jobs.get(id) else {
-            return self.jobs.results.state(id);
-        };
-        let is_open = matches!(job.status(), JobStatus::Receiving { .. })
-            || matches!(job.work, Work::Export(_));
-        // Those tools stop at the first answer without fragments, so a failed import keeps them until it has its
-        // reason.
-        let fragments = job
-            .fragments
-            .as_ref()
-            .filter(|it| is_open || job.has_failed() && it.has_begun());
-        VolumeState {
-            done: 0,
-            trouble: VolumeError::None,
-            gathered: fragments.map(|it| it.progress),
-        }
-    }
-
     /// Continues the jobs. Call it when the disk has progressed, and at the time that it returns.
     pub fn poll(&mut self) -> Micros {
         let now = self.host.now();
@@ -272,65 +247,6 @@ impl PoolRunner<'_> {
         self.dataset_page(from)
     }
 
-    /// A page of the list of volumes that every release knows.
-    pub fn list(&mut self, from: u8) -> Option<DiskVolumes> {
-        Some(self.volume_page(from))
-    }
-
-    /// Starts a job that every release knows, or reports on it when the request is repeated.
-    pub fn start(&mut self, request: &VolumeRequest) -> VolumeState {
-        if self.status(request.id).is_none() {
-            self.evict(Role::IncompleteVolume(&request.name));
-            self.begin(request.id, &mut |planner| planner.volume_task(request));
-        }
-        self.state(request.id)
-    }
-
-    /// Gives such an import a fragment of a chunk. Without bytes it ends the transfer, or for the chunk `u32::MAX`
-    /// cancels the job.
-    pub fn write_fragment(
-        &mut self,
-        id: u64,
-        chunk: u32,
-        fragment: u8,
-        bytes: &[u8],
-    ) -> VolumeState {
-        if bytes.is_empty() && chunk == u32::MAX {
-            self.cancel(id);
-        } else if let Some(Job {
-            fragments: Some(fragments),
-            work,
-            ..
-        }) = self.jobs.get_mut(id)
-        {
-            fragments.has_ended |= bytes.is_empty();
-            if let Work::Import(_) = work {
-                fragments.write(chunk, fragment, bytes);
-            }
-        }
-        self.state(id)
-    }
-
-    /// Makes such an export load its next chunk with data, from `chunk` on.
-    pub fn seek(&mut self, id: u64, chunk: u32) -> VolumeState {
-        if let Some(Job {
-            fragments: Some(fragments),
-            work: Work::Export(_),
-            ..
-        }) = self.jobs.get_mut(id)
-        {
-            fragments.seek(chunk);
-        }
-        self.state(id)
-    }
-
-    /// Reads a fragment of that chunk.
-    pub fn read_fragment(&mut self, id: u64, fragment: u8, to: &mut [u8; CHUNK_PIECE]) {
-        if let Some(fragments) = self.jobs.get(id).and_then(|it| it.fragments.as_ref()) {
-            fragments.read(fragment, to);
-        }
-    }
-
     /// Starts a job whose ID is new. A refusal becomes its status.
     pub fn run(&mut self, request: &JobRequest) {
         match &request.task {
@@ -344,6 +260,8 @@ impl PoolRunner<'_> {
             | JobTask::ImportOver { name, .. }
             | JobTask::Patch { name, .. }
             | JobTask::Create { name, .. }
+            | JobTask::Remove { name, .. }
+            | JobTask::SnapshotOnSave { name, .. }
             | JobTask::CreateReplica { name, .. } => self.evict(Role::IncompleteVolume(name)),
             _ => {}
         }

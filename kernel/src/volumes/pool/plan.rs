@@ -5,7 +5,6 @@ use alloc::boxed::Box;
 use cluster_proto::service::jobs::{
     ExportMode, ImportTarget, JobError, JobTask, NewSnapshot, Origin, VolumeNames,
 };
-use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::types::Name;
 use storage::VolumeName;
 use storage::dataset_info::{Role, find, find_snapshot, snapshots};
@@ -13,8 +12,7 @@ use storage::{BLOCK_BYTES, Error, Kind, MAX_VOLUME_BLOCKS, Pool};
 
 use super::commit::Commit;
 use super::edits::{self, NewVolume};
-use super::export::{Export, STREAM_DEPTH};
-use super::fragments::Fragments;
+use super::export::Export;
 use super::host::{JobHost, VolumeUser, ensure, job_error};
 use super::import::{Destination, Import};
 use super::job::{Job, Work};
@@ -47,89 +45,6 @@ fn edit(edit: impl Fn(&mut Pool) -> storage::Result<()> + Send + Sync + 'static)
 }
 
 impl Planner<'_> {
-    /// For a job that every release knows.
-    #[cold]
-    pub fn volume_task(&mut self, request: &VolumeRequest) -> Result {
-        let VolumeRequest {
-            task,
-            name,
-            mib,
-            others,
-            ..
-        } = request.clone();
-        self.job.awaits_save = task == VolumeTask::CopyWhenSaved;
-        if task == VolumeTask::Fill || task.is_read() {
-            self.job.fragments = Some(Fragments::new(task)?);
-        }
-        match (task, &others[..]) {
-            (VolumeTask::Make, _) => self.task(&JobTask::Create {
-                name,
-                mib,
-                is_thin: false,
-                origin: None,
-            }),
-            (VolumeTask::Grow, _) => self.task(&JobTask::Grow { name, mib }),
-            (VolumeTask::Fill, _) => self.import(Destination {
-                name,
-                blocks: blocks(mib)?,
-                target: ImportTarget::Volume { is_thin: false },
-                is_resumable: false,
-                base: None,
-                patch: None,
-            }),
-            (VolumeTask::Read | VolumeTask::Salvage, _) => {
-                let mode = if task == VolumeTask::Read {
-                    ExportMode::Verified
-                } else {
-                    ExportMode::Salvage
-                };
-                let origin = Origin::Volume { name };
-                if mode == ExportMode::Verified {
-                    self.check_complete(&origin)?;
-                }
-                Export::new(self.pool(), &origin, None, mode, 1)
-                    .map(|it| Work::Export(Box::new(it)))
-            }
-            (VolumeTask::Copy | VolumeTask::CopyWhenSaved, [source]) => {
-                let origin = Some(Origin::Volume {
-                    name: source.clone(),
-                });
-                self.task(&JobTask::Create {
-                    name,
-                    mib: 0,
-                    is_thin: true,
-                    origin,
-                })
-            }
-            (VolumeTask::Copy | VolumeTask::CopyWhenSaved, sources) => {
-                sources.iter().try_for_each(|it| self.require(it))?;
-                self.claim_new(&name)?;
-                edit(move |pool| edits::create_parts(pool, &name, &others))
-            }
-            (VolumeTask::Remove, _) => {
-                ensure(
-                    self.exists(&name)
-                        || find(self.pool(), Role::IncompleteVolume(&name)).is_some(),
-                    JobError::NotFound,
-                )?;
-                ensure(self.host.user(&name).is_none(), JobError::InUse)?;
-                ensure(
-                    mib == VolumeRequest::WITH_SNAPSHOTS
-                        || snapshots(self.pool(), &name).next().is_none(),
-                    JobError::InUse,
-                )?;
-                self.claim(&name)?;
-                self.reports(&name, Effect::Removed);
-                self.job.frees_space = true;
-                edit(move |pool| edits::remove(pool, &name))
-            }
-            (VolumeTask::Exchange, [other, kept]) => {
-                self.exchange(name, other.clone(), kept.clone())
-            }
-            (VolumeTask::Exchange, _) => Err(JobError::Invalid),
-        }
-    }
-
     #[cold]
     pub fn task(&mut self, task: &JobTask) -> Result {
         match task.clone() {
@@ -187,6 +102,16 @@ impl Planner<'_> {
                 keep,
                 rank,
             } => self.rollback(volumes, edits::RollbackTarget { id, rank }, keep),
+            JobTask::Remove {
+                name,
+                with_snapshots,
+            } => self.remove(name, with_snapshots),
+            JobTask::Exchange {
+                name,
+                replacement,
+                keep_as,
+            } => self.exchange(name, replacement, keep_as),
+            JobTask::SnapshotOnSave { name, volumes } => self.snapshot_on_save(name, volumes),
             JobTask::DeleteTemplate { name } => {
                 self.check_unfilled(Role::IncompleteTemplate(&name))?;
                 self.job.frees_space = true;
@@ -205,14 +130,13 @@ impl Planner<'_> {
                 self.figures.refresh(self.host.queue());
                 Ok(Work::Nothing)
             }
-            JobTask::Convert {} | JobTask::GrowPool {} => Ok(Work::Nothing),
+            JobTask::GrowPool {} => Ok(Work::Nothing),
             JobTask::Import {
                 name, mib, target, ..
             } => self.import(Destination {
                 name,
                 blocks: blocks(mib)?,
                 target,
-                is_resumable: true,
                 base: None,
                 patch: None,
             }),
@@ -231,7 +155,6 @@ impl Planner<'_> {
                     name,
                     blocks,
                     target: ImportTarget::Volume { is_thin },
-                    is_resumable: true,
                     base: Some(base),
                     patch: None,
                 })
@@ -260,7 +183,6 @@ impl Planner<'_> {
                     name,
                     blocks,
                     target: ImportTarget::Volume { is_thin: true },
-                    is_resumable: true,
                     base: Some(Origin::Snapshot { volume, id: base }),
                     patch: Some(patch),
                 })
@@ -283,7 +205,7 @@ impl Planner<'_> {
                 if mode == ExportMode::Verified && window.is_none() {
                     self.check_complete(&origin)?;
                 }
-                Export::new(self.pool(), &origin, base, mode, STREAM_DEPTH)
+                Export::new(self.pool(), &origin, base, mode)
                     .map(|export| Work::Export(Box::new(export.within(window))))
             }
         }
@@ -300,6 +222,37 @@ impl Planner<'_> {
             )?,
         }
         Ok(Work::Import(Box::new(Import::new(self.job.id, to))))
+    }
+
+    fn remove(&mut self, name: Name, with_snapshots: bool) -> Result {
+        let is_incomplete = find(self.pool(), Role::IncompleteVolume(&name)).is_some();
+        ensure(is_incomplete || self.exists(&name), JobError::NotFound)?;
+        ensure(self.host.user(&name).is_none(), JobError::InUse)?;
+        ensure(
+            with_snapshots || snapshots(self.pool(), &name).next().is_none(),
+            JobError::InUse,
+        )?;
+        self.claim(&name)?;
+        self.reports(&name, Effect::Removed);
+        self.job.frees_space = true;
+        edit(move |pool| edits::remove(pool, &name))
+    }
+
+    fn snapshot_on_save(&mut self, name: Name, volumes: VolumeNames) -> Result {
+        self.job.awaits_save = true;
+        if let [only] = &volumes[..] {
+            let origin = Some(Origin::Volume { name: only.clone() });
+            return self.task(&JobTask::Create {
+                name,
+                mib: 0,
+                is_thin: true,
+                origin,
+            });
+        }
+        ensure(!volumes.is_empty(), JobError::Invalid)?;
+        volumes.iter().try_for_each(|it| self.require(it))?;
+        self.claim_new(&name)?;
+        edit(move |pool| edits::create_parts(pool, &name, &volumes))
     }
 
     fn exchange(&mut self, name: Name, other: Name, kept: Name) -> Result {

@@ -10,7 +10,6 @@ mod channel;
 mod follower;
 mod names;
 mod open;
-mod release;
 mod search;
 mod time_of_day;
 mod view;
@@ -47,7 +46,6 @@ use channel::broken;
 pub use follower::Follower;
 pub use names::parse_name;
 pub(crate) use names::{SUCCESSOR_SUFFIX, successor_name, template_name};
-pub(crate) use release::QUERIES_SINCE;
 pub use time_of_day::{ClusterTime, TimeSource};
 pub use view::{BoardReport, ClusterView};
 

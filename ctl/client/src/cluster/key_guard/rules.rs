@@ -4,7 +4,6 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::service::ServiceMessage as Message;
 use cluster_proto::service::guest_agent::GuestAgentCommand;
 use cluster_proto::service::jobs::{ExportMode, ImportTarget, JobRequest, JobTask, Origin};
-use cluster_proto::service::volumes::{VolumeRequest, VolumeTask};
 use cluster_proto::state::types::{
     Backends, Manager, Name, Operation, PowerOffAction, Template, VolumeKind, Wanted,
 };
@@ -25,10 +24,8 @@ pub(super) fn is_harmless(message: &Message<'_>) -> bool {
         Message::Ask { .. }
             | Message::AskAddresses { .. }
             | Message::AskAlert { .. }
-            | Message::AskAsleep {}
             | Message::AskCards { .. }
             | Message::AskCheckpoints {}
-            | Message::AskContents { .. }
             | Message::AskArchived { .. }
             | Message::AskCounts { .. }
             | Message::AskCourses {}
@@ -42,16 +39,13 @@ pub(super) fn is_harmless(message: &Message<'_>) -> bool {
             | Message::AskImage { tool: 0, .. }
             | Message::AskLoad {}
             | Message::AskLog { .. }
-            | Message::AskPool {}
             | Message::AskRenewals {}
             | Message::AskService { .. }
             | Message::AskSilent {}
             | Message::AskSuspended {}
             | Message::AskTime {}
             | Message::AskUnstarted { .. }
-            | Message::AskVolumes { .. }
             | Message::CancelJob { .. }
-            | Message::Contents { .. }
             | Message::Diagnose { .. }
             | Message::Follow { .. }
             | Message::Offer { .. }
@@ -169,27 +163,16 @@ impl Policy<'_> {
         match *message {
             Message::Save { guest, .. } => self.guest(guest, Use::Copy),
             Message::Listen { guest, .. }
-            | Message::Type { guest, .. }
             | Message::Input { guest, .. }
             | Message::AskGuestAgent { guest, .. }
             | Message::TellInit { guest, .. }
             | Message::AskLastOutput { guest, .. }
             | Message::Wake { guest }
             | Message::Compare { guest, .. } => self.guest(guest, Use::Reach),
-            Message::Volume { order } => self.volume_request(&whole(order).map_err(malformed)?),
             Message::Job { request, .. } => {
                 self.job(&whole::<JobRequest>(request).map_err(malformed)?.task)
             }
             _ => self.require_admin(UNLISTED),
-        }
-    }
-
-    fn volume_request(&self, request: &VolumeRequest) -> Result<()> {
-        self.volumes(&request.others, Use::Copy)?;
-        match request.task {
-            VolumeTask::Make | VolumeTask::Fill => self.new_volume(&request.name),
-            VolumeTask::Remove | VolumeTask::Grow => self.volume(&request.name, Use::Reach),
-            _ => self.volume(&request.name, Use::Copy),
         }
     }
 
@@ -230,9 +213,19 @@ impl Policy<'_> {
                 self.volumes(volumes, Use::Reach)
             }
             Rollback { volumes, .. } => self.volumes(volumes, Use::Stop),
-            Grow { name, .. } => self.volume(name, Use::Reach),
+            Grow { name, .. } | Remove { name, .. } => self.volume(name, Use::Reach),
+            Exchange {
+                name,
+                replacement,
+                keep_as,
+            } => [name, replacement, keep_as]
+                .into_iter()
+                .try_for_each(|it| self.volume(it, Use::Copy)),
+            SnapshotOnSave { name, volumes } => self
+                .volumes(volumes, Use::Copy)
+                .and(self.volume(name, Use::Copy)),
             Scrub { .. } | Measure {} | Refresh {} => Ok(()),
-            Convert {} | GrowPool {} => self.require_admin(UNLISTED),
+            GrowPool {} => self.require_admin(UNLISTED),
         }
     }
 

@@ -1,15 +1,14 @@
 //! The space and health of boards' disks.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::datasets::{DiskFormat, DiskReport, PoolReport};
+use cluster_proto::service::datasets::{DiskFormat, DiskReport};
 use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::disk_io::DiskIo;
 use crate::base::ids::FormatId;
-use crate::operations::volumes::catalog::{disk_report, pool_report};
-use crate::operations::volumes::convert::obstacle_text;
+use crate::operations::volumes::catalog::disk_report;
 use crate::{Client, ClusterView, Result};
 
 /// A pool is reported as nearly full when this share of it is used or reserved.
@@ -43,7 +42,7 @@ pub struct BoardStorage {
     pub scrub_percent: Option<u8>,
     /// The guests that are paused at a write until there is space.
     pub waiting: Vec<String>,
-    /// Why a disk with extents cannot be converted to a pool.
+    /// Always null, since every disk in use has a pool.
     pub not_convertible: Option<String>,
     /// What the pool would gain by taking the unused space of its disk.
     #[serde(default)]
@@ -56,10 +55,7 @@ pub struct BoardStorage {
 }
 
 impl BoardStorage {
-    fn new(view: &ClusterView, report: &DiskReport, more: Option<PoolReport>) -> Self {
-        let pool = more
-            .filter(|_| report.format == DiskFormat::Pool)
-            .unwrap_or_default();
+    fn new(view: &ClusterView, report: &DiskReport) -> Self {
         let scrub = &report.scrub;
         let mut storage = Self {
             format: report.format.into(),
@@ -79,13 +75,12 @@ impl BoardStorage {
                 .iter()
                 .map(|it| view.guest_name(*it))
                 .collect(),
-            not_convertible: obstacle_text(report),
-            growth_bytes: pool.growth_bytes,
-            unkept_image_bytes: pool.unkept_image_bytes,
-            io: more.map(|it| DiskIo::new(&it.activity)),
+            not_convertible: None,
+            growth_bytes: report.growth.bytes,
+            unkept_image_bytes: report.unkept_image_bytes,
+            io: Some(DiskIo::new(&report.activity)),
         };
-        storage.nearly_full =
-            storage.format == FormatId::Pool && storage.full_percent() >= NEARLY_FULL_PERCENT;
+        storage.nearly_full = storage.full_percent() >= NEARLY_FULL_PERCENT;
         storage
     }
 
@@ -158,9 +153,5 @@ pub(crate) fn ask(
     board: BoardId,
 ) -> Result<Option<BoardStorage>> {
     let report = disk_report(client, view, board)?.filter(|it| it.format != DiskFormat::None);
-    let Some(report) = report else {
-        return Ok(None);
-    };
-    let more = pool_report(client, view, board)?;
-    Ok(Some(BoardStorage::new(view, &report, more)))
+    Ok(report.map(|it| BoardStorage::new(view, &it)))
 }

@@ -9,9 +9,9 @@ use hearth_pack::container::{EMPTY_TEMPLATE, ENGINE_ARCHIVE, template_name};
 use hearth_pack::oci::Reference;
 
 use crate::operations::volumes::disks::{disks, mib, volume_name};
-use crate::operations::volumes::job::{Job, Task};
+use crate::operations::volumes::import::Import;
 use crate::operations::volumes::provision::Provision;
-use crate::operations::volumes::read::fill_temporary;
+use crate::operations::volumes::temporary::fill_temporary;
 use crate::{Client, Code, Error, Result, WithCode as _};
 
 /// The size of [`EMPTY_TEMPLATE`]. Its clones are larger.
@@ -112,7 +112,6 @@ fn add(
 ) -> Result<()> {
     let (name, view) = (volume_name(name)?, client.view()?);
     let mut pools = disks(client, &view, &[])?;
-    pools.retain(|it| it.1.has_pool());
     if pools.iter().any(|it| it.1.template(&name).is_some()) {
         return Ok(());
     }
@@ -121,7 +120,7 @@ fn add(
             "containers need a pool, and no board that answers has one: see `hearth volume list`",
         ));
     };
-    let image = build(client)?;
+    let mut image = build(client)?;
     let bytes = image.length();
     disk.check_template_space(&name, bytes)?;
     // Pulling may have taken minutes.
@@ -136,7 +135,7 @@ fn add(
     let target = ImportTarget::Template {
         time: client.unix_ms() / 1000,
     };
-    Job::new(&name, mib(bytes)?, Task::Import { image, target }).run(
+    Import::whole(&name, mib(bytes)?, target, &mut image).run(
         client,
         &view,
         &Vec::from_iter(pools.iter().map(|it| it.0)),

@@ -4,7 +4,7 @@ use cluster_proto::ids::{BoardSet, GuestId};
 use cluster_proto::state::types::{Digest, Manager, Phase};
 use hearth_pack::FullClusterState;
 
-use crate::operations::volumes::catalog::pool_report;
+use crate::operations::volumes::catalog::disk_report;
 use crate::{Client, ClusterView, Result};
 
 /// Whether any board holds an image.
@@ -57,7 +57,7 @@ fn keepers(view: &ClusterView, digest: &Digest) -> BoardSet {
 pub(crate) fn pools_without_room(client: &mut Client, view: &ClusterView) -> Result<BoardSet> {
     let mut full = BoardSet(0);
     for board in view.state.disks.pools.iter() {
-        let report = pool_report(client, view, board)?;
+        let report = disk_report(client, view, board)?;
         full.set(board, report.is_some_and(|it| it.unkept_image_bytes > 0));
     }
     Ok(full)

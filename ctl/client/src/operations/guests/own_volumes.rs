@@ -6,7 +6,7 @@ use storage::VolumeName;
 
 use crate::cluster::words::listed;
 use crate::operations::volumes::disks::{attachments, disk_of, disks, expected_boards};
-use crate::operations::volumes::job::{Job, Task, run_when_released};
+use crate::operations::volumes::task::{removal, run_when_released};
 use crate::plan::executor::refusal;
 use crate::{Client, ClusterView, Code, Loss, Result};
 
@@ -80,7 +80,7 @@ impl OwnVolumes {
                     Code::Conflict.error(format!("another guest has the volume {name} by now"))
                 );
             }
-            run_when_released(client, &view, *board, || Job::new(name, 0, Task::Remove))?;
+            run_when_released(client, &view, *board, &removal(name))?;
         }
         Ok(match &names[..] {
             [] => String::new(),

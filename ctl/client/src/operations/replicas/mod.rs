@@ -14,7 +14,7 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Span};
 use cluster_proto::placement::Verdict;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::volumes::{ResyncProgress, Resyncs};
+use cluster_proto::service::resyncs::{ResyncProgress, Resyncs};
 use cluster_proto::state::types::{self, Phase, ReplicaObstacle};
 use cluster_proto::wire::codec::whole;
 use schemars::JsonSchema;

@@ -277,9 +277,7 @@ impl GuestVolumes {
                 self.name
             )));
         }
-        self.disks
-            .iter()
-            .try_for_each(|it| it.1.require_pool("snapshots and clones"))?;
+
         let owner = self.view.owner(self.guest);
         let lacks = |board| needed.is_some_and(|name| !self.has_snapshot(board, name));
         let primary = match owner {

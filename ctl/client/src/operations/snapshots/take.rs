@@ -14,8 +14,7 @@ use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::guest_agent::{FreezeOutcome, while_frozen};
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::catalog::check_not_paused;
-use crate::operations::volumes::job::{RELEASE_TIMEOUT, new_job_id};
-use crate::operations::volumes::task::{run_task, wire_name};
+use crate::operations::volumes::task::{RELEASE_TIMEOUT, new_job_id, run_task, wire_name};
 use crate::operations::volumes::volume_name;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
 use crate::plan::planned::Planned;
@@ -139,7 +138,7 @@ impl Request for TakeSnapshotRequest {
 
 /// A reservation does not cover overwriting what a snapshot shares.
 fn space_warnings(guest: &GuestVolumes) -> impl Iterator<Item = String> {
-    let shared = |board| guest.on(board).filter_map(|it| it.used_bytes).sum::<u64>();
+    let shared = |board| guest.on(board).map(|it| it.used_bytes).sum::<u64>();
     let tight = guest
         .disks
         .iter()

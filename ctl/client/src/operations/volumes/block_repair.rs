@@ -8,9 +8,8 @@ use std::io;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::manifest::Name;
-use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::jobs::ExportMode;
-use cluster_proto::wire::frame::VERSION_8;
+use cluster_proto::service::jobs::{ExportMode, ImportTarget};
+use cluster_proto::service::volume_stream::CHUNK;
 use hearth_pack::DiskImage;
 use hearth_pack::content::ReadAt;
 use storage::VolumeName;
@@ -38,10 +37,13 @@ pub fn repair_from_copies(
 ) -> Result<u64> {
     let view = client.view()?;
     let disks = disks(client, &view, boards)?;
-    let pools = disks.iter().filter(|it| it.1.has_pool());
-    let copies = Vec::from_iter(pools.map(|(board, disk)| (*board, datasets(disk, name))));
+    let copies = Vec::from_iter(
+        disks
+            .iter()
+            .map(|(board, disk)| (*board, datasets(disk, name))),
+    );
     let mut repaired = 0;
-    for (board, own) in copies.iter().filter(|it| view.supports(it.0, VERSION_8)) {
+    for (board, own) in &copies {
         let before = unrepaired(client, &view, *board, own)?;
         for stored in own {
             let sources = copies
@@ -155,12 +157,12 @@ fn copy_chunk(
     let import = Import {
         name,
         mib: 0,
-        target: Import::PLAIN,
+        target: ImportTarget::Volume { is_thin: false },
         image,
         mode: ImportMode::Repair(dataset.origin(name), chunk, version),
     };
     let view = client.view()?;
-    import.run(client, &view, &[board]).map(drop)
+    import.run(client, &view, &[board])
 }
 
 struct InMemory(Vec<u8>);

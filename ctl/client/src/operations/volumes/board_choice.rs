@@ -13,7 +13,6 @@ const MIN_SPARE_PERCENT: i128 = 5;
 /// A board that answers, and that the guest's rules allow.
 pub struct Candidate {
     pub board: BoardId,
-    has_pool: bool,
     capacity_mib: i128,
     /// Whole MiB, so that boards with practically the same space keep their order.
     free_mib: i128,
@@ -25,7 +24,6 @@ impl Candidate {
     pub fn new(board: BoardId, disk: &Disk, needed_bytes: u64) -> Self {
         Self {
             board,
-            has_pool: disk.has_pool(),
             capacity_mib: (disk.bytes >> 20).into(),
             free_mib: (disk.free_bytes >> 20).into(),
             needed_mib: needed_bytes.div_ceil(1 << 20).into(),
@@ -49,7 +47,7 @@ impl Candidate {
 /// 2. It is in the cluster, and is not drained.
 /// 3. Its disk would not be nearly full.
 /// 4. It is one of the `preferred`.
-/// 5. It has a pool, and it does not keep dropping out.
+/// 5. It does not keep dropping out.
 /// 6. It has the most space left.
 ///
 /// Equals keep the given order.
@@ -74,7 +72,6 @@ pub fn rank(
             is_open,
             100 * it.spare_mib() >= MIN_SPARE_PERCENT * it.capacity_mib,
             preferred.has(it.board),
-            it.has_pool,
             !unsteady.has(it.board),
             it.spare_mib(),
         ))
@@ -93,7 +90,6 @@ mod tests {
     fn ranked(scene: &Scene, free_mib: [i128; 3], needed_mib: i128) -> Vec<BoardId> {
         let candidate = |(board, free_mib)| Candidate {
             board,
-            has_pool: true,
             capacity_mib: 400,
             free_mib,
             needed_mib,

@@ -2,32 +2,15 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::datasets::{
-    DatasetEntry, DatasetKind, DatasetPage, DiskReport, GROWTH_SINCE, POOLS_SINCE,
-};
+use cluster_proto::service::datasets::{DatasetEntry, DatasetKind, DatasetPage, DiskReport};
 use cluster_proto::wire::codec::whole;
 
 use super::inventory::{Disk, SnapshotInfo, TemplateInfo, VolumeInfo};
-pub use crate::cluster::pools::pool_report;
+pub use crate::cluster::pools::disk_report;
 use crate::{Client, ClusterView, Code, Result};
 
 /// How often the listing of a catalog that keeps changing starts over.
 const MAX_RESTARTS: usize = 16;
-
-/// Asks for the state of a board's disk. Returns `None` if the board is silent, and at once if it predates pools.
-pub fn disk_report(
-    client: &mut Client,
-    view: &ClusterView,
-    board: BoardId,
-) -> Result<Option<DiskReport>> {
-    if !view.supports(board, POOLS_SINCE) {
-        return Ok(None);
-    }
-    client.query_reliably(board, &ServiceMessage::AskDisk {}, |reply| match reply {
-        ServiceMessage::Disk { report } => whole(report).ok(),
-        _ => None,
-    })
-}
 
 /// Checks that a guest is not paused by a full pool. A change to its volumes would wait behind its write, and hold up
 /// the deletions that free space.
@@ -50,10 +33,6 @@ pub fn read_pool(
     board: BoardId,
     report: &DiskReport,
 ) -> Result<Option<Disk>> {
-    let pool = match pool_report(client, view, board)? {
-        None if view.supports(board, GROWTH_SINCE) => return Ok(None),
-        pool => pool.unwrap_or_default(),
-    };
     let Some(mut entries) = read_entries(client, board)? else {
         return Ok(None);
     };
@@ -65,8 +44,10 @@ pub fn read_pool(
         // No plan may count on space that the writes in the log can still take.
         free_bytes: report
             .free_bytes
-            .min(report.bytes.saturating_sub(pool.max_promised_bytes)),
-        used_bytes: Some(report.used_bytes.max(pool.max_used_bytes.min(report.bytes))),
+            .min(report.bytes.saturating_sub(report.max_promised_bytes)),
+        used_bytes: report
+            .used_bytes
+            .max(report.max_used_bytes.min(report.bytes)),
         ..Disk::default()
     };
     for entry in &entries {
@@ -88,7 +69,7 @@ pub fn read_pool(
     }
     for volume in disk.volumes.iter_mut().chain(&mut disk.interrupted) {
         volume.estimated =
-            pool.is_lagging || pool.is_count_outdated && !volume.snapshots.is_empty();
+            report.is_lagging || report.is_count_outdated && !volume.snapshots.is_empty();
     }
     Ok(Some(disk))
 }
@@ -141,7 +122,7 @@ fn volume(entry: &DatasetEntry, all: &[DatasetEntry]) -> VolumeInfo {
         used: entry.is_taken,
         ready: entry.is_ready,
         thin: entry.is_thin,
-        used_bytes: Some(entry.used_bytes),
+        used_bytes: entry.used_bytes,
         snapshot_bytes: entry.snapshot_bytes,
         estimated: false,
         snapshots: snapshots.collect(),

@@ -12,8 +12,8 @@ use storage::VolumeName;
 
 use super::block_repair::repair_from_copies;
 use super::disks::{attachments, disk, disks, expected_boards, name_list, volume_name};
-use super::job::{is_over, new_job_id};
 use super::scrub::{SILENCE_TIMEOUT, ScrubResult, scrub};
+use super::task::{is_over, new_job_id};
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::cluster::words::listed;
 use crate::plan::executor::{self, Effects, Request, impl_plan};
@@ -176,7 +176,7 @@ impl Check {
         let mut unscrubbed = expected_boards(&view.state, name.as_str());
         let (mut pools, mut bytes) = (Vec::new(), 0);
         for (board, disk) in disks(client, &view, &unscrubbed)? {
-            if let Some(volume) = disk.volume(&name).filter(|_| disk.has_pool()) {
+            if let Some(volume) = disk.volume(&name) {
                 pools.push(board);
                 bytes = volume.bytes;
             }
@@ -339,8 +339,7 @@ impl Comparer {
                     "the copies are not in sync (see `hearth why {guest}`). Try again when they are"
                 ))),
                 None if last_reply.elapsed() > SILENCE_TIMEOUT => {
-                    return Err(Code::Unreachable
-                        .error(format!("{board} does not answer, or runs an older release")));
+                    return Err(Code::Unreachable.error(format!("{board} does not answer")));
                 }
                 None => {}
             }

@@ -6,7 +6,7 @@ use cluster_proto::state::types::Phase;
 use storage::VolumeName;
 
 use super::disks::{disk, disks, no_disk};
-use super::job::{Job, RELEASE_TIMEOUT, Task};
+use super::task::{RELEASE_TIMEOUT, removal, run_task};
 use crate::cluster::wait::POLL_INTERVAL;
 use crate::operations::replicas::names_of;
 use crate::{Client, ClusterView, Code, Result};
@@ -39,7 +39,7 @@ pub fn remove_when_released(
             Some(it) if it.used => {
                 Err(Code::Busy.error(format!("{} still uses {name}", disk.board)))
             }
-            Some(_) => Job::new(name, 0, Task::Remove).run(client, view, &[board]),
+            Some(_) => run_task(client, view, &[board], removal(name)),
         };
         if removed.is_ok() || deadline.has_passed() {
             return removed;

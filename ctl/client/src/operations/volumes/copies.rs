@@ -5,7 +5,6 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::{Verdict, pinned_by_volume, verdict_live};
 use cluster_proto::state::types::{Operation, Phase, Protection};
-use cluster_proto::wire::frame::VERSION_9;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage::VolumeName;
@@ -217,10 +216,7 @@ fn main_board(view: &ClusterView, id: GuestId) -> Result<BoardId> {
         .ok_or_else(|| Code::NotFound.error(format!("{name} has been deleted")))?;
     match guest.phase {
         Phase::Running => return Ok(guest.owner),
-        Phase::Unowned => view.require_version(
-            VERSION_9,
-            "changes to the copies of a guest that does not run",
-        )?,
+        Phase::Unowned => {}
         _ => {
             return Err(Code::Busy.error(format!(
                 "{name} is starting or stopping: try again in a moment"
@@ -266,8 +262,6 @@ pub struct SecondCopy {
     names: Vec<VolumeName>,
     /// The owner's volumes, in the order of `names`.
     originals: Vec<VolumeInfo>,
-    /// The disk of `to`.
-    disk: Disk,
 }
 
 impl SecondCopy {
@@ -325,7 +319,6 @@ impl SecondCopy {
                 .iter()
                 .zip(&originals)
                 .find_map(|(name, original)| disk.check_copy(name, original).err())
-                .or_else(|| disk.check_suits(&view.state, guest).err())
                 .or_else(|| disk.check_total(originals.iter()).err());
             veto(board).or(clash.map(|it| it.message)).or_else(|| {
                 let why = would_accept(view, &replication(view, guest, board)).err()?;
@@ -346,7 +339,7 @@ impl SecondCopy {
             .filter_map(|it| Some(Candidate::new(*it, disk_of(&disks, *it)?, needed_bytes)));
         // Among equals the last board is chosen, since new guests start on the first.
         let best = rank(view, suitable.rev(), BoardSet(0)).first().copied();
-        let Some((to, disk)) = best.and_then(|it| Some((it, disk_of(&disks, it)?))) else {
+        let Some(to) = best else {
             let reasons: String = candidates
                 .into_iter()
                 .filter_map(obstacle)
@@ -363,7 +356,6 @@ impl SecondCopy {
             to,
             names,
             originals,
-            disk: disk.clone(),
         })
     }
 
@@ -385,7 +377,7 @@ impl SecondCopy {
         ));
         client.note(self.step(view));
         for (index, (name, original)) in self.names.iter().zip(&self.originals).enumerate() {
-            let spec = VolumeSpec::replica(name, original, &self.disk);
+            let spec = VolumeSpec::replica(name, original);
             if let Err(error) = spec.start(client, view, &[to], Wait::Unlimited) {
                 // A volume of that name that has appeared since the check is somebody else's.
                 let created = index + usize::from(error.code != Code::AlreadyExists);

@@ -4,9 +4,8 @@ use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, BoardSet};
 use cluster_proto::limits::REPLICAS;
-use cluster_proto::service::jobs::{JobTask, Origin};
+use cluster_proto::service::jobs::{ImportTarget, JobTask, Origin};
 use cluster_proto::state::types::{Guest, Operation, Phase, Reason, Volume, VolumeKind, Wanted};
-use cluster_proto::wire::frame::VERSION_9;
 use hearth_pack::{DiskImage, ImageSource, Size};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -17,12 +16,11 @@ use super::disks::{
     Disk, VolumeCopy, attachments, board_ids, disk, disk_of, disks, expected_boards, marked_disks,
     mib, name_list, no_disk, volume_name,
 };
-use super::import::thin_bytes;
+use super::import::{Import, thin_bytes};
 use super::inventory::VolumeInfo;
-use super::job::{Job, Task};
-use super::read::to_temporary;
-use super::task::{run_task, wire_name};
+use super::task::{start_task, wire_name};
 use super::template_copy;
+use super::temporary::to_temporary;
 use crate::cluster::submit::submit;
 use crate::cluster::words::listed;
 use crate::operations::guest_agent::FreezeOutcome;
@@ -45,7 +43,7 @@ pub struct CreateVolumeRequest {
     pub raw: bool,
     /// Instead of `image`: the template that it is a thin clone of.
     pub template: Option<String>,
-    /// Reserve no space for it. That needs a pool.
+    /// Reserve no space for it.
     #[serde(default)]
     pub thin: bool,
     /// The boards that get it. The default is wherever a guest is missing it.
@@ -53,7 +51,7 @@ pub struct CreateVolumeRequest {
     pub boards: Vec<String>,
     /// Instead of `boards`: this many, either its guest's or those with the most free space.
     pub copies: Option<u8>,
-    /// How long to wait for the boards to clear it. Contents are always sent in full.
+    /// How long to wait for the boards to reserve its space. Contents are always sent in full.
     #[serde(default = "crate::plan::planned::wait_unlimited")]
     pub wait: Wait,
 }
@@ -197,15 +195,7 @@ fn boards_with_space(
         .iter()
         .map(|(board, disk)| Candidate::new(*board, disk, spec.bytes));
     let mut boards = rank(&view, candidates, BoardSet(0));
-    // With extents a guest's replicas go to consecutive boards, so those keep their order.
-    boards.sort_by_key(|board| {
-        disk_of(&disks, *board).map(|disk| {
-            (
-                disk.volume(name).is_none(),
-                (!disk.has_pool()).then_some(*board),
-            )
-        })
-    });
+    boards.sort_by_key(|board| disk_of(&disks, *board).map(|disk| disk.volume(name).is_none()));
     boards.truncate(copies);
     Ok(boards)
 }
@@ -238,21 +228,18 @@ pub enum Contents {
 }
 
 impl VolumeSpec {
-    /// An empty volume on `disk` that a resync turns into a copy of `original`.
-    pub fn replica(name: &VolumeName, original: &VolumeInfo, disk: &Disk) -> Self {
+    /// An empty volume that a resync turns into a copy of `original`.
+    pub fn replica(name: &VolumeName, original: &VolumeInfo) -> Self {
         Self {
             name: name.clone(),
             bytes: original.bytes,
-            is_thin: original.thin && disk.has_pool(),
+            is_thin: original.thin,
             contents: Contents::Replica,
         }
     }
 
     fn check_on(&self, disk: &Disk) -> Result<()> {
-        if let Contents::Template(_) = &self.contents {
-            disk.require_pool("templates")?;
-        }
-        let shares = disk.has_pool() && matches!(self.contents, Contents::CopyOf(_));
+        let shares = matches!(self.contents, Contents::CopyOf(_));
         disk.check_new_volume(&self.name, self.bytes, self.is_thin || shares)
     }
 
@@ -265,44 +252,49 @@ impl VolumeSpec {
         boards: &[BoardId],
         wait: Wait,
     ) -> Result<bool> {
-        let (mib, is_thin) = (mib(self.bytes)?, self.is_thin);
-        let can_mark =
-            |it: &BoardId| view.state.disks.pools.has(*it) && view.supports(*it, VERSION_9);
-        if matches!(self.contents, Contents::Replica) && boards.iter().all(can_mark) {
-            let task = JobTask::CreateReplica {
-                name: wire_name(&self.name),
+        let (name, mib, is_thin) = (wire_name(&self.name), mib(self.bytes)?, self.is_thin);
+        let create = |is_thin, origin| JobTask::Create {
+            name: name.clone(),
+            mib,
+            is_thin,
+            origin,
+        };
+        // Only a reservation can take long. A caller may rely on a clone's instant having passed.
+        let wait = match self.contents {
+            Contents::Zeros if !is_thin => wait,
+            _ => Wait::Unlimited,
+        };
+        let task = match self.contents {
+            Contents::Zeros => create(is_thin, None),
+            Contents::Replica => JobTask::CreateReplica {
+                name,
                 mib,
                 is_thin,
                 origin: None,
-            };
-            return run_task(client, view, boards, task).map(|()| true);
-        }
-        let mut create = |origin| {
-            run_task(
-                client,
-                view,
-                boards,
-                JobTask::Create {
-                    name: wire_name(&self.name),
+            },
+            Contents::Template(it) => create(
+                is_thin,
+                Some(Origin::Template {
+                    name: wire_name(&it),
+                }),
+            ),
+            Contents::CopyOf(it) => create(
+                true,
+                Some(Origin::Volume {
+                    name: wire_name(&it),
+                }),
+            ),
+            Contents::Image(mut image) => {
+                let import = Import::whole(
+                    &self.name,
                     mib,
-                    is_thin,
-                    origin,
-                },
-            )
-            .map(|()| true)
-        };
-        let task = match self.contents {
-            Contents::Template(template) => {
-                return create(Some(Origin::Template {
-                    name: wire_name(&template),
-                }));
+                    ImportTarget::Volume { is_thin },
+                    &mut image,
+                );
+                return import.run(client, view, boards).map(|()| true);
             }
-            Contents::Zeros | Contents::Replica if is_thin => return create(None),
-            Contents::Zeros | Contents::Replica => Task::Create,
-            Contents::Image(image) => Task::from_image(image, is_thin),
-            Contents::CopyOf(volume) => Task::Snapshot(volume),
         };
-        Job::new(&self.name, mib, task).start(client, view, boards, wait)
+        start_task(client, view, boards, task, wait)
     }
 }
 
@@ -343,10 +335,7 @@ impl Creation {
                 view.board_name(other)
             )));
         }
-        let has_pools = boards
-            .iter()
-            .all(|it| disk_of(&disks, *it).is_some_and(Disk::has_pool));
-        spec.is_thin |= has_pools && attachments(&view, name).any(|it| view.state.is_thin(it));
+        spec.is_thin |= attachments(&view, name).any(|it| view.state.is_thin(it));
         for &board in &boards {
             spec.check_on(disk_of(&disks, board).ok_or_else(|| no_disk(&view, board))?)?;
         }
@@ -479,8 +468,7 @@ fn is_settled(view: &ClusterView, name: &VolumeName) -> bool {
     })
 }
 
-/// True if a guest has failed to start, possibly because a volume is missing. A cluster that may still have boards of
-/// frame version 5 records only that the start failed.
+/// True if a guest has failed to start, possibly because a volume is missing.
 fn may_lack_volume(guest: &Guest) -> bool {
     (guest.phase, guest.wanted) == (Phase::Unowned, Wanted::Running)
         && matches!(

@@ -1,18 +1,13 @@
 //! What the boards' disks hold, and what the cluster state expects them to hold.
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::datasets::{DiskFormat, POOLS_SINCE};
-use cluster_proto::service::volumes::{DiskVolume, DiskVolumes};
+use cluster_proto::service::datasets::DiskFormat;
 use cluster_proto::state::types::{Phase, Volume, VolumeKind, Wanted};
-use cluster_proto::wire::codec::whole;
 use hearth_pack::{FullClusterState, Size};
 use storage::VolumeName;
 
 use super::catalog::{disk_report, read_pool};
 pub use super::inventory::{Disk, SnapshotInfo, VolumeInfo};
-use crate::base::ids::FormatId;
-use crate::cluster::connection::QUERIES_SINCE;
 use crate::operations::replicas::{boards_of, names_of};
 use crate::plan::loss::VolumeSize;
 use crate::{Client, ClusterView, Code, Error, Result};
@@ -80,46 +75,11 @@ pub fn disk_of(disks: &[(BoardId, Disk)], board: BoardId) -> Option<&Disk> {
 
 /// Lists a board's disk. Returns `None` if the board does not answer, or has no disk with volumes.
 pub fn disk(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Option<Disk>> {
-    if !view.supports(board, QUERIES_SINCE) {
-        return Ok(None);
-    }
     match disk_report(client, view, board)? {
         Some(report) if report.format == DiskFormat::Pool => {
             read_pool(client, view, board, &report)
         }
-        // A pool also answers the query for extents, but without its snapshots.
-        None if view.supports(board, POOLS_SINCE) => Ok(None),
-        _ => read_extents(client, view, board),
-    }
-}
-
-fn read_extents(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Option<Disk>> {
-    let mut volumes: Vec<DiskVolume> = Vec::new();
-    loop {
-        // A disk has at most 63 volumes.
-        let from = volumes.len() as u8;
-        let reply =
-            client.query_reliably(board, &ServiceMessage::AskVolumes { from }, |message| {
-                match message {
-                    ServiceMessage::Volumes { volumes } => Some(whole::<DiskVolumes>(volumes).ok()),
-                    _ => None,
-                }
-            })?;
-        let Some(page) = reply.flatten() else {
-            return Ok(None);
-        };
-        let is_last = page.volumes.is_empty();
-        volumes.extend(page.volumes.iter().cloned());
-        if is_last || volumes.len() >= page.count.into() {
-            return Ok(Some(Disk {
-                board: view.board_name(board),
-                bytes: u64::from(page.mib) << 20,
-                free_bytes: u64::from(page.free_mib) << 20,
-                volumes: volumes.iter().map(VolumeInfo::from).collect(),
-                format: FormatId::Extents,
-                ..Disk::default()
-            }));
-        }
+        _ => Ok(None),
     }
 }
 

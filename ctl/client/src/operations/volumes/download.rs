@@ -7,9 +7,8 @@ use std::path::Path;
 use cluster_proto::bulk::MIN_WINDOW;
 use cluster_proto::ids::Span;
 use cluster_proto::replication::block_version::BlockVersion;
-use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobError, JobStatus, JobTask, Origin};
-use cluster_proto::service::volume_stream::{Decoder, Record, TIMEOUT, is_zero, stream_of};
+use cluster_proto::service::jobs::{ChunkWindow, ExportMode, JobStatus, JobTask, Origin};
+use cluster_proto::service::volume_stream::{CHUNK, Decoder, Record, TIMEOUT, is_zero, stream_of};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage::VolumeName;
@@ -45,7 +44,7 @@ impl Destination<'_> {
         self.check(self.file.write_all_at(&data[..length], self.offset + at))
     }
 
-    pub fn sync(&self) -> Result<()> {
+    fn sync(&self) -> Result<()> {
         self.check(self.file.sync_data())
     }
 
@@ -114,15 +113,6 @@ impl Download<'_> {
         client: &mut Client,
         to: Option<&Destination<'_>>,
     ) -> Result<Vec<ChangedRange>> {
-        self.try_run(client, to)?
-    }
-
-    /// The same, but with an inner error if the board cannot send a stream, and nothing has been written.
-    pub fn try_run(
-        &self,
-        client: &mut Client,
-        to: Option<&Destination<'_>>,
-    ) -> Result<Result<Vec<ChangedRange>>> {
         let size = self.copy.bytes;
         to.map_or(Ok(()), |to| to.extend(size))?;
         let meter = client.meter(format!("reading {}", self.name));
@@ -131,10 +121,8 @@ impl Download<'_> {
             to.filter(|_| !is_zero(data))
                 .map_or(Ok(()), |to| to.write(offset, data, size))
         })?;
-        if received.is_ok() {
-            to.map_or(Ok(()), Destination::sync)?;
-        }
-        Ok(received.map(|it| merged(it.ranges)))
+        to.map_or(Ok(()), Destination::sync)?;
+        Ok(merged(received.ranges))
     }
 
     /// Fills `buffer` with the bytes from `offset` on, which is a multiple of [`CHUNK`].
@@ -167,8 +155,7 @@ impl Download<'_> {
             part.copy_from_slice(&data[..part.len()]);
             Ok(())
         };
-        self.stream(client, Some(window), &mut store)?
-            .map(|it| it.version)
+        Ok(self.stream(client, Some(window), &mut store)?.version)
     }
 
     fn stream(
@@ -176,7 +163,7 @@ impl Download<'_> {
         client: &mut Client,
         window: Option<ChunkWindow>,
         sink: &mut Sink<'_>,
-    ) -> Result<Result<Received>> {
+    ) -> Result<Received> {
         let (board, origin) = (self.copy.board, self.dataset.origin(self.name));
         let job = BoardJob::new(
             board,
@@ -190,23 +177,14 @@ impl Download<'_> {
         )?;
         // The request is not repeated later: a board that has restarted would begin a second stream with the same ID.
         let received = match job.poll(client)? {
-            JobStatus::Failed {
-                error: error @ (JobError::NoDisk | JobError::NeedsPool),
-            } => return Ok(Err(task_error(client, board, error))),
             JobStatus::Failed { error } => Err(task_error(client, board, error)),
             _ => self.receive(client, job.request.id, sink),
         };
         job.cancel(client);
-        Ok(received?.ok_or_else(|| stream_blocked(client, board)))
+        received
     }
 
-    /// Returns `None` if the stream does not arrive.
-    fn receive(
-        &self,
-        client: &mut Client,
-        job: u64,
-        sink: &mut Sink<'_>,
-    ) -> Result<Option<Received>> {
+    fn receive(&self, client: &mut Client, job: u64, sink: &mut Sink<'_>) -> Result<Received> {
         let VolumeCopy { board, bytes: size } = self.copy;
         let mut stream = Incoming::new(client, board, stream_of(job));
         let mut decoder = Decoder::new(vec![0; CHUNK]);
@@ -235,7 +213,7 @@ impl Download<'_> {
                         version = sent;
                         (0, 0, false)
                     }
-                    Record::End { .. } => return Ok(Some(Received { ranges, version })),
+                    Record::End { .. } => return Ok(Received { ranges, version }),
                     Record::Failed { error } => return Err(task_error(client, board, error)),
                     Record::Resume { .. } => return Err(malformed()),
                 };
@@ -262,7 +240,7 @@ impl Download<'_> {
             }
             // The first record is a position, and comes even if no ack gets through.
             if records < 2 && connected_by.has_passed() {
-                return Ok(None);
+                return Err(stream_blocked(client, board));
             }
             if stream.receiver.is_silent(now, TIMEOUT) {
                 return Err(Code::Unreachable.error(format!("{board_name} no longer answers")));

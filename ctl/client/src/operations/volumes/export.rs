@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use cluster_proto::ids::{BoardId, Epoch};
+use cluster_proto::service::jobs::ExportMode;
 use cluster_proto::state::types::Wanted;
 use hearth_common::private::PartialFile;
 use hearth_pack::Size;
@@ -11,9 +12,7 @@ use serde::{Deserialize, Serialize};
 use storage::VolumeName;
 
 use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, is_to_run, volume_name};
-use super::download::{Dataset, Download};
-use super::job::Task;
-use super::read::{Destination, read_volume};
+use super::download::{Dataset, Destination, Download};
 use super::repair::{damage_of, first_sound};
 use super::source;
 use crate::cluster::key_guard::Use;
@@ -95,7 +94,8 @@ impl Request for ExportRequest {
 
     fn run(&self, client: &mut Client, export: Export, _: &Effects) -> Result<Exported> {
         client.notes(&export.warning);
-        let write = |client: &mut Client, copy| export.write(client, copy, Task::Read, self);
+        let write =
+            |client: &mut Client, copy| export.write(client, copy, ExportMode::Verified, self);
         if !export.is_incomplete {
             match first_sound(client, &export.name, &export.copies, write)? {
                 Ok(exported) => return Ok(exported),
@@ -104,7 +104,7 @@ impl Request for ExportRequest {
             }
         }
         let (copy, names) = (export.copies[0], std::slice::from_ref(&export.name));
-        let mut exported = export.write(client, copy, Task::Salvage, self)?;
+        let mut exported = export.write(client, copy, ExportMode::Salvage, self)?;
         exported.damage = Some(damage_of(client, &export.view, copy.board, names)?);
         Ok(exported)
     }
@@ -224,7 +224,7 @@ impl Export {
         &self,
         client: &mut Client,
         copy: VolumeCopy,
-        task: Task,
+        mode: ExportMode,
         request: &ExportRequest,
     ) -> Result<Exported> {
         let mut partial = PartialFile::create(&request.file)?;
@@ -234,19 +234,14 @@ impl Export {
             path: temporary,
             offset: 0,
         };
-        match self.snapshot {
-            None => read_volume(client, &self.name, copy, task, to)?,
-            Some(id) => {
-                let download = Download {
-                    name: &self.name,
-                    copy,
-                    dataset: Dataset::Snapshot(id),
-                    base: None,
-                    mode: task.export_mode(),
-                };
-                download.run(client, Some(&to))?;
-            }
-        }
+        let download = Download {
+            name: &self.name,
+            copy,
+            dataset: self.snapshot.map_or(Dataset::Volume, Dataset::Snapshot),
+            base: None,
+            mode,
+        };
+        download.run(client, Some(&to))?;
         if self.snapshot.is_none() && self.starts(&client.view()?) != self.starts(&self.view) {
             return Err(Code::Conflict.error(
                 "its guest was started meanwhile, so the data may be inconsistent and no \

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::datasets::{DiskFormat, GROWTH_SINCE};
+use cluster_proto::service::datasets::DiskFormat;
 use cluster_proto::service::jobs::{JobStatus, JobTask};
 use storage::VolumeName;
 
-use super::catalog::{disk_report, pool_report};
+use super::catalog::disk_report;
 use super::disks::{Disk, disks, hosts};
 use super::task::{BoardJob, status_interval};
 use crate::{Client, ClusterView, Code, Result};
@@ -28,11 +28,9 @@ pub fn pools(client: &mut Client, view: &ClusterView) -> Result<Vec<BoardId>> {
     Ok(pools)
 }
 
-/// Waits a moment for these pools' figures, and returns the boards that have not finished.
-pub fn refresh(client: &mut Client, view: &ClusterView, pools: &[BoardId]) -> Result<Vec<BoardId>> {
-    let mut counts = Counts::new(view, pools)?;
-    counts.wait(client, view, QUERY_TIMEOUT)?;
-    Ok(counts.abandon(client))
+/// Waits a moment for these pools' figures. Those that are not exact by then are marked as estimates.
+pub fn refresh(client: &mut Client, view: &ClusterView, pools: &[BoardId]) -> Result<()> {
+    Counts::new(pools)?.wait(client, view, QUERY_TIMEOUT)
 }
 
 /// Lists all disks, for a plan that depends on what the snapshots of these volumes hold.
@@ -59,18 +57,19 @@ pub fn count_snapshots(
         .iter()
         .filter(|it| it.1.snapshots(volumes).next().is_some());
     let pools = Vec::from_iter(holders.map(|it| it.0));
-    let mut counts = Counts::new(view, &pools)?;
+    let mut counts = Counts::new(&pools)?;
     counts.wait(client, view, NOTE_AFTER)?;
     if !counts.running.is_empty() {
         client.note("counting what the snapshots hold");
         counts.wait(client, view, Duration::MAX)?;
     }
-    match counts.abandon(client).first() {
+    let running = counts.running.first().map(|it| it.board);
+    match counts.failed.first().copied().or(running) {
         None => Ok(!pools.is_empty()),
         Some(_) if client.is_cancelled() => {
             Err(Code::Cancelled.error("cancelled: nothing was changed"))
         }
-        Some(&board) => Err(Code::Busy.error(format!(
+        Some(board) => Err(Code::Busy.error(format!(
             "{} could not count what its snapshots hold: try again",
             view.board_name(board)
         ))),
@@ -84,11 +83,8 @@ struct Counts {
 }
 
 impl Counts {
-    fn new(view: &ClusterView, pools: &[BoardId]) -> Result<Self> {
-        let job = |&board: &BoardId| match view.supports(board, GROWTH_SINCE) {
-            true => BoardJob::new(board, JobTask::Refresh {}),
-            false => BoardJob::new(board, JobTask::Measure {}),
-        };
+    fn new(pools: &[BoardId]) -> Result<Self> {
+        let job = |&board: &BoardId| BoardJob::new(board, JobTask::Refresh {});
         Ok(Self {
             running: pools.iter().map(job).collect::<Result<_>>()?,
             failed: Vec::new(),
@@ -102,7 +98,7 @@ impl Counts {
                 match job.poll(client) {
                     Err(_) | Ok(JobStatus::Failed { .. }) => self.failed.push(job.board),
                     Ok(JobStatus::Done {})
-                        if pool_report(client, view, job.board)?
+                        if disk_report(client, view, job.board)?
                             .is_none_or(|it| !it.is_counting) => {}
                     Ok(_) => self.running.push(job),
                 }
@@ -114,14 +110,5 @@ impl Counts {
                 return Ok(());
             }
         }
-    }
-
-    /// A board of an earlier release would keep a place for the job, and has only a few.
-    fn abandon(mut self, client: &mut Client) -> Vec<BoardId> {
-        for job in self.running {
-            job.cancel(client);
-            self.failed.push(job.board);
-        }
-        self.failed
     }
 }

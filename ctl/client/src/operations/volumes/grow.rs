@@ -10,18 +10,17 @@ use storage::VolumeName;
 
 use super::catalog::check_not_paused;
 use super::disks::{
-    Disk, attachments, board_ids, disk_of, disks, expected_boards, is_to_run, mib, name_list,
-    no_volume, volume_name,
+    attachments, board_ids, disk_of, disks, expected_boards, is_to_run, mib, name_list, no_volume,
+    volume_name,
 };
-use super::job::{Job, Task};
-use super::task::{run_task, wire_name};
+use super::task::{run_task, start_task, wire_name};
 use crate::cluster::words::listed;
 use crate::operations::guests::stopping::stop_command;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refusal};
 use crate::plan::planned::Planned;
 use crate::{Client, ClusterView, Code, Result, Wait};
 
-/// Asks to grow a volume. Its guest may run if all copies are in pools.
+/// Asks to grow a volume. Its guest may run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct GrowRequest {
@@ -56,7 +55,7 @@ pub struct Grown {
 /// Plans to grow a volume.
 ///
 /// # Errors
-/// Its guest runs and a copy has extents, it is already larger, or a board has no space.
+/// Its guest is starting or stopping, it is already larger, or a board has no space.
 pub fn plan_grow(client: &mut Client, request: &GrowRequest) -> Result<Planned<GrowRequest>> {
     executor::plan(client, request.clone())
 }
@@ -83,7 +82,16 @@ impl Request for GrowRequest {
         let (name, mib) = (volume_name(&self.name)?, mib(self.bytes)?);
         let is_finished = match running {
             Some(guest) => grow_online(client, guest, &name, mib).map(|()| true)?,
-            None => Job::new(&name, mib, Task::Grow).start(client, &view, &boards, self.wait)?,
+            None => start_task(
+                client,
+                &view,
+                &boards,
+                JobTask::Grow {
+                    name: wire_name(&name),
+                    mib,
+                },
+                self.wait,
+            )?,
         };
         let mut later = expected_boards(&view.state, name.as_str());
         later.retain(|it| !boards.contains(it));
@@ -129,16 +137,6 @@ pub(crate) struct Targets {
     running: Option<GuestId>,
 }
 
-/// True if a guest on `owner` can keep running while a volume on `boards` grows.
-pub fn can_grow_online(
-    disks: &[(BoardId, Disk)],
-    owner: BoardId,
-    mut boards: impl Iterator<Item = BoardId>,
-) -> bool {
-    disk_of(disks, owner).is_some()
-        && boards.all(|it| disk_of(disks, it).is_none_or(Disk::has_pool))
-}
-
 /// Checks that the volume can grow to `mib` MiB, and returns the boards on which it will.
 fn growable_on(
     client: &mut Client,
@@ -164,14 +162,13 @@ fn growable_on(
             .guest(volume.guest)
             .filter(|it| it.phase == Phase::Running);
         running = entry
-            .is_some_and(|it| can_grow_online(&disks, it.owner, all.iter()))
+            .is_some_and(|it| disk_of(&disks, it.owner).is_some())
             .then_some(volume.guest);
         let guest = view.guest_name(volume.guest);
         if running.is_none() {
             let stop = stop_command(&view.state, volume.guest);
             return Err(Code::Conflict.error(format!(
-                "{guest} runs with it, or is about to: run `{stop}` first. \
-                 Only a volume whose copies are all in pools grows under a running guest"
+                "{guest} runs with it, or is about to, and its board cannot grow it now: try again, or run `{stop}` first"
             )));
         }
         if all != asked.iter().copied().collect() {

@@ -1,9 +1,6 @@
 //! The contents of one board's disk, and the checks that need nothing else.
 
-use cluster_proto::ids::GuestId;
-use cluster_proto::service::volumes::DiskVolume;
-use hearth_convert::extents::table::MAX_VOLUMES;
-use hearth_pack::{FullClusterState, Size};
+use hearth_pack::Size;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage::VolumeName;
@@ -24,9 +21,8 @@ pub struct Disk {
     pub bytes: u64,
     /// The size of the largest volume that would fit without being thin.
     pub free_bytes: u64,
-    /// On a pool, what volumes, snapshots and templates occupy.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub used_bytes: Option<u64>,
+    /// What volumes, snapshots and templates occupy.
+    pub used_bytes: u64,
     /// Its volumes.
     pub volumes: Vec<VolumeInfo>,
     /// What interrupted imports have left. Repeating one continues it.
@@ -53,10 +49,9 @@ pub struct VolumeInfo {
     /// True if no space is reserved for its unwritten part.
     #[serde(default)]
     pub thin: bool,
-    /// On a pool, the size of its written part, including what it shares.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub used_bytes: Option<u64>,
-    /// On a pool, what only its snapshots hold.
+    /// The size of its written part, including what it shares.
+    pub used_bytes: u64,
+    /// What only its snapshots hold.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub snapshot_bytes: Option<u64>,
     /// True while those two figures and the pool's own are estimates, because recent changes have yet to be counted.
@@ -112,11 +107,6 @@ impl Disk {
         self.volumes.iter().find(|it| it.name == name.as_str())
     }
 
-    /// True if it has a pool, which snapshots, templates and thin volumes need.
-    pub fn has_pool(&self) -> bool {
-        self.format == FormatId::Pool
-    }
-
     /// True if its figures of used and free space are estimates.
     pub fn is_estimated(&self) -> bool {
         self.volumes
@@ -130,25 +120,6 @@ impl Disk {
         match self.is_estimated() {
             true => ". That is a cautious estimate: try again after `hearth volume list --wait`",
             false => "",
-        }
-    }
-
-    /// Checks that it has a pool. `what` needs one, and is a plural.
-    pub(crate) fn require_pool(&self, what: &str) -> Result<()> {
-        if self.has_pool() {
-            return Ok(());
-        }
-        Err(Code::Unsupported.error(format!(
-            "{what} need a pool, and the disk of {} has extents: see `hearth volume convert`",
-            self.board
-        )))
-    }
-
-    /// Checks that it can have the volumes of a guest. A container could not be updated on extents.
-    pub(crate) fn check_suits(&self, state: &FullClusterState, guest: GuestId) -> Result<()> {
-        match state.is_container(guest) {
-            true => self.require_pool("containers"),
-            false => Ok(()),
         }
     }
 
@@ -200,9 +171,6 @@ impl Disk {
                  it first (`hearth volume remove {name} --board {board}`)",
                 Size(it.bytes)
             )),
-            None if !self.has_pool() && self.volumes.len() >= MAX_VOLUMES => Code::NoSpace.error(
-                format!("{board} has {MAX_VOLUMES} volumes, and no more fit; remove one first"),
-            ),
             None if bytes > self.free_bytes + reused => Code::NoSpace.error(format!(
                 "{board} has no space for {}: the largest volume that fits has {}{}",
                 Size(bytes),
@@ -213,49 +181,29 @@ impl Disk {
         })
     }
 
-    /// Checks that its format can hold the snapshots of another board's volume.
-    pub(crate) fn check_keeps_snapshots(&self, original: &VolumeInfo) -> Result<()> {
-        match original.snapshots.is_empty() {
-            true => Ok(()),
-            false => self.require_pool(&format!("the snapshots of {}", original.name)),
-        }
-    }
-
     /// Checks that it can take a copy of another board's volume, with all its snapshots.
     pub(crate) fn check_copy(&self, name: &VolumeName, original: &VolumeInfo) -> Result<()> {
-        self.check_keeps_snapshots(original)?;
-        let bytes = match self.has_pool() {
-            true => original.total_bytes(),
-            false => original.bytes,
-        };
-        self.check_new_volume(name, bytes, false)
+        self.check_new_volume(name, original.total_bytes(), false)
     }
 
-    /// Checks that a pool has space for copies of all these volumes together. With extents only the largest gap is
-    /// known, so several volumes may fit where their sum does not.
+    /// Checks that it has space for copies of all these volumes together.
     pub(crate) fn check_total<'a>(
         &self,
         originals: impl Iterator<Item = &'a VolumeInfo>,
     ) -> Result<()> {
-        match self.has_pool() {
-            true => self.check_space(
-                originals.map(VolumeInfo::total_bytes).sum(),
-                "for the guest's volumes",
-            ),
-            false => Ok(()),
-        }
+        self.check_space(
+            originals.map(VolumeInfo::total_bytes).sum(),
+            "for the guest's volumes",
+        )
     }
 
-    /// Checks that it can take a new volume. A thin one needs a pool, but no space yet.
+    /// Checks that it can take a new volume. A thin one needs no space yet.
     pub(crate) fn check_new_volume(
         &self,
         name: &VolumeName,
         bytes: u64,
         is_thin: bool,
     ) -> Result<()> {
-        if is_thin {
-            self.require_pool("thin volumes")?;
-        }
         let mib = u32::try_from(bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
         self.check_creatable(name, if is_thin { 0 } else { mib })
     }
@@ -334,7 +282,11 @@ impl VolumeInfo {
 
     /// What it uses and reserves, without its snapshots.
     pub(crate) fn occupied_bytes(&self) -> u64 {
-        self.used_bytes.filter(|_| self.thin).unwrap_or(self.bytes)
+        if self.thin {
+            self.used_bytes
+        } else {
+            self.bytes
+        }
     }
 
     /// What it uses and reserves, with its snapshots.
@@ -358,20 +310,6 @@ impl From<&SnapshotInfo> for SnapshotName {
         Self {
             name: snapshot.name.clone(),
             id: snapshot.id,
-        }
-    }
-}
-
-impl From<&DiskVolume> for VolumeInfo {
-    fn from(volume: &DiskVolume) -> Self {
-        Self {
-            name: volume.name.to_string(),
-            bytes: u64::from(volume.mib) << 20,
-            read_only: volume.read_only,
-            used: volume.taken,
-            ready: volume.ready,
-            replica: volume.replica,
-            ..Self::default()
         }
     }
 }

@@ -26,13 +26,8 @@ pub struct VolumeList {
 pub fn list(client: &mut Client) -> Result<VolumeList> {
     let view = client.view()?;
     let pools = pools(client, &view)?;
-    let late = name_list(&view, &refresh(client, &view, &pools)?);
-    let mut list = read_list(client, &view)?;
-    // A board of an earlier release does not say so itself.
-    for disk in list.boards.iter_mut().filter(|it| late.contains(&it.board)) {
-        disk.volumes.iter_mut().for_each(|it| it.estimated = true);
-    }
-    Ok(list)
+    refresh(client, &view, &pools)?;
+    read_list(client, &view)
 }
 
 /// Like [`list`], after the pools have applied all earlier writes and deletions. On an SD card that can take minutes.

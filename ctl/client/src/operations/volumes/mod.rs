@@ -1,9 +1,9 @@
 //! Volumes on the disks of running boards. Each board changes its own disk; the client tells it what to do.
 //!
-//! The building blocks, in reading order: `disks` and `catalog` ask for the `inventory` of boards, `job` runs one task
-//! on them (`trouble` has its errors), and `task` one that only pools know. `import` and `download` stream a volume's
-//! contents; `fill` and `read` send them in fragments, for earlier releases. `cleanup` frees what is no longer needed.
-//! `template_copy` brings a template to the boards that need it. `figures` has boards count their used space.
+//! The building blocks, in reading order: `disks` and `catalog` ask for the `inventory` of boards, and `task` runs a
+//! job on them (`trouble` has its errors). `import` and `download` stream a volume's contents, which `temporary` keeps
+//! on their way to another board. `cleanup` frees what is no longer needed. `template_copy` brings a template to the
+//! boards that need it. `figures` has boards count their used space.
 //!
 //! `create`, `remove`, `replace`, `grow`, `snapshot`, `export` and `diff` work on one volume. The last three choose
 //! a copy with `source`, and handle damaged blocks with `repair`. `check` (with `scrub` and `block_repair`),
@@ -24,15 +24,12 @@ pub(crate) mod download;
 pub(crate) mod drop_replica;
 mod export;
 pub(crate) mod figures;
-pub(crate) mod fill;
 mod force;
 pub(crate) mod grow;
 pub(crate) mod import;
 pub(crate) mod inventory;
-pub(crate) mod job;
 mod list;
 pub(crate) mod provision;
-pub(crate) mod read;
 pub(crate) mod reclaimable;
 pub(crate) mod relocate;
 mod remove;
@@ -43,6 +40,7 @@ mod snapshot;
 pub(crate) mod source;
 pub(crate) mod task;
 pub(crate) mod template_copy;
+pub(crate) mod temporary;
 pub(crate) mod trouble;
 
 pub use check::{CheckReport, CheckRequest, plan_check};

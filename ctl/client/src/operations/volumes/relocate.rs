@@ -3,7 +3,6 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::limits::{MIN_REPLICAS, REPLICAS};
 use cluster_proto::state::types::{Operation, Replicas};
-use cluster_proto::wire::frame::VERSION_9;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use storage::VolumeName;
@@ -13,7 +12,7 @@ use super::create::{VolumeSpec, create_volume};
 use super::disks::{Disk, VolumeInfo, disk_of, no_disk, optional_board};
 use super::drop_replica::choose_from;
 use super::figures::counted_disks;
-use super::job::{Job, Task};
+use super::task::{removal, run_task};
 use crate::cluster::submit::{submit, would_accept};
 use crate::cluster::wait::{DISK_WAIT, wait_until};
 use crate::cluster::words::listed;
@@ -189,13 +188,7 @@ fn check_move(view: &ClusterView, guest: GuestId, from: BoardId, to: BoardId) ->
             board_names(view, behind)
         )));
     }
-    let operation = match view.can_use(VERSION_9) {
-        true => Operation::MoveReplica { guest, from, to },
-        false => Operation::Relocate {
-            guest,
-            boards: set.boards.without(from) | BoardSet::of(to),
-        },
-    };
+    let operation = Operation::MoveReplica { guest, from, to };
     would_accept(view, &operation).map(|()| operation)
 }
 
@@ -254,8 +247,6 @@ pub struct NewReplica {
     /// What makes it a replica.
     operation: Box<Operation>,
     volumes: Vec<ReplicaVolume>,
-    /// The disk of `to`.
-    disk: Disk,
 }
 
 struct ReplicaVolume {
@@ -303,7 +294,6 @@ impl NewReplica {
             )));
         };
         let disk = disk_of(&disks, to).ok_or_else(|| no_disk(view, to))?;
-        disk.check_suits(&view.state, guest)?;
         let mut volumes = Vec::new();
         for (name, original) in originals {
             let mut existing = disk.volume(&name).cloned();
@@ -318,7 +308,6 @@ impl NewReplica {
             }
             match &mut existing {
                 Some(existing) => {
-                    disk.check_keeps_snapshots(&original)?;
                     existing
                         .snapshots
                         .retain(|it| original.snapshot(it.id).is_none());
@@ -343,7 +332,6 @@ impl NewReplica {
             to,
             operation: Box::new(operation),
             volumes,
-            disk: disk.clone(),
         })
     }
 
@@ -438,12 +426,12 @@ impl NewReplica {
                 // The guest's own former copy only has to catch up.
                 Some(it) if had_copy && it.replica != 0 && it.snapshots.is_empty() => continue,
                 // Its data until the resync begins, and its snapshots for good, would pass for the guest's.
-                Some(_) => Job::new(&volume.name, 0, Task::Remove).run(client, &view, &[to])?,
+                Some(_) => run_task(client, &view, &[to], removal(&volume.name))?,
                 None => {}
             }
             create_volume(
                 client,
-                VolumeSpec::replica(&volume.name, &volume.original, &self.disk),
+                VolumeSpec::replica(&volume.name, &volume.original),
                 &[to],
             )
             .map_err(|error| error.map_message(|why| format!("{why}. {advice}")))?;

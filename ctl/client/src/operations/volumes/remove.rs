@@ -10,8 +10,8 @@ use super::disks::{
     VolumeInfo, attachments, board_ids, disk_of, expected_boards, hosts, marked_disks, name_list,
     no_disk, volume_name,
 };
-use super::job::{Job, Task};
 use super::relocate::move_in_progress;
+use super::task::{removal, run_task};
 use crate::cluster::words::listed;
 use crate::plan::executor::{self, Effects, Request, impl_plan, refuse_if_cancelled};
 use crate::plan::loss::Loss;
@@ -156,7 +156,12 @@ impl Removal {
             return Err(Code::StalePlan.error("a guest has the volume by now"));
         }
         refuse_if_cancelled(client)?;
-        Job::new(&self.name, 0, Task::Remove).run(client, &self.view, &boards_of(&self.copies))
+        run_task(
+            client,
+            &self.view,
+            &boards_of(&self.copies),
+            removal(&self.name),
+        )
     }
 
     pub(super) fn answer(&self, bytes: Option<u64>) -> VolumeChanged {

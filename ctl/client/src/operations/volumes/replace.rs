@@ -15,8 +15,8 @@ use super::cleanup::clean_up;
 use super::create::{Contents, VolumeChanged, VolumeSpec, create_volume};
 use super::disks::{Disk, VolumeInfo, board_ids, disk_of, disks, no_disk, volume_name};
 use super::import::thin_bytes;
-use super::job::{Job, Task};
 use super::remove::{Removal, UnusedCopy, boards_of};
+use super::task::{exchange, run_task};
 use crate::cluster::key_guard::Use;
 use crate::plan::executor::{self, Effects, Request, authorize, impl_plan};
 use crate::plan::loss::Loss;
@@ -263,11 +263,7 @@ impl Replacement {
     fn exchange(&self, client: &mut Client) -> Result<()> {
         let (Removal { view, name, .. }, boards) = (&self.old, self.holders());
         let (staged, former) = (&self.staged_as, &self.former_as);
-        let task = Task::Exchange {
-            replacement: staged.clone(),
-            keep_as: former.clone(),
-        };
-        Job::new(name, 0, task).run(client, view, &boards).map_err(|error| {
+        run_task(client, view, &boards, exchange(name, staged, former)).map_err(|error| {
             error.map_message(|why| {
                 format!(
                     "{why}. Nothing is lost, but the copies of {name} may differ: repeat the import, and then remove \

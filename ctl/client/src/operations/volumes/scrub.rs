@@ -12,8 +12,7 @@ use serde::{Deserialize, Serialize};
 use storage::VolumeName;
 
 use super::catalog::disk_report;
-use super::job::is_over;
-use super::task::{run_task, wire_name};
+use super::task::{is_over, run_task, wire_name};
 use super::trouble::unresponsive;
 use crate::base::clock::Stopwatch;
 use crate::cluster::wait::POLL_INTERVAL;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use storage::VolumeName;
 
 use super::create::{Contents, Creation, VolumeChanged, VolumeSpec};
-use super::disks::{Disk, VolumeCopy, board_ids, disk_of, disks, volume_name};
+use super::disks::{Disk, VolumeCopy, board_ids, disks, volume_name};
 use super::repair::{first_sound, with_repair};
 use super::source;
 use crate::cluster::key_guard::Use;
@@ -89,8 +89,6 @@ pub(crate) struct Snapshot {
     view: ClusterView,
     /// The running guest that has the volume.
     writer: Option<GuestId>,
-    /// Whether that guest's copy is in a pool, where a snapshot takes only a moment.
-    is_in_pool: bool,
 }
 
 impl Snapshot {
@@ -131,9 +129,6 @@ impl Snapshot {
             on_all: !named.is_empty(),
             view,
             writer: writer.map(|(guest, _)| guest),
-            is_in_pool: writer
-                .and_then(|(_, owner)| disk_of(&disks, owner))
-                .is_some_and(Disk::has_pool),
         })
     }
 
@@ -148,8 +143,7 @@ impl Snapshot {
         let Some(guest) = self.writer else {
             return start(client);
         };
-        let skip = request.no_freeze || !self.is_in_pool;
-        let (created, freeze) = while_frozen(client, &self.view, guest, skip, start)?;
+        let (created, freeze) = while_frozen(client, &self.view, guest, request.no_freeze, start)?;
         Ok(VolumeChanged { freeze, ..created? })
     }
 

@@ -1,10 +1,10 @@
-//! Runs the jobs that boards know since they have pools. Repeating a request is harmless, and polls for its status.
+//! Runs jobs on boards. Repeating a request is harmless, and polls for its status.
 
 use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Incarnation};
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::datasets::{MAX_BYTES, POOLS_SINCE};
+use cluster_proto::service::datasets::MAX_BYTES;
 use cluster_proto::service::jobs::{JobRequest, JobStatus, JobTask};
 use cluster_proto::state::types::Name;
 use cluster_proto::wire::codec::{Wire as _, Writer};
@@ -13,13 +13,16 @@ use storage::VolumeName;
 
 use super::trouble::{task_error, unresponsive};
 use crate::base::clock::Stopwatch;
-use crate::{Client, ClusterView, Code, Result, WithCode as _};
+use crate::cluster::wait::{DISK_WAIT, POLL_INTERVAL};
+use crate::{Client, ClusterView, Code, Result, Wait, WithCode as _};
 
 /// How long a board may be silent while it works on a job.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a change of snapshots may take. Its callers cannot be cancelled meanwhile.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
-const _: () = assert!(SNAPSHOT_TIMEOUT.as_secs() >= crate::cluster::wait::DISK_WAIT.as_secs());
+const _: () = assert!(SNAPSHOT_TIMEOUT.as_secs() >= DISK_WAIT.as_secs());
+/// How long a board may take to close a volume that its guest no longer uses.
+pub const RELEASE_TIMEOUT: Duration = DISK_WAIT;
 /// A stream of which nothing arrives for this long is taken to be blocked.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How often a job is polled at first. Most take one flush of the disk.
@@ -49,20 +52,38 @@ pub fn new_job_id() -> Result<u64> {
     Ok(secret::random_number().code(Code::Failed)? | 1)
 }
 
-/// A label as the protocol carries it. Both have the same maximum length.
+/// A volume's name as the protocol carries it. Both have the same maximum length.
 pub fn wire_name(name: &VolumeName) -> Name {
     name.as_str().try_into().unwrap_or_default()
 }
 
-/// Checks that a board answers, and that its release knows pools.
-pub fn require_release(client: &Client, view: &ClusterView, board: BoardId) -> Result<()> {
-    match view.report(board) {
-        None => Err(unresponsive(client, board)),
-        Some(_) if view.supports(board, POOLS_SINCE) => Ok(()),
-        Some(_) => Err(Code::Unsupported.error(format!(
-            "{} runs an earlier release, which has no pools: run `hearth upgrade` first",
-            view.board_name(board)
-        ))),
+/// The task that deletes a volume with its snapshots.
+pub fn removal(name: &VolumeName) -> JobTask {
+    JobTask::Remove {
+        name: wire_name(name),
+        with_snapshots: true,
+    }
+}
+
+/// The task that renames the volume `name` to `keep_as`, and gives its name to `replacement`.
+pub fn exchange(name: &VolumeName, replacement: &VolumeName, keep_as: &VolumeName) -> JobTask {
+    JobTask::Exchange {
+        name: wire_name(name),
+        replacement: wire_name(replacement),
+        keep_as: wire_name(keep_as),
+    }
+}
+
+/// True if a `wait` that began when `started` did has run out.
+pub fn is_over(wait: Wait, started: &Stopwatch) -> bool {
+    !wait.waits() || wait.timeout().is_some_and(|it| started.elapsed() > it)
+}
+
+/// Checks that all `boards` have answered, so that no job waits for one that is off.
+pub fn require_answers(client: &Client, view: &ClusterView, boards: &[BoardId]) -> Result<()> {
+    match boards.iter().find(|it| !view.answers(**it)) {
+        Some(&silent) => Err(unresponsive(client, silent)),
+        None => Ok(()),
     }
 }
 
@@ -76,30 +97,32 @@ pub struct BoardJob {
 
 impl BoardJob {
     pub fn new(board: BoardId, task: JobTask) -> Result<Self> {
-        Ok(Self {
+        Ok(Self::with_id(board, new_job_id()?, task))
+    }
+
+    /// A job whose ID is not its own choice.
+    pub fn with_id(board: BoardId, id: u64, task: JobTask) -> Self {
+        Self {
             board,
             incarnation: None,
-            request: JobRequest {
-                id: new_job_id()?,
-                task,
-            },
-        })
+            request: JobRequest { id, task },
+        }
+    }
+
+    /// Repeats the request without waiting for the answer, so that the board does not give the job up.
+    pub fn keep_alive(&self, client: &mut Client) -> Result<()> {
+        client
+            .send(self.board, &self.message(&mut [0; _]))
+            .map(drop)
     }
 
     /// Starts the job unless the board knows it, and returns its status.
     pub fn poll(&self, client: &mut Client) -> Result<JobStatus> {
         let mut buffer = [0; MAX_BYTES];
-        let mut to = Writer::new(&mut buffer);
-        self.request.put(&mut to).expect("every request fits");
+        let message = self.message(&mut buffer);
         let deadline = client.deadline(SILENCE_TIMEOUT);
         while !deadline.has_passed() {
-            if let Some(status) = self.ask(
-                client,
-                &ServiceMessage::Job {
-                    incarnation: self.incarnation,
-                    request: to.bytes(),
-                },
-            )? {
+            if let Some(status) = self.ask(client, &message)? {
                 return Ok(status);
             }
             if client.is_cancelled() {
@@ -111,7 +134,7 @@ impl BoardJob {
         Err(unresponsive(client, self.board))
     }
 
-    /// Ends an import or export. A board that misses this times the job out.
+    /// Ends a job that depends on the tool. A board that misses this times the job out.
     pub fn cancel(&self, client: &mut Client) {
         let message = ServiceMessage::CancelJob {
             id: self.request.id,
@@ -122,6 +145,16 @@ impl BoardJob {
             && !deadline.has_passed()
         {
             client.sleep(STATUS_INTERVAL);
+        }
+    }
+
+    fn message<'a>(&self, buffer: &'a mut [u8; MAX_BYTES]) -> ServiceMessage<'a> {
+        let mut to = Writer::new(buffer);
+        self.request.put(&mut to).expect("every request fits");
+        let length = to.used();
+        ServiceMessage::Job {
+            incarnation: self.incarnation,
+            request: &buffer[..length],
         }
     }
 
@@ -144,9 +177,20 @@ pub fn run_task(
     boards: &[BoardId],
     task: JobTask,
 ) -> Result<()> {
+    start_task(client, view, boards, task, Wait::Unlimited).map(drop)
+}
+
+/// Starts such a task, and returns true if the boards finish it within `wait`.
+pub fn start_task(
+    client: &mut Client,
+    view: &ClusterView,
+    boards: &[BoardId],
+    task: JobTask,
+    wait: Wait,
+) -> Result<bool> {
+    require_answers(client, view, boards)?;
     let mut jobs = Vec::new();
     for &board in boards {
-        require_release(client, view, board)?;
         let mut job = BoardJob::new(board, task.clone())?;
         // A restart can lose writes. Taken again afterwards, a snapshot would differ from the other copies of its ID.
         if let JobTask::Snapshot { .. } | JobTask::Rollback { .. } = task {
@@ -154,10 +198,17 @@ pub fn run_task(
         }
         jobs.push(job);
     }
-    let is_limited = matches!(
-        task,
-        JobTask::Snapshot { .. } | JobTask::DeleteSnapshot { .. }
-    );
+    await_jobs(client, jobs.iter().collect(), wait)
+}
+
+/// Polls jobs that have the same task, and returns true if they end within `wait`.
+pub fn await_jobs(client: &mut Client, mut jobs: Vec<&BoardJob>, wait: Wait) -> Result<bool> {
+    let is_limited = jobs.iter().any(|it| {
+        matches!(
+            it.request.task,
+            JobTask::Snapshot { .. } | JobTask::DeleteSnapshot { .. }
+        )
+    });
     let mut may_be_slow = !is_limited;
     let (started, mut first_error) = (client.stopwatch(), None);
     loop {
@@ -170,18 +221,35 @@ pub fn run_task(
             first_error.get_or_insert(error);
             false
         });
-        if jobs.is_empty() {
-            return first_error.map_or(Ok(()), Err);
+        if jobs.is_empty() || is_over(wait, &started) {
+            return first_error.map_or(Ok(jobs.is_empty()), Err);
         }
         explain_delay(client, jobs[0].board, &started, &mut may_be_slow);
         if is_limited && started.elapsed() > SNAPSHOT_TIMEOUT {
             return Err(Code::Timeout.error(format!(
                 "{} has not finished, and may do so later: `hearth status` shows whether the guest's writes wait",
-                view.board_name(jobs[0].board)
+                client.board_name(jobs[0].board)
             )));
         }
         if client.pause(status_interval(&started)) {
             return Err(stopped_waiting());
+        }
+    }
+}
+
+/// Runs a task on the volume of a guest that has just stopped, and retries while the board may still have the volume
+/// open. The task must be safe to repeat.
+pub fn run_when_released(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+    task: &JobTask,
+) -> Result<()> {
+    let deadline = client.deadline(RELEASE_TIMEOUT);
+    loop {
+        let result = run_task(client, view, &[board], task.clone());
+        if result.is_ok() || deadline.has_passed() || client.pause(POLL_INTERVAL) {
+            return result;
         }
     }
 }

@@ -10,10 +10,10 @@ use storage::VolumeName;
 
 use super::disks::{Disk, VolumeCopy, disk_of, disks, mib, name_list, no_disk, volume_name};
 use super::download::{Dataset, Download};
+use super::import::Import;
 use super::import::summarize;
 use super::inventory::TemplateInfo;
-use super::job::{Job, Task};
-use super::read::fill_temporary;
+use super::temporary::fill_temporary;
 use crate::cluster::words::listed;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -59,10 +59,9 @@ pub fn check(
     name: &VolumeName,
     wanted: Option<u64>,
 ) -> Result<u64> {
-    let chosen = || boards.iter().filter_map(|it| disk_of(disks, *it));
-    chosen().try_for_each(|it| it.require_pool("templates"))?;
+    let mut chosen = boards.iter().filter_map(|it| disk_of(disks, *it));
     let template = find(disks, name)?;
-    chosen().try_for_each(|it| it.check_template_space(name, template.used_bytes))?;
+    chosen.try_for_each(|it| it.check_template_space(name, template.used_bytes))?;
     match wanted {
         Some(bytes) if bytes < template.bytes => Err(Code::InvalidRequest.error(format!(
             "template {name} has {}, more than the {} of the volume: give a larger size, or none",
@@ -121,13 +120,10 @@ pub fn provide(
                 client.note(format!("template {name} is damaged on {}", disk.board));
             }
             image => {
-                let (image, target) = (
-                    image?,
-                    ImportTarget::Template {
-                        time: template.time,
-                    },
-                );
-                return Job::new(name, mib(template.bytes)?, Task::Import { image, target })
+                let target = ImportTarget::Template {
+                    time: template.time,
+                };
+                return Import::whole(name, mib(template.bytes)?, target, &mut image?)
                     .run(client, view, &lacking);
             }
         }

@@ -2,43 +2,14 @@
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::JobError;
-use cluster_proto::service::volumes::VolumeError;
 use hearth_common::wire::BULK_PORT;
 
 use crate::{Client, Code, Error};
 
 /// The error for a job that `board` has refused or aborted.
-pub fn job_error(client: &Client, board: BoardId, why: VolumeError) -> Error {
-    let (code, why) = match why {
-        VolumeError::None => (Code::Failed, "it gives no reason"),
-        VolumeError::NoDisk => (Code::NotFound, "it has no writable disk with volumes"),
-        VolumeError::Busy => (
-            Code::Busy,
-            "it is creating or removing another volume: try again later",
-        ),
-        VolumeError::Exists => (Code::AlreadyExists, "it has a volume of that name by now"),
-        VolumeError::Unknown => (Code::NotFound, "it no longer has a volume of that name"),
-        VolumeError::NoRoom => (Code::NoSpace, "its disk no longer has enough free space"),
-        VolumeError::Taken => (Code::Conflict, "a guest has the volume by now"),
-        VolumeError::Disk => (
-            Code::DiskFailed,
-            "its disk has failed or is damaged (see `hearth status`); the volumes are unchanged",
-        ),
-        VolumeError::Silent => (
-            Code::Timeout,
-            "it lost contact with this tool; its volumes are unchanged, so try again",
-        ),
-    };
-    code.error(format!("{}: {why}", client.board_name(board)))
-}
-
-/// The same for a job that only newer boards know.
 pub fn task_error(client: &Client, board: BoardId, why: JobError) -> Error {
     let (code, why) = match why {
-        JobError::NeedsPool => (
-            Code::Unsupported,
-            "this needs a pool on every disk with a copy: `hearth volume convert` makes one",
-        ),
+        JobError::NoDisk => (Code::NotFound, "it has no writable disk with volumes"),
         JobError::Busy => (Code::Busy, "it is busy with other volumes: try again later"),
         JobError::Exists => (Code::AlreadyExists, "that name is in use by now"),
         JobError::NotFound => (
@@ -70,11 +41,15 @@ pub fn task_error(client: &Client, board: BoardId, why: JobError) -> Error {
             Code::Conflict,
             "its copy of the volume is incomplete, since a resync has not finished: use another board's",
         ),
-        JobError::NoDisk
-        | JobError::NoSpace
-        | JobError::DiskFailed
-        | JobError::Damaged
-        | JobError::Abandoned => return job_error(client, board, why.into()),
+        JobError::NoSpace => (Code::NoSpace, "its disk no longer has enough free space"),
+        JobError::DiskFailed | JobError::Damaged => (
+            Code::DiskFailed,
+            "its disk has failed or is damaged (see `hearth status`); the volumes are unchanged",
+        ),
+        JobError::Abandoned => (
+            Code::Timeout,
+            "it lost contact with this tool; its volumes are unchanged, so try again",
+        ),
     };
     code.error(format!("{}: {why}", client.board_name(board)))
 }

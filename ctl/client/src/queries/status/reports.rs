@@ -6,9 +6,8 @@ use cluster_proto::service::load::BoardLoad;
 
 use super::types::ClusterStatus;
 use crate::ClusterView;
-use crate::base::ids::{FormatId, PhaseId, TroubleId};
+use crate::base::ids::{PhaseId, TroubleId};
 use crate::base::trouble::SubjectId;
-use crate::cluster::words::listed;
 use crate::operations::boards::alerts::Alert;
 use crate::operations::boards::damage::BoardDamage;
 use crate::operations::boards::health::Throttle;
@@ -124,17 +123,9 @@ impl ClusterStatus {
 
     /// Adds the state of the boards' disks. Only a guest that waits for space makes the cluster not well.
     pub(super) fn add_storage(&mut self, view: &ClusterView, disks: &[(BoardId, BoardStorage)]) {
-        let mut convertible = Vec::new();
         for (board, storage) in disks {
             let name = view.board_name(*board);
             self.notes.extend(storage.pool_notes(&name));
-            match (storage.format, &storage.not_convertible) {
-                (FormatId::Extents, Some(why)) => self.notes.push(format!(
-                    "the disk of {name} has extents, and cannot be converted to a pool: {why}"
-                )),
-                (FormatId::Extents, None) => convertible.push(name.clone()),
-                _ => {}
-            }
             for guest in &storage.waiting {
                 let text = storage::waiting_text(&name);
                 self.add_guest_trouble(guest, TroubleId::WaitsForSpace.with(&text));
@@ -145,13 +136,6 @@ impl ClusterStatus {
             if let Some(row) = self.board_mut(&name) {
                 row.storage = Some(storage.clone());
             }
-        }
-        if !convertible.is_empty() {
-            self.notes.push(format!(
-                "the volumes on {} are extents: `hearth volume convert` makes a pool, \
-                 for snapshots and clones",
-                listed(&convertible, "and")
-            ));
         }
     }
 

@@ -50,8 +50,7 @@ fn substitutes(
         true => Vec::new(),
         false => disks(client, view, &others)?,
     };
-    disks.retain(|it| it.1.has_pool());
-    let needed_bytes = original.on(primary).filter_map(|it| it.used_bytes).sum();
+    let needed_bytes = original.on(primary).map(|it| it.used_bytes).sum();
     let candidates = disks
         .iter()
         .map(|it| Candidate::new(it.0, &it.1, needed_bytes));

@@ -166,8 +166,7 @@ impl TableBuilder<'_> {
         let is_empty = image.is_none() && template.is_none();
         let size_mib = request.size_mib.or(is_empty.then_some(DEFAULT_EMPTY_MIB));
         set(&mut root, "size", size_mib.map(size_text));
-        let has_pools = self.defaults.usable().all(|it| it.1.has_pool());
-        set(&mut root, "thin", has_pools.then_some(true));
+        set(&mut root, "thin", Some(true));
         set(&mut root, "copies", self.defaults.copies(request.copies));
         let mut tables = ArrayOfTables::from_iter([root]);
         if let Some(location) = iso {

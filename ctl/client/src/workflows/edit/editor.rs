@@ -208,8 +208,7 @@ impl Editor<'_> {
         let volume = volume.unwrap_or_else(|| unused_name(&format!("{guest}-{name}"), is_taken));
         let mut keys = Table::from_iter([("name", name), ("volume", volume)]);
         self.set_contents(&mut keys, disk)?;
-        let has_pools = disks.iter().all(|it| it.1.has_pool());
-        if has_pools && disk.iso.is_none() && disk.template.is_none() {
+        if disk.iso.is_none() && disk.template.is_none() {
             keys["thin"] = value(true);
         }
         let copies = self.place_volume(disk, &disks)?;

@@ -14,9 +14,7 @@ use super::downtime::Downtime;
 use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_downtime};
 use super::readiness::silent_text;
 use super::rollout::{End, RollingRestart, Rollout};
-use crate::operations::volumes::catalog::pool_report;
 use crate::operations::volumes::disks::{board_ids, hosts, no_disk};
-use crate::operations::volumes::trouble::unresponsive;
 use crate::plan::executor::{self, refusal, stale_plan};
 use crate::{Client, Code, Plan, Planned, Preview, Result};
 
@@ -129,13 +127,12 @@ fn survey(client: &mut Client, request: &GrowPoolRequest) -> Result<Survey> {
     if disk.format != DiskFormat::Pool {
         return Err(no_disk(&view, id));
     }
-    let pool = pool_report(client, &view, id)?.ok_or_else(|| unresponsive(client, id))?;
-    if pool.growth_lacks_memory {
+    if disk.growth.lacks_memory {
         let why =
             format!("{name} has too little memory for the tables of a pool that fills its disk");
         return Err(refusal(Code::Unsupported, why));
     }
-    let (complete, mut board) = (pool.growth_bytes == 0, OutdatedBoard::to_restart(&view, id));
+    let (complete, mut board) = (disk.growth.bytes == 0, OutdatedBoard::to_restart(&view, id));
     board.limit_s = RESTART_TIMEOUT.as_secs();
     if !complete {
         check_images(client, &view)?;
@@ -154,7 +151,7 @@ fn survey(client: &mut Client, request: &GrowPoolRequest) -> Result<Survey> {
         complete,
         board: name.clone(),
         bytes: disk.bytes,
-        growth_bytes: pool.growth_bytes,
+        growth_bytes: disk.growth.bytes,
         downtime: board.downtime.clone(),
     };
     Ok(Survey { report, board })

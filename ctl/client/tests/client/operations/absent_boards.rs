@@ -47,7 +47,7 @@ impl Rig {
 
     /// Makes `files` wait for gamma, which has its local volume.
     fn with_waiting_guest() -> (Self, Client) {
-        let rig = Self::with_pools();
+        let rig = Self::start();
         let mut client = rig.connect();
         rig.edit("memory = 32", "memory = 48\nfailover_delay = '5s'");
         apply(&mut client, false).unwrap();

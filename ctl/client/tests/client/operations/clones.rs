@@ -28,7 +28,7 @@ fn add_template(rig: &Rig, client: &mut Client, word: &str) -> Result<TemplateCh
 
 #[test]
 fn a_clone_has_the_data_on_the_same_boards_and_survives_apply() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     stored(volumes::plan_move(
         client,
@@ -68,7 +68,7 @@ fn a_clone_has_the_data_on_the_same_boards_and_survives_apply() {
 
 #[test]
 fn a_clone_never_has_the_originals_ip_addresses() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.edit("nic = [{}]", "nic = [{ address = '10.7.0.254/24' }]\ncommand_line = 'quiet ip=10.8.0.5::10.8.0.6:255.255.0.0'");
     apply(client, true).unwrap();
@@ -112,7 +112,7 @@ fn a_clone_never_has_the_originals_ip_addresses() {
 
 #[test]
 fn a_clone_that_is_refused_cancelled_or_fails_leaves_nothing() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(BETA, "kept-data", "mine", 1);
     let before = rig.volumes();
@@ -137,7 +137,7 @@ fn a_clone_that_is_refused_cancelled_or_fails_leaves_nothing() {
 
 #[test]
 fn a_guest_is_cloned_while_a_board_with_a_copy_is_off() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.power(BETA, false);
     clone(client, request!("guest": "db", "name": "test")).unwrap();
@@ -147,7 +147,7 @@ fn a_guest_is_cloned_while_a_board_with_a_copy_is_off() {
 
 #[test]
 fn a_template_reaches_a_board_that_was_away_and_its_volumes_outlive_it() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.power(BETA, false);
     assert_eq!(stored(add_template(&rig, client, "root")).without, ["beta"]);
@@ -179,7 +179,7 @@ fn a_template_reaches_a_board_that_was_away_and_its_volumes_outlive_it() {
 
 #[test]
 fn apply_makes_thin_volumes_and_clones_templates_but_never_twice() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.add_guest(
         "one",
@@ -207,7 +207,7 @@ fn apply_makes_thin_volumes_and_clones_templates_but_never_twice() {
 
 #[test]
 fn a_group_needs_its_template() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.append("[[group]]\nname = 'app'\nsize = 1\nmemory = 16\nkernel = 'count.elf'\n");
     rig.append("disk = [{ volume = 'root', template = 'base', copies = 1 }]\n");

@@ -9,7 +9,7 @@ use hearth_client::containers::ContainerSettings;
 use hearth_client::create::{ContainerGuestRequest, plan_from_container};
 use hearth_client::edit::{plan_edit, show};
 use hearth_client::guests::lifecycle;
-use hearth_client::{Client, Code, Plan as _, Wait, clone, snapshots, status, templates, volumes};
+use hearth_client::{Client, Code, Plan as _, Wait, clone, snapshots, status, templates};
 use hearth_pack::container::{EMPTY_TEMPLATE, template_name};
 use hearth_pack::{FirmwareStore, Lock};
 use serde_json::json;
@@ -350,27 +350,9 @@ fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
 }
 
 #[test]
-fn a_container_gets_no_copy_on_extents() {
-    let rig = Rig::with_pools();
-    let client = &mut rig.connect();
-    publish(&rig, "app.tar", "v1");
-    rig.append(&format!(
-        "[[guest]]\nname = 'app'\nboard = 'alpha'\n{RUNTIME}container = {{ image = './app.tar', size = 32, copies = 1 }}\n"
-    ));
-    apply(client, false).unwrap();
-    rig.disk(BETA, |it| it.pool = None);
-    let request = request!("name": "app-data", "copies": 2, "to": "beta");
-    let error = volumes::plan_copies(&mut rig.connect(), request).unwrap_err();
-    assert!(error.message.contains("containers need a pool"), "{error}");
-}
-
-#[test]
-fn extents_and_mistakes_are_refused() {
+fn mistakes_are_refused() {
     let rig = Rig::start();
     let client = &mut rig.connect();
-    let error = plan_from_container(client, &new_container(&rig, "app")).unwrap_err();
-    assert!(error.message.contains("containers need a pool"), "{error}");
-
     fs::write(rig.path("bad.env"), format!("export A={SECRET}")).unwrap();
     let cluster = fs::read_to_string(rig.path("cluster.toml")).unwrap();
     let guest = format!("[[guest]]\nname = 'app'\n{RUNTIME}container.image = 'app.tar'\n");

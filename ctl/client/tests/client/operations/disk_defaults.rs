@@ -53,7 +53,7 @@ fn forget_disks(rig: &Rig) {
 
 /// A cluster whose guest `nas` has one copy of `photos` that nobody has chosen, since only one board was allowed.
 fn with_unchosen_copy() -> (Rig, Client) {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let mut client = rig.connect();
     rig.add_guest("nas", "volume = 'photos', size = 1");
     rig.append("allowed = ['alpha']\n");
@@ -75,7 +75,7 @@ fn with_unchosen_copy() -> (Rig, Client) {
 
 #[test]
 fn a_new_guest_gets_two_copies_on_allowed_boards_and_further_volumes_follow() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.add_guest("nas", "volume = 'photos', size = 1");
     rig.append("allowed = ['beta', 'gamma']\n");
@@ -98,7 +98,7 @@ fn a_new_guest_gets_two_copies_on_allowed_boards_and_further_volumes_follow() {
 
 #[test]
 fn a_new_guest_gets_one_copy_if_only_one_board_has_a_disk() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.fake.cluster.lock().boards[BETA].disk = None;
     rig.add_guest("nas", "volume = 'photos', size = 1");

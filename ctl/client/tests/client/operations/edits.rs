@@ -83,7 +83,7 @@ fn identities(guest: &GuestSettings) -> Vec<(String, Option<u8>)> {
 }
 
 fn with_web() -> (Rig, Client) {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let mut client = rig.connect();
     rig.append(WEB);
     plan_apply(&mut client, request!("wait": false))
@@ -282,7 +282,7 @@ fn a_new_guest_can_take_the_name_of_one_that_was_renamed() {
 
 #[test]
 fn the_table_of_a_guest_with_a_kernel_needs_none_of_its_files() {
-    let rig = &Rig::with_pools();
+    let rig = &Rig::start();
     let client = &mut rig.connect();
     let original = text(rig);
     let late = guest_table(
@@ -315,7 +315,7 @@ fn the_table_of_a_guest_with_a_kernel_needs_none_of_its_files() {
 
 #[test]
 fn an_edit_changes_only_what_it_names_also_where_the_file_differs() {
-    let rig = &Rig::with_pools();
+    let rig = &Rig::start();
     let client = &mut rig.connect();
     rig.edit("memory = 32", "memory = 40\npriority = 3");
     rig.want(FILES, Wanted::Stopped);
@@ -420,7 +420,7 @@ fn what_is_refused_or_cancelled_changes_nothing() {
 
 #[test]
 fn a_guest_is_deleted_with_its_own_volumes_only() {
-    let rig = &Rig::with_pools();
+    let rig = &Rig::start();
     let client = &mut rig.connect();
     rig.put(GAMMA, "data", "june", 1);
     assert_fails(

@@ -17,7 +17,7 @@ use super::snapshots::take;
 
 /// A cluster, and a request for a guest from its template `debian`.
 pub fn prepared() -> (Rig, Client, ImageGuestRequest) {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let mut client = rig.connect();
     fs::write(rig.path("efi.fd"), [1; 40_000]).unwrap();
     let add = request!("name": "debian", "file": rig.path("seed.img"));
@@ -252,7 +252,7 @@ fn a_compressed_image_is_inspected_before_anything_is_created() {
 
 #[test]
 fn a_request_waits_for_a_cluster_that_is_starting() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     fs::write(rig.path("efi.fd"), [1; 4096]).unwrap();
     let request =
         request!("name": "nas", "image": "typo", "memory_mib": 128, "firmware": rig.path("efi.fd"));

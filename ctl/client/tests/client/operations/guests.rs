@@ -141,7 +141,7 @@ fn an_image_is_uploaded_over_a_lossy_path_as_a_stream_or_by_pieces() {
 
 #[test]
 fn a_thin_volume_is_restored_as_one() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.disk(ALPHA, |it| {
         it.volumes.get_mut("data").unwrap().is_thin = true
@@ -165,7 +165,7 @@ fn a_thin_volume_is_restored_as_one() {
 #[test]
 fn a_volume_that_has_grown_keeps_its_size_in_a_restore() {
     const GROWN: usize = 6 << 20;
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.disk(ALPHA, |it| {
         it.volumes.get_mut("data").unwrap().bytes.resize(GROWN, 7)

@@ -10,7 +10,7 @@ use super::rig::*;
 
 #[test]
 fn with_the_key_alone_apply_finds_nothing_to_change() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     let folder = tempfile::tempdir().unwrap();
     let request = PullRequest {

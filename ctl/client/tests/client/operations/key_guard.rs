@@ -100,7 +100,7 @@ fn assert_volume_cannot_be_copied(rig: &Rig, client: &mut Client, code: Code) {
 
 #[test]
 fn only_an_installation_creates_a_key_volume() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let (client, name) = (&mut rig.connect(), new_key_volume().unwrap());
     assert!(is_key_volume(&name) && name != new_key_volume().unwrap());
     assert_fails(create_with(client, "hub", &name), Code::Refused);
@@ -118,7 +118,7 @@ fn only_an_installation_creates_a_key_volume() {
 
 #[test]
 fn nobody_copies_the_server_after_a_change_a_rename_or_its_deletion() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let admin = &mut rig.connect();
     let id = install(admin);
     rig.settle();
@@ -174,7 +174,7 @@ fn nobody_copies_the_server_after_a_change_a_rename_or_its_deletion() {
 
 #[test]
 fn an_operator_does_not_reach_a_server_that_takes_a_guests_name_and_number() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let (admin, operator) = (&mut rig.connect(), &mut operator(&rig));
     let guest = create_with(operator, "hub", "own").unwrap();
     let plan = plan_power(operator, request!("guest": "hub", "action": "start")).unwrap();
@@ -201,7 +201,7 @@ fn an_operator_does_not_reach_a_server_that_takes_a_guests_name_and_number() {
 
 #[test]
 fn a_new_server_is_marked_by_its_first_log_entry() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let (admin, operator) = (&mut rig.connect(), &mut operator(&rig));
     let mut spec = admin.view().unwrap().state.guest(DB).unwrap().spec.clone();
     (spec.name, spec.wanted) = (KEY.try_into().unwrap(), Wanted::Stopped);
@@ -223,7 +223,7 @@ fn a_new_server_is_marked_by_its_first_log_entry() {
 
 #[test]
 fn the_guard_reads_the_cluster_state_only_after_somebody_elses_change() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let (admin, operator) = (&mut rig.connect(), &mut operator(&rig));
     let datagrams = |client: &mut Client| {
         rig.fake.cluster.lock().network.capture = Some(Vec::new());

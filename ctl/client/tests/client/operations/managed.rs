@@ -19,7 +19,7 @@ fn order(client: &mut Client, generation: u32, stage: PlacementStage) -> Result<
 
 /// `db` is in the configuration, and Kubernetes has adopted it.
 fn adopted() -> (Rig, Client) {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let mut client = rig.connect();
     order(&mut client, 1, PlacementStage::Active).unwrap();
     managed::adopt(&mut client, "db").unwrap();
@@ -79,7 +79,7 @@ fn a_guest_that_has_left_is_started_neither_by_an_old_order_nor_by_an_old_file()
 
 #[test]
 fn a_template_gets_neither_a_volume_nor_an_address_of_another_guest() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     let mac = client.view().unwrap().state.guest(DB).unwrap().spec.mac;
     let templates = [

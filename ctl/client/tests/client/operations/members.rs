@@ -26,7 +26,7 @@ fn provide_volumes(rig: &Rig) {
 
 #[test]
 fn plans_name_the_volumes_that_go_with_members() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     for board in [ALPHA, BETA, GAMMA] {
         rig.pool(board, |it| {
             it.templates.push(Snapshot {

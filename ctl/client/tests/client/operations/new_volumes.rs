@@ -9,7 +9,7 @@ use super::rig::*;
 
 #[test]
 fn what_would_fill_a_pool_is_refused_before_anything_changes() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(ALPHA, "ballast", "full", 60);
     rig.put(ALPHA, "old", "mine", 8);
@@ -44,7 +44,7 @@ fn what_would_fill_a_pool_is_refused_before_anything_changes() {
 
 #[test]
 fn a_size_alone_makes_an_empty_volume_but_never_replaces_a_lost_one() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     let size = |name| rig.disk(ALPHA, |it| Some(it.volumes.get(name)?.bytes.len()));
     rig.add_guest("nas", "volume = 'blank', size = 2, thin = true, copies = 1");
@@ -72,7 +72,7 @@ fn a_size_alone_makes_an_empty_volume_but_never_replaces_a_lost_one() {
 
 #[test]
 fn a_cancelled_import_keeps_the_old_contents_and_leaves_nothing_else() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(ALPHA, "old", "mine", 1);
     rig.put(BETA, "old", "mine", 2);
@@ -96,7 +96,7 @@ fn a_cancelled_import_keeps_the_old_contents_and_leaves_nothing_else() {
 
 #[test]
 fn an_import_is_refused_unless_both_contents_fit() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(ALPHA, "old", "mine", 40);
     let request = request!("name": "old", "image": rig.path("seed.img"));
@@ -112,7 +112,7 @@ fn an_import_is_refused_unless_both_contents_fit() {
 
 #[test]
 fn an_import_does_not_replace_what_has_changed_during_the_upload() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(ALPHA, "old", "mine", 1);
     let plan = stored(volumes::plan_import(
@@ -134,7 +134,7 @@ fn an_import_does_not_replace_what_has_changed_during_the_upload() {
 
 #[test]
 fn an_import_that_cannot_finish_keeps_the_old_contents() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(ALPHA, "old", "mine", 4);
     let image = rig.path("cut.qcow2");
@@ -152,7 +152,7 @@ fn an_import_that_cannot_finish_keeps_the_old_contents() {
 
 #[test]
 fn growth_and_new_volumes_must_fit_together() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.edit("copies = 2", "copies = 2, size = 40");
     rig.add_guest("nas", "volume = 'blank', size = 40");
@@ -161,7 +161,7 @@ fn growth_and_new_volumes_must_fit_together() {
 
 #[test]
 fn no_guest_gets_a_volume_that_is_still_being_written() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(ALPHA, "half", "part", 1);
     rig.pool(ALPHA, |it| it.unfinished = ["half".into()].into());

@@ -83,7 +83,7 @@ fn packages_successors_clones_and_new_groups_have_them() {
 
 #[test]
 fn a_policy_is_set_while_a_board_is_off() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.power(BETA, false);
     rig.edit(
@@ -98,7 +98,7 @@ fn a_policy_is_set_while_a_board_is_off() {
 
 #[test]
 fn a_guest_file_with_firmware_gets_a_delay_unless_it_names_one() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     for (name, keys, seconds) in [
         ("plain", "kernel = 'count.elf'", 0),
@@ -126,7 +126,7 @@ fn a_guest_file_with_firmware_gets_a_delay_unless_it_names_one() {
 
 #[test]
 fn a_delay_that_the_plan_did_not_announce_is_not_given() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     fs::write(rig.path("efi.fd"), [1; 40_000]).unwrap();
     let table = "[[guest]]\nname = 'nas'\nmemory = 16\nfirmware = 'efi.fd'";
@@ -142,7 +142,7 @@ fn a_delay_that_the_plan_did_not_announce_is_not_given() {
 
 #[test]
 fn a_request_changes_only_the_values_that_it_names() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     let mut set = |guest: &str, policy: &Policy| {
         plan_set_policy(client, request!("guest": guest, "policy": policy))?.execute(client)

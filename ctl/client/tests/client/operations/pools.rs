@@ -1,6 +1,5 @@
 //! Space and health of pools.
 
-use cluster_proto::service::datasets::ConvertObstacle;
 use cluster_proto::state::types::Wanted;
 use hearth_client::ids::TroubleId;
 use hearth_client::volumes::*;
@@ -12,24 +11,19 @@ use super::snapshots::take;
 
 #[test]
 fn only_a_thin_volume_may_be_larger_than_its_pool() {
-    let rig = Rig::with_pools();
-    rig.disk(BETA, |it| it.pool = None);
+    let rig = Rig::start();
     let client = &mut rig.connect();
     let mut create = |board, thin| {
         let request = request!("name": "big", "bytes": 70 * MIB, "image": rig.path("seed.img"), "boards": [board], "thin": thin);
         plan_create(client, request)?.execute(client)
     };
     assert_fails(create("gamma", false), Code::NoSpace);
-    assert_fails(create("beta", true), Code::Unsupported);
     create("gamma", true).unwrap();
     plan_grow(client, request!("name": "big", "bytes": 900 * MIB)).unwrap();
     take(client, "files", "old").unwrap();
     rig.write(&[GAMMA], "store", "news");
     let volumes = &stored(list(client)).boards[GAMMA].volumes;
-    assert_eq!(
-        (volumes[0].thin, volumes[0].used_bytes),
-        (true, Some(64 << 10))
-    );
+    assert_eq!((volumes[0].thin, volumes[0].used_bytes), (true, 64 << 10));
     assert_eq!(
         (volumes[1].snapshots.len(), volumes[1].snapshot_bytes),
         (1, Some(64 << 10))
@@ -37,8 +31,8 @@ fn only_a_thin_volume_may_be_larger_than_its_pool() {
 }
 
 #[test]
-fn a_volume_grows_under_its_guest_if_all_copies_are_in_pools() {
-    let rig = Rig::with_pools();
+fn a_volume_grows_under_its_guest() {
+    let rig = Rig::start();
     let client = &mut rig.connect();
     let epoch = client.view().unwrap().state.epoch(DB);
     assert_fails(
@@ -57,16 +51,11 @@ fn a_volume_grows_under_its_guest_if_all_copies_are_in_pools() {
     assert!(apply(client, false).unwrap().next.is_empty());
     assert_eq!(rig.disk(BETA, |it| it.volumes["data"].bytes.len()), 3 * MIB);
     assert_eq!(client.view().unwrap().state.epoch(DB), epoch);
-    rig.disk(BETA, |it| it.pool = None);
-    assert_fails(
-        plan_grow(client, request!("name": "data", "bytes": 4 * MIB)),
-        Code::Conflict,
-    );
 }
 
 #[test]
 fn copies_go_where_most_space_is_free() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(BETA, "ballast", "lead", 20);
     let plan = stored(plan_create(
@@ -85,11 +74,7 @@ fn copies_go_where_most_space_is_free() {
 
 #[test]
 fn a_full_pool_is_a_note_until_a_guest_waits() {
-    let rig = Rig::with_pools();
-    rig.disk(ALPHA, |it| it.pool = None);
-    rig.disk(BETA, |it| {
-        (it.pool, it.convert_obstacle) = (None, Some(ConvertObstacle::NoMemory))
-    });
+    let rig = Rig::start();
     rig.put(GAMMA, "ballast", "lead", 51);
     rig.pool(GAMMA, |it| {
         (it.report.unverified_bytes, it.report.scrub.finished_at) = (20 << 20, Some(77))
@@ -97,12 +82,7 @@ fn a_full_pool_is_a_note_until_a_guest_waits() {
     let client = &mut rig.connect();
     let status = stored(status::query(client));
     assert!(status.well);
-    for note in [
-        "on alpha are extents",
-        "beta has extents, and cannot be converted",
-        "gamma is 81 % full",
-        "20 MiB on gamma are unverified",
-    ] {
+    for note in ["gamma is 81 % full", "20 MiB on gamma are unverified"] {
         assert!(
             status.notes.iter().any(|it| it.contains(note)),
             "{note}: {:?}",
@@ -129,7 +109,7 @@ fn a_full_pool_is_a_note_until_a_guest_waits() {
 
 #[test]
 fn local_volumes_and_stopped_guests_are_scrubbed() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.want(DB, Wanted::Stopped);
     rig.pool(BETA, |it| it.report.scrub.bad_blocks = 3);
@@ -149,7 +129,7 @@ fn local_volumes_and_stopped_guests_are_scrubbed() {
 
 #[test]
 fn the_snapshot_of_unproven_blocks_is_reported_and_cannot_be_returned_to() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     take(client, "db", "kept").unwrap();
     rig.disk(BETA, |it| {
@@ -170,7 +150,7 @@ fn the_snapshot_of_unproven_blocks_is_reported_and_cannot_be_returned_to() {
 
 #[test]
 fn the_snapshot_of_a_diverged_copy_is_reported_and_can_be_returned_to() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     assert_fails(take(client, "db", "diverged-1f"), Code::InvalidRequest);
     take(client, "db", "kept").unwrap();
@@ -195,7 +175,7 @@ fn the_snapshot_of_a_diverged_copy_is_reported_and_can_be_returned_to() {
 
 #[test]
 fn an_in_sync_copy_without_a_snapshot_is_reported() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     take(client, "db", "old").unwrap();
     let mut notes = || status::query(client).unwrap().notes.join("\n");
@@ -204,34 +184,19 @@ fn an_in_sync_copy_without_a_snapshot_is_reported() {
         it.volumes.get_mut("data").unwrap().snapshots.clear()
     });
     assert!(notes().contains("the copy of db on beta lacks snapshots (old)"));
-    rig.disk(BETA, |it| it.pool = None);
-    assert!(notes().contains("the copy of db on beta lacks snapshots (old)"));
 }
 
 #[test]
 fn a_snapshot_that_never_finishes_times_out() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
-    rig.disk(GAMMA, |it| it.stalls = true);
+    rig.pool(GAMMA, |it| it.hangs = true);
     assert_fails(take(client, "files", "old"), Code::Timeout);
 }
 
 #[test]
-fn a_copy_with_snapshots_does_not_move_onto_extents() {
-    let rig = Rig::with_pools();
-    rig.disk(GAMMA, |it| it.pool = None);
-    let client = &mut rig.connect();
-    let request = request!("guest": "db", "to": "gamma");
-    plan_move(client, request).unwrap();
-    take(client, "db", "old").unwrap();
-    assert_fails(plan_move(client, request), Code::Unsupported);
-    rig.put(GAMMA, "data", "left", 1);
-    assert_fails(plan_move(client, request), Code::Unsupported);
-}
-
-#[test]
 fn a_move_is_refused_if_the_volumes_fit_only_one_by_one() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.put(GAMMA, "ballast", "lead", 58);
     rig.add_guest(

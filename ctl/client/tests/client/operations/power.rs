@@ -199,7 +199,7 @@ fn the_plan_refuses_bad_times_and_names_what_would_be_lost() {
     };
     assert_eq!(losses(&mut client), "");
     for board in [ALPHA, BETA, GAMMA] {
-        rig.disk(board, |it| it.pool_report.unkept_image_bytes = 5_000);
+        rig.disk(board, |it| it.pool.report.unkept_image_bytes = 5_000);
     }
     let notes = hearth_client::status::query(&mut client).unwrap().notes;
     assert!(

@@ -218,10 +218,11 @@ impl<W: World> Rig<W> {
 impl Rig {
     /// Boots the boards.
     pub fn start() -> Self {
-        Self::boot("")
+        Self::founded_with("")
     }
 
-    fn boot(tables: &str) -> Self {
+    /// Like [`Self::start`], with further tables in the boot packages.
+    pub fn founded_with(tables: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let class = write_files(folder.path(), tables);
         let (path, package) = (
@@ -250,20 +251,6 @@ impl Rig {
         rig
     }
 
-    /// Boots boards whose disks have pools.
-    pub fn with_pools() -> Self {
-        Self::founded_with("")
-    }
-
-    /// Like [`Self::with_pools`], with further tables in the boot packages.
-    pub fn founded_with(tables: &str) -> Self {
-        let rig = Self::boot(tables);
-        for board in [ALPHA, BETA, GAMMA] {
-            rig.disk(board, |it| it.pool = Some(Pool::default()));
-        }
-        rig
-    }
-
     pub fn disk<T>(&self, board: usize, action: impl FnOnce(&mut Disk) -> T) -> T {
         action(
             self.fake.cluster.lock().boards[board]
@@ -274,7 +261,7 @@ impl Rig {
     }
 
     pub fn pool(&self, board: usize, action: impl FnOnce(&mut Pool)) {
-        self.disk(board, |it| action(it.pool.as_mut().unwrap()));
+        self.disk(board, |it| action(&mut it.pool));
     }
 
     /// Overwrites the start of a volume, as its guest would.

@@ -261,7 +261,7 @@ fn a_server_needs_an_address_an_image_and_a_remote_repository() {
 
 #[test]
 fn a_server_needs_encryption_in_the_file_and_on_the_boards() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     rig.edit("'home'", "'home', encrypt = false");
     for board in 0..3 {
         let mut cluster = rig.fake.cluster.lock();

@@ -52,7 +52,7 @@ struct Site {
 impl Site {
     /// The laptop names a kernel by its absolute path, and has backups with the default password file.
     fn new() -> Self {
-        let rig = Rig::with_pools();
+        let rig = Rig::start();
         rig.edit(
             "'count.elf'\nnic",
             &format!("'{}'\nnic", rig.path("count.elf").display()),
@@ -273,7 +273,7 @@ fn an_upload_does_not_wait_for_a_disarmed_board_that_is_off() {
     .unwrap();
     site.rig.power(GAMMA, false);
     site.rig
-        .disk(BETA, |it| it.pool_report.unkept_image_bytes = 5_000);
+        .disk(BETA, |it| it.pool.report.unkept_image_bytes = 5_000);
     site.rig.append("keep_last = 9\n");
     site.rig.at("waiting for the boards", |_| {
         panic!("gamma will not be fenced")
@@ -286,8 +286,10 @@ fn an_upload_does_not_wait_for_a_disarmed_board_that_is_off() {
 fn an_upload_is_not_stored_while_the_only_pool_is_on_a_disarmed_board_that_is_off() {
     let Site { rig, .. } = Site::new();
     for board in [ALPHA, BETA] {
-        rig.disk(board, |it| it.pool = None);
+        rig.fake.cluster.lock().boards[board].disk = None;
     }
+    // The boards report their disks every few seconds.
+    rig.fake.cluster.sleep(std::time::Duration::from_secs(5));
     let client = &mut rig.connect();
     set_armed(client, request!("board": "gamma", "armed": false)).unwrap();
     rig.power(GAMMA, false);
@@ -302,7 +304,7 @@ fn apply_fails_while_no_pool_has_the_configuration() {
     for (unkept_bytes, code) in [(5_000, Some(Code::NoSpace)), (0, None)] {
         for board in [ALPHA, BETA, GAMMA] {
             site.rig
-                .disk(board, |it| it.pool_report.unkept_image_bytes = unkept_bytes);
+                .disk(board, |it| it.pool.report.unkept_image_bytes = unkept_bytes);
         }
         assert_eq!(site.apply().err().map(|it| it.code), code);
     }
@@ -315,7 +317,7 @@ fn apply_waits_for_pools_that_lack_space_only_for_a_larger_image() {
     let cluster = site.rig.fake.cluster.clone();
     let set_unkept = move |bytes| {
         for board in &mut cluster.lock().boards {
-            board.disk.as_mut().unwrap().pool_report.unkept_image_bytes = bytes;
+            board.disk.as_mut().unwrap().pool.report.unkept_image_bytes = bytes;
         }
     };
     set_unkept(5_000);

@@ -4,7 +4,7 @@ use cluster_proto::ids::BoardId;
 use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::snapshots::*;
-use hearth_client::{Client, Code, LossKind, Plan as _, Result, migrate, status, volumes};
+use hearth_client::{Client, Code, LossKind, Plan as _, Result, status, volumes};
 use storage::dataset_info::MAX_SNAPSHOTS;
 use test_kit::Snapshot;
 
@@ -20,7 +20,7 @@ fn roll_back(client: &mut Client, guest: &str, name: &str) -> Result<RolledBack>
 
 /// Pools on which `db` has the snapshot `old`, and has written "news" since.
 fn with_snapshot() -> (Rig, Client) {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let mut client = rig.connect();
     assert_eq!(
         stored(take(&mut client, "db", "old")).boards,
@@ -32,7 +32,7 @@ fn with_snapshot() -> (Rig, Client) {
 
 #[test]
 fn a_board_that_has_restarted_does_not_take_the_snapshot() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let (client, cluster) = (&mut rig.connect(), rig.fake.cluster.clone());
     rig.want(DB, Wanted::Stopped);
     rig.write(&[BETA], "data", "torn");
@@ -163,7 +163,7 @@ fn a_disk_that_may_be_an_old_one_is_not_declared_current() {
 
 #[test]
 fn the_plan_says_what_becomes_of_grown_and_added_volumes() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     take(client, "files", "old").unwrap();
     rig.edit(
@@ -189,7 +189,7 @@ fn the_plan_says_what_becomes_of_grown_and_added_volumes() {
 
 #[test]
 fn a_rollback_that_could_not_keep_the_present_is_refused_before_the_guest_stops() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     let snapshots = (1..=MAX_SNAPSHOTS as u64).map(|id| Snapshot {
         name: format!("s{id}"),
@@ -247,35 +247,8 @@ fn plans_name_the_snapshots_that_go_with_a_volume_or_copy() {
 }
 
 #[test]
-fn snapshots_are_neither_taken_on_extents_nor_moved_there() {
-    let rig = Rig::with_pools();
-    rig.disk(BETA, |it| it.pool = None);
-    let client = &mut rig.connect();
-    assert_fails(take(client, "db", "old"), Code::Unsupported);
-    take(client, "files", "old").unwrap();
-    let refused =
-        migrate::plan_migrate(client, request!("guest": "files", "to": "beta")).unwrap_err();
-    assert!(
-        refused
-            .message
-            .contains("the snapshots of store need a pool"),
-        "{refused}"
-    );
-    stored(migrate::plan_migrate(
-        client,
-        request!("guest": "files", "to": "alpha"),
-    ))
-    .execute(client)
-    .unwrap();
-    assert_eq!(
-        list(client, "files").unwrap().snapshots[0].boards,
-        ["alpha"]
-    );
-}
-
-#[test]
 fn status_says_when_only_one_copy_counts() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     take(client, "db", "old").unwrap();
     let request = request!("guest": "db", "snapshot": "old", "stopped": true);
@@ -293,7 +266,7 @@ fn status_says_when_only_one_copy_counts() {
 
 #[test]
 fn a_guest_that_a_full_pool_has_paused_can_only_delete_snapshots() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     take(client, "db", "old").unwrap();
     rig.pool(ALPHA, |it| it.report.waiting.push(DB).unwrap());

@@ -211,7 +211,7 @@ macro_rules! table {
     ($($name:ident: [$($prepare:ident),*], |$rig:pat_param, $client:ident| $plan:expr, $interfere:ident;)*) => {$(
         #[test]
         fn $name() {
-            let rig = &Rig::with_pools();
+            let rig = &Rig::start();
             let client = &mut rig.connect();
             $($prepare(rig, client);)*
             let $rig = rig;
@@ -346,7 +346,7 @@ backup_table! {
 
 #[test]
 fn apply_restarts_no_guest_that_has_replaced_the_planned_one() {
-    let rig = &Rig::with_pools();
+    let rig = &Rig::start();
     let client = &mut rig.connect();
     let plan = |client: &mut Client| {
         rig.edit("memory = 16", "memory = 24");
@@ -361,7 +361,7 @@ fn apply_restarts_no_guest_that_has_replaced_the_planned_one() {
 
 #[test]
 fn a_plan_outlasts_what_happens_to_other_guests_and_a_migration_of_its_own() {
-    let rig = &Rig::with_pools();
+    let rig = &Rig::start();
     let client = &mut rig.connect();
     flood_events(rig, client);
     let plan = lifecycle::plan_power(client, request!("guest": "db", "action": "stop"));

@@ -113,17 +113,9 @@ fn a_new_guest_with_one_copy_passes_over_a_first_board_that_is_off() {
 }
 
 #[test]
-fn a_new_guest_on_extents_passes_over_a_board_that_is_off() {
+fn a_new_guest_passes_over_a_board_that_is_off() {
     let rig = Rig::start();
     let client = &mut rig.connect();
-    rig.add_guest("logs", "volume = 'lines', size = 1, copies = 1");
-    apply(client, false).unwrap();
-    // This makes the cluster use protocol version 8, without which the absent board might be of an earlier release.
-    let guest = client.view().unwrap().guest_named("logs").unwrap();
-    let board = BoardId(ALPHA as u8);
-    let describe_home = Operation::DescribeHome { guest, board };
-    rig.fake.cluster.lock().submit(describe_home);
-    rig.settle();
     rig.power(ALPHA, false);
     rig.add_guest("mail", "volume = 'inbox', size = 1, copies = 2");
     apply(client, false).unwrap();

@@ -195,7 +195,7 @@ fn a_second_upgrade_is_told_of_the_first_and_not_of_its_missing_board() {
 #[test]
 fn a_pool_grows_while_its_drained_board_restarts() {
     const ADVICE: &str = "`hearth board grow gamma`";
-    let rig = Arc::new(Rig::with_pools());
+    let rig = Arc::new(Rig::start());
     let (client, request) = (&mut rig.connect(), request!("board": "gamma"));
     let is_advised = |client: &mut Client| {
         let notes = status::query(client).unwrap().notes;
@@ -203,7 +203,7 @@ fn a_pool_grows_while_its_drained_board_restarts() {
     };
     let nothing_to_do = stored(plan_grow_pool(client, request));
     assert!(nothing_to_do.report.complete && !is_advised(client));
-    rig.disk(GAMMA, |it| it.pool_report.growth_bytes = 1 << 30);
+    rig.disk(GAMMA, |it| it.pool.report.growth.bytes = 1 << 30);
     assert!(is_advised(client));
     assert_fails(nothing_to_do.execute(client), Code::StalePlan);
     let losses = stored(plan_grow_pool(client, request)).preview().destroys;
@@ -218,7 +218,7 @@ fn a_pool_grows_while_its_drained_board_restarts() {
             let disk = cluster.boards[GAMMA].disk.as_mut().unwrap();
             assert!(std::mem::take(&mut disk.wants_growth));
             if succeeds {
-                disk.grown_bytes = std::mem::take(&mut disk.pool_report.growth_bytes);
+                disk.grown_bytes = std::mem::take(&mut disk.pool.report.growth.bytes);
             }
             cluster.boot(GAMMA);
         });
@@ -247,7 +247,7 @@ fn a_pool_grows_while_its_drained_board_restarts() {
 
 #[test]
 fn a_request_to_convert_running_boards_says_that_they_have_pools() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     let report = stored(confirm_pools(client, request!("boards": ["gamma"])));
     assert_eq!((report.complete, &*report.done), (true, "gamma has a pool"));

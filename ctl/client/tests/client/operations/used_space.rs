@@ -30,7 +30,7 @@ fn a_listing_gives_estimates_instead_of_waiting_for_the_disk() {
     let after = list(client).unwrap().boards.remove(GAMMA);
     assert_eq!(
         [before, lagging, after].map(|it| (it.volumes[0].used_bytes, it.is_estimated())),
-        [(1, false), (2, true), (2, false)].map(|it| (Some(it.0 * CHUNK as u64), it.1))
+        [(1, false), (2, true), (2, false)].map(|it| (it.0 * CHUNK as u64, it.1))
     );
 }
 

@@ -251,11 +251,11 @@ impl DiskJobs for Board {
             .call(|_, jobs, streams| streams.cancel(jobs, job))
     }
 
-    fn receive(&self, keyring: &Keyring, frame: &[u8]) {
+    fn receive(&self, keyring: &Keyring, frame: &[u8], port: u16) {
         let mut state = self.state();
         if !state.is_firewalled {
             state.received += frame.len();
-            state.call(|now, jobs, streams| streams.receive(now, jobs, keyring, frame));
+            state.call(|now, jobs, streams| streams.receive(now, jobs, keyring, frame, port));
         }
     }
 

@@ -103,7 +103,7 @@ pub const ROWS: &[Row] = &[
         steps: &[
             Scripted,
             Asks("guest restore db --from db.hearth --force", 3,
-                 "what it holds now (4 MiB) is kept on alpha as data-before-1"),
+                 "is rolled back, and kept as snapshot before-restore"),
             Run("guest start db --wait", "runs"),
             SAME,
         ],

@@ -114,20 +114,14 @@ pub const ROWS: &[Row] = &[
         changes: &["gamma/data: 'seed', 4 MiB", "files: runs, address 2, data"],
     },
     Row {
-        title: "on extents, a size is lowered, and raised",
+        title: "a size is lowered",
         covers: "guest.disk.size",
         steps: &[
-            Scripted,
             Write("seed.img", "seed"),
             Edit("size = 4", "size = 2"),
             Run("apply --yes --restart", "no volume shrinks"),
-            Edit("size = 2", "size = 900"),
-            Refused("apply --yes --restart", 3, "cannot grow to"),
-            Edit("size = 900", "size = 8"),
-            Run("apply --yes", "`hearth apply --restart` stops its guest, grows it"),
-            Asks("apply --restart", 0, "grows from 4 MiB to 8 MiB; guest db is stopped meanwhile"),
         ],
-        changes: &["alpha/data: 'rows', 8 MiB", "beta/data: 'rows', 8 MiB"],
+        changes: &[],
     },
     Row {
         title: "volumes grow under their guests",

@@ -97,11 +97,10 @@ pub const ROWS: &[Row] = &[
         changes: &["alpha/store: 'stale', 4 MiB", "files: stopped, address 2, store"],
     },
     Row {
-        title: "on extents, a volume grows",
+        title: "the volume of a stopped guest grows",
         covers: "volume grow",
         steps: &[
             Scripted,
-            Refused("volume grow store --size 8M", 3, "runs with it"),
             Run("guest stop files --wait", "stopped"),
             Refused("volume grow store --size 2M", 3, "no volume shrinks"),
             Run("volume grow store --size 8M", "has 8 MiB"),

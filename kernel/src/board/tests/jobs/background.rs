@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use cluster_proto::ids::{BoardId, GuestId};
-use cluster_proto::service::datasets::PoolReport;
+use cluster_proto::service::datasets::DiskReport;
 use cluster_proto::service::jobs::{ExportMode, JobTask, Origin};
 use cluster_proto::state::types::Operation;
 use storage::requests::BLOCK_SECTORS;
@@ -242,7 +242,7 @@ fn figures_and_exports_wait_for_no_checkpoint() {
     let figures = |tool: &mut Tool, task| {
         tool.run(task).unwrap();
         let report = tool.wait_for(|it| {
-            Some(it.volumes().with_figures(PoolReport::default())).filter(|it| !it.is_counting)
+            Some(it.volumes().with_figures(DiskReport::default())).filter(|it| !it.is_counting)
         });
         assert!(report.max_used_bytes > 200 * CHUNK);
         let entry = tool.entries().remove(0);

@@ -2,7 +2,7 @@
 
 mod background;
 mod incomplete;
-mod released;
 mod snapshots;
 mod streams;
 mod tool;
+mod volumes;

@@ -2,16 +2,15 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::Guest;
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{
     ExportMode, JobError, JobStatus, JobTask, NewSnapshot, Origin, ReplicaRank,
 };
-use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeTask};
+use cluster_proto::service::volume_stream::CHUNK;
 use cluster_proto::state::types::{Operation, Wanted};
 use storage::Kind;
 use storage::dataset_info::MAX_SNAPSHOTS;
 
-use super::tool::{Tool, name, names, new_snapshot, volume};
+use super::tool::{Tool, name, names, new_snapshot, remove, volume};
 use crate::replication::pool_version;
 use crate::testing::FakeDisk;
 use crate::testing::disk_program::{Drive, Io};
@@ -152,12 +151,8 @@ fn snapshots_are_limited_unique_and_go_with_their_volume() {
         Err(JobError::Exists)
     );
     tool.snapshot(&["b", "a"], 100).unwrap();
-    assert_eq!(
-        tool.order(VolumeTask::Remove, &["a"], 0),
-        VolumeError::Taken,
-        "a released tool has not named the snapshots"
-    );
-    tool.order(VolumeTask::Remove, &["a"], VolumeRequest::WITH_SNAPSHOTS);
+    assert_eq!(tool.run(remove("a", false)), Err(JobError::InUse));
+    tool.run(remove("a", true)).unwrap();
     assert_eq!(tool.catalog(0), "b b@s100");
 }
 

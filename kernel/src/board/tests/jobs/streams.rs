@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{
     ExportMode, ImportTarget, JobError, JobStatus, JobTask, Origin, ReplicaRank, ResumePoint,
 };
-use cluster_proto::service::volume_stream::Record;
-use cluster_proto::service::volumes::VolumeTask;
+use cluster_proto::service::volume_stream::{CHUNK, Record};
 
-use super::tool::{END, START, Tool, VOLUME, data, key, name, names, new_snapshot, volume};
+use super::tool::{
+    END, START, Tool, VOLUME, create, data, key, name, names, new_snapshot, remove, volume,
+};
 use crate::board::tests::local_volumes::unrepaired;
 use crate::testing::advance_us;
+use crate::volumes::free_bytes;
 
 const POINT: ResumePoint = ResumePoint {
     offset: 2 * CHUNK as u64,
@@ -54,14 +55,7 @@ fn records_that_do_not_fit_end_an_import() {
                 .is_err(),
             "{wrong:?}"
         );
-        assert!(
-            tool.volumes()
-                .list(0)
-                .unwrap()
-                .volumes
-                .iter()
-                .all(|it| it.name != "a")
-        );
+        assert!(tool.entries().iter().all(|it| it.name != "a"));
     }
     let mut tool = Tool::on_pool();
     for first in [RESUME, data(0), END] {
@@ -89,7 +83,6 @@ fn an_import_continues_after_a_power_cut() {
     let mut tool = interrupted();
     tool.cut_power();
     assert!(matches!(&tool.entries()[..], [it] if !it.is_ready && !it.is_taken));
-    assert_eq!(tool.volumes().list(0).unwrap().count, 0);
     let job = tool.open_import("a", VOLUME);
     assert_eq!(tool.status(&job), JobStatus::Receiving { resume: POINT });
     tool.send(&job, &[RESUME, data(6), END], 2);
@@ -161,11 +154,14 @@ fn damage_ends_an_export_unless_it_salvages() {
 #[test]
 fn a_removed_volumes_space_is_free_when_its_job_ends() {
     let mut tool = Tool::on_pool();
-    let free_mib = |tool: &Tool| tool.volumes().list(0).unwrap().free_mib;
+    let free_mib = |tool: &Tool| {
+        let queue = tool.lab.boards[0].parts.pool.lock().unwrap();
+        (free_bytes(queue.pool()) >> 20) as u32
+    };
     let before = free_mib(&tool);
-    tool.order(VolumeTask::Make, &["a"], before - 2);
+    tool.run(create("a", before - 2)).unwrap();
     assert!(free_mib(&tool) <= 2);
-    tool.order(VolumeTask::Remove, &["a"], 0);
+    tool.run(remove("a", false)).unwrap();
     assert_eq!(free_mib(&tool), before);
 }
 
@@ -176,7 +172,7 @@ fn a_snapshot_does_not_wait_behind_exports() {
     tool.import("a", VOLUME, &records, 1).unwrap();
     let exports = [(); 4].map(|()| tool.open_export(volume("a"), None, ExportMode::Verified));
     tool.snapshot(&["a"], 1).unwrap();
-    assert_eq!(tool.status(&exports[2]), JobStatus::Running { done: 0 });
+    assert_eq!(tool.status(&exports[2]), JobStatus::Running {});
     assert_eq!(tool.status(&exports[3]), JobError::Busy.into());
     advance_us(30_000_000);
     tool.lab.run_ms(10);

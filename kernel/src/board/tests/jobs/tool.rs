@@ -9,13 +9,12 @@ use cluster_proto::manifest::Guest;
 use cluster_proto::node::FrameKey;
 use cluster_proto::replication::block_version::BlockVersion;
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::datasets::DatasetEntry;
 use cluster_proto::service::jobs::{
     ChunkWindow, ExportMode, ImportTarget, JobError, JobRequest, JobStatus, JobTask, NewSnapshot,
     Origin, ResumePoint, VolumeNames,
 };
-use cluster_proto::service::volume_stream::{Decoder, Encoder, Record, is_zero, stream_of};
+use cluster_proto::service::volume_stream::{CHUNK, Decoder, Encoder, Record, is_zero, stream_of};
 use cluster_proto::state::types::Name;
 use cluster_proto::wire::codec::{Wire as _, Writer};
 
@@ -58,6 +57,23 @@ pub fn new_snapshot(id: u64) -> NewSnapshot {
     }
 }
 
+/// The task that creates an empty volume, and reserves its space.
+pub fn create(volume: &str, mib: u32) -> JobTask {
+    JobTask::Create {
+        name: name(volume),
+        mib,
+        is_thin: false,
+        origin: None,
+    }
+}
+
+pub fn remove(volume: &str, with_snapshots: bool) -> JobTask {
+    JobTask::Remove {
+        name: name(volume),
+        with_snapshots,
+    }
+}
+
 pub fn data(chunk: u32) -> Record {
     Record::Data { chunk }
 }
@@ -72,6 +88,8 @@ fn stream_key(job: &JobRequest) -> StreamKey {
 
 pub struct Tool {
     pub lab: Cluster,
+    /// The port from which the board sees requests come. Streams come from [`BULK_PORT`].
+    pub request_port: u16,
     last_id: u64,
 }
 
@@ -79,6 +97,7 @@ impl Tool {
     pub fn start(guests: &[Guest], disk: fn() -> Option<FakeDisk>) -> Self {
         Self {
             lab: Cluster::start_with(3, guests, disk),
+            request_port: BULK_PORT,
             last_id: 0,
         }
     }
@@ -100,7 +119,7 @@ impl Tool {
     pub fn status(&self, job: &JobRequest) -> JobStatus {
         let address = Endpoint {
             address: TOOL.address,
-            port: BULK_PORT,
+            port: self.request_port,
             station: TOOL.mac,
         };
         self.volumes()

@@ -1,9 +1,11 @@
 //! Disks that fail and answer again.
 
+use cluster_proto::agent::peers::Endpoint;
+use cluster_proto::bulk::frame::Addressee;
 use cluster_proto::limits::DISK_STALL;
 use cluster_proto::service::alerts::Kind as AlertKind;
+use cluster_proto::service::jobs::{JobError, JobRequest, JobTask};
 use cluster_proto::service::sd_card::{CardStep, Trouble};
-use cluster_proto::service::volumes::{VolumeError, VolumeRequest, VolumeTask};
 use cluster_proto::state::types::Wanted;
 use disk_layout::slots::{BootChoice, SLOTS};
 use platform::tree::Loader;
@@ -433,19 +435,27 @@ fn a_hung_disk_fails_a_volume_job_and_an_upgrade() {
     cluster.run_ms(100);
 
     card.state().is_hung = true;
-    let job = VolumeRequest {
+    let job = JobRequest {
         id: 1,
-        task: VolumeTask::Make,
-        name: "new".try_into().unwrap(),
-        mib: 1,
-        others: Default::default(),
+        task: JobTask::Create {
+            name: "new".try_into().unwrap(),
+            mib: 1,
+            is_thin: false,
+            origin: None,
+        },
     };
+    let tool = Endpoint {
+        address: [0; 4],
+        port: 0,
+        station: [0; 6],
+    };
+    let poll_job = || parts.volumes.run_job(&job, (tool, Addressee::Nobody), &[]);
     assert!(upgrade(CardStep::Try).busy);
     for _ in 0..HANG_TIMEOUT_US / 1_000_000 + 2 {
-        parts.volumes.start_job(&job);
+        poll_job();
         cluster.run_ms(1_000);
     }
-    assert_eq!(parts.volumes.start_job(&job).trouble, VolumeError::Disk);
+    assert_eq!(poll_job(), JobError::DiskFailed.into());
     for state in [CardStep::Look, CardStep::Write].map(upgrade) {
         assert_eq!((state.busy, state.trouble), (false, Trouble::Disk));
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use cluster_proto::ids::{BoardId, Incarnation};
 use cluster_proto::service::ServiceMessage;
-use cluster_proto::service::datasets::PoolReport;
+use cluster_proto::service::datasets::DiskReport;
 use cluster_proto::service::diagnostics::{Check, CheckState, Reply, Request};
 use cluster_proto::wire::codec::whole;
 use schemars::JsonSchema;
@@ -175,8 +175,8 @@ fn run_checks(
     let name = client.board_name(board);
     let (incarnation, facts) = diagnostics::facts(client, board)?;
     let report =
-        client.query_reliably(board, &ServiceMessage::AskPool {}, |reply| match reply {
-            ServiceMessage::Pool { report } => whole::<PoolReport>(report).ok(),
+        client.query_reliably(board, &ServiceMessage::AskDisk {}, |reply| match reply {
+            ServiceMessage::Disk { report } => whole::<DiskReport>(report).ok(),
             _ => None,
         })?;
     let disk_io = report.map(|it| DiskIo::new(&it.activity));

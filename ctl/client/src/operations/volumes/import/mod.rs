@@ -11,16 +11,14 @@ use std::time::Duration;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::replication::block_version::BlockVersion;
-use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::jobs::{
     ImportTarget, JobError, JobStatus, JobTask, Origin, ResumePoint,
 };
 use hearth_pack::{DiskImage, Size};
 use storage::VolumeName;
 
-use super::task::{BoardJob, explain_delay, require_release, status_interval, wire_name};
+use super::task::{BoardJob, explain_delay, require_answers, status_interval, wire_name};
 use super::trouble::{stream_blocked, task_error, unresponsive};
-use crate::cluster::wait::POLL_INTERVAL;
 use crate::{Client, ClusterView, Code, Error, Meter, Result};
 pub use patch::{Change, Changes, Patch};
 use reader::ImageReader;
@@ -45,7 +43,7 @@ pub struct Import<'a> {
     pub mode: ImportMode,
 }
 
-/// What the boards do with the image. All but the first need version 8 of the protocol.
+/// What the boards do with the image.
 pub enum ImportMode {
     /// They store all of it.
     Whole,
@@ -58,31 +56,38 @@ pub enum ImportMode {
 /// How one attempt has ended, short of an error.
 enum Attempt {
     Done,
-    /// A board cannot take a stream, for this reason.
-    Unavailable(Error),
+    /// This board answers requests, but not in its stream.
+    Blocked(BoardId),
     /// This board has lost its job.
     Interrupted(BoardId),
 }
 
-impl Import<'_> {
-    /// The only target that can also be sent in fragments.
-    pub const PLAIN: ImportTarget = ImportTarget::Volume { is_thin: false };
+impl<'a> Import<'a> {
+    /// An import that shares nothing with other datasets.
+    pub fn whole(
+        name: &'a VolumeName,
+        mib: u32,
+        target: ImportTarget,
+        image: &'a mut DiskImage,
+    ) -> Self {
+        Self {
+            name,
+            mib,
+            target,
+            image,
+            mode: ImportMode::Whole,
+        }
+    }
 
-    /// Returns the boards that still lack a [plain](Self::PLAIN) volume, because one of them cannot take a stream.
+    /// Sends the image to all `boards`, and waits until they have made it durable.
     pub fn run(
         mut self,
         client: &mut Client,
         view: &ClusterView,
         boards: &[BoardId],
-    ) -> Result<Vec<BoardId>> {
-        let is_plain = self.target == Self::PLAIN && matches!(self.mode, ImportMode::Whole);
+    ) -> Result<()> {
+        require_answers(client, view, boards)?;
         let mut boards = boards.to_vec();
-        if is_plain && !boards.iter().all(|it| view.supports(*it, POOLS_SINCE)) {
-            return Ok(boards);
-        }
-        boards
-            .iter()
-            .try_for_each(|it| require_release(client, view, *it))?;
         let (all, mut attempts) = (boards.len(), 0);
         loop {
             let mut jobs = boards
@@ -92,9 +97,9 @@ impl Import<'_> {
             let attempt = self.attempt(client, &mut jobs);
             boards = jobs.iter().map(|it| it.board).collect();
             attempts += 1;
-            let is_unavailable = matches!(attempt, Ok(Attempt::Unavailable(_)));
+            let is_blocked = matches!(attempt, Ok(Attempt::Blocked(_)));
             let error = match attempt {
-                Ok(Attempt::Done) => return Ok(Vec::new()),
+                Ok(Attempt::Done) => return Ok(()),
                 Ok(Attempt::Interrupted(board)) if attempts < ATTEMPTS => {
                     client.note(format!(
                         "the transfer to {} was interrupted: trying again",
@@ -103,16 +108,16 @@ impl Import<'_> {
                     continue;
                 }
                 Ok(Attempt::Interrupted(board)) => unresponsive(client, board),
-                Ok(Attempt::Unavailable(error)) | Err(error) => error,
+                Ok(Attempt::Blocked(board)) => stream_blocked(client, board),
+                Err(error) => error,
             };
-            if !is_unavailable && matches!(error.code, Code::Unreachable | Code::Transport) {
+            if !is_blocked && matches!(error.code, Code::Unreachable | Code::Transport) {
                 return Err(error.map_message(|why| {
-                    format!("{why}. On a pool, repeating the command continues the transfer")
+                    format!("{why}. Repeating the command continues the transfer")
                 }));
             }
             jobs.iter().for_each(|job| job.cancel(client));
             return match error {
-                _ if is_unavailable && is_plain => Ok(boards),
                 error if boards.len() == all => Err(error),
                 error => Err(error.map_message(|why| {
                     format!("{why}. Another board has finished: see `hearth volume list`")
@@ -134,7 +139,7 @@ impl Import<'_> {
             ImportMode::Over(base) => JobTask::ImportOver {
                 name,
                 mib,
-                is_thin: target != Self::PLAIN,
+                is_thin: target != ImportTarget::Volume { is_thin: false },
                 base: base.clone(),
                 cluster,
             },
@@ -151,10 +156,7 @@ impl Import<'_> {
     /// Runs the jobs, and removes those that succeed.
     fn attempt(&mut self, client: &mut Client, jobs: &mut Vec<BoardJob>) -> Result<Attempt> {
         let renew = |client: &Client, board| self.job(client, board);
-        let points = match open(client, (self.name, self.mib), jobs, &renew)? {
-            Ok(points) => points,
-            Err(why) => return Ok(Attempt::Unavailable(why)),
-        };
+        let points = open(client, jobs, &renew)?;
         let start = self.common_start(client, jobs, points)?;
         if start.offset > 0 {
             client.note(format!(
@@ -205,25 +207,20 @@ impl Import<'_> {
     }
 }
 
-/// Waits until all boards are receiving, and returns their resume points. Extents have to be cleared first.
+/// Waits until all boards are receiving, and returns their resume points.
 fn open(
     client: &mut Client,
-    (name, mib): (&VolumeName, u32),
     jobs: &mut [BoardJob],
     renew: &dyn Fn(&Client, BoardId) -> Result<BoardJob>,
-) -> Result<Result<Vec<ResumePoint>>> {
-    let (meter, started) = (client.meter(format!("clearing {name}")), client.stopwatch());
-    let mut may_be_slow = true;
+) -> Result<Vec<ResumePoint>> {
+    let (started, mut may_be_slow) = (client.stopwatch(), true);
     loop {
-        let (mut points, mut progress) = (Vec::new(), Vec::new());
+        let mut points = Vec::new();
         for job in &mut *jobs {
             match job.poll(client)? {
                 JobStatus::Receiving { resume } => points.push(resume),
-                JobStatus::Running { done } => {
-                    if done == 0 {
-                        explain_delay(client, job.board, &started, &mut may_be_slow);
-                    }
-                    progress.push(u64::from(done));
+                JobStatus::Running { .. } => {
+                    explain_delay(client, job.board, &started, &mut may_be_slow)
                 }
                 JobStatus::Failed {
                     error: JobError::InUse,
@@ -231,9 +228,6 @@ fn open(
                     client.sleep(KEEPALIVE_INTERVAL);
                     *job = renew(client, job.board)?;
                 }
-                JobStatus::Failed {
-                    error: error @ (JobError::NoDisk | JobError::NeedsPool),
-                } => return Ok(Err(task_error(client, job.board, error))),
                 JobStatus::Failed { error } => {
                     return Err(task_error(client, job.board, error));
                 }
@@ -243,11 +237,7 @@ fn open(
             }
         }
         if points.len() == jobs.len() {
-            return Ok(Ok(points));
-        }
-        if let Some(done @ 1..) = progress.into_iter().min() {
-            meter.show(done / 10, (u64::from(mib) << 20) / 1000 * done);
-            client.sleep(POLL_INTERVAL);
+            return Ok(points);
         }
         if client.pause(status_interval(&started)) {
             return Err(cancelled());
@@ -264,7 +254,7 @@ fn send(
 ) -> Result<Attempt> {
     match streams::send(client, jobs, records, meter)? {
         Outcome::Cancelled => Err(cancelled()),
-        Outcome::Blocked(board) => Ok(Attempt::Unavailable(stream_blocked(client, board))),
+        Outcome::Blocked(board) => Ok(Attempt::Blocked(board)),
         Outcome::Broken(board) => finish(client, jobs, Some(board)),
         Outcome::Delivered => finish(client, jobs, None),
     }

@@ -3,13 +3,12 @@
 //! The board keeps an unfinished patch for a day, whatever has interrupted it. One with the same ID continues it.
 
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{JobTask, NewSnapshot, ResumePoint};
-use cluster_proto::service::volume_stream::Record;
+use cluster_proto::service::volume_stream::{CHUNK, Record};
 use storage::VolumeName;
 
 use super::super::task::{BoardJob, wire_name};
-use super::super::trouble::unresponsive;
+use super::super::trouble::{stream_blocked, unresponsive};
 use super::streams::Records;
 use super::{ATTEMPTS, Attempt, open, send};
 use crate::{Client, Result};
@@ -61,7 +60,7 @@ impl Patch<'_> {
         for _ in 0..ATTEMPTS {
             let mut jobs = vec![self.job(client, board)?];
             let renew = |client: &Client, board| self.job(client, board);
-            let offset = open(client, (self.name, self.mib), &mut jobs, &renew)??[0].offset;
+            let offset = open(client, &mut jobs, &renew)?[0].offset;
             if offset > 0 {
                 client.note(format!(
                     "continuing the interrupted transfer of {}",
@@ -80,7 +79,7 @@ impl Patch<'_> {
             let meter = client.meter(self.volume.to_string());
             match send(client, &mut jobs, &mut records, &meter)? {
                 Attempt::Done => return Ok(()),
-                Attempt::Unavailable(error) => return Err(error),
+                Attempt::Blocked(board) => return Err(stream_blocked(client, board)),
                 Attempt::Interrupted(_) => {}
             }
         }

@@ -1,8 +1,7 @@
 //! Reads an image as the records of an import, and keeps a digest of all that it has passed.
 
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::ResumePoint;
-use cluster_proto::service::volume_stream::{self, Record, is_zero};
+use cluster_proto::service::volume_stream::{self, CHUNK, Record, is_zero};
 use cluster_proto::state::types::Digest;
 use hearth_pack::DiskImage;
 use sha2::{Digest as _, Sha256};

@@ -2,8 +2,7 @@
 
 use cluster_proto::bulk::ReceiverStatus;
 use cluster_proto::ids::{BoardId, Span};
-use cluster_proto::service::contents::CHUNK;
-use cluster_proto::service::volume_stream::{Encoder, POSITION_INTERVAL, Record, stream_of};
+use cluster_proto::service::volume_stream::{CHUNK, Encoder, POSITION_INTERVAL, Record, stream_of};
 
 use crate::base::progress::Meter;
 use crate::cluster::bulk::{MAX_WAIT, Outgoing};

@@ -41,7 +41,7 @@ impl Survey<'_> {
                 && state.replicated(guest).any(|it| !self.is_released(it))
                 && !(current - silent).is_empty()
         });
-        if !is_replicated || !has_current_copy || !state.is_version_9() {
+        if !is_replicated || !has_current_copy {
             // A running guest's change waits for its next start, and a later run can create the volume before that.
             let can_wait = is_replicated && self.view.is_owned(guest);
             let silent = silent & state.board_set();
@@ -112,7 +112,7 @@ pub fn record_provided(
     let Some((set, _)) = state.replicas(guest).zip(state.replicas(successor)) else {
         return Ok(());
     };
-    if !state.is_version_9() || names == names_of(state, guest) {
+    if names == names_of(state, guest) {
         return Ok(());
     }
     let disks = disks(client, &view, &Vec::from_iter(set.boards.iter()))?;

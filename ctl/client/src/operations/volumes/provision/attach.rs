@@ -11,7 +11,7 @@ use super::survey::{Survey, real_guest};
 use super::types::{Compared, Configured, volume_of};
 use crate::operations::replicas::{board_names, is_read_only};
 use crate::operations::volumes::disks::VolumeCopy;
-use crate::operations::volumes::read::to_temporary;
+use crate::operations::volumes::temporary::to_temporary;
 use crate::plan::executor::refusal;
 use crate::{Code, Result};
 
@@ -188,7 +188,7 @@ impl<'a> Survey<'a> {
                 continue;
             };
             // The guest's copies have moved since, and it has never written to a volume that it has yet to get.
-            if pending.has(*board) && (keeps_pending_copy || found.used_bytes == Some(0)) {
+            if pending.has(*board) && (keeps_pending_copy || found.used_bytes == 0) {
                 continue;
             }
             let users = self.other_users(volume, BoardSet::of(*board));

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::service::jobs::JobTask;
 use cluster_proto::state::types::Operation;
 use hearth_pack::container::is_clone_of;
 use hearth_pack::{ImageSource, Size, boot};
@@ -16,9 +17,9 @@ use crate::operations::volumes::create::{
 };
 use crate::operations::volumes::disks::{VolumeCopy, VolumeInfo, disk, mib};
 use crate::operations::volumes::grow::grow_online;
-use crate::operations::volumes::job::{Job, Task, run_when_released};
-use crate::operations::volumes::read::{fill_temporary, to_temporary};
+use crate::operations::volumes::task::{removal, run_task, run_when_released, wire_name};
 use crate::operations::volumes::template_copy;
+use crate::operations::volumes::temporary::{fill_temporary, to_temporary};
 use crate::{Client, ClusterView, Code, Result, Wait};
 
 /// Where a new volume's data come from.
@@ -115,7 +116,7 @@ pub fn replace_overwritten(client: &mut Client, volumes: &[Overwritten]) -> Resu
         if !found.is_some_and(|it| it.volume(name).is_some_and(has_unused_data)) {
             continue;
         }
-        Job::new(name, 0, Task::Remove).run(client, &view, &[*board])?;
+        run_task(client, &view, &[*board], removal(name))?;
         let spec = VolumeSpec {
             name: name.clone(),
             bytes: *bytes,
@@ -128,7 +129,7 @@ pub fn replace_overwritten(client: &mut Client, volumes: &[Overwritten]) -> Resu
 }
 
 pub(super) fn has_unused_data(volume: &VolumeInfo) -> bool {
-    !volume.used && volume.used_bytes.is_some_and(|it| it > 0)
+    !volume.used && volume.used_bytes > 0
 }
 
 /// The boards for replicas that their guest has not used yet.
@@ -282,10 +283,12 @@ pub fn grow_to_size(client: &mut Client, growth: &Growth) -> Result<()> {
         let volume = volume_of(&view.state, guest, &growth.name);
         unused = unused - volume.map_or(unused, |it| view.state.boards_of(it));
     }
+    let task = JobTask::Grow {
+        name: wire_name(&growth.name),
+        mib,
+    };
     for board in unused.iter() {
-        run_when_released(client, &view, board, || {
-            Job::new(&growth.name, mib, Task::Grow)
-        })?;
+        run_when_released(client, &view, board, &task)?;
     }
     Ok(())
 }

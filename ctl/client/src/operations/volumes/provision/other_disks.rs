@@ -1,7 +1,6 @@
 //! Keeps a guest from getting empty volumes on a new SD card, while its data is on the board's USB disk.
 
 use cluster_proto::ids::BoardSet;
-use cluster_proto::wire::frame::VERSION_8;
 
 use super::missing::{Missing, Origin};
 use crate::operations::boards::media::{DiskUse, attached_disks};
@@ -18,7 +17,7 @@ pub fn refuse_unused_pools(client: &mut Client, view: &ClusterView, new: &[Missi
     };
     let awaited = Vec::from_iter(new.iter().filter(is_awaited));
     let boards = awaited.iter().fold(BoardSet(0), |all, it| all | it.boards);
-    for board in boards.iter().filter(|it| view.supports(*it, VERSION_8)) {
+    for board in boards.iter().filter(|it| view.answers(*it)) {
         let list = match attached_disks(client, &view.board_name(board)) {
             Err(error) if error.code == Code::Unsupported => continue,
             list => list?,

@@ -3,7 +3,6 @@
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::VolumeKind;
-use cluster_proto::wire::frame::VERSION_8;
 use storage::VolumeName;
 
 use super::missing::{Origin, Placement};
@@ -13,7 +12,7 @@ use crate::Result;
 use crate::operations::guests::past_runs::may_have_run;
 use crate::operations::replicas::board_names;
 use crate::operations::volumes::board_choice::{Candidate, rank};
-use crate::operations::volumes::disks::{Disk, hosts};
+use crate::operations::volumes::disks::hosts;
 use crate::operations::volumes::template_copy;
 
 impl<'a> Survey<'a> {
@@ -110,14 +109,13 @@ impl<'a> Survey<'a> {
                     .count()
                     == 1
         };
-        // Raised limits mean that no board has extents or an earlier release.
-        let are_known = state.disks.has_raised_limits && self.silent(set.boards).is_empty();
+        let are_known = self.silent(set.boards).is_empty();
         (are_known && is_unchanged && all.iter().all(is_unique)).then_some(set.boards)
     }
 
     /// The boards that do not answer, and may have got a copy before the cluster was founded again.
     pub(super) fn absent_candidates(&self, volume: &Configured) -> BoardSet {
-        let is_placed = self.disk(volume.home).is_some_and(|it| it.has_pool());
+        let is_placed = self.disk(volume.home).is_some();
         let allowed = hosts(self.view)
             .into_iter()
             .filter(|it| volume.allowed.is_empty() || volume.allowed.has(*it));
@@ -164,16 +162,8 @@ impl<'a> Survey<'a> {
         let is_local = volume.kind == VolumeKind::Local;
         let can_move = volume.id.is_none()
             && !volume.is_home_named
-            && self.siblings(volume).all(|it| it.kind == volume.kind)
-            // The cluster has to remember where local volumes are.
-            && (!is_local || self.view.can_use(VERSION_8));
-        let home = self.disk(volume.home);
-        // Copies on extents go to the default boards, unless one of those is off.
-        let must_avoid_board = !self.silent(volume.boards).is_empty()
-            && !self.view.state.disks.has_raised_limits
-            && self.view.can_use(VERSION_8);
-        let suits = |disk: &Disk| disk.has_pool() || must_avoid_board;
-        if home.map_or(!can_move, |it| !suits(it)) || is_local && !can_move {
+            && self.siblings(volume).all(|it| it.kind == volume.kind);
+        if !can_move && (is_local || self.disk(volume.home).is_none()) {
             return None;
         }
         let kept = BoardSet::from_iter((!can_move).then_some(volume.home));
@@ -196,7 +186,7 @@ impl<'a> Survey<'a> {
             if silent == volume.boards && awaits_join || !silent.is_empty() && !can_create {
                 return None;
             }
-            self.fill(volume, kept, suits)
+            self.fill(volume, kept)
         } else if !is_local && !is_anothers && holders.iter().all(|it| may_have_copy(volume, it)) {
             // Volumes that exist stay where they are, also those of an interrupted run.
             holders
@@ -227,7 +217,7 @@ impl<'a> Survey<'a> {
             .pending_boards(volume)
             .filter(|it| it.len() == volume.copies);
         let all = all.unwrap_or_else(|| {
-            let mut boards = self.fill(volume, BoardSet::of(home), |_| true);
+            let mut boards = self.fill(volume, BoardSet::of(home));
             // If too few boards answer, the survey names the others.
             for board in volume.boards.iter() {
                 boards.set(board, boards.has(board) || boards.len() < volume.copies);
@@ -244,15 +234,15 @@ impl<'a> Survey<'a> {
     }
 
     /// Adds the best boards with a suitable disk to `kept`, up to the volume's number of copies.
-    fn fill(&self, volume: &Configured, kept: BoardSet, suits: impl Fn(&Disk) -> bool) -> BoardSet {
+    fn fill(&self, volume: &Configured, kept: BoardSet) -> BoardSet {
         let bytes = |it: &Configured| {
             self.size_on(volume.home, &it.name)
                 .unwrap_or(it.source.bytes)
         };
         let needed_bytes = self.siblings(volume).map(bytes).sum();
-        let mut disks = Vec::from_iter(self.disks.iter().filter(|(board, disk)| {
+        let mut disks = Vec::from_iter(self.disks.iter().filter(|(board, _)| {
             let has_slot = volume.kind == VolumeKind::Local || self.has_slot(*board, volume.id);
-            !kept.has(*board) && may_have_copy(volume, *board) && has_slot && suits(disk)
+            !kept.has(*board) && may_have_copy(volume, *board) && has_slot
         }));
         // Among equals, the boards that a new cluster would choose come first.
         disks.sort_by_key(|it| !volume.boards.has(it.0));

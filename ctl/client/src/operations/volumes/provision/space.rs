@@ -8,7 +8,6 @@ use super::missing::{Growth, Missing, Origin};
 use super::survey::Survey;
 use super::types::Configured;
 use crate::operations::volumes::disks::Disk;
-use crate::operations::volumes::grow::can_grow_online;
 use crate::operations::volumes::template_copy;
 use crate::plan::executor::refusal;
 use crate::{Code, Result};
@@ -25,9 +24,6 @@ impl Survey<'_> {
         let name = &volume.name;
         let existing = holder.and_then(|it| self.disk(it)?.volume(name));
         let disks = || boards.iter().filter_map(|it| self.disk(it));
-        if volume.is_container {
-            disks().try_for_each(|it| it.require_pool("containers"))?;
-        }
         let bytes = match &origin {
             Origin::Template(template) => template_copy::check_before_pull(
                 &self.disks,
@@ -50,9 +46,7 @@ impl Survey<'_> {
             }
             _ => existing.map_or(volume.source.bytes, |it| it.bytes),
         };
-        let is_thin = existing.map_or(volume.source.thin, |it| {
-            it.thin && disks().all(Disk::has_pool)
-        });
+        let is_thin = existing.map_or(volume.source.thin, |it| it.thin);
         disks().try_for_each(|disk| disk.check_new_volume(name, bytes, is_thin))?;
         let fullest = disks()
             .min_by_key(|it| it.free_bytes)
@@ -71,10 +65,9 @@ impl Survey<'_> {
         })
     }
 
-    /// Checks that each pool has space for all new and growing volumes together. With extents only the largest gap is
-    /// known, so several volumes may fit where their sum does not.
+    /// Checks that each pool has space for all new and growing volumes together.
     pub fn check_total_space(&self) -> Result<()> {
-        for (board, disk) in self.disks.iter().filter(|it| it.1.has_pool()) {
+        for (board, disk) in &self.disks {
             let new = self
                 .found
                 .new
@@ -126,7 +119,7 @@ impl Survey<'_> {
                 guest: user.map(|it| it.guest),
                 is_online: user
                     .and_then(|it| self.view.owner(it.guest))
-                    .is_some_and(|owner| can_grow_online(&self.disks, owner, boards.iter())),
+                    .is_some_and(|owner| self.disk(owner).is_some()),
                 boards: self.holders(current, name) | new,
                 from: least,
                 to,

@@ -2,7 +2,6 @@
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::state::types::{Manager, Volume, VolumeKind};
-use cluster_proto::wire::frame::VERSION_9;
 use hearth_pack::{FullClusterState, ImageSource, Size, VolumeOrigin};
 use storage::VolumeName;
 
@@ -130,7 +129,7 @@ impl Survey<'_> {
                 }
                 let is_empty = |board: &BoardId| {
                     self.copy_on(*board, name)
-                        .is_some_and(|it| it.used_bytes == Some(0) && it.snapshots.is_empty())
+                        .is_some_and(|it| it.used_bytes == 0 && it.snapshots.is_empty())
                 };
                 let further = all - boards - BoardSet::from_iter(pending.iter().filter(is_empty));
                 self.refuse_shared(volume, further)?;
@@ -274,9 +273,8 @@ impl Survey<'_> {
         };
         let holder = holders.iter().find(has_data);
         // Until its next start the guest may write to the volume that it has, so a copy made now would be outdated.
-        // Between pools, a resync could not prove that such a copy is an ancestor, and would keep it as a snapshot.
-        let has_pool = |board| self.disk(board).is_some_and(Disk::has_pool);
-        let has_keeper = self.view.can_use(VERSION_9) && boards.iter().all(has_pool);
+        // A resync could not prove that such a copy is an ancestor, and would keep it as a snapshot.
+        let has_keeper = boards.iter().all(|it| self.disk(it).is_some());
         let gains_copies = present.is_some_and(|it| {
             it.kind == VolumeKind::Local
                 && holders.has(it.board)
@@ -284,8 +282,8 @@ impl Survey<'_> {
         });
         let origin = match holder {
             // The boards create and resync the missing copies.
-            Some(_) if is_in_use && state.is_version_9() => return Ok(()),
-            Some(_) if is_in_use || gains_copies => Some(Origin::Owner),
+            Some(_) if is_in_use => return Ok(()),
+            Some(_) if gains_copies => Some(Origin::Owner),
             Some(board) => Some(Origin::Other(board)),
             None => volume.origin().filter(|_| !is_lost),
         };

@@ -9,7 +9,7 @@ use super::transfer::first_staging_name;
 use crate::operations::volumes::VolumeInfo;
 use crate::operations::volumes::cleanup::remove_when_released;
 use crate::operations::volumes::disks::{VolumeCopy, expected_boards};
-use crate::operations::volumes::read::to_temporary;
+use crate::operations::volumes::temporary::to_temporary;
 use crate::workflows::backup::stored::Stored;
 use crate::{Client, Loss, Result};
 

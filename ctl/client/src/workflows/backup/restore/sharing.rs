@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use cluster_proto::ids::{BoardId, BoardSet};
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::Origin;
+use cluster_proto::service::volume_stream::CHUNK;
 use cluster_proto::service::volume_stream::is_zero;
 
 use super::blueprint::PlannedVolume;

@@ -7,7 +7,7 @@ use hearth_pack::Size;
 use super::placement::Capacity;
 use crate::cluster::words::listed;
 use crate::operations::volumes::disks::{mib, name_list};
-use crate::operations::volumes::job::{Job, Task};
+use crate::operations::volumes::import::Import;
 use crate::workflows::backup::contents::StoredVolume;
 use crate::workflows::backup::stored::Stored;
 use crate::{Client, Code, Result};
@@ -96,13 +96,14 @@ pub fn restore(client: &mut Client, stored: &Stored, template: &StoredVolume) ->
     } = place(stored, template, capacity)?;
     if !boards.is_empty() {
         let name = template.label();
-        let (image, time) = (stored.disk_image(template)?, stored.backup.time);
-        let task = Task::Import {
-            image,
-            target: ImportTarget::Template { time },
-        };
-        let job = Job::new(&name, mib(template.bytes)?, task);
-        job.run(client, &capacity.view, &boards)?;
+        let (mut image, time) = (stored.disk_image(template)?, stored.backup.time);
+        let import = Import::whole(
+            &name,
+            mib(template.bytes)?,
+            ImportTarget::Template { time },
+            &mut image,
+        );
+        import.run(client, &capacity.view, &boards)?;
     }
     shortage.map_or(Ok(!boards.is_empty()), |why| Err(Code::NoSpace.error(why)))
 }

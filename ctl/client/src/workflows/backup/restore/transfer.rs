@@ -10,7 +10,7 @@ use crate::operations::volumes::Disk;
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{disks, mib};
 use crate::operations::volumes::import::{Import, ImportMode};
-use crate::operations::volumes::job::{Job, Task, run_when_released};
+use crate::operations::volumes::task::{exchange, run_when_released};
 use crate::workflows::backup::stored::Stored;
 use crate::{Client, ClusterView, Code, Result};
 
@@ -61,13 +61,8 @@ impl Displaced {
         name: &VolumeName,
         board: BoardId,
     ) -> Result<()> {
-        let task = || Task::Exchange {
-            replacement: self.staged_as.clone(),
-            keep_as: self.kept_as.clone(),
-        };
-        client.uncancellable(|client| {
-            run_when_released(client, view, board, || Job::new(name, 0, task()))
-        })
+        let task = exchange(name, &self.staged_as, &self.kept_as);
+        client.uncancellable(|client| run_when_released(client, view, board, &task))
     }
 }
 
@@ -97,18 +92,14 @@ impl Imported {
             (Some(difference), _) => boards
                 .iter()
                 .try_for_each(|it| difference.send(client, *it, name, None)),
-            (None, None) => {
-                Job::new(name, mib, Task::from_image(image()?, is_thin)).run(client, &view, boards)
-            }
-            (None, Some(base)) => Import {
+            (None, base) => Import {
                 name,
                 mib,
                 target: ImportTarget::Volume { is_thin },
                 image: &mut image()?,
-                mode: ImportMode::Over(base.clone()),
+                mode: base.clone().map_or(ImportMode::Whole, ImportMode::Over),
             }
-            .run(client, &view, boards)
-            .map(drop),
+            .run(client, &view, boards),
         };
         if !matches!(&result, Err(error) if error.code == Code::AlreadyExists) {
             self.0.extend(boards.iter().map(|it| (name.clone(), *it)));

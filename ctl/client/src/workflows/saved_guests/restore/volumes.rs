@@ -6,6 +6,7 @@ use std::path::Path;
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::placement::Verdict;
+use cluster_proto::service::jobs::ImportTarget;
 use cluster_proto::state::types::Operation;
 use hearth_pack::{DiskImage, Size};
 use storage::VolumeName;
@@ -17,8 +18,9 @@ use crate::operations::replicas::{names_of, verdict_text};
 use crate::operations::snapshots::copies::own_volumes;
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{CopyState, copy_state, disk, mib, no_disk};
+use crate::operations::volumes::import::Import;
 use crate::operations::volumes::import::summarize;
-use crate::operations::volumes::job::{Job, Task, run_when_released};
+use crate::operations::volumes::task::{exchange, run_when_released};
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::workflows::saved_guests::file::Contents;
 use crate::workflows::saved_guests::file::volumes::StoredVolume;
@@ -201,10 +203,12 @@ impl VolumeRestore {
         let filled = self.volumes.iter().try_for_each(|volume| {
             let current = volume.current.as_ref();
             let name = current.map_or(&volume.name, |it| &it.staged_as);
-            let image = DiskImage::within(path, volume.stored.from, volume.stored.bytes)?;
+            let mut image = DiskImage::within(path, volume.stored.from, volume.stored.bytes)?;
             created.push(name.clone());
-            let task = Task::from_image(image, volume.is_thin);
-            Job::new(name, mib(volume.bytes)?, task).run(client, view, &[board])
+            let target = ImportTarget::Volume {
+                is_thin: volume.is_thin,
+            };
+            Import::whole(name, mib(volume.bytes)?, target, &mut image).run(client, view, &[board])
         });
         let choose_copy = |()| match view.state.replicas(guest) {
             Some(_) => submit(client, Operation::Force { guest, board }).map(drop),
@@ -221,9 +225,9 @@ impl VolumeRestore {
         let warning = "Only some of its volumes may be rolled back now: do not start the guest \
             before it is restored";
         for (name, current) in self.replaced() {
-            let job = || exchange(name, &current.staged_as, &current.kept_as);
+            let task = exchange(name, &current.staged_as, &current.kept_as);
             client
-                .uncancellable(|client| run_when_released(client, view, self.board, job))
+                .uncancellable(|client| run_when_released(client, view, self.board, &task))
                 .map_err(|error| error.map_message(|why| format!("{why}. {warning}")))?;
         }
         Ok(())
@@ -240,20 +244,12 @@ impl VolumeRestore {
         }
         for (name, current) in self.replaced() {
             let staged_as = &current.staged_as;
-            let job = || exchange(name, &current.kept_as, staged_as);
-            client.uncancellable(|client| run_when_released(client, view, self.board, job))?;
+            let task = exchange(name, &current.kept_as, staged_as);
+            client.uncancellable(|client| run_when_released(client, view, self.board, &task))?;
             clean_up(client, view, std::slice::from_ref(staged_as), self.board);
         }
         Ok(())
     }
-}
-
-fn exchange<'a>(name: &'a VolumeName, replacement: &VolumeName, keep_as: &VolumeName) -> Job<'a> {
-    let task = Task::Exchange {
-        replacement: replacement.clone(),
-        keep_as: keep_as.clone(),
-    };
-    Job::new(name, 0, task)
 }
 
 /// Checks that `board` has the current data of a guest's replicated volumes, if they hold any. Only that board's copy

@@ -4,30 +4,27 @@ use std::time::Duration;
 
 use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::BoardId;
-use cluster_proto::service::volumes::{MAX_REQUEST, VolumeError};
+use cluster_proto::service::jobs::{ExportMode, JobStatus, JobTask};
 use hearth_common::private::PartialFile;
 use storage::VolumeName;
 
 use crate::base::clock::Stopwatch;
 use crate::operations::replicas::names_of;
 use crate::operations::volumes::cleanup::clean_up;
-use crate::operations::volumes::disks::{VolumeCopy, disk, mib, no_disk};
-use crate::operations::volumes::fill::abort;
-use crate::operations::volumes::job::{Job, Task, job_message, poll_job};
-use crate::operations::volumes::read::{Destination, read_volume};
-use crate::operations::volumes::trouble::job_error;
+use crate::operations::volumes::disks::{VolumeCopy, disk, no_disk};
+use crate::operations::volumes::download::{Dataset, Destination, Download};
+use crate::operations::volumes::task::{BoardJob, await_jobs, wire_name};
+use crate::operations::volumes::trouble::task_error;
 use crate::workflows::saved_guests::file::volumes::{first_byte, seal};
-use crate::{Client, ClusterView, Code, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Result, Wait};
 
 /// How often the board is reminded that the snapshot is still wanted.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// One volume into which a board copies all of a guest's volumes, as they are when the save pauses the guest.
 pub struct SaveSnapshot {
-    board: BoardId,
+    job: BoardJob,
     name: VolumeName,
-    /// The ID of the save, which is also that of the volume job.
-    id: u64,
     /// The guest's volumes and their sizes in bytes.
     volumes: Vec<(VolumeName, u64)>,
     last_sent: Stopwatch,
@@ -47,20 +44,35 @@ impl SaveSnapshot {
         };
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
         let sized = |name: &VolumeName| (name.clone(), disk.volume(name).map_or(0, |it| it.bytes));
-        let snapshot = Self {
-            board,
-            name: disk.unused_name(first, "saving", &[]),
-            id: stream.id.0,
-            volumes: names.iter().map(sized).collect(),
-            last_sent: client.stopwatch(),
-        };
-        if !disk.has_pool() {
-            disk.check_space(snapshot.bytes(), "while the guest's volumes are saved")?;
+        let name = disk.unused_name(first, "saving", &[]);
+        let snapshot = Self::new(
+            client,
+            (board, stream.id.0),
+            name,
+            names.iter().map(sized).collect(),
+        );
+        match snapshot.job.poll(client)? {
+            JobStatus::Failed { error } => Err(task_error(client, board, error)),
+            _ => Ok(Some(snapshot)),
         }
-        let state = poll_job(client, board, &snapshot.job(0).request()?)?;
-        match state.ok_or_else(|| no_disk(view, board))?.trouble {
-            VolumeError::None => Ok(Some(snapshot)),
-            why => Err(job_error(client, board, why)),
+    }
+
+    /// The job has the ID of the `save`, by which the board relates the two.
+    fn new(
+        client: &Client,
+        (board, save): (BoardId, u64),
+        name: VolumeName,
+        volumes: Vec<(VolumeName, u64)>,
+    ) -> Self {
+        let task = JobTask::SnapshotOnSave {
+            name: wire_name(&name),
+            volumes: volumes.iter().map(|it| wire_name(&it.0)).collect(),
+        };
+        Self {
+            job: BoardJob::with_id(board, save, task),
+            name,
+            volumes,
+            last_sent: client.stopwatch(),
         }
     }
 
@@ -72,18 +84,11 @@ impl SaveSnapshot {
         self.volumes.iter().map(|it| it.0.to_string()).collect()
     }
 
-    fn job(&self, mib: u32) -> Job<'_> {
-        let volumes = self.volumes.iter().map(|it| it.0.clone()).collect();
-        let id = self.id;
-        Job::new(&self.name, mib, Task::SnapshotOnSave { id, volumes })
-    }
-
     /// Repeats the request when that is due, so that the board does not abort the job.
     pub fn keep_alive(&mut self, client: &mut Client) -> Result<()> {
         if self.last_sent.elapsed() > KEEPALIVE_INTERVAL {
             self.last_sent = client.stopwatch();
-            let request = self.job(0).request()?;
-            client.send(self.board, &job_message(&request, &mut [0; MAX_REQUEST]))?;
+            self.job.keep_alive(client)?;
         }
         Ok(())
     }
@@ -96,8 +101,8 @@ impl SaveSnapshot {
         file: &mut PartialFile,
         record_bytes: u64,
     ) -> Result<()> {
-        let (board, bytes) = (self.board, self.bytes());
-        self.job(mib(bytes)?).run(client, view, &[board])?;
+        let (board, bytes) = (self.job.board, self.bytes());
+        await_jobs(client, vec![&self.job], Wait::Unlimited)?;
         // The file would cut such a volume short, and give its end to the next.
         let disk = disk(client, view, board)?.ok_or_else(|| no_disk(view, board))?;
         if disk.volume(&self.name).is_some_and(|it| it.bytes != bytes) {
@@ -110,23 +115,28 @@ impl SaveSnapshot {
             path,
             offset: first_byte(record_bytes),
         };
-        let copy = VolumeCopy { board, bytes };
-        read_volume(client, &self.name, copy, Task::Read, to)?;
+        let download = Download {
+            name: &self.name,
+            copy: VolumeCopy { board, bytes },
+            dataset: Dataset::Volume,
+            base: None,
+            mode: ExportMode::Verified,
+        };
+        download.run(client, Some(&to))?;
         let volumes = Vec::from_iter(self.volumes.iter().map(|it| (it.0.as_str(), it.1)));
         seal(file, record_bytes, &volumes).map_err(|error| Error::file("write", path, error))
     }
 
     /// Aborts or removes the snapshot.
     pub fn remove(self, client: &mut Client, view: &ClusterView) {
-        // A board that misses the abort times the job out.
-        let _ = abort(client, self.id, &[self.board]);
-        clean_up(client, view, &[self.name], self.board);
+        self.job.cancel(client);
+        clean_up(client, view, &[self.name], self.job.board);
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use test_kit::{Disk, Pool};
+    use test_kit::Disk;
 
     use super::*;
     use crate::fake::Fake;
@@ -135,17 +145,12 @@ mod tests {
     fn a_volume_that_has_grown_since_the_request_fails_the_save() {
         for (mib, expected) in [(1, None), (2, Some(Code::StalePlan))] {
             let (fake, mut disk) = (Fake::example(), Disk::default());
-            disk.pool = Some(Pool::default());
             disk.put("data", vec![0; mib << 20]);
             fake.cluster.lock().boards[0].disk = Some(disk);
             let client = &mut fake.connect();
-            let snapshot = SaveSnapshot {
-                board: BoardId(0),
-                name: VolumeName::new("saving").unwrap(),
-                id: 1,
-                volumes: vec![(VolumeName::new("data").unwrap(), 1 << 20)],
-                last_sent: client.stopwatch(),
-            };
+            let [name, volume] = ["saving", "data"].map(|it| VolumeName::new(it).unwrap());
+            let snapshot =
+                SaveSnapshot::new(client, (BoardId(0), 1), name, vec![(volume, 1 << 20)]);
             let (view, path) = (client.view().unwrap(), fake.folder.path().join("saved"));
             let mut file = PartialFile::create(&path).unwrap();
             let result = snapshot.append_to(client, &view, &mut file, 0);

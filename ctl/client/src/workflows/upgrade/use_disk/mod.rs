@@ -365,9 +365,7 @@ fn abandoned(
 fn used_bytes(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<u64> {
     let report = report_of(client, view, board)?;
     let pool = read_pool(client, view, board, &report)?;
-    Ok(pool
-        .and_then(|it| it.used_bytes)
-        .unwrap_or(report.used_bytes))
+    Ok(pool.map_or(report.used_bytes, |it| it.used_bytes))
 }
 
 /// The losses of guests whose volumes are current only on `board`. The cluster state knows them without the disk.

@@ -37,7 +37,7 @@ fn count_shutdowns(client: &mut Client, guest: &str) -> usize {
 
 #[test]
 fn a_rollback_and_apply_let_a_kernel_guest_shut_down() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     take(client, "db", "old").unwrap();
     let rollback = plan_rollback(client, request!("guest": "db", "snapshot": "old"));
@@ -55,7 +55,7 @@ fn a_rollback_and_apply_let_a_kernel_guest_shut_down() {
 
 #[test]
 fn a_rollback_outwaits_a_guest_that_ignores_its_button_and_the_events_say_so() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     take(client, "db", "old").unwrap();
     rig.fake.cluster.lock().script.power_button = PowerButton::Ignored;
@@ -68,7 +68,7 @@ fn a_rollback_outwaits_a_guest_that_ignores_its_button_and_the_events_say_so() {
 
 #[test]
 fn a_group_lets_a_surplus_member_shut_down() {
-    let rig = Rig::with_pools();
+    let rig = Rig::start();
     let client = &mut rig.connect();
     rig.append("[[group]]\nname = 'web'\nsize = 2\nmemory = 16\nkernel = 'count.elf'\n");
     apply(client, false).unwrap();

@@ -10,9 +10,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
-use cluster_proto::service::contents::CHUNK;
 use cluster_proto::service::jobs::{JobTask, NewSnapshot};
-use cluster_proto::service::volume_stream::is_zero;
+use cluster_proto::service::volume_stream::{CHUNK, is_zero};
 use cluster_proto::state::types::Operation;
 use hearth_pack::DiskImage;
 use storage::VolumeName;
@@ -28,7 +27,7 @@ use crate::operations::snapshots::take::{
 use crate::operations::volumes::cleanup::clean_up;
 use crate::operations::volumes::disks::{disks, mib};
 use crate::operations::volumes::import::{Change, Changes, Patch};
-use crate::operations::volumes::job::new_job_id;
+use crate::operations::volumes::task::new_job_id;
 use crate::operations::volumes::volume_name;
 use crate::plan::loss::{Loss, LossKind, VolumeSize};
 use crate::workflows::saved_guests::file::volumes::StoredVolume;
