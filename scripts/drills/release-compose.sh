@@ -36,6 +36,7 @@ cat >notes/compose.yaml <<'END'
 services:
   keeper:
     image: base:1
+    pull_policy: never
     init: true
     command: sleep 1000d
     environment: { COLOUR: "${COLOUR}", WORD: "${WORD}" }
@@ -47,9 +48,15 @@ END
 copy_archive nginx
 start_released_site
 released guest create apps.toml --timeout 30m
-# No registry is in reach, so the project's image is the lowest layer of that one, which has a shell.
+# No registry is in reach, so the project's image is the lowest layer of nginx, which has a shell.
 manifest=$(tar -xOf nginx.tar index.json | jq --raw-output '.manifests[0].digest')
-blob "$(blob "$manifest" | jq --raw-output '.layers[0].digest')" | released guest exec apps -- docker import - base:1
+blob "$(blob "$manifest" | jq --raw-output '.layers[0].digest')" >layer.tar
+# Docker takes a while to start, and the engine then deletes the images that no container uses.
+for _ in $(seq 300); do
+    ! released guest exec apps -- sh -ec 'docker import - base:1; docker create --pull never base:1 sh' <layer.tar ||
+        break
+    released lab sleep 5s >/dev/null
+done
 released compose apps up notes --timeout 30m
 released compose apps exec notes/keeper -- sh -ec 'echo volume >/data/word; echo mount >/files/written; sync'
 settings_of released apps >apps.json
