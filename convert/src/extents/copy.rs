@@ -90,6 +90,7 @@ impl<'a> CopyPlan<'a> {
         &self,
         source: &mut dyn Device,
         target: &mut dyn Device,
+        uses: VolumeUses,
         random: u64,
         on_progress: &mut dyn FnMut(u64),
     ) -> Result<(), CopyError> {
@@ -106,7 +107,6 @@ impl<'a> CopyPlan<'a> {
         copy_volumes(source, target, &mut volumes, on_progress)?;
         let journal = stage_journal(source, target)?;
         let (mut page, ignore_progress) = (vec![[0; BLOCK_BYTES]], &mut |_| {});
-        let uses = VolumeUses::default();
         let mut sums = SourceChecksums {
             trusted: TrustedChecksums::new(table, replicas, uses, &mut page, ignore_progress),
             table,

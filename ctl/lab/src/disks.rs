@@ -3,6 +3,7 @@
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 
+use cluster_proto::package::Package;
 use hearth_common::report::Failure;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use hearth_pack::{Conversion, Size};
@@ -112,12 +113,20 @@ fn reserved_bytes(cluster: &Path) -> u64 {
 ///
 /// # Errors
 /// Only the operator can convert it, or the copy has failed. The disk is unchanged then.
-pub fn convert_extents(board: &str, path: &Path) -> Result<Option<String>, Failure> {
+pub fn convert_extents(
+    board: &str,
+    path: &Path,
+    package: Option<&Path>,
+) -> Result<Option<String>, Failure> {
     // A disk that another lab uses cannot be opened for writing.
     let disk = Disk::open(path, Access::Write, VolumeRegion::Found).ok();
-    let Some(conversion) = disk.and_then(Conversion::of) else {
+    let Some(mut conversion) = disk.and_then(Conversion::of) else {
         return Ok(None);
     };
+    let package = package
+        .and_then(|it| std::fs::read(it).ok())
+        .unwrap_or_default();
+    conversion.use_package(Package::parse(&package).ok().as_ref());
     let shown = path.display();
     match conversion.obstacle() {
         None => Ok(Some(format!("the disk of {board} has extents, which the board converts to a pool when it boots"))),

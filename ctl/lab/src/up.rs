@@ -287,10 +287,12 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
     // This comes last, so that a lab which is refused has changed no disk's format.
     for board in &boards {
         if let BoardKind::Emulated(Emulated {
-            disk: Some(disk), ..
+            disk: Some(disk),
+            initrd,
+            ..
         }) = &board.what
         {
-            pack::print_notes(convert_extents(&board.name, disk)?);
+            pack::print_notes(convert_extents(&board.name, disk, initrd.as_deref())?);
         }
     }
     let subnet = address.map_or(Subnet::of_board(named.network), |(own, prefix)| Subnet {

@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
+use cluster_proto::package::Package;
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
@@ -54,12 +55,29 @@ impl Disk {
 pub struct Conversion {
     disk: Disk,
     extents: ExtentDisk,
+    /// It decides which checksums the pool inherits.
+    uses: VolumeUses,
 }
 
 impl Conversion {
     /// Takes a disk and its [extents](Disk::extents).
     pub fn new(disk: Disk, extents: ExtentDisk) -> Self {
-        Self { disk, extents }
+        Self {
+            disk,
+            extents,
+            uses: VolumeUses::default(),
+        }
+    }
+
+    /// Learns from the board's boot package which volumes were written without checksums, as a booting board does.
+    /// Without a package nothing says that the board was in a cluster.
+    pub fn use_package(&mut self, package: Option<&Package<'_>>) {
+        self.uses = match package.map(Package::manifest) {
+            Some(manifest) => self
+                .extents
+                .uses(&mut manifest.guests(), manifest.is_standalone()),
+            None => self.extents.uses(&mut std::iter::empty(), true),
+        };
     }
 
     /// Returns `None` unless the disk has extents.
@@ -147,26 +165,15 @@ impl Conversion {
         let plan = self
             .plan()
             .ok_or_else(|| self.refusal(&self.obstacle().unwrap_or_default()))?;
-        // The label replaces one copy of the table at a time, so either must be enough.
-        for write in self.extents.table.clone().commit_pair() {
-            self.disk
-                .write(write.start.0 * SECTOR_BYTES, &write.bytes[..])?;
-            self.disk.sync()?;
-        }
         let (mut device, bar, total) = (
             self.disk.device(),
             Bar::new("converting"),
             self.volume_bytes(),
         );
-        let (uses, mut progress) = (VolumeUses::default(), |done| bar.show_part(done, total));
-        plan.execute(
-            &mut device,
-            &self.extents.replicas,
-            uses,
-            random_id()?,
-            &mut progress,
-        )
-        .map_err(|error| device.failure(error))
+        let mut progress = |done| bar.show_part(done, total);
+        self.extents
+            .convert(&mut device, &plan, self.uses, random_id()?, &mut progress)
+            .map_err(|error| device.failure(error))
     }
 
     /// Copies the volumes and the journal into a new pool on `target`. The disk itself is only read.
@@ -182,7 +189,7 @@ impl Conversion {
         };
         let (mut from, mut to) = (self.disk.device(), target.device());
         let (bar, total) = (Bar::new("copying"), self.volume_bytes());
-        let copied = plan.execute(&mut from, &mut to, random_id()?, &mut |done| {
+        let copied = plan.execute(&mut from, &mut to, self.uses, random_id()?, &mut |done| {
             bar.show_part(done, total)
         });
         copied.map_err(|error| match error {
