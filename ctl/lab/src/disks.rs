@@ -3,8 +3,8 @@
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 
-use cluster_proto::package::Package;
 use hearth_common::report::Failure;
+use hearth_convert::manifest::open_package;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use hearth_pack::{Conversion, Size};
 
@@ -126,7 +126,7 @@ pub fn convert_extents(
     let package = package
         .and_then(|it| std::fs::read(it).ok())
         .unwrap_or_default();
-    conversion.use_package(Package::parse(&package).ok().as_ref());
+    conversion.use_package(open_package(&package, &mut Vec::new()).ok().as_ref());
     let shown = path.display();
     match conversion.obstacle() {
         None => Ok(Some(format!("the disk of {board} has extents, which the board converts to a pool when it boots"))),

@@ -13,7 +13,7 @@ use cluster_proto::ids::{BoardId, Era, Micros, Term};
 use cluster_proto::node::FrameKey;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::{Phase, Protection};
-use cluster_proto::wire::frame::{NEWEST, SERVICES_SINCE};
+use cluster_proto::wire::frame::NEWEST;
 use cluster_proto::wire::message::{Role, Status};
 use hearth_common::wire::{PORT, Wire};
 use hearth_convert::manifest::open_package;
@@ -150,7 +150,7 @@ impl Viewer {
         let (era, commit) = (status.era, status.commit);
         // A cluster that was founded again begins to count again.
         if (self.era != era || self.cluster_state.index < commit)
-            && self.read_cluster_state(*knows, status.speaks)?
+            && self.read_cluster_state(*knows)?
         {
             self.era = era;
             self.follow_numbers()?;
@@ -303,19 +303,16 @@ impl Viewer {
 
     /// Reads the cluster state, page by page; says whether it is read. If that is not to be had now, it stays as it
     /// was, or becomes whole with the next look.
-    fn read_cluster_state(&mut self, from: BoardId, speaks: u8) -> Result<bool, String> {
+    fn read_cluster_state(&mut self, from: BoardId) -> Result<bool, String> {
         let Some(at) = self.boards.iter().position(|it| it.id == from) else {
             return Ok(false);
         };
         let mut state = Box::new(FullClusterState::new());
         let mut next = Cursor::START;
         for _ in 0..MAX_PAGES {
-            let question = match speaks >= SERVICES_SINCE {
-                true => Question::ShowFor {
-                    version: NEWEST,
-                    from: next,
-                },
-                false => Question::Show { from: next },
+            let question = Question::ShowFor {
+                version: NEWEST,
+                from: next,
             };
             self.begin(at, question)?;
             let until = Instant::now() + PAGE;
