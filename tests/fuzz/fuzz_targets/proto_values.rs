@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 
+use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::datasets::{DatasetPage, DiskReport};
 use cluster_proto::service::diagnostics;
 use cluster_proto::service::guest_agent::{GuestAgentRequest, MessagePart};
@@ -43,6 +44,11 @@ fuzz_target!(|data: &[u8]| {
         if message.put(&mut to).is_ok() {
             assert_eq!(to.bytes(), body, "one message has one encoding");
         }
+    }
+    if let Ok(message) = ServiceMessage::get(data) {
+        let mut buffer = vec![0; data.len()];
+        assert!(message.put(&mut Writer::new(&mut buffer)).is_ok());
+        assert_eq!(buffer, data, "one service message has one encoding");
     }
     same::<Entry>(body);
     same::<Membership>(body);

@@ -26,8 +26,8 @@ pub struct UdpCluster {
 }
 
 impl UdpCluster {
-    /// Boots the boards on free ports of the loopback address `host`. `witnesses` get their multicasts. The boards share
-    /// `bulk`, the socket on the fixed port of imports and exports. `prepare` is called before any time passes.
+    /// Boots the boards on free ports of the loopback address `host`. `witnesses` get their multicasts. The boards
+    /// share `bulk`, the socket on the fixed port for streams. `prepare` is called before any time passes.
     pub fn start(
         mut specs: Vec<BoardSpec>,
         host: Ipv4Addr,

@@ -168,7 +168,8 @@ fn growable_on(
         if running.is_none() {
             let stop = stop_command(&view.state, volume.guest);
             return Err(Code::Conflict.error(format!(
-                "{guest} runs with it, or is about to, and its board cannot grow it now: try again, or run `{stop}` first"
+                "{guest} runs with it, or is about to, and its board cannot grow it now: \
+                 try again, or run `{stop}` first"
             )));
         }
         if all != asked.iter().copied().collect() {
