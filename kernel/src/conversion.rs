@@ -2,6 +2,9 @@
 //!
 //! This is the only file of the kernel that uses the converter. Everything else knows only today's formats.
 
+use alloc::boxed::Box;
+
+use cluster_proto::package::{Package, PackageError};
 use el2_hyp::volume::Extent;
 use hearth_convert::extents::table::Condition;
 use hearth_convert::extents::{ConvertObstacle, ExtentDisk, Plan, needed_bytes};
@@ -15,6 +18,16 @@ use crate::{alert, info, random};
 /// A disk's conversion logs its progress after so many GiB of volumes.
 const PROGRESS_GIB: u64 = 16;
 const CONVERT_ADVICE: &str = "Switch the board off, and run `hearth volume convert DISK`";
+
+/// Opens a boot package of any release. A converted manifest stays on the heap for as long as the board runs.
+///
+/// # Errors
+/// It has no sound manifest, or one of an unknown version.
+#[cold]
+#[inline(never)]
+pub(crate) fn open_package(archive: &'static [u8]) -> Result<Package<'static>, PackageError> {
+    hearth_convert::manifest::open_package(archive, Box::leak(Box::default()))
+}
 
 /// Converts a disk with extents to a pool in place, with its journal. Returns the label, for which the heap has grown.
 ///

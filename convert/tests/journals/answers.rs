@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Index};
-use cluster_proto::package::Package;
 use cluster_proto::state::types::{CheckProbe, Phase, Protection, Wanted};
+use hearth_convert::manifest::open_package;
 use serde_json::{Value, json};
 
 use crate::site::{ENTRY, Journal, Site, State, empty_state};
@@ -207,7 +207,8 @@ fn compare_events(state: &State, list: &Value) {
 /// The tool prints no table of images, but every image of a package or a guest has to be in it.
 fn check_images(state: &State, package: &[u8]) {
     let is_held = |digest: &[u8; 32]| state.images.iter().any(|it| it.digest == *digest);
-    let package = Package::parse(package).unwrap();
+    let mut converted = Vec::new();
+    let package = open_package(package, &mut converted).unwrap();
     assert!(package.manifest().images().all(|it| is_held(&it.digest.0)));
     assert!(state.guests().all(|it| state.images_of(it.0).all(is_held)));
 }

@@ -7,10 +7,10 @@ use std::process::Command;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
-use cluster_proto::package::Package;
 use cluster_proto::state::ClusterState;
 use disk_layout::{checksum, partition};
 use hearth_convert::journal::{JournalError, Position, read_areas, read_records};
+use hearth_convert::manifest::open_package;
 use storage::label::PoolLabel;
 use storage::{Device, DiskError};
 use tempfile::TempDir;
@@ -77,7 +77,13 @@ impl Site {
 
     pub fn journal(&self, board: &str) -> Journal {
         let package = self.package(board);
-        let number = BoardId(Package::parse(&package).unwrap().board_number().0);
+        let mut converted = Vec::new();
+        let number = BoardId(
+            open_package(&package, &mut converted)
+                .unwrap()
+                .board_number()
+                .0,
+        );
         let disk = |suffix| self.find(&format!("{board}{suffix}")).map(Disk::open);
         let areas = (disk(".ssd.img").and_then(Disk::pool_areas))
             .or_else(|| disk(".img")?.pool_areas())
@@ -114,7 +120,8 @@ impl Journal {
         let Some([mut first, mut second]) = self.areas.clone() else {
             return self.read_records(&self.records, state);
         };
-        let package = Package::parse(&self.package).unwrap();
+        let mut converted = Vec::new();
+        let package = open_package(&self.package, &mut converted).unwrap();
         read_areas([&mut first, &mut second], &package, state)
     }
 

@@ -73,7 +73,7 @@ pub struct Board<P: Platform> {
 impl<P: Platform> Board<P> {
     /// Parses the boot package and applies its console settings. Problems are logged.
     pub fn read_package(&self, archive: &'static [u8]) -> Option<Package<'static>> {
-        let package = Package::parse(archive)
+        let package = crate::conversion::open_package(archive)
             .map_err(|error| warn!("the boot package is not usable: {error}"))
             .ok()?;
         if let Some(damage) = package.damage() {
