@@ -120,7 +120,7 @@ pub enum Order {
     },
     /// Pulls newer images, and prepares an update. It changes nothing that runs, and prints what is new, line by line.
     Stage {
-        /// The guest tries the update when it boots with this in its [settings](crate::extras::Extras::update).
+        /// The guest tries the update when it boots with this in its [settings](crate::settings::Settings::update).
         id: String,
         /// How long the services then get to become healthy.
         timeout_s: u64,
