@@ -32,7 +32,6 @@ pub(crate) fn site() -> Option<&'static dyn Site> {
 }
 
 /// The outcome of a command that has run to its end.
-#[non_exhaustive]
 pub struct Answer {
     /// What `--json` would print.
     pub json: String,

@@ -127,19 +127,12 @@ impl From<vm_fdt::Error> for FdtError {
     }
 }
 
-/// Writes the flattened device tree of a guest whose machine has no optional parts.
+/// Writes the flattened device tree of a guest, with the optional parts that `profile` names. With PCI, `devices`
+/// replace the virtio slots.
 ///
 /// # Errors
 /// An [`FdtError`] for a description that is out of range or does not fit.
-pub fn build(guest: &Description<'_>) -> Result<Vec<u8>, FdtError> {
-    build_with_profile(guest, Profile::default(), &[])
-}
-
-/// Like [`build`], with the optional parts that `profile` names. With PCI, `devices` replace the virtio slots.
-///
-/// # Errors
-/// As for [`build`].
-pub fn build_with_profile(
+pub fn build(
     guest: &Description<'_>,
     profile: Profile,
     devices: &[BusDevice],

@@ -244,20 +244,22 @@ pub struct Rename {
 impl Set {
     pub fn run(&self) -> Result<Output> {
         let (machine, placement) = (&self.machine, &self.placement);
-        let mut settings = Settings::default();
-        settings.memory_mib = machine.memory;
-        settings.vcpus = machine.vcpus;
-        settings.address = machine.address.clone();
-        settings.agent = machine.agent;
-        settings.command_line = machine.command_line.clone();
-        settings.priority = placement.priority;
-        settings.allowed = placement.allowed.clone();
-        settings.apart = placement.apart;
-        settings.prefer_apart = placement.prefer_apart;
-        settings.stay = placement.stay;
-        settings.protect = placement.protect.clone();
-        settings.on_poweroff = placement.on_poweroff.clone();
-        settings.container = self.container.change()?;
+        let mut settings = Settings {
+            memory_mib: machine.memory,
+            vcpus: machine.vcpus,
+            address: machine.address.clone(),
+            agent: machine.agent,
+            command_line: machine.command_line.clone(),
+            priority: placement.priority,
+            allowed: placement.allowed.clone(),
+            apart: placement.apart,
+            prefer_apart: placement.prefer_apart,
+            stay: placement.stay,
+            protect: placement.protect.clone(),
+            on_poweroff: placement.on_poweroff.clone(),
+            container: self.container.change()?,
+            ..Settings::default()
+        };
         let env_file = self.container.shared.env_file.clone();
         let (kernel, initrd) = (machine.kernel.clone(), machine.initrd.clone());
         let is_only_policy = settings == Settings::default()
@@ -306,16 +308,17 @@ impl Disk {
     pub fn run(&self) -> Result<Output> {
         match self {
             Self::Add(add) => {
-                let mut disk = NewDisk::default();
-                disk.name = add.name.clone();
-                disk.size_mib = add.size;
-                disk.image = add.image.clone();
-                disk.template = add.template.clone();
-                disk.iso = add.iso.clone();
-                disk.sha256 = add.sha256.clone();
-                disk.raw = add.raw;
-                disk.volume = add.volume.clone();
-                disk.copies = add.copies;
+                let disk = NewDisk {
+                    name: add.name.clone(),
+                    size_mib: add.size,
+                    image: add.image.clone(),
+                    template: add.template.clone(),
+                    iso: add.iso.clone(),
+                    sha256: add.sha256.clone(),
+                    raw: add.raw,
+                    volume: add.volume.clone(),
+                    copies: add.copies,
+                };
                 add.common.run(&add.guest, Edit::AddDisk(disk))
             }
             Self::Remove(it) => it.common.run(&it.guest, Edit::RemoveDisk(it.disk.clone())),
@@ -327,11 +330,12 @@ impl Nic {
     pub fn run(&self) -> Result<Output> {
         match self {
             Self::Add(add) => {
-                let mut nic = NewNic::default();
-                nic.mac = add.mac.clone();
-                nic.address = add.address.clone();
-                nic.vlan = add.vlan;
-                nic.trunk = add.trunk;
+                let nic = NewNic {
+                    mac: add.mac.clone(),
+                    address: add.address.clone(),
+                    vlan: add.vlan,
+                    trunk: add.trunk,
+                };
                 add.common.run(&add.guest, Edit::AddNic(nic))
             }
             Self::Remove(it) => it.common.run(&it.guest, Edit::RemoveNic(it.nic.clone())),

@@ -27,13 +27,13 @@ pub struct PolicyOptions {
 
 impl PolicyOptions {
     pub fn given(&self) -> Policy {
-        let mut policy = Policy::default();
-        policy.failover_delay_ms = self.failover_delay;
-        policy.check = self.check.clone();
-        policy.check_startup_s = self.check_startup;
-        policy.check_interval_s = self.check_interval;
-        policy.check_failures = self.check_failures;
-        policy
+        Policy {
+            failover_delay_ms: self.failover_delay,
+            check: self.check.clone(),
+            check_startup_s: self.check_startup,
+            check_interval_s: self.check_interval,
+            check_failures: self.check_failures,
+        }
     }
 }
 

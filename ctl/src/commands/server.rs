@@ -112,13 +112,14 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
 
 impl Install {
     fn run(&self, client: &mut Client) -> Result<Output> {
-        let mut request = InstallRequest::default();
-        request.address = self.address.clone();
-        request.gateway = self.gateway;
-        request.dns = self.dns.clone();
-        request.memory_mib = self.memory;
-        request.archive = find_archive(self.archive.as_deref());
-        request.name = self.name.clone();
+        let request = InstallRequest {
+            address: self.address.clone(),
+            gateway: self.gateway,
+            dns: self.dns.clone(),
+            memory_mib: self.memory,
+            archive: find_archive(self.archive.as_deref()),
+            name: self.name.clone(),
+        };
         let plan = server_guest::plan_install(client, &request)?;
         if self.dry_run || plan.preview().destroys.is_empty() {
             show(&lines(plan.preview()));

@@ -158,7 +158,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
             tokens: server.credentials()?.list()?,
         })),
         Command::Revoke { name, server } => {
-            let revoked = server.credentials()?.revoke_and_list(name)?;
+            let revoked = server.credentials()?.revoke(name)?;
             Ok(Output::message(format!("revoked {}", revoked.join(", "))))
         }
     }

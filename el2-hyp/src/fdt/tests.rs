@@ -5,6 +5,11 @@ use dtoolkit::{Node as _, Property as _};
 
 use super::*;
 
+/// The tree of a machine without optional parts.
+fn build_plain(guest: &Description<'_>) -> Result<Vec<u8>, FdtError> {
+    build(guest, Profile::default(), &[])
+}
+
 fn guest(gic: GuestGic) -> Description<'static> {
     Description {
         machine: machine::Version::V3,
@@ -36,7 +41,7 @@ fn text(node: &FdtNode<'_>, name: &str) -> String {
 
 #[test]
 fn a_guest_with_gic_v3() {
-    let bytes = build(&guest(GuestGic::V3)).unwrap();
+    let bytes = build_plain(&guest(GuestGic::V3)).unwrap();
     let fdt = Fdt::new(&bytes).unwrap();
     let node = |path| fdt.find_node(path).unwrap_or_else(|| panic!("no {path}"));
     assert_eq!(
@@ -66,7 +71,7 @@ fn a_guest_with_gic_v3() {
 
 #[test]
 fn a_guest_with_gic_v2() {
-    let bytes = build(&guest(GuestGic::V2)).unwrap();
+    let bytes = build_plain(&guest(GuestGic::V2)).unwrap();
     let fdt = Fdt::new(&bytes).unwrap();
     let intc = fdt.find_node("/intc@8000000").unwrap();
     assert_eq!(text(&intc, "compatible"), "arm,cortex-a15-gic");
@@ -80,7 +85,7 @@ fn a_guest_with_gic_v2() {
 
 #[test]
 fn the_console_is_where_chosen_says() {
-    let bytes = build(&guest(GuestGic::V3)).unwrap();
+    let bytes = build_plain(&guest(GuestGic::V3)).unwrap();
     let fdt = Fdt::new(&bytes).unwrap();
     let chosen = fdt.find_node("/chosen").unwrap();
     assert_eq!(text(&chosen, "bootargs"), "console=ttyAMA0 quiet");
@@ -95,7 +100,7 @@ fn the_console_is_where_chosen_says() {
 
 #[test]
 fn signs_of_life_have_their_places() {
-    let bytes = build(&guest(GuestGic::V3)).unwrap();
+    let bytes = build_plain(&guest(GuestGic::V3)).unwrap();
     let fdt = Fdt::new(&bytes).unwrap();
     let watchdog = fdt.find_node("/watchdog@9051000").unwrap();
     assert_eq!(text(&watchdog, "compatible"), "arm,sbsa-gwdt");
@@ -111,13 +116,13 @@ fn signs_of_life_have_their_places() {
 fn only_machine_3_has_a_generation_id() {
     const PATH: &str = "/vmgenid@9070000";
     let mut guest = guest(GuestGic::V3);
-    let bytes = build(&guest).unwrap();
+    let bytes = build_plain(&guest).unwrap();
     let node = Fdt::new(&bytes).unwrap().find_node(PATH).unwrap();
     assert_eq!(text(&node, "compatible"), "microsoft,vmgenid");
     assert_eq!(words(&node, "reg"), [0, 0x907_0000, 0, 16]);
     assert_eq!(words(&node, "interrupts"), [0, 3, 1]);
     guest.machine = machine::Version::V2;
-    let bytes = build(&guest).unwrap();
+    let bytes = build_plain(&guest).unwrap();
     assert!(Fdt::new(&bytes).unwrap().find_node(PATH).is_none());
 }
 
@@ -137,7 +142,7 @@ fn initrd_seeds_and_devices_appear_where_given() {
         initrd,
         ..guest(GuestGic::V3)
     };
-    let bytes = build(&full).unwrap();
+    let bytes = build_plain(&full).unwrap();
     let fdt = Fdt::new(&bytes).unwrap();
     let chosen = fdt.find_node("/chosen").unwrap();
     assert_eq!(words(&chosen, "linux,initrd-start"), [0, 0x4800_0000]);
@@ -154,7 +159,7 @@ fn initrd_seeds_and_devices_appear_where_given() {
 #[test]
 fn what_cannot_be_is_refused() {
     let sound = guest(GuestGic::V2);
-    let refused = |guest| build(&guest).unwrap_err();
+    let refused = |guest| build_plain(&guest).unwrap_err();
     assert_eq!(
         refused(Description { vcpus: 0, ..sound }),
         FdtError::Description
@@ -193,7 +198,7 @@ fn what_cannot_be_is_refused() {
 #[test]
 fn only_machine_4_has_the_alarm() {
     for (machine, has_alarm) in [(machine::Version::V3, false), (machine::Version::V4, true)] {
-        let bytes = build(&Description {
+        let bytes = build_plain(&Description {
             machine,
             ..guest(GuestGic::V3)
         })
@@ -234,7 +239,7 @@ fn a_guest_with_firmware_and_pci() {
         role: crate::device::pci::Role::Nic,
         pci_number: 1,
     };
-    let bytes = build_with_profile(&description, profile, &[nic]).unwrap();
+    let bytes = build(&description, profile, &[nic]).unwrap();
     let fdt = Fdt::new(&bytes).unwrap();
     let node = |path| fdt.find_node(path).unwrap_or_else(|| panic!("no {path}"));
     assert_eq!(

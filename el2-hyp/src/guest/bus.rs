@@ -82,7 +82,7 @@ impl Guest {
             self.is_on_bus(slot)
                 .then(|| self.devices[slot].role_and_signals().0)
         };
-        pci::number_devices_skipping(self.vacant_pci, (0..self.slots().into()).map(role_in))
+        pci::number_devices(self.vacant_pci, (0..self.slots().into()).map(role_in))
     }
 
     /// Has a new guest's PCI devices skip the numbers whose bits are set in `vacant`.

@@ -21,7 +21,6 @@ use crate::time::Ticks;
 
 /// What a driver's disk may lose when it is [reconnected](Disk::reconnect).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Reconnection {
     /// The driver's faults are final.
     Impossible,

@@ -135,8 +135,8 @@ impl Loader {
                 rng: random::draw(),
             }),
         };
-        let device_tree = fdt::build_with_profile(&description, guest.profile(), &devices)
-            .map_err(LoadError::DeviceTree)?;
+        let device_tree =
+            fdt::build(&description, guest.profile(), &devices).map_err(LoadError::DeviceTree)?;
         Ok(Self {
             layout,
             device_tree,

@@ -13,7 +13,6 @@ const USB_BOOT_MODE: u32 = 4;
 
 /// The parts of a device tree that a board can do without. Whatever is wrong in them counts as absent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Handover {
     /// A framebuffer that the firmware has set up already. It may lie in RAM.
     pub framebuffer: Option<Framebuffer>,

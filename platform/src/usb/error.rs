@@ -7,7 +7,6 @@ use crate::pci;
 
 /// Why USB, a device or a request has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Error {
     /// The controller cannot be reached.
     Pci(pci::Error),

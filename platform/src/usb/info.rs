@@ -130,7 +130,6 @@ impl fmt::Display for DiskId {
 
 /// An attached disk, or a device that failed before it could say what it is. Whatever is unknown is zero or empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DiskInfo {
     /// Where it is plugged in.
     pub port: Port,

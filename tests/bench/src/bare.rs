@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use el2_hyp::fdt::{self, Description, GuestGic, Seeds};
 use el2_hyp::image::{HEAD_BYTES, Kernel};
-use el2_hyp::machine::Version;
+use el2_hyp::machine::{Profile, Version};
 use system::paths;
 
 /// Debian's memory, MiB, here and as a guest.
@@ -126,5 +126,5 @@ fn device_tree(kernel: &Path, initrd: &Path, command_line: &str) -> Vec<u8> {
             rng: [0x5a; 32],
         }),
     };
-    fdt::build(&configuration).expect("a device tree")
+    fdt::build(&configuration, Profile::default(), &[]).expect("a device tree")
 }

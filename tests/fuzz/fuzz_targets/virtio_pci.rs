@@ -65,7 +65,7 @@ struct Machine {
 }
 
 fn new_bus() -> Bus {
-    Bus::new(number_devices([Some(Role::Nic); 2].into_iter()))
+    Bus::new(number_devices(0, [Some(Role::Nic); 2].into_iter()))
 }
 
 impl Machine {

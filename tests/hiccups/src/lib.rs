@@ -47,7 +47,6 @@ const RESETS: [Glitch; 6] = [
 
 /// What a series of hiccups has done to the guest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Harm {
     /// How often it has booted again.
     pub reboots: u32,
@@ -59,7 +58,6 @@ pub struct Harm {
 
 /// The result of a series.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct Series {
     /// What went wrong.
     pub harm: Harm,

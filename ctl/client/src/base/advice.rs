@@ -45,7 +45,6 @@ identifiers! {
 
 /// A remedy that one of an answer's sentences proposes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Advice {
     /// What to do.
     pub action: ActionId,

@@ -38,7 +38,6 @@ identifiers! {
 
 /// Something that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Trouble {
     /// Its kind.
     pub id: TroubleId,

@@ -106,8 +106,7 @@ impl Pools {
     fn require_any(&self) -> Result<()> {
         match self.disks.is_empty() {
             true => Err(Code::Unsupported.error(
-                "templates need a pool, and no board that answers has one: \
-                 see `hearth volume convert`",
+                "templates need a pool, and no board that answers has one: see `hearth volume list`",
             )),
             false => Ok(()),
         }

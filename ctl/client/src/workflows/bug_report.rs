@@ -44,7 +44,6 @@ pub struct BugReportRequest {
 
 /// An archive that has been written.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct BugReport {
     /// The archive, a tar file compressed with gzip.
     pub file: PathBuf,

@@ -178,18 +178,11 @@ impl Credentials {
     }
 
     /// Deletes a token, its descendants and their sessions. The name `local` ends the sessions that links have begun.
+    /// Returns the names of the deleted tokens.
     ///
     /// # Errors
     /// There is no such token.
-    pub fn revoke(&self, name: &str) -> Result<()> {
-        self.revoke_and_list(name).map(drop)
-    }
-
-    /// Like [`Self::revoke`], and returns the names of the token and its descendants.
-    ///
-    /// # Errors
-    /// There is no such token.
-    pub fn revoke_and_list(&self, name: &str) -> Result<Vec<String>> {
+    pub fn revoke(&self, name: &str) -> Result<Vec<String>> {
         let revoked = [vec![name.into()], self.descendants(name)?].concat();
         let sql = format!("DELETE FROM credentials WHERE name = ?1 OR {DESCENDS}");
         match self.0.execute(&sql, [name])? {

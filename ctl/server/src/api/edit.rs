@@ -183,15 +183,17 @@ fn add_disk(job: &mut Job, request: AddDisk) -> ApiResult<Edited> {
     if request.volume.is_some() {
         job.who.require(Admin, "naming a disk's volume")?;
     }
-    let mut disk = NewDisk::default();
-    disk.image = path_text(job.optional_image(request.image.as_ref())?);
-    disk.iso = path_text(job.optional_image(request.iso.as_ref())?);
-    disk.name = request.name;
-    disk.size_mib = request.size_mib;
-    disk.template = request.template;
-    disk.raw = request.raw;
-    disk.volume = request.volume;
-    disk.copies = request.copies;
+    let disk = NewDisk {
+        image: path_text(job.optional_image(request.image.as_ref())?),
+        iso: path_text(job.optional_image(request.iso.as_ref())?),
+        name: request.name,
+        size_mib: request.size_mib,
+        template: request.template,
+        raw: request.raw,
+        volume: request.volume,
+        copies: request.copies,
+        sha256: None,
+    };
     change(job, request.guest, Edit::AddDisk(disk), request.restart)
 }
 

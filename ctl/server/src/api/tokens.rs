@@ -118,7 +118,7 @@ async fn create(call: Call, body: Body) -> ApiResult<Response> {
 }
 
 fn revoke(call: &Call, NoQuery {}: NoQuery) -> ApiResult<RevokedTokens> {
-    let revoked = call.app.credentials.revoke_and_list(call.name("name"))?;
+    let revoked = call.app.credentials.revoke(call.name("name"))?;
     for name in &revoked {
         call.app
             .audit(&call.who, None, None, &format!("revoked token {name}"));

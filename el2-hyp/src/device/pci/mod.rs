@@ -19,7 +19,7 @@ use crate::machine;
 use crate::record::codec::{Decoder, Encoder, Malformed};
 use crate::vgic::Width;
 use config::{BAR_BYTES, CONFIG_BYTES, Config};
-pub use numbering::{BusDevice, Role, number_devices, number_devices_skipping};
+pub use numbering::{BusDevice, Role, number_devices};
 
 /// The part of ECAM for one device's eight functions.
 const ECAM_DEVICE_BYTES: u64 = 1 << 15;

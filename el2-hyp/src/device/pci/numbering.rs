@@ -65,20 +65,11 @@ impl BusDevice {
 }
 
 /// Numbers a guest's devices. `roles` has an entry for each slot, `None` if its device is on no bus.
+/// It skips the numbers whose bits are set in `vacant`, as long as there are others.
 ///
 /// # Panics
 /// If there are more than 7 NICs, 16 disks, or one device of another role.
 pub fn number_devices(
-    roles: impl Iterator<Item = Option<Role>>,
-) -> impl Iterator<Item = BusDevice> {
-    number_devices_skipping(0, roles)
-}
-
-/// Like [`number_devices`], but skips the numbers whose bits are set in `vacant` as long as there are others.
-///
-/// # Panics
-/// In the same cases.
-pub fn number_devices_skipping(
     vacant: u16,
     roles: impl Iterator<Item = Option<Role>>,
 ) -> impl Iterator<Item = BusDevice> {

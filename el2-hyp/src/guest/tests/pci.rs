@@ -6,7 +6,7 @@ use std::vec::Vec;
 use super::generation::parts;
 use super::{ENTRY, Scene};
 use crate::addr::Ipa;
-use crate::device::pci::{BusState, Role, number_devices, number_devices_skipping};
+use crate::device::pci::{BusState, Role, number_devices};
 use crate::device::virtio::entropy::Generator;
 use crate::device::virtio::testing::Driver;
 use crate::exit::Width::{self, Byte, Double, Half, Word};
@@ -132,7 +132,7 @@ impl Machine {
 fn vacant_numbers_are_skipped_as_long_as_there_are_others() {
     let numbers = |vacant| -> Vec<_> {
         let roles = [Role::Disk, Role::Disk, Role::Nic, Role::Nic].map(Some);
-        let devices = number_devices_skipping(vacant, roles.into_iter());
+        let devices = number_devices(vacant, roles.into_iter());
         devices.map(|it| it.pci_number).collect()
     };
     assert_eq!(numbers(1 << 8 | 1 << 2), [9, 10, 1, 3]);
@@ -142,7 +142,7 @@ fn vacant_numbers_are_skipped_as_long_as_there_are_others() {
 #[test]
 fn numbers_depend_only_on_role_and_position() {
     let numbers = |roles: &[Option<Role>]| -> Vec<_> {
-        number_devices(roles.iter().copied())
+        number_devices(0, roles.iter().copied())
             .map(|it| (it.pci_number, it.spi()))
             .collect()
     };

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// What a board has measured on its disk.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DiskIo {
     /// Whether the disk is an SD card.
     pub sd_card: bool,
@@ -26,7 +25,6 @@ pub struct DiskIo {
 
 /// The latency of the latest small requests, without their time in the queue. `Display` writes the median.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DiskLatency {
     /// The median, in microseconds.
     pub median_us: u32,

@@ -29,7 +29,6 @@ pub struct LogExcerpt {
 
 /// Why a board restarted, and the end of the log that it had before.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct PreviousLog {
     /// The board's name.
     pub board: String,

@@ -44,7 +44,6 @@ identifiers! {
 
 /// A disk that is attached to a board.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct AttachedDisk {
     /// `card`, or `usb` and its port.
     pub name: String,
@@ -98,7 +97,6 @@ impl AttachedDisk {
 
 /// All that is attached to a board.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct AttachedDisks {
     /// The board.
     pub board: String,

@@ -98,7 +98,6 @@ impl<'de> Deserialize<'de> for SuppliedFiles {
 
 /// A container's settings, without the values of its secrets.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ContainerSettings {
     /// Its image, as that was named.
     pub image: String,

@@ -15,7 +15,6 @@ const MAX_LAST_LINES: usize = 12;
 
 /// The end of a container. Its text has no control characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ContainerEnd {
     /// The entrypoint's exit code: 128 plus its number for a signal.
     pub exit_code: Option<u8>,

@@ -26,7 +26,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Asks to run a command in a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ExecRequest {
     /// The guest's name.
     pub guest: String,
@@ -73,7 +72,6 @@ impl ExecRequest {
 
 /// The result of one [`ExecSession::poll`].
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ExecUpdate {
     /// New standard output. With a terminal, that is all output.
     pub stdout: Vec<u8>,
@@ -226,7 +224,6 @@ impl ExecSession {
 
 /// What a command has printed, with invalid UTF-8 replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct CommandOutput {
     /// Its exit code: 128 plus its number for a signal.
     pub exit_code: u8,

@@ -22,7 +22,6 @@ const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ContainerLogRequest")]
-#[non_exhaustive]
 pub struct LogRequest {
     /// The guest's name.
     pub guest: String,
@@ -46,7 +45,6 @@ impl LogRequest {
 
 /// A part of a container's output.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ContainerLog {
     /// The guest's name.
     pub guest: String,
@@ -60,7 +58,6 @@ pub struct ContainerLog {
 
 /// The result of one [`LogReader::poll`].
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct LogUpdate {
     /// New output.
     pub output: Vec<u8>,

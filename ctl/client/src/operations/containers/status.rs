@@ -32,7 +32,6 @@ identifiers! {
 
 /// The state of a container, as far as it is known. Its text has no control characters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ContainerStatus {
     /// Its image, as the operator has named it.
     pub image: Option<String>,

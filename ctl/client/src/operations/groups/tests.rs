@@ -93,7 +93,8 @@ fn up_and_upgrade_wait_only_for_back_ends_that_should_come_back() {
         wanted: Wanted::Stopped,
     });
     let stopped = ClusterStatus::of("home", &scene.0);
-    assert_eq!(stopped.service_troubles().len(), 2);
+    assert!(stopped.services[0].trouble().is_some());
+    assert!(stopped.groups[0].trouble().is_some());
     assert!(stopped.unready_services().is_empty());
     assert!(recovering(&before.services, &scene.0).is_empty());
 }

@@ -25,7 +25,6 @@ const FIRMWARE_DELAY_MS: u32 = 10_000;
 /// A guest's failover delay and check. They mean the same as in `cluster.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct Policy {
     /// How long it waits for its lost board before it restarts elsewhere, in milliseconds. The default for a new guest
     /// is 10,000 with firmware, where all boards support that, and otherwise 0.

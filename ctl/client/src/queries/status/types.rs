@@ -115,15 +115,8 @@ impl ClusterStatus {
             .retain(|advice| details.iter().any(|it| it.advice.contains(advice)));
     }
 
-    /// The troubles of services and groups.
-    pub fn service_troubles(&self) -> Vec<String> {
-        let services = self.services.iter().filter_map(ServiceStatus::trouble);
-        services
-            .chain(self.groups.iter().filter_map(GroupStatus::trouble))
-            .collect()
-    }
-
-    /// Those of them that are worth waiting for, because they do not come from guests that are stopped on purpose.
+    /// The troubles of services and groups that are worth waiting for, because they do not come from guests that are
+    /// stopped on purpose.
     pub fn unready_services(&self) -> Vec<String> {
         let services = self
             .services

@@ -13,7 +13,6 @@ use crate::{Client, Code, Done, Loss, LossKind, Planned, Result};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ComposeDownRequest")]
-#[non_exhaustive]
 pub struct DownRequest {
     /// The guest's name.
     pub guest: String,

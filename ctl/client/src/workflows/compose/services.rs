@@ -35,7 +35,6 @@ identifiers! {
 
 /// The projects of a Compose guest.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ComposeStatus {
     /// The guest's name.
     pub guest: String,
@@ -52,7 +51,6 @@ pub struct ComposeStatus {
 
 /// A project. Its text has no control characters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ProjectStatus {
     /// Its name.
     pub name: String,
@@ -66,7 +64,6 @@ pub struct ProjectStatus {
 
 /// A container of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ComposeService {
     /// The service's name.
     pub name: String,
@@ -123,7 +120,6 @@ pub fn status(client: &mut Client, guest: &str) -> Result<ComposeStatus> {
 
 /// A project of a guest, or one of its services.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ComposeTarget {
     /// The guest's name.
     pub guest: String,
@@ -217,7 +213,6 @@ impl fmt::Display for ComposeTarget {
 
 /// What a project or a service has printed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ComposeLog {
     /// Its last 1 MiB, with secrets masked. It may contain escape sequences.
     pub text: String,
@@ -307,7 +302,6 @@ pub fn login_request(
 
 /// A project's Compose file, as it was sent last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ComposeSource {
     /// Its name, such as `compose.yaml`.
     pub file: String,

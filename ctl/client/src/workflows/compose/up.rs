@@ -17,7 +17,6 @@ use crate::{Client, Code, Planned, Result, Wait};
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ComposeUpRequest")]
-#[non_exhaustive]
 pub struct UpRequest {
     /// The guest's name.
     pub guest: String,
@@ -32,7 +31,6 @@ pub struct UpRequest {
 
 /// A project that was sent.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ProjectStarted {
     /// What was done and what is left, in words.
     pub done: String,

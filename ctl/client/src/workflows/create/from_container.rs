@@ -32,7 +32,6 @@ const RUNTIME_MIB: u32 = 46;
 /// Asks for a guest that runs a container image. Paths start in the working directory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ContainerGuestRequest {
     /// Its name.
     pub name: String,

@@ -192,13 +192,8 @@ impl TableBuilder<'_> {
         if ImageSource::is_url(location) {
             table[key] = value(location);
             let checksum = self.request.sha256.as_deref();
-            // Earlier releases know only this key, and only SHA-256.
-            let key =
-                match ImageSource::new(Path::new(location), checksum).code(Code::InvalidRequest)? {
-                    ImageSource::Url(it) if !it.sha256().is_empty() => "sha256",
-                    _ => "checksum",
-                };
-            set(table, key, checksum);
+            ImageSource::new(Path::new(location), checksum).code(Code::InvalidRequest)?;
+            set(table, "checksum", checksum);
         } else {
             table[key] = value(path_text(self.defaults.client, Path::new(location))?);
         }

@@ -30,7 +30,6 @@ pub struct EditRequest {
 /// One change of a guest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
-#[non_exhaustive]
 #[expect(clippy::large_enum_variant, reason = "a request has one edit")]
 pub enum Edit {
     /// Changes some of its settings.
@@ -65,7 +64,6 @@ pub enum Edit {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "ChangedSettings")]
-#[non_exhaustive]
 pub struct Settings {
     /// Its memory in MiB.
     pub memory_mib: Option<u32>,
@@ -119,7 +117,6 @@ impl Settings {
 /// What changes in a container. What is absent stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct ContainerChange {
     /// Variables to add or replace, which anybody may see.
     pub env: BTreeMap<String, String>,
@@ -150,7 +147,6 @@ pub struct ContainerChange {
 /// A further disk, which is a volume. It has at most one of `image`, `template` and `iso`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewDisk {
     /// Its name, which makes its serial `GUEST-NAME`. The default is `disk2` or the like, or `iso`.
     pub name: Option<String>,
@@ -176,7 +172,6 @@ pub struct NewDisk {
 /// A further NIC.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct NewNic {
     /// Its MAC address. The default is a random one.
     pub mac: Option<String>,

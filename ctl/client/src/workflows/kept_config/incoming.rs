@@ -19,7 +19,6 @@ use crate::{Code, Error, Result};
 
 /// A folder that has been brought up to date with its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Merged {
     /// The keys and files that it has taken from the cluster.
     pub taken: Vec<String>,

@@ -38,7 +38,6 @@ const START_TIMEOUT: Duration = Duration::from_mins(5);
 /// Asks for a working server guest. For one that exists, what is absent stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
-#[non_exhaustive]
 pub struct InstallRequest {
     /// Its address, such as `192.168.1.230`. Without a prefix length it has that of the boards.
     pub address: Option<String>,
@@ -56,7 +55,6 @@ pub struct InstallRequest {
 
 /// A server guest that works.
 #[derive(Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Installed {
     /// The guest's name.
     pub guest: String,

@@ -17,7 +17,6 @@ use crate::{Client, ClusterView, Result};
 
 /// The state of the server guest.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct ServerStatus {
     /// The guest's name.
     pub guest: String,

@@ -32,7 +32,6 @@ const MAX_TIMEOUT_S: u64 = 24 * 3600;
 /// Asks to update a container guest or a group of them. They also get this tool's kernel and init.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct UpdateRequest {
     /// The name of the guest or group.
     pub guest: String,
@@ -62,7 +61,6 @@ pub struct UpdateRequest {
 
 /// The result of an update.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Updated {
     /// What was done and what is left, in words.
     pub done: String,

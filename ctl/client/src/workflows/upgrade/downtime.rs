@@ -35,7 +35,6 @@ identifiers! {
 
 /// An interruption that a board's restart causes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Downtime {
     /// Its kind.
     pub kind: DowntimeKind,

@@ -49,7 +49,6 @@ use registry::Registry;
 use select::Source as _;
 
 /// A container image that is ready to become a template.
-#[non_exhaustive]
 pub struct ContainerImage {
     /// The squashfs, as a raw disk whose length is a multiple of 4 KiB.
     pub disk: DiskImage,

@@ -53,7 +53,6 @@ identifiers! {
 
 /// The result of one check.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct CheckResult {
     /// What was checked.
     pub check: CheckId,
@@ -93,7 +92,6 @@ impl fmt::Display for CheckResult {
 
 /// The results of a board's self-test.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct SelfTestReport {
     /// The board's name.
     pub board: String,

@@ -61,7 +61,6 @@ pub enum UseDiskMode {
 
 /// What was found, and what was done about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DiskUsed {
     /// A summary.
     pub done: String,
@@ -79,7 +78,6 @@ pub struct DiskUsed {
 
 /// What changing a board's disk would do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct UseDiskPlan {
     /// What was asked for.
     pub request: UseDiskRequest,
