@@ -127,13 +127,6 @@ impl Download {
         &self.url
     }
 
-    /// The SHA-256 digest in lower-case hexadecimal. It is empty if the [checksum](Self::checksum) is of another kind.
-    pub fn sha256(&self) -> &str {
-        self.digest()
-            .filter(|it| it.is_sha256())
-            .map_or("", FileDigest::as_str)
-    }
-
     /// The digest in lower-case hexadecimal, or the URL of the checksum list.
     pub fn checksum(&self) -> &str {
         match &self.checksum {
