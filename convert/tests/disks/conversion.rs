@@ -38,7 +38,7 @@ fn replicate(old: &mut OldDisk, volumes: &[&Volume], name: u32, members: BoardSe
 
 /// A disk whose only large free run lies between its volumes. In each, blocks 0 and 200 fail their checksums, and the
 /// last one is good.
-fn used_disk(first_sector: u64) -> OldDisk {
+pub fn used_disk(first_sector: u64) -> OldDisk {
     let mut old = OldDisk::new(160, first_sector);
     let first = old.create("first", 3, false);
     let [local, logs, gap, data] = [("local", 50), ("logs", 1), ("gap", 60), ("data", 7)]

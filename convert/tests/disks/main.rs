@@ -1,6 +1,7 @@
 //! Labels and conversions on the pool's simulated disk, judged by the reader of tables that all releases have.
 
 mod conversion;
+mod copying;
 #[path = "../../../storage/tests/pool/disk.rs"]
 #[allow(dead_code, reason = "the pool's own tests use the rest")]
 mod disk;
