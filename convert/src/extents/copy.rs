@@ -106,9 +106,9 @@ impl<'a> CopyPlan<'a> {
         let mut volumes = old_volumes(table, replicas, random);
         copy_volumes(source, target, &mut volumes, on_progress)?;
         let journal = stage_journal(source, target)?;
-        let (mut page, ignore_progress) = (vec![[0; BLOCK_BYTES]], &mut |_| {});
+        let ignore_progress = &mut |_| {};
         let mut sums = SourceChecksums {
-            trusted: TrustedChecksums::new(table, replicas, uses, &mut page, ignore_progress),
+            trusted: TrustedChecksums::new(table, replicas, uses, ignore_progress),
             table,
             source,
         };

@@ -33,7 +33,7 @@ const NAME: usize = 24;
 const PAYLOAD: usize = NAME + 64;
 
 /// A sector's bytes.
-pub type Bytes = [u8; SECTOR_BYTES as usize];
+type Bytes = [u8; SECTOR_BYTES as usize];
 
 /// A mark.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,19 +57,6 @@ impl Entry {
             name: VolumeName::new(core::str::from_utf8(name).ok()?)?,
             payload: sector[PAYLOAD..PAYLOAD + PAYLOAD_BYTES].try_into().ok()?,
         })
-    }
-
-    fn to_bytes(&self) -> Bytes {
-        let mut sector = [0; _];
-        sector[..8].copy_from_slice(&MAGIC);
-        sector[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        sector[16..24].copy_from_slice(&self.sequence.to_le_bytes());
-        let name = self.name.as_str().as_bytes();
-        sector[NAME..NAME + name.len()].copy_from_slice(name);
-        sector[PAYLOAD..PAYLOAD + PAYLOAD_BYTES].copy_from_slice(&self.payload);
-        let sum = sum(&sector);
-        sector[CRC].copy_from_slice(&sum.to_le_bytes());
-        sector
     }
 }
 
@@ -105,119 +92,34 @@ impl MetadataTable {
             .find(|mark| mark.name == *name)
             .map(|mark| &mark.payload)
     }
-
-    /// Gives a volume another mark: the sector that is to be written for that. None if the disk has as many marks as it
-    /// can, all of volumes that it `has`.
-    pub fn write(
-        &mut self,
-        name: &VolumeName,
-        payload: &[u8; PAYLOAD_BYTES],
-        has: impl Fn(&VolumeName) -> bool,
-    ) -> Option<(Sector, Bytes)> {
-        let is_its = |mark: &Option<Entry>| mark.as_ref().is_some_and(|mark| mark.name == *name);
-        let own = self.0.iter().position(is_its);
-        let is_free = |mark: &Option<Entry>| mark.as_ref().is_none_or(|mark| !has(&mark.name));
-        let at = own.or_else(|| self.0.iter().position(is_free))?;
-        let sequence = self.0[at].as_ref().map_or(0, |mark| mark.sequence) + 1;
-        let mark = Entry {
-            sequence,
-            name: name.clone(),
-            payload: *payload,
-        };
-        let place = START[(sequence % 2) as usize];
-        let bytes = mark.to_bytes();
-        self.0[at] = Some(mark);
-        Some((Sector(place.0 + at as u64), bytes))
-    }
-
-    /// Where the mark of a volume lies, to be cleared in both places when the volume becomes another.
-    pub fn places(&self, name: &VolumeName) -> Option<[Sector; 2]> {
-        let mut marks = self.0.iter();
-        let at = marks.position(|it| it.as_ref().is_some_and(|mark| mark.name == *name))?;
-        Some(START.map(|start| Sector(start.0 + at as u64)))
-    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// A disk's places, as they are written.
-    struct Disk([[u8; REGION_BYTES]; 2]);
-
-    impl Disk {
-        fn write(&mut self, (sector, bytes): (Sector, Bytes)) {
-            let place = usize::from(sector >= START[1]);
-            let at = (sector.0 - START[place].0) as usize * bytes.len();
-            self.0[place][at..at + bytes.len()].copy_from_slice(&bytes);
-        }
-
-        fn read(&self) -> MetadataTable {
-            MetadataTable::read([&self.0[0], &self.0[1]])
-        }
-    }
-
-    fn name(text: &str) -> VolumeName {
-        VolumeName::new(text).unwrap()
+    fn region(sequence: u8, payload: u8) -> [u8; REGION_BYTES] {
+        let mut sector: Bytes = [0; _];
+        sector[..8].copy_from_slice(&MAGIC);
+        (sector[8], sector[16]) = (1, sequence);
+        sector[NAME..][..4].copy_from_slice(b"data");
+        sector[PAYLOAD..][..PAYLOAD_BYTES].fill(payload);
+        let sum = sum(&sector);
+        sector[CRC].copy_from_slice(&sum.to_le_bytes());
+        let mut region = [0; REGION_BYTES];
+        region[..sector.len()].copy_from_slice(&sector);
+        region
     }
 
     #[test]
-    fn what_was_written_is_found_and_a_torn_change_leaves_the_one_before() {
-        let mut disk = Disk([[0; REGION_BYTES]; 2]);
-        assert_eq!(disk.read(), MetadataTable::NONE);
-        let mut marks = MetadataTable::NONE;
-        for payload in 1..=5 {
-            disk.write(
-                marks
-                    .write(&name("data"), &[payload; PAYLOAD_BYTES], |_| true)
-                    .unwrap(),
-            );
-            disk.write(
-                marks
-                    .write(&name("log"), &[payload + 100; PAYLOAD_BYTES], |_| true)
-                    .unwrap(),
-            );
-            assert_eq!(disk.read(), marks);
-        }
-        let (sector, mut torn) = marks
-            .write(&name("data"), &[6; PAYLOAD_BYTES], |_| true)
-            .unwrap();
-        torn[300] ^= 1;
-        disk.write((sector, torn));
-        assert_eq!(disk.read().find(&name("data")), Some(&[5; PAYLOAD_BYTES]));
-        assert_eq!(disk.read().find(&name("log")), Some(&[105; PAYLOAD_BYTES]));
-        let cleared = marks.places(&name("log")).unwrap();
-        cleared
-            .into_iter()
-            .for_each(|sector| disk.write((sector, [0; _])));
-        assert_eq!(disk.read().find(&name("log")), None);
-    }
-
-    #[test]
-    fn a_disk_has_so_many_marks() {
-        let mut marks = MetadataTable::NONE;
-        let mut disk = Disk([[0; REGION_BYTES]; 2]);
-        for at in 0..SECTORS {
-            let made = marks.write(&name(&format!("v{at}")), &[0; PAYLOAD_BYTES], |_| true);
-            disk.write(made.unwrap());
-        }
-        assert_eq!(
-            marks.write(&name("more"), &[0; PAYLOAD_BYTES], |_| true),
-            None
-        );
-        assert!(
-            marks
-                .write(&name("v3"), &[1; PAYLOAD_BYTES], |_| true)
-                .is_some()
-        );
-        // That of a volume that is gone makes room.
-        let is_there = |it: &VolumeName| *it != name("v5");
-        disk.write(
-            marks
-                .write(&name("more"), &[7; PAYLOAD_BYTES], is_there)
-                .unwrap(),
-        );
-        assert_eq!(disk.read().find(&name("more")), Some(&[7; PAYLOAD_BYTES]));
-        assert_eq!(disk.read().find(&name("v5")), None);
+    fn the_newer_sector_counts_unless_it_is_torn() {
+        let (mut newer, older) = (region(6, 6), region(5, 5));
+        let name = VolumeName::new("data").unwrap();
+        let find =
+            |places: [&[u8; REGION_BYTES]; 2]| MetadataTable::read(places).find(&name).copied();
+        assert_eq!(find([&region(6, 6), &older]), Some([6; PAYLOAD_BYTES]));
+        newer[300] ^= 1;
+        assert_eq!(find([&newer, &older]), Some([5; PAYLOAD_BYTES]));
+        assert_eq!(find([&newer, &newer]), None);
     }
 }

@@ -1,17 +1,13 @@
 //! Extents, the disk format before pools: each volume is one run of sectors (`docs/reference/extents.md`).
 //!
-//! The [`table`] names the volumes. Replicated ones have [`metadata`], and their blocks have [`checksums`]. A
-//! [`snapshot`] copies a volume while its guest writes, and whoever copies one checks it with [`verify`].
-//!
-//! Whoever has the disk (the board's kernel, or `hearth volume` with a file) reads the table's two copies and hands
-//! them to [`table::Table::read`].
+//! The [`table`] names the volumes. Replicated ones have [`metadata`] with write `intents`, and their blocks have
+//! `checksums`, of which `trust` picks those that count. An [`ExtentDisk`] is listed and exported `offline`. It becomes
+//! a pool `in_place` by a [`Plan`], or on another disk by a [`CopyPlan`].
 
-pub mod checksums;
 pub mod metadata;
-pub mod snapshot;
 pub mod table;
-pub mod verify;
 
+mod checksums;
 mod copy;
 mod in_place;
 mod intents;

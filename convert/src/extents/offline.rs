@@ -129,15 +129,9 @@ impl ExtentDisk {
             extent.first().0 * SECTOR_BYTES,
             extent.sectors() * SECTOR_BYTES,
         );
-        let (mut page, ignore_progress) = (vec![[0; BLOCK_BYTES]], &mut |_| {});
+        let ignore_progress = &mut |_| {};
         let uses = VolumeUses::default();
-        let mut sums = TrustedChecksums::new(
-            &self.table,
-            &self.replicas,
-            uses,
-            &mut page,
-            ignore_progress,
-        );
+        let mut sums = TrustedChecksums::new(&self.table, &self.replicas, uses, ignore_progress);
         let mut buffer = vec![0; SEGMENT_BYTES];
         for offset in (0..length).step_by(SEGMENT_BYTES) {
             let bytes = &mut buffer[..(length - offset).min(SEGMENT_BYTES as u64) as usize];

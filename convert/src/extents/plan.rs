@@ -1,6 +1,5 @@
 //! Finds a place for a pool's metadata among the extents, and hands them over.
 
-use alloc::vec;
 use alloc::vec::Vec;
 use core::ops::Range;
 
@@ -8,7 +7,6 @@ use crate::extents::checksums;
 use crate::extents::metadata::{MetadataTable, PAYLOAD_BYTES};
 use crate::extents::table::{DATA_START, JOURNAL_SECTORS, JOURNAL_START, Table, UNIT_SECTORS};
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
-use storage::VolumeName;
 use storage::dataset_info::{Metadata, Role};
 use storage::label::{MIN_DISK_BYTES, PoolLabel, tail_offset};
 use storage::takeover::{self, OldVolume};
@@ -146,23 +144,6 @@ impl<'a> Plan<'a> {
         &self.label
     }
 
-    /// The first volume that is not replicated now, and has a block that fails a checksum which the pool would inherit.
-    /// That block is either damaged or was written by a standalone board, and only the operator can know which.
-    #[cold]
-    pub fn find_doubtful_volume(
-        &self,
-        device: &mut dyn Device,
-        replicas: &MetadataTable,
-        uses: VolumeUses,
-    ) -> Option<&'a VolumeName> {
-        let (mut page, ignore_progress) = (vec![[0; BLOCK_BYTES]], &mut |_| {});
-        let mut old = TrustedChecksums::new(self.table, replicas, uses, &mut page, ignore_progress);
-        let mut volumes = self.table.volumes().iter().enumerate();
-        let found = volumes
-            .find(|&(entry, _)| !uses.is_replicated(entry) && old.has_mismatch(device, entry));
-        found.map(|(_, volume)| volume.name())
-    }
-
     /// Converts the disk, on which both copies of the table must be intact. `on_progress` is called with the bytes of
     /// volumes that have been mapped.
     ///
@@ -180,8 +161,7 @@ impl<'a> Plan<'a> {
         let volumes = old_volumes(self.table, replicas, random);
         let journal =
             JOURNAL_START.map(|it| it.0 * SECTOR_BYTES..(it.0 + JOURNAL_SECTORS) * SECTOR_BYTES);
-        let mut page = vec![[0; BLOCK_BYTES]];
-        let mut old = TrustedChecksums::new(self.table, replicas, uses, &mut page, on_progress);
+        let mut old = TrustedChecksums::new(self.table, replicas, uses, on_progress);
         takeover::take_over(
             device,
             &self.label.with_id(random),

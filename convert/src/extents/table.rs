@@ -8,6 +8,8 @@
 //! there; a copy that is whole and still breaks a rule (volumes that overlap, that leave the disk, that have one name)
 //! is an error of the whole table, since falling back to an older one could give a guest the sectors of another.
 
+#[cfg(test)]
+mod building;
 mod codec;
 mod pair;
 #[cfg(test)]
@@ -36,8 +38,6 @@ pub const UNIT_SECTORS: u64 = 2048;
 pub const BLOCK_SECTORS: u64 = 8;
 /// Most volumes of a disk.
 pub const MAX_VOLUMES: usize = 63;
-/// The smallest disk that can hold a volume.
-pub const MIN_DISK_SECTORS: u64 = DATA_START.0 + UNIT_SECTORS;
 
 /// Where the board's cluster keeps its journal: two areas of the first MiB that neither a copy of the table nor a
 /// volume has.
@@ -156,31 +156,7 @@ pub enum EntryError {
     Flags(u32),
 }
 
-/// Why a volume cannot be made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CreateError {
-    /// There is one of that name.
-    NameTaken,
-    /// The table is full.
-    TableFull,
-    /// It would be empty.
-    Empty,
-    /// No free run is as long; the longest has this many sectors.
-    NoRoom(u64),
-}
-
 impl Table {
-    /// The table of a disk of `disk_sectors` without volumes; `None` if the disk is smaller than [`MIN_DISK_SECTORS`].
-    ///
-    /// A disk is made ready by writing both copies: [`commit_pair`](Self::commit_pair).
-    pub fn new(disk_sectors: u64) -> Option<Self> {
-        (disk_sectors >= MIN_DISK_SECTORS).then(|| Self {
-            sequence: 0,
-            disk_sectors,
-            volumes: Vec::new(),
-        })
-    }
-
     /// The table of a disk of `disk_sectors`, from both copies as they are there.
     ///
     /// # Errors
@@ -197,19 +173,6 @@ impl Table {
             None if copies.0.iter().any(|copy| codec::has_magic(copy)) => Err(TableError::Damaged),
             None => Err(TableError::None),
         }
-    }
-
-    /// How many of both copies are whole, from 0 to 2. A table with one is as good; the next change mends the other.
-    pub fn whole_copies(copies: &Copies) -> usize {
-        let places = copies.0.iter().enumerate();
-        places
-            .filter(|(place, bytes)| codec::whole(bytes, *place).is_some())
-            .count()
-    }
-
-    /// Whether either copy begins as a table does, whole or not.
-    pub fn is_present(copies: &Copies) -> bool {
-        copies.0.iter().any(|copy| codec::has_magic(copy))
     }
 
     /// Sectors of the disk.
@@ -232,117 +195,10 @@ impl Table {
         self.volumes.iter().find(|volume| volume.name == *name)
     }
 
-    /// Adds a volume of at least `sectors`, rounded up to [`UNIT_SECTORS`], in the first free run that holds it. The
-    /// disk knows of it after the next [`commit`](Self::commit); what the extent held before is still there.
-    ///
-    /// # Errors
-    /// [`CreateError`]; the table is as before then.
-    pub fn create(
-        &mut self,
-        name: VolumeName,
-        sectors: u64,
-        read_only: bool,
-    ) -> Result<&Volume, CreateError> {
-        if self.find(&name).is_some() {
-            return Err(CreateError::NameTaken);
-        }
-        if self.volumes.len() == MAX_VOLUMES {
-            return Err(CreateError::TableFull);
-        }
-        if sectors == 0 {
-            return Err(CreateError::Empty);
-        }
-        let free = self.free();
-        let rounded = sectors.checked_next_multiple_of(UNIT_SECTORS);
-        let fits = rounded.and_then(|sectors| free.iter().find_map(|run| run.part(0, sectors)));
-        let longest = free.iter().map(Extent::sectors).max().unwrap_or(0);
-        let extent = fits.ok_or(CreateError::NoRoom(longest))?;
-        self.volumes.push(Volume {
-            name,
-            extent,
-            read_only,
-        });
-        Ok(&self.volumes[self.volumes.len() - 1])
-    }
-
-    /// Takes the volume called `name` out. The disk knows of it after the next [`commit`](Self::commit); the bytes
-    /// stay.
-    pub fn remove(&mut self, name: &VolumeName) -> Option<Volume> {
-        let at = self
-            .volumes
-            .iter()
-            .position(|volume| volume.name == *name)?;
-        Some(self.volumes.swap_remove(at))
-    }
-
-    /// Makes the volume called `name` at least `sectors` long: where it is, if there is room behind it, else in the
-    /// first free run that holds all of it. Its extent from now on; none if there is no such volume. Whoever
-    /// [commits](Self::commit) that has copied its bytes there.
-    ///
-    /// # Errors
-    /// [`CreateError::NoRoom`], with the most that it could have; the table is as before then.
-    pub fn grow(&mut self, name: &VolumeName, sectors: u64) -> Result<Option<Extent>, CreateError> {
-        let free = self.free();
-        let Some(volume) = self.volumes.iter_mut().find(|it| it.name == *name) else {
-            return Ok(None);
-        };
-        let own = volume.extent;
-        if sectors > own.sectors() {
-            let behind = free.iter().find(|run| run.first() == own.end());
-            let longer =
-                behind.and_then(|it| Extent::new(own.first(), own.sectors() + it.sectors()));
-            let runs = || longer.iter().chain(&free);
-            let rounded = sectors.checked_next_multiple_of(UNIT_SECTORS);
-            let fits = rounded.and_then(|sectors| runs().find_map(|run| run.part(0, sectors)));
-            let most = runs().map(Extent::sectors).fold(own.sectors(), u64::max);
-            volume.extent = fits.ok_or(CreateError::NoRoom(most))?;
-        }
-        Ok(Some(volume.extent))
-    }
-
-    /// Gives the volume called `name` the extent of `other`, and that one its extent and the name `kept`. None, and
-    /// nothing is changed, unless the first two are there and the third is not.
-    pub fn exchange(
-        &mut self,
-        name: &VolumeName,
-        other: &VolumeName,
-        kept: VolumeName,
-    ) -> Option<()> {
-        let at = |name: &VolumeName| self.volumes.iter().position(|it| it.name == *name);
-        let places = [at(name)?, at(other).filter(|_| at(&kept).is_none())?];
-        let [one, other] = self.volumes.get_disjoint_mut(places).ok()?;
-        core::mem::swap(&mut one.extent, &mut other.extent);
-        other.name = kept;
-        Some(())
-    }
-
-    /// The runs of whole units in which no volume lies, lowest first.
-    pub fn free(&self) -> Vec<Extent> {
-        // There are few, and the library's sort would add kilobytes to the image.
-        let mut taken: Vec<Extent> = Vec::with_capacity(self.volumes.len());
-        for extent in self.volumes.iter().map(Volume::extent) {
-            taken.insert(
-                taken.partition_point(|it| it.first() < extent.first()),
-                extent,
-            );
-        }
-        let mut runs = Vec::new();
-        let mut start = DATA_START;
-        let ends = taken.iter().map(|next| (next.first(), next.end()));
-        for (end, after) in ends.chain([(Sector(self.disk_sectors), Sector(self.disk_sectors))]) {
-            // Whole units only: a table that other programs wrote may have volumes that start elsewhere.
-            let first = start.0.next_multiple_of(UNIT_SECTORS);
-            let sectors = end.0.saturating_sub(first) / UNIT_SECTORS * UNIT_SECTORS;
-            runs.extend(Extent::new(Sector(first), sectors));
-            start = after;
-        }
-        runs
-    }
-
     /// The next copy to write. Until it is written and flushed, the disk has the table that was committed before.
     ///
     /// This leaves the other copy outdated: prefer [`commit_pair`](Self::commit_pair).
-    pub fn commit(&mut self) -> CopyWrite {
+    fn commit(&mut self) -> CopyWrite {
         // A number that only a forger reaches stays, and is read by nobody.
         self.sequence = self.sequence.saturating_add(1);
         CopyWrite {
@@ -399,16 +255,4 @@ impl fmt::Display for EntryError {
     }
 }
 
-impl fmt::Display for CreateError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NameTaken => write!(f, "there is a volume of that name"),
-            Self::TableFull => write!(f, "the disk has {MAX_VOLUMES} volumes, and no more fit"),
-            Self::Empty => write!(f, "a volume has at least one sector"),
-            Self::NoRoom(sectors) => write!(f, "the longest free run has {sectors} sectors"),
-        }
-    }
-}
-
 impl core::error::Error for TableError {}
-impl core::error::Error for CreateError {}

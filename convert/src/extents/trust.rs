@@ -4,20 +4,16 @@
 //! an I/O error. So exactly those are kept whose mismatch means damage on extents, too: all of a stamped snapshot, and
 //! those in a replica's settled regions.
 
-use alloc::vec;
 use alloc::vec::Vec;
-use core::task::Poll;
 
-use crate::extents::checksums::{self, BLOCK_BYTES, Block, Checksums};
+use crate::extents::checksums::Checksums;
 use crate::extents::intents::{IntentRecord, SettledRegions, layout_hash};
 use crate::extents::metadata::MetadataTable;
 use crate::extents::table::{BLOCK_SECTORS, MAX_VOLUMES, Table, Volume};
-use crate::extents::verify;
 use cluster_proto::manifest::MAX_GUEST_VOLUMES;
 use cluster_proto::replication::ReplicaMetadata;
-use el2_hyp::volume::{SECTOR_BYTES, Sector};
 use storage::takeover::OldChecksums;
-use storage::{CHUNK_BLOCKS, CHUNK_BYTES, Device};
+use storage::{BLOCK_BYTES, Device};
 
 /// Progress is reported after so many bytes of volumes.
 const PROGRESS_BYTES: u64 = 64 << 20;
@@ -37,7 +33,7 @@ pub struct VolumeUses {
 }
 
 impl VolumeUses {
-    pub(crate) fn is_replicated(self, entry: usize) -> bool {
+    fn is_replicated(self, entry: usize) -> bool {
         self.replicated >> entry & 1 != 0
     }
 }
@@ -98,7 +94,7 @@ pub struct TrustedChecksums<'a> {
     replicas: &'a MetadataTable,
     uses: VolumeUses,
     /// `None` if a volume lies where they would be.
-    stored: Option<Checksums<'a>>,
+    stored: Option<Checksums>,
     /// That of the current volume.
     trust: Trust,
     done_bytes: u64,
@@ -110,56 +106,16 @@ impl<'a> TrustedChecksums<'a> {
         table: &'a Table,
         replicas: &'a MetadataTable,
         uses: VolumeUses,
-        cache: &'a mut [Block],
         on_progress: &'a mut dyn FnMut(u64),
     ) -> Self {
-        let stored = checksums::area(table).and_then(|area| Checksums::new(area, cache));
         Self {
             table,
             replicas,
             uses,
-            stored,
+            stored: Checksums::of(table),
             trust: Trust::None,
             done_bytes: 0,
             on_progress,
-        }
-    }
-
-    /// Whether a readable block of this entry's volume fails its trusted checksum. Only chunks with such are read.
-    #[cold]
-    pub fn has_mismatch(&mut self, device: &mut dyn Device, entry: usize) -> bool {
-        let extent = self.table.volumes()[entry].extent();
-        let offset =
-            |block| extent.first().0 * SECTOR_BYTES + u64::from(block) * BLOCK_BYTES as u64;
-        let (mut chunk, mut loaded, mut is_whole) = (vec![0; CHUNK_BYTES], None, false);
-        (0..(extent.sectors() / BLOCK_SECTORS) as u32).any(|block| {
-            let Some(expected) = self.expected(device, entry, block) else {
-                return false;
-            };
-            let first = block - block % CHUNK_BLOCKS;
-            if loaded.replace(first) != Some(first) {
-                is_whole = device.read(offset(first), &mut chunk).is_ok();
-            }
-            let bytes = &mut chunk[(block - first) as usize * BLOCK_BYTES..][..BLOCK_BYTES];
-            (is_whole || device.read(offset(block), bytes).is_ok())
-                && disk_layout::checksum(bytes) != expected
-        })
-    }
-
-    /// Asks until the page with the answer has been read. A page that cannot be read holds no checksums.
-    fn look_up<T>(
-        &mut self,
-        device: &mut dyn Device,
-        ask: impl Fn(&mut Checksums<'a>) -> Poll<T>,
-    ) -> Option<T> {
-        let stored = self.stored.as_mut()?;
-        loop {
-            if let Poll::Ready(answer) = ask(stored) {
-                return Some(answer);
-            }
-            let page = &mut vec![[0; BLOCK_BYTES]][0];
-            let (_, at) = stored.next_request(page)?;
-            stored.complete(device.read(at.0 * SECTOR_BYTES, page).is_ok(), page);
         }
     }
 
@@ -177,7 +133,9 @@ impl<'a> TrustedChecksums<'a> {
             .is_none_or(|it| *it == [0; _])
         {
             return self
-                .look_up(device, |it| verify::is_stamped(it, volume))?
+                .stored
+                .as_mut()?
+                .is_stamped(device, volume)
                 .then_some(Trust::All);
         }
         let own = Member::of(volume, self.replicas)?;
@@ -212,8 +170,8 @@ impl OldChecksums for TrustedChecksums<'_> {
         if !is_trusted {
             return None;
         }
-        let at = Sector(self.table.volumes()[volume].extent().first().0 + first);
-        let sum = self.look_up(device, |it| it.find(at))??;
-        Some(sum.to_bits()).filter(|it| *it != AMBIGUOUS)
+        let sector = self.table.volumes()[volume].extent().first().0 + first;
+        let sum = self.stored.as_mut()?.find(device, sector / BLOCK_SECTORS);
+        sum.filter(|it| *it != AMBIGUOUS)
     }
 }

@@ -6,7 +6,6 @@ use disk_layout::checksum;
 use fastrand::Rng;
 use hearth_convert::extents::ConvertObstacle;
 use hearth_convert::extents::table::{Condition, JOURNAL_START, TableError, Volume};
-use hearth_convert::extents::verify;
 use hearth_convert::extents::{ExtentDisk, Plan, layout_hash, needed_bytes};
 use storage::label::PoolLabel;
 use storage::{Device, Kind};
@@ -30,9 +29,7 @@ fn replicate(old: &mut OldDisk, volumes: &[&Volume], name: u32, members: BoardSe
     payload[16..20].copy_from_slice(&(layout | 1 << 24).to_le_bytes());
     payload[24..].copy_from_slice(&1_u64.to_le_bytes());
     for volume in volumes {
-        old.replicas
-            .write(volume.name(), &payload, |_| true)
-            .unwrap();
+        old.set_replica_metadata(volume, payload);
     }
 }
 
@@ -55,8 +52,7 @@ pub fn used_disk(first_sector: u64) -> OldDisk {
     }
     replicate(&mut old, &[&data, &logs], 77, BoardSet(0b11));
     replicate(&mut old, &[&alone], 78, BoardSet(0b1));
-    let table = old.table.clone();
-    old.change_checksums(|sums| verify::stamp(sums, &table, &snapshot));
+    old.stamp(&snapshot);
     for (byte, start) in (1..).zip(JOURNAL_START) {
         old.disk.corrupt(start.0 * 512, &vec![byte; JOURNAL_BYTES]);
     }
@@ -188,28 +184,24 @@ fn the_only_member_of_a_set_keeps_its_checksums_if_its_board_knows_it_as_a_repli
 }
 
 #[test]
-fn a_mismatch_is_doubtful_unless_its_volume_is_replicated_now() {
-    let doubtful = |old: &mut OldDisk| {
-        let plan = Plan::new(&old.table, old.partition).unwrap();
-        plan.find_doubtful_volume(&mut old.disk, &old.replicas, old.uses)
-            .map(ToString::to_string)
-    };
-    let mut old = used_disk(0);
-    let volumes = old.table.volumes().to_vec();
-    let entry = |name| {
-        volumes
-            .iter()
-            .position(|it| it.name().as_str() == name)
-            .unwrap()
-    };
-    old.uses.replicated = 1 << entry("logs") | 1 << entry("data");
-    for block in [0, 200] {
-        assert_eq!(doubtful(&mut old).as_deref(), Some("snapshot"));
-        old.write(&volumes[entry("snapshot")], block, 0xee, 0xee);
+fn a_page_of_checksums_that_is_damaged_or_in_another_place_holds_none() {
+    for damaged_byte in [0, 5, 8, 4095] {
+        let mut old = used_disk(0);
+        let mut volumes = old.table.volumes().iter();
+        let logs = volumes.find(|it| it.name().as_str() == "logs").unwrap();
+        let offset = old.checksum_page(logs.extent().first().0 / 8 + 200);
+        let mut page = [0; 4096];
+        old.disk.read(offset, &mut page).unwrap();
+        page[damaged_byte] ^= 1;
+        // These pass the CRC, and are no page of checksums or another one.
+        if matches!(damaged_byte, 5 | 8) {
+            let crc = checksum(&page[4..]);
+            page[..4].copy_from_slice(&crc.to_le_bytes());
+        }
+        old.disk.corrupt(offset, &page);
+        old.convert(5).unwrap();
+        assert_eq!(NewDisk::open(old.disk).read("logs", 200), Some(2));
     }
-    assert_eq!(doubtful(&mut old), None);
-    old.uses.replicated = 1 << entry("logs");
-    assert_eq!(doubtful(&mut old).as_deref(), Some("data"));
 }
 
 #[test]

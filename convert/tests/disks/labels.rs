@@ -1,13 +1,14 @@
 //! How a disk with a pool is recognised.
 
 use disk_layout::checksum;
-use hearth_convert::extents::table::{Table, TableError};
+use hearth_convert::extents::table::TableError;
 use storage::dataset_info::{Metadata, Role};
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
 use storage::{Device, Kind};
 
 use crate::disk::Disk;
 use crate::old_disk::{MIB, NewDisk, lose_erase_block, read_table, write_table};
+use crate::old_format::TableBuilder;
 
 fn format(mut disk: Disk, first_sector: u64, id: u64) -> NewDisk {
     PoolLabel::new(disk.bytes, first_sector * 512, id)
@@ -84,7 +85,7 @@ fn an_old_pool_does_not_return() {
     assert_eq!(NewDisk::open(again).requests.pool().datasets().count(), 0);
 
     // An earlier release knows nothing of the third label.
-    let (mut table, mut disk) = (Table::new(old.bytes / 512).unwrap(), old);
+    let (mut table, mut disk) = (TableBuilder::new(old.bytes / 512).build(), old);
     write_table(&mut disk, &mut table);
     assert!(PoolLabel::find(&mut disk, checksum).is_none());
     hearth_convert::extents::erase_stale_label(&mut disk, &table).unwrap();

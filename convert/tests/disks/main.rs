@@ -7,3 +7,4 @@ mod copying;
 mod disk;
 mod labels;
 mod old_disk;
+mod old_format;

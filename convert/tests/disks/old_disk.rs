@@ -1,11 +1,7 @@
 //! Makes disks with extents, and reads what has become of them.
 
-use std::task::Poll;
-
 use disk_layout::checksum;
-use el2_hyp::device::virtio::block::disk::Operation;
 use el2_hyp::volume::{Extent, Sector};
-use hearth_convert::extents::checksums::{self, Checksums};
 use hearth_convert::extents::metadata::MetadataTable;
 use hearth_convert::extents::table::{Condition, Copies, Table, TableError, UNIT_SECTORS, Volume};
 use hearth_convert::extents::{Plan, VolumeUses};
@@ -15,6 +11,7 @@ use storage::requests::{Client, OnFailure, Requests, Sectors};
 use storage::{Audit, BLOCK_BYTES, Device};
 
 use crate::disk::Disk;
+use crate::old_format::{TableBuilder, replica_metadata};
 
 pub const MIB: u64 = 1 << 20;
 
@@ -25,6 +22,8 @@ pub struct OldDisk {
     pub replicas: MetadataTable,
     pub partition: Extent,
     pub uses: VolumeUses,
+    pub builder: TableBuilder,
+    pub payloads: Vec<(String, [u8; 32])>,
 }
 
 pub fn read_table(disk: &mut Disk) -> Result<(Table, Condition), TableError> {
@@ -56,7 +55,9 @@ impl OldDisk {
     pub fn new(mib: u64, first_sector: u64) -> Self {
         Self {
             disk: Disk::new(mib * MIB, true),
-            table: Table::new(mib * UNIT_SECTORS).unwrap(),
+            table: TableBuilder::new(mib * UNIT_SECTORS).build(),
+            builder: TableBuilder::new(mib * UNIT_SECTORS),
+            payloads: Vec::new(),
             replicas: MetadataTable::NONE,
             partition: Extent::new(Sector(first_sector), mib * UNIT_SECTORS).unwrap(),
             uses: VolumeUses::default(),
@@ -64,42 +65,60 @@ impl OldDisk {
     }
 
     pub fn create(&mut self, name: &str, mib: u64, is_read_only: bool) -> Volume {
-        let volume = self
-            .table
-            .create(
-                VolumeName::new(name).unwrap(),
-                mib * UNIT_SECTORS,
-                is_read_only,
-            )
+        self.builder.create(name, mib, is_read_only);
+        self.commit();
+        self.table
+            .find(&VolumeName::new(name).unwrap())
             .unwrap()
-            .clone();
-        write_table(&mut self.disk, &mut self.table);
-        volume
+            .clone()
     }
 
     pub fn remove(&mut self, volume: &Volume) {
-        self.table.remove(volume.name());
+        self.builder.remove(volume.name().as_str());
+        self.commit();
+    }
+
+    fn commit(&mut self) {
+        self.table = self.builder.build();
         write_table(&mut self.disk, &mut self.table);
+    }
+
+    pub fn set_replica_metadata(&mut self, volume: &Volume, payload: [u8; 32]) {
+        self.payloads.push((volume.name().to_string(), payload));
+        self.replicas = replica_metadata(&self.payloads);
     }
 
     /// Fills a block with `byte`, and gives it the checksum of a block of `summed`.
     pub fn write(&mut self, volume: &Volume, block: u64, byte: u8, summed: u8) {
-        let at = Sector(volume.extent().first().0 + 8 * block);
-        self.disk.corrupt(at.0 * 512, &[byte; BLOCK_BYTES]);
-        self.change_checksums(|sums| sums.find(at).map(|_| sums.note(at, &[summed; BLOCK_BYTES])));
+        let block = volume.extent().first().0 / 8 + block;
+        self.disk
+            .corrupt(block * BLOCK_BYTES as u64, &[byte; BLOCK_BYTES]);
+        self.set_checksum(block, checksum(&[summed; BLOCK_BYTES]));
     }
 
-    pub fn change_checksums(&mut self, mut change: impl FnMut(&mut Checksums<'_>) -> Poll<()>) {
-        let (mut cache, mut page) = ([[0; BLOCK_BYTES]], [0; BLOCK_BYTES]);
-        let mut sums = Checksums::new(checksums::area(&self.table).unwrap(), &mut cache).unwrap();
-        while change(&mut sums).is_pending() || !sums.is_clean() {
-            sums.write_back();
-            match sums.next_request(&mut page).unwrap() {
-                (Operation::Read, at) => self.disk.read(at.0 * 512, &mut page).unwrap(),
-                (Operation::Write, at) => self.disk.corrupt(at.0 * 512, &page),
-            }
-            sums.complete(true, &page);
-        }
+    /// Gives the disk's only snapshot its stamp.
+    pub fn stamp(&mut self, volume: &Volume) {
+        let mut bytes = volume.extent().first().0.to_le_bytes().to_vec();
+        bytes.extend(volume.name().as_str().bytes());
+        bytes.resize(8 + VolumeName::MAX_BYTES, 0);
+        self.set_checksum(0, checksum(&bytes));
+    }
+
+    /// The offset of the page with the checksum of a block of the disk.
+    pub fn checksum_page(&self, block: u64) -> u64 {
+        let blocks = self.disk.bytes / BLOCK_BYTES as u64;
+        (blocks - blocks.div_ceil(1020) + block / 1020) * BLOCK_BYTES as u64
+    }
+
+    fn set_checksum(&mut self, block: u64, sum: u32) {
+        let (offset, mut page) = (self.checksum_page(block), [0; BLOCK_BYTES]);
+        self.disk.read(offset, &mut page).unwrap();
+        page[4..8].copy_from_slice(b"HCS1");
+        page[8..16].copy_from_slice(&(block / 1020).to_le_bytes());
+        page[16 + 4 * (block % 1020) as usize..][..4].copy_from_slice(&sum.to_le_bytes());
+        let crc = checksum(&page[4..]);
+        page[..4].copy_from_slice(&crc.to_le_bytes());
+        self.disk.corrupt(offset, &page);
     }
 
     pub fn convert(&mut self, id: u64) -> storage::Result<()> {

@@ -8,16 +8,17 @@
 
 #[path = "../../../storage/tests/pool/disk.rs"]
 mod disk;
+#[path = "../../../convert/tests/disks/old_format.rs"]
+mod old_format;
 
-use hearth_convert::extents::metadata::{MetadataTable, PAYLOAD_BYTES};
-use hearth_convert::extents::table::{Table, UNIT_SECTORS};
+use disk_layout::checksum;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
-use storage::{VolumeName};
+use hearth_convert::extents::metadata::PAYLOAD_BYTES;
+use hearth_convert::extents::table::UNIT_SECTORS;
+use hearth_convert::extents::{Plan, VolumeUses};
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
-use hearth_convert::extents::{Plan, VolumeUses};
-use disk_layout::{checksum};
 
 #[derive(Arbitrary, Debug)]
 struct Input {
@@ -54,17 +55,16 @@ fuzz_target!(|input: Input| {
     forge_label(&input.label);
     let sectors =
         MIN_DISK_BYTES / SECTOR_BYTES + u64::from(input.extra_sectors) % (512 * UNIT_SECTORS);
-    let (mut table, mut replicas) = (Table::new(sectors).unwrap(), MetadataTable::NONE);
-    let names = (0..).map(|number| VolumeName::new(&format!("v{number}")).unwrap());
-    for (name, volume) in names.clone().zip(&input.volumes) {
-        if let Some(payload) = &volume.replica {
-            replicas.write(&name, payload, |_| true);
+    let (mut builder, mut payloads) = (old_format::TableBuilder::new(sectors), Vec::new());
+    for (number, volume) in input.volumes.iter().enumerate() {
+        let name = format!("v{number}");
+        builder.create(&name, volume.mib.into(), false);
+        if volume.is_removed {
+            builder.remove(&name);
         }
-        let _ = table.create(name, u64::from(volume.mib) * UNIT_SECTORS, false);
+        payloads.extend(volume.replica.map(|it| (name, it)));
     }
-    for (name, _) in names.zip(&input.volumes).filter(|it| it.1.is_removed) {
-        table.remove(&name);
-    }
+    let (table, replicas) = (builder.build(), old_format::replica_metadata(&payloads));
     let Ok(plan) = Plan::new(
         &table,
         Extent::new(Sector(input.first_sector.into()), sectors).unwrap(),

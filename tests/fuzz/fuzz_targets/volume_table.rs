@@ -1,12 +1,12 @@
-//! The start of a disk with anything on it: an error, or a table that keeps its rules, that is written back the same,
-//! and in which volumes can be made and removed.
+//! The start of a disk with anything on it: an error, or a table that keeps its rules and is written back the same.
 #![no_main]
 
 use cluster_proto::package::crc32c;
-use hearth_convert::extents::table::{COPY_BYTES, Copies, DATA_START, MAX_VOLUMES, Table, UNIT_SECTORS};
-use el2_hyp::volume::{Extent, Sector};
-use storage::{VolumeName};
+use hearth_convert::extents::table::{
+    COPY_BYTES, Copies, DATA_START, MAX_VOLUMES, Table, UNIT_SECTORS,
+};
 use libfuzzer_sys::fuzz_target;
+use storage::VolumeName;
 
 /// Bytes of the input that describe an entry, and the smallest disk.
 const ENTRY: usize = 13;
@@ -71,15 +71,6 @@ fn check(table: &Table) {
             assert!(!other.extent().overlaps(&extent) && other.name() != volume.name());
         }
     }
-    for run in table.free() {
-        assert!(run.end().0 <= table.disk_sectors());
-        assert!(
-            table
-                .volumes()
-                .iter()
-                .all(|volume| !volume.extent().overlaps(&run))
-        );
-    }
 }
 
 fuzz_target!(|input: &[u8]| {
@@ -90,32 +81,17 @@ fuzz_target!(|input: &[u8]| {
         Ok(table) => table,
         Err(error) => return assert!(!error.to_string().is_empty()),
     };
-    assert!(Table::is_present(&copies));
     check(&table);
-    // A change: read back, it is the same.
-    let name = VolumeName::new("new-one").expect("a label");
-    let wanted = u64::from(input[0]) * UNIT_SECTORS / 8;
-    if let Ok(volume) = table.create(name.clone(), wanted, true) {
-        assert!(volume.extent().sectors() >= wanted);
-        assert!(
-            Extent::new(Sector(0), DATA_START.0).is_some_and(|own| !own.overlaps(&volume.extent()))
-        );
-    }
-    check(&table);
-    if let Some(first) = table.volumes().first().cloned()
-        && input[0] & 8 != 0
-    {
-        assert!(table.remove(first.name()).is_some());
-    }
     let before = table.sequence();
-    let write = table.commit();
-    for (start, copy) in copies.each_mut() {
-        if start == write.start {
-            *copy = *write.bytes;
+    for write in table.commit_pair() {
+        for (start, copy) in copies.each_mut() {
+            if start == write.start {
+                *copy = *write.bytes;
+            }
         }
     }
     // A number that is the last of all is read by nobody.
-    if before < u64::MAX - 2 {
+    if before < u64::MAX - 3 {
         assert_eq!(Table::read(&copies, sectors), Ok(table));
     }
 });

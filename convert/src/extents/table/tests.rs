@@ -5,6 +5,7 @@ use std::{format, vec};
 
 use proptest::prelude::*;
 
+use super::building::*;
 use super::*;
 
 const DISK: u64 = 64 * UNIT_SECTORS;
@@ -286,33 +287,6 @@ fn a_disk_may_have_grown() {
     assert_eq!(disk.read().unwrap().disk_sectors(), DISK);
 }
 
-#[test]
-fn what_does_not_fit_is_refused() {
-    let mut table = Table::new(DISK).unwrap();
-    let all = DISK - DATA_START.0;
-    let create = |table: &mut Table, name: &str, sectors| {
-        table.create(label(name), sectors, false).map(|_| ())
-    };
-    assert_eq!(create(&mut table, "a", 0), Err(CreateError::Empty));
-    for sectors in [all + 1, u64::MAX] {
-        assert_eq!(
-            create(&mut table, "a", sectors),
-            Err(CreateError::NoRoom(all))
-        );
-    }
-    assert_eq!(create(&mut table, "a", all), Ok(()));
-    assert_eq!(create(&mut table, "a", 1), Err(CreateError::NameTaken));
-    assert_eq!(create(&mut table, "b", 1), Err(CreateError::NoRoom(0)));
-    let mut table = Table::new((MAX_VOLUMES as u64 + 2) * UNIT_SECTORS).unwrap();
-    for index in 0..MAX_VOLUMES {
-        create(&mut table, &format!("v{index}"), 1).unwrap();
-    }
-    assert_eq!(
-        create(&mut table, "one-more", 1),
-        Err(CreateError::TableFull)
-    );
-}
-
 /// One thing that an operator does.
 #[derive(Clone, Debug)]
 enum Act {
@@ -383,61 +357,4 @@ proptest! {
             prop_assert_eq!(&*copy, disk.place(place));
         }
     }
-}
-
-/// Volumes `a` and `b` of eight units each, side by side.
-fn two() -> Table {
-    let mut table = Table::new(DISK).unwrap();
-    for name in ["a", "b"] {
-        table
-            .create(label(name), 8 * UNIT_SECTORS, name == "a")
-            .unwrap();
-    }
-    table
-}
-
-fn units(table: &Table, name: &str) -> (u64, u64) {
-    let extent = table.find(&label(name)).unwrap().extent();
-    (
-        extent.first().0 / UNIT_SECTORS,
-        extent.sectors() / UNIT_SECTORS,
-    )
-}
-
-#[test]
-fn a_volume_grows_where_it_is_or_where_there_is_room() {
-    let mut table = two();
-    let mut grow = |name, to: u64| {
-        table
-            .grow(&label(name), to * UNIT_SECTORS)
-            .map(|_| units(&table, name))
-    };
-    assert_eq!(grow("b", 4), Ok((9, 8)), "none shrinks");
-    assert_eq!(grow("b", 10), Ok((9, 10)));
-    assert_eq!(grow("a", 46), Err(CreateError::NoRoom(45 * UNIT_SECTORS)));
-    assert_eq!(grow("a", 9), Ok((19, 9)), "its old place is not written to");
-    assert_eq!(grow("a", 45), Ok((19, 45)));
-    assert_eq!(table.grow(&label("c"), 1), Ok(None));
-}
-
-#[test]
-fn an_exchange_keeps_both_contents_and_the_flags() {
-    let mut table = two();
-    for (name, other, kept) in [
-        ("a", "a", "c"),
-        ("a", "b", "a"),
-        ("c", "b", "d"),
-        ("a", "c", "d"),
-    ] {
-        assert_eq!(
-            table.exchange(&label(name), &label(other), label(kept)),
-            None
-        );
-    }
-    assert_eq!(
-        table.exchange(&label("a"), &label("b"), label("c")),
-        Some(())
-    );
-    assert_eq!([units(&table, "a"), units(&table, "c")], [(9, 8), (1, 8)]);
-    assert!(table.find(&label("a")).unwrap().is_read_only() && table.find(&label("b")).is_none());
 }
