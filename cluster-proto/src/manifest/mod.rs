@@ -28,6 +28,7 @@ pub use crate::values::devices::{
     DiskSize, Ipv4Cidr, MAX_DISKS, MAX_GUEST_DISKS, MAX_GUEST_VOLUMES, MAX_NIC_MACS, MAX_NIC_RULES,
     MAX_NICS, MULTICAST_MAX, MULTICAST_MIN, Mac, Serial, VLAN_MAX, is_station_address, octets_of,
 };
+pub use crate::values::network::Ipv4Net;
 pub use crate::values::{CommandLine, Digest, MemoryMib, Name, OutOfRange, VcpuCount};
 pub use codec::{
     EncodeError, Envelope, HEAD_BYTES, MAX_MANIFEST_BYTES, ManifestError, ManifestView, VERSION,

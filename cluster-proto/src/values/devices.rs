@@ -8,6 +8,7 @@ use heapless::String;
 use serde::{Deserialize, Serialize};
 
 use super::OutOfRange;
+use super::network::Ipv4Net;
 
 /// The most NICs that a guest can have.
 pub const MAX_NICS: usize = 4;
@@ -100,8 +101,7 @@ impl fmt::Display for Mac {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "RawIpv4Cidr", into = "RawIpv4Cidr")]
 pub struct Ipv4Cidr {
-    address: Ipv4Addr,
-    prefix: u8,
+    net: Ipv4Net,
     gateway: Option<Ipv4Addr>,
 }
 
@@ -125,39 +125,33 @@ impl Ipv4Cidr {
         if prefix == 0 || prefix > Self::MAX_PREFIX {
             return Err(OutOfRange::Address);
         }
-        let hosts = u32::MAX >> prefix;
-        // The network itself and its broadcast address have all of these bits alike (RFC 1122, section 3.2.1.3).
-        let a_host = |address: Ipv4Addr| {
-            let bits = address.to_bits() & hosts;
-            let special = address.is_multicast() || address.is_loopback();
-            bits != 0 && bits != hosts && !special && (1..240).contains(&address.octets()[0])
+        let net = Ipv4Net::new(address, prefix);
+        let is_host = |address: Ipv4Addr| {
+            let is_special = address.is_multicast() || address.is_loopback();
+            net.has_host(address) && !is_special && (1..240).contains(&address.octets()[0])
         };
-        if !a_host(address) {
+        if !is_host(address) {
             return Err(OutOfRange::Address);
         }
-        let another_here = |gateway: Ipv4Addr| {
-            a_host(gateway)
-                && gateway != address
-                && (gateway.to_bits() ^ address.to_bits()) & !hosts == 0
-        };
-        if !gateway.is_none_or(another_here) {
+        if !gateway.is_none_or(|it| is_host(it) && it != address) {
             return Err(OutOfRange::Gateway);
         }
-        Ok(Self {
-            address,
-            prefix,
-            gateway,
-        })
+        Ok(Self { net, gateway })
+    }
+
+    /// The address and the prefix length.
+    pub const fn net(self) -> Ipv4Net {
+        self.net
     }
 
     /// The board's address.
     pub const fn address(self) -> Ipv4Addr {
-        self.address
+        self.net.address
     }
 
     /// The prefix length, 1 to [`Self::MAX_PREFIX`].
     pub const fn prefix(self) -> u8 {
-        self.prefix
+        self.net.prefix
     }
 
     /// The default gateway.
@@ -177,13 +171,13 @@ impl TryFrom<RawIpv4Cidr> for Ipv4Cidr {
 impl From<Ipv4Cidr> for RawIpv4Cidr {
     fn from(place: Ipv4Cidr) -> Self {
         let gateway = place.gateway.map(|gateway| gateway.octets());
-        (place.address.octets(), place.prefix, gateway)
+        (place.address().octets(), place.prefix(), gateway)
     }
 }
 
 impl fmt::Display for Ipv4Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
+        fmt::Display::fmt(&self.net, f)
     }
 }
 

@@ -2,6 +2,7 @@
 //! [`crate::manifest`].
 
 pub mod devices;
+pub mod network;
 mod wire;
 
 use core::fmt;

@@ -1,22 +1,15 @@
 //! Addresses as people write them.
 
-use std::net::Ipv4Addr;
-
-use cluster_proto::manifest::octets_of;
+use cluster_proto::manifest::{Ipv4Net, octets_of};
 
 /// An address with the length of its network's prefix.
 ///
 /// # Errors
 /// How to write it.
-pub fn network(text: &str) -> Result<(Ipv4Addr, u8), String> {
-    let wrong = || format!("`{text}` is no address with a network: write 10.0.0.254/24");
-    let (address, prefix) = text.split_once('/').ok_or_else(wrong)?;
-    let address = address.parse().map_err(|_| wrong())?;
-    let prefix = prefix
-        .parse()
-        .ok()
-        .filter(|prefix| (1..=30).contains(prefix));
-    Ok((address, prefix.ok_or_else(wrong)?))
+pub fn network(text: &str) -> Result<Ipv4Net, String> {
+    let net = text.parse::<Ipv4Net>().ok();
+    net.filter(|it| (1..=30).contains(&it.prefix))
+        .ok_or_else(|| format!("`{text}` is no address with a network: write 10.0.0.254/24"))
 }
 
 /// An address as it is written.
@@ -47,7 +40,7 @@ mod tests {
         }
         assert_eq!(
             network("10.0.0.254/24"),
-            Ok((Ipv4Addr::new(10, 0, 0, 254), 24))
+            Ok(Ipv4Net::new([10, 0, 0, 254].into(), 24))
         );
         for wrong in ["10.0.0.254", "10.0.0/24", "10.0.0.254/31", "10.0.0.254/0"] {
             assert!(network(wrong).is_err(), "{wrong}");

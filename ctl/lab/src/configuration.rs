@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use cluster_proto::manifest::Ipv4Net;
 use hearth_common::plural::counted;
 use hearth_common::report::Failure;
 use hearth_common::size::Size;
@@ -235,7 +236,7 @@ pub struct Cluster {
     /// The names of its guests.
     pub guests: Vec<String>,
     /// Its first board's address and prefix length.
-    pub network: Option<(Ipv4Addr, u8)>,
+    pub network: Option<Ipv4Net>,
     /// The router that guests with a configured address are given.
     pub router: Option<Ipv4Addr>,
     /// Where its boards expect a time server.

@@ -4,11 +4,11 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::os::fd::RawFd;
 use std::path::{Path, PathBuf};
 
+use cluster_proto::manifest::Ipv4Net;
 use lab_clock::Pace;
 use serde::{Deserialize, Serialize};
 
 use super::sd_card::SdCardKind;
-use super::subnet::Subnet;
 use super::switch::faults::Faults;
 use super::switch::{Line, Mac};
 use super::usb::DiskBus;
@@ -204,9 +204,9 @@ pub struct Plan {
     /// The lab ends with this process.
     pub owner: Option<u32>,
     /// The forwarder's address with the length of its network's prefix.
-    pub address: Option<(std::net::Ipv4Addr, u8)>,
+    pub address: Option<Ipv4Net>,
     /// Where the DHCP server and the gateway are.
-    pub subnet: Subnet,
+    pub subnet: Ipv4Net,
     /// Whether it answers DHCP.
     pub has_dhcp: bool,
     /// Whether guests reach what this machine reaches.

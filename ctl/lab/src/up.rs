@@ -1,10 +1,10 @@
 //! `hearth lab up`: from files and options to a running lab.
 
 use std::fs::{self, File};
-use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use crate::carried;
+use cluster_proto::manifest::Ipv4Net;
 use hearth_common::private;
 use hearth_common::process;
 use hearth_common::report::{Answer, Failure};
@@ -26,7 +26,7 @@ use super::plan::{
 use super::profile::{Defaults, Profile};
 use super::protocol::{Done, LabState, Request, check_name, name_taken};
 use super::resume::{Repacked, Start, choose_packages};
-use super::subnet::Subnet;
+use super::subnet;
 use super::supervisor;
 use super::switch::Line;
 use super::switch::faults::{Faults, Mtu};
@@ -75,7 +75,7 @@ pub struct Arguments {
     mtu: Option<Mtu>,
     /// The lab's own address on the network, from which `forward` reaches guests; otherwise host 254 of a guest's /24.
     #[arg(long, value_name = "A.B.C.D/N", value_parser = network)]
-    address: Option<(Ipv4Addr, u8)>,
+    address: Option<Ipv4Net>,
     /// The board's image; otherwise `hearth.img` beside this program, or the one inside of it.
     #[arg(long, value_name = "FILE")]
     image: Option<PathBuf>,
@@ -295,12 +295,9 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
             pack::print_notes(convert_extents(&board.name, disk, initrd.as_deref())?);
         }
     }
-    let subnet = address.map_or(Subnet::of_board(named.network), |(own, prefix)| Subnet {
-        own,
-        prefix,
-    });
+    let subnet = address.unwrap_or(subnet::of_board(named.network));
     Ok(Plan {
-        subnet: subnet.with_router(named.router.filter(|_| lab.gateway)),
+        subnet: subnet::with_router(subnet, named.router.filter(|_| lab.gateway)),
         has_dhcp: lab.dhcp.unwrap_or(true),
         has_gateway: lab.gateway,
         configurations: arguments

@@ -5,10 +5,11 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use cluster_proto::manifest::Ipv4Net;
 use hearth_common::private;
 use serde::{Deserialize, Serialize};
 
-use crate::subnet::Subnet;
+use crate::subnet;
 
 #[derive(Serialize, Deserialize)]
 struct Lease {
@@ -17,7 +18,7 @@ struct Lease {
 }
 
 pub struct Leases {
-    subnet: Subnet,
+    subnet: Ipv4Net,
     /// At most one for each address of the pool, the least recently used first.
     held: Vec<Lease>,
     /// Keeps `held` from one run of the lab to the next.
@@ -27,12 +28,12 @@ pub struct Leases {
 }
 
 impl Leases {
-    pub fn load(subnet: Subnet, file: PathBuf, configurations: Vec<PathBuf>) -> Self {
+    pub fn load(subnet: Ipv4Net, file: PathBuf, configurations: Vec<PathBuf>) -> Self {
         let mut held: Vec<Lease> = fs::read(&file)
             .ok()
             .and_then(|it| serde_json::from_slice(&it).ok())
             .unwrap_or_default();
-        held.retain(|it| subnet.pool().contains(&it.address));
+        held.retain(|it| subnet::pool(subnet).contains(&it.address));
         Self {
             subnet,
             held,
@@ -56,7 +57,7 @@ impl Leases {
 
     /// Records that `mac` was offered `address`, or uses it.
     pub fn assign(&mut self, address: Ipv4Addr, mac: [u8; 6]) {
-        if self.subnet.pool().contains(&address) {
+        if subnet::pool(self.subnet).contains(&address) {
             self.held.retain(|it| it.address != address);
             self.held.push(Lease { address, mac });
         }
@@ -70,9 +71,9 @@ impl Leases {
             .filter_map(|it| hearth_common::source::read(it).ok());
         let configured: Vec<_> = texts.flat_map(|it| configured_addresses(&it)).collect();
         let is_usable = |address: &Ipv4Addr| {
-            *address != self.subnet.own && !configured.iter().any(|it| it.contains(address))
+            *address != self.subnet.address && !configured.iter().any(|it| it.contains(address))
         };
-        let mut pool: Vec<_> = self.subnet.pool().collect();
+        let mut pool: Vec<_> = subnet::pool(self.subnet).collect();
         let first = hearth_pack::crc32c(&mac) as usize % pool.len();
         pool.rotate_left(first);
         let own = self

@@ -10,6 +10,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use cluster_proto::manifest::Ipv4Net;
 use smoltcp::wire::{
     DHCP_CLIENT_PORT, DHCP_SERVER_PORT, DhcpMessageType, DhcpOpCode, DhcpPacket, DhcpRepr,
     EthernetAddress,
@@ -18,7 +19,6 @@ use smoltcp::wire::{
 use crate::forward::MAC;
 use crate::packet::Arp;
 use crate::station::{Datagram, Station, read_datagram};
-use crate::subnet::Subnet;
 use crate::switch::pipe::Time;
 pub use leases::Leases;
 
@@ -86,7 +86,7 @@ struct Probe {
 }
 
 pub struct DhcpServer {
-    subnet: Subnet,
+    subnet: Ipv4Net,
     has_gateway: bool,
     leases: Leases,
     probes: BTreeMap<[u8; 6], Probe>,
@@ -101,7 +101,7 @@ pub struct DhcpServer {
 pub struct OtherServer(pub Ipv4Addr);
 
 impl DhcpServer {
-    pub fn new(subnet: Subnet, has_gateway: bool, leases: Leases) -> Self {
+    pub fn new(subnet: Ipv4Net, has_gateway: bool, leases: Leases) -> Self {
         Self {
             subnet,
             has_gateway,
@@ -137,7 +137,7 @@ impl DhcpServer {
         let Message {
             kind, mac, address, ..
         } = message;
-        let other_server = message.server.filter(|it| *it != self.subnet.own);
+        let other_server = message.server.filter(|it| *it != self.subnet.address);
         let is_holder = self.leases.holder(address) == Some(mac);
         match (kind, other_server) {
             (None | Some(DhcpMessageType::Request), Some(server)) => {
@@ -207,7 +207,7 @@ impl DhcpServer {
     ) {
         if count < MAX_PROBES && self.probes.len() < MAX_PENDING {
             self.outgoing
-                .push(Arp::request(MAC, self.subnet.own, address));
+                .push(Arp::request(MAC, self.subnet.address, address));
             let probe = Probe {
                 address,
                 due: Time(now.0 + PROBE_INTERVAL),
@@ -220,7 +220,7 @@ impl DhcpServer {
 
     fn reply(&mut self, kind: DhcpMessageType, to: Message, address: Ipv4Addr) {
         let is_lease = kind != DhcpMessageType::Nak;
-        let router = (is_lease && self.has_gateway).then_some(self.subnet.own);
+        let router = (is_lease && self.has_gateway).then_some(self.subnet.address);
         let reply = DhcpRepr {
             message_type: kind,
             transaction_id: to.transaction,
@@ -235,7 +235,7 @@ impl DhcpServer {
             broadcast: true,
             requested_ip: None,
             client_identifier: None,
-            server_identifier: Some(self.subnet.own),
+            server_identifier: Some(self.subnet.address),
             parameter_request_list: None,
             dns_servers: router.map(|it| [it].into_iter().collect()),
             max_size: None,
@@ -249,7 +249,7 @@ impl DhcpServer {
             .emit(&mut DhcpPacket::new_unchecked(&mut payload))
             .expect("the buffer has the reply's length");
         self.outgoing.push(Station::new(MAC, None).frame(&Datagram {
-            from: SocketAddrV4::new(self.subnet.own, DHCP_SERVER_PORT),
+            from: SocketAddrV4::new(self.subnet.address, DHCP_SERVER_PORT),
             to: SocketAddrV4::new(Ipv4Addr::BROADCAST, DHCP_CLIENT_PORT),
             payload: &payload,
         }));

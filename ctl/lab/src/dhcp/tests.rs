@@ -9,6 +9,7 @@ use smoltcp::time::Instant;
 
 use super::*;
 use crate::forward::Nic;
+use crate::subnet;
 
 struct Rig {
     folder: tempfile::TempDir,
@@ -22,7 +23,7 @@ struct Rig {
     sent: Vec<Vec<u8>>,
 }
 
-fn server(folder: &tempfile::TempDir, subnet: Subnet, has_gateway: bool) -> DhcpServer {
+fn server(folder: &tempfile::TempDir, subnet: Ipv4Net, has_gateway: bool) -> DhcpServer {
     let leases = Leases::load(
         subnet,
         folder.path().join("leases"),
@@ -35,7 +36,7 @@ impl Rig {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         Self {
-            server: server(&folder, Subnet::of_board(None), false),
+            server: server(&folder, subnet::of_board(None), false),
             folder,
             now: Time(0),
             occupied: None,
@@ -96,7 +97,7 @@ fn leases_are_distinct_and_outlive_the_lab() {
         (128..=239).map(|it| Ipv4Addr::new(10, 7, 0, it)).collect()
     );
     assert_eq!(rig.router, None);
-    rig.server = server(&rig.folder, Subnet::of_board(None), true);
+    rig.server = server(&rig.folder, subnet::of_board(None), true);
     for client in (0..112).rev() {
         assert_eq!(rig.boot(client), first[usize::from(client)]);
     }
@@ -121,15 +122,15 @@ fn configured_and_occupied_addresses_are_avoided() {
 fn another_server_is_noticed() {
     let mut rig = Rig::new();
     rig.boot(1);
-    let subnet = Subnet::of_board(None);
+    let subnet = subnet::of_board(None);
     let mut other = server(
         &rig.folder,
-        subnet.with_router(Some(Ipv4Addr::new(10, 7, 0, 9))),
+        subnet::with_router(subnet, Some(Ipv4Addr::new(10, 7, 0, 9))),
         false,
     );
     assert_eq!(
         other.receive(rig.now, &rig.sent[1]),
-        Err(OtherServer(subnet.own))
+        Err(OtherServer(subnet.address))
     );
 }
 

@@ -1,16 +1,16 @@
 //! Decides which frames may leave the lab.
 
+use cluster_proto::manifest::Ipv4Net;
 use smoltcp::wire::{IPV4_HEADER_LEN, IpProtocol, Ipv4Packet};
 
 use crate::forward::MAC;
 use crate::packet;
-use crate::subnet::Subnet;
 
 const DNS_PORT: u16 = 53;
 
 /// The packet in `frame`, if it may leave: TCP, UDP or ICMP over plain IPv4, from the subnet to a unicast address that
 /// is neither link-local nor loopback. Clouds serve a machine's credentials at a link-local address.
-pub fn outbound(subnet: Subnet, frame: &[u8]) -> Option<Ipv4Packet<&[u8]>> {
+pub fn outbound(subnet: Ipv4Net, frame: &[u8]) -> Option<Ipv4Packet<&[u8]>> {
     let packet = packet::ipv4(frame)?;
     // An option could name another destination.
     let is_plain = packet.version() == 4 && usize::from(packet.header_len()) == IPV4_HEADER_LEN;
@@ -25,7 +25,7 @@ pub fn outbound(subnet: Subnet, frame: &[u8]) -> Option<Ipv4Packet<&[u8]>> {
     } else if subnet.contains(to) {
         // QEMU would take another address of the subnet for this machine's loopback.
         let is_whole = !packet.more_frags() && packet.frag_offset() == 0;
-        to == subnet.own
+        to == subnet.address
             && has_ports
             && is_whole
             && packet.payload().get(2..4) == Some(&DNS_PORT.to_be_bytes())

@@ -15,13 +15,13 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use cluster_proto::manifest::Ipv4Net;
 use hearth_common::private;
 use smoltcp::wire::EthernetProtocol;
 
 use crate::forward::MAC;
 use crate::packet::{self, Arp, BROADCAST};
 use crate::spawn::spawn;
-use crate::subnet::Subnet;
 
 /// Guests whose MAC addresses are remembered.
 const MAX_GUESTS: usize = 1024;
@@ -30,7 +30,7 @@ const BATCH_FRAMES: usize = 128;
 const MAX_FRAME_BYTES: usize = 1514;
 
 pub struct Gateway {
-    subnet: Subnet,
+    subnet: Ipv4Net,
     process: Child,
     socket: UnixDatagram,
     guests: HashMap<Ipv4Addr, [u8; 6]>,
@@ -40,18 +40,17 @@ pub struct Gateway {
 
 impl Gateway {
     /// Starts `qemu`, whose errors go to `log`.
-    pub fn start(qemu: &Path, subnet: Subnet, log: &Path) -> io::Result<Self> {
+    pub fn start(qemu: &Path, subnet: Ipv4Net, log: &Path) -> io::Result<Self> {
         let (socket, theirs) = UnixDatagram::pair()?;
         socket.set_nonblocking(true)?;
-        let Subnet { own, prefix } = subnet;
+        let (own, network) = (subnet.address, subnet.network());
         // QEMU insists on two more addresses in the subnet. No packet to them passes the filter.
         let [host, dhcp] = [3, 1].map(|bits| Ipv4Addr::from(own.to_bits() ^ bits));
-        let network = own & subnet.mask();
         let mut command = Command::new(qemu);
         command.args(["-M", "none", "-nodefaults", "-display", "none"]);
         for netdev in [
             format!(
-                "user,id=host,ipv4=on,ipv6=off,net={network}/{prefix},dns={own},host={host},dhcpstart={dhcp}"
+                "user,id=host,ipv4=on,ipv6=off,net={network},dns={own},host={host},dhcpstart={dhcp}"
             ),
             format!(
                 "dgram,id=lab,local.type=fd,local.str={}",
@@ -78,7 +77,7 @@ impl Gateway {
 
     /// Looks at a frame on the lab's link, and returns true if it has left the lab.
     pub fn receive(&mut self, frame: &[u8]) -> bool {
-        let request = Arp::parse(frame).filter(|it| it.target == self.subnet.own);
+        let request = Arp::parse(frame).filter(|it| it.target == self.subnet.address);
         self.outgoing.extend(request.and_then(|it| it.reply(MAC)));
         let Some(packet) = filter::outbound(self.subnet, frame) else {
             return false;

@@ -8,6 +8,7 @@ use smoltcp::wire::Ipv4Packet;
 
 use super::*;
 use crate::station::{Datagram, Station, read_datagram};
+use crate::subnet;
 
 const GUEST_MAC: [u8; 6] = [2, 0, 0, 0, 0, 1];
 const TIMEOUT_MS: u16 = 60_000;
@@ -28,7 +29,7 @@ fn datagram_to(to: &str) -> Vec<u8> {
 }
 
 fn passes(frame: &[u8]) -> bool {
-    filter::outbound(Subnet::of_board(None), frame).is_some()
+    filter::outbound(subnet::of_board(None), frame).is_some()
 }
 
 #[test]
@@ -106,12 +107,12 @@ fn a_guest_reaches_a_server_and_the_name_server() {
             .is_none(),
         "there is a way out"
     );
-    let (subnet, log) = (Subnet::of_board(None), folder.path().join("log"));
+    let (subnet, log) = (subnet::of_board(None), folder.path().join("log"));
     let mut gateway = Gateway::start("qemu-system-aarch64".as_ref(), subnet, &log).unwrap();
     gateway.receive(&Arp::request(
         GUEST_MAC,
         Ipv4Addr::new(10, 7, 0, 130),
-        subnet.own,
+        subnet.address,
     ));
     assert_eq!(Arp::parse(&gateway.take()[0]).unwrap().sender_mac, MAC);
     for (server, to) in [

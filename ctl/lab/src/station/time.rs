@@ -73,8 +73,8 @@ pub fn expected(cluster: &toml::Table) -> Vec<Ipv4Addr> {
         let own = board.get("address").and_then(toml::Value::as_str);
         let own = own.and_then(|own| network(own).ok());
         let router = address(board.get("gateway"));
-        if let Some(((own, prefix), router)) = own.zip(router)
-            && (own.to_bits() ^ server.to_bits()) >> (32 - u32::from(prefix)) != 0
+        if let Some((own, router)) = own.zip(router)
+            && !own.contains(server)
             && !all.contains(&router)
         {
             all.push(router);

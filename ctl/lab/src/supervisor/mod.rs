@@ -185,9 +185,7 @@ impl<'r> Supervisor<'r> {
                 access_points.push(AccessPoint::new(board.port, board.plan.mac, address));
             }
         }
-        let address = plan
-            .address
-            .map(|(address, prefix)| Ipv4Cidr::new(address, prefix));
+        let address = plan.address.map(|it| Ipv4Cidr::new(it.address, it.prefix));
         let mut forwarder = Forwarder::new(address, plan.seed, Time(0))?;
         for wish in &plan.forwards {
             let listen = |port| (Ipv4Addr::LOCALHOST, port).into();

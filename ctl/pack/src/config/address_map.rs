@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use cluster_proto::ids::GuestId;
+use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::manifest::{Board, NicAddress};
 use cluster_proto::state::types::AddressRange;
 
@@ -108,13 +109,10 @@ impl Claim {
         }
         // What has a prefix of its own was checked against that.
         let prefix = other.prefix.filter(|_| self.prefix.is_none())?;
-        let hosts = Ipv4Addr::from(u32::MAX.checked_shr(prefix.into())?);
-        let network = other.addresses.start() & !hosts;
-        let special = [(network, "network"), (network | hosts, "broadcast")];
+        let net = Ipv4Net::new(*other.addresses.start(), prefix).network();
+        let special = [(net.address, "network"), (net.broadcast(), "broadcast")];
         let (address, what) = special.iter().find(|it| self.addresses.contains(&it.0))?;
-        Some(format!(
-            "{address} is the {what} address of {network}/{prefix}"
-        ))
+        Some(format!("{address} is the {what} address of {net}"))
     }
 }
 
@@ -182,12 +180,11 @@ impl AddressMap {
         let mut subnets = BTreeSet::new();
         for claim in self.0.iter().filter(|it| it.vlan == vlan) {
             let Some(prefix) = claim.prefix else { continue };
-            let mask = !Ipv4Addr::from(u32::MAX.checked_shr(prefix.into()).unwrap_or(0));
-            let network = claim.addresses.start() & mask;
-            if address & mask == network {
+            let net = Ipv4Net::new(*claim.addresses.start(), prefix).network();
+            if net.contains(address) {
                 return None;
             }
-            subnets.insert(format!("{network}/{prefix}"));
+            subnets.insert(net.to_string());
         }
         (!subnets.is_empty()).then(|| {
             format!(

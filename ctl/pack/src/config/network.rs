@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::Ipv4Addr;
 use std::ops::Range;
 
+use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::manifest::{Ipv4Cidr, MAX_NICS, Mac, Name, Nic, OutOfRange};
 use hearth_common::source::Problem;
 use sha2::{Digest as _, Sha256};
@@ -40,11 +41,10 @@ pub fn read_ipv4_settings(
         return None;
     };
     let unusable = |text: &str| format!("\"{text}\" cannot be used here");
-    let parts = address.value.split_once('/');
-    let parsed = parts.and_then(|(ip, prefix)| ip.parse().ok().zip(prefix.parse::<u8>().ok()));
-    let place = parsed
-        .ok_or(OutOfRange::Address)
-        .and_then(|(ip, prefix)| Ipv4Cidr::new(ip, prefix, None));
+    let place = address
+        .value
+        .parse()
+        .and_then(|it: Ipv4Net| Ipv4Cidr::new(it.address, it.prefix, None));
     let place = keys.accept(address.span.clone(), place, unusable(address.value));
     let place = place.ok()?.value;
     if seen.insert(place.address(), address.span.clone()).is_some() {

@@ -1,14 +1,13 @@
-//! IPv4 addresses with a prefix length, and the search for free ones.
+//! Reads the boards' addresses, and searches for free ones.
 
 use std::net::{Ipv4Addr, UdpSocket};
 use std::time::Duration;
-use std::{fmt, fs, thread};
+use std::{fs, thread};
 
+use cluster_proto::manifest::Ipv4Net;
 use hearth_client::Result;
-use hearth_lab::address::network;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use serde::{Serialize, Serializer};
 
 /// How many addresses at the end of a network are probed. DHCP servers mostly hand out the earlier ones.
 const CANDIDATES: u32 = 30;
@@ -17,90 +16,50 @@ const ARP_TIMEOUT: Duration = Duration::from_millis(400);
 /// The port of the discard service (RFC 863).
 const DISCARD: u16 = 9;
 
-/// An address, and the length of its network's prefix.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ipv4Cidr {
-    pub address: Ipv4Addr,
-    pub prefix: u8,
+/// Parses a host address such as `192.168.1.241/24`.
+pub fn parse(text: &str) -> Result<Ipv4Net, String> {
+    read(text, None)
 }
 
-impl fmt::Display for Ipv4Cidr {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
-    }
+/// Like [`parse`], with a default prefix length.
+fn read(text: &str, usual: Option<u8>) -> Result<Ipv4Net, String> {
+    let net = match (text.parse::<Ipv4Addr>(), usual) {
+        (Ok(address), Some(prefix)) => Some(Ipv4Net::new(address, prefix)),
+        _ => text.parse().ok(),
+    };
+    net.filter(|it| (8..=30).contains(&it.prefix) && it.has_host(it.address))
+        .ok_or_else(|| format!("`{text}` is no address with a network: write 192.168.1.241/24"))
 }
 
-impl Serialize for Ipv4Cidr {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
-    }
-}
-
-impl Ipv4Cidr {
-    /// Parses a host address such as `192.168.1.241/24`.
-    pub fn parse(text: &str) -> Result<Self, String> {
-        Self::read(text, None)
-    }
-
-    /// Like [`Ipv4Cidr::parse`], with a default prefix length.
-    fn read(text: &str, usual: Option<u8>) -> Result<Self, String> {
-        let wrong = || format!("`{text}` is no address with a network: write 192.168.1.241/24");
-        let read = match usual {
-            Some(prefix) if !text.contains('/') => network(&format!("{text}/{prefix}")),
-            _ => network(text),
-        };
-        let (address, prefix) = read.map_err(|_| wrong())?;
-        let cidr = Self { address, prefix };
-        let is_one = (8..=30).contains(&cidr.prefix) && cidr.has_host(address);
-        is_one.then_some(cidr).ok_or_else(wrong)
-    }
-
-    /// Parses an address that must be in the network of `other`, if that is known. The prefix is then optional.
-    pub fn parse_in_network(text: &str, other: Option<Self>) -> Result<Self, String> {
-        let cidr = Self::read(text, other.map(|it| it.prefix))?;
-        match other {
-            Some(other) if !other.contains(cidr.address) || other.prefix != cidr.prefix => {
-                Err(format!("{} is not in the network of {other}", cidr.address))
-            }
-            _ => Ok(cidr),
+/// Parses an address that must be in the network of `other`, if that is known. The prefix is then optional.
+pub fn parse_in_network(text: &str, other: Option<Ipv4Net>) -> Result<Ipv4Net, String> {
+    let net = read(text, other.map(|it| it.prefix))?;
+    match other {
+        Some(other) if other.network() != net.network() => {
+            Err(format!("{} is not in the network of {other}", net.address))
         }
+        _ => Ok(net),
     }
+}
 
-    fn mask(self) -> u32 {
-        u32::MAX << (32 - u32::from(self.prefix))
-    }
+/// The addresses that follow `own` in its network, the lowest last.
+pub fn following(own: Ipv4Net) -> impl Iterator<Item = Ipv4Addr> {
+    let next = (1..=CANDIDATES)
+        .rev()
+        .map(move |it| Ipv4Addr::from_bits(own.address.to_bits().wrapping_add(it)));
+    next.filter(move |it| own.contains(*it))
+}
 
-    /// Whether an address is in the same network.
-    pub fn contains(self, other: Ipv4Addr) -> bool {
-        (self.address.to_bits() ^ other.to_bits()) & self.mask() == 0
-    }
-
-    /// Whether an address is in the same network, and is neither its first nor its broadcast address.
-    pub fn has_host(self, other: Ipv4Addr) -> bool {
-        let host = other.to_bits() & !self.mask();
-        self.contains(other) && host != 0 && host != !self.mask()
-    }
-
-    /// The addresses that follow this one in its network, the lowest last.
-    pub fn following(self) -> impl Iterator<Item = Ipv4Addr> {
-        let next = (1..=CANDIDATES)
-            .rev()
-            .map(move |it| Ipv4Addr::from_bits(self.address.to_bits().wrapping_add(it)));
-        next.filter(move |it| self.contains(*it))
-    }
-
-    /// The last addresses of the network, the lowest last.
-    fn candidates(self) -> impl Iterator<Item = Ipv4Addr> {
-        let network = self.address.to_bits() & self.mask();
-        let last = network | !self.mask();
-        // Skip the network and broadcast addresses, and their neighbours, which are often the router's.
-        let numbers = (network + 2).max(last.saturating_sub(CANDIDATES))..last - 1;
-        numbers.rev().map(Ipv4Addr::from_bits)
-    }
+/// The last addresses of a network, the lowest last.
+fn candidates(net: Ipv4Net) -> impl Iterator<Item = Ipv4Addr> {
+    let (first, last) = (net.network().address.to_bits(), net.broadcast().to_bits());
+    // Skip the network and broadcast addresses, and their neighbours, which are often the router's.
+    let numbers = (first + 2).max(last.saturating_sub(CANDIDATES))..last - 1;
+    numbers.rev().map(Ipv4Addr::from_bits)
 }
 
 /// This machine's address on the network of the first of these `gateways`, or else on its first network.
-pub fn own(gateways: &[Ipv4Addr]) -> Option<Ipv4Cidr> {
+pub fn own(gateways: &[Ipv4Addr]) -> Option<Ipv4Net> {
     let is_one = |flags: InterfaceFlags| {
         flags.contains(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_BROADCAST)
             && !flags.contains(InterfaceFlags::IFF_LOOPBACK)
@@ -114,14 +73,14 @@ pub fn own(gateways: &[Ipv4Addr]) -> Option<Ipv4Cidr> {
             let prefix = mask.to_bits().leading_ones() as u8;
             (8..=30)
                 .contains(&prefix)
-                .then_some(Ipv4Cidr { address, prefix })
+                .then_some(Ipv4Net { address, prefix })
         })
         .collect();
     prefer_routed(&networks, gateways)
 }
 
 /// The first network may be a bridge for containers, which boards cannot join.
-fn prefer_routed(networks: &[Ipv4Cidr], gateways: &[Ipv4Addr]) -> Option<Ipv4Cidr> {
+fn prefer_routed(networks: &[Ipv4Net], gateways: &[Ipv4Addr]) -> Option<Ipv4Net> {
     let network_of = |gateway: &Ipv4Addr| networks.iter().find(|it| it.contains(*gateway));
     gateways
         .iter()
@@ -131,8 +90,8 @@ fn prefer_routed(networks: &[Ipv4Cidr], gateways: &[Ipv4Addr]) -> Option<Ipv4Cid
 }
 
 /// The candidates in the network of `own` that do not answer ARP, the lowest last. Hosts that are off go unnoticed.
-pub fn free(own: Ipv4Cidr) -> Vec<Ipv4Addr> {
-    let candidates: Vec<_> = own.candidates().filter(|it| *it != own.address).collect();
+pub fn free(own: Ipv4Net) -> Vec<Ipv4Addr> {
+    let candidates: Vec<_> = candidates(own).filter(|it| *it != own.address).collect();
     // Sending a datagram makes the kernel resolve the address, and record the answer in its ARP table.
     if let Ok(socket) = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)) {
         for address in &candidates {
@@ -168,12 +127,7 @@ mod tests {
 
     #[test]
     fn the_last_addresses_of_a_network_are_proposed() {
-        let all = |text: &str| {
-            Ipv4Cidr::parse(text)
-                .unwrap()
-                .candidates()
-                .collect::<Vec<_>>()
-        };
+        let all = |text: &str| candidates(parse(text).unwrap()).collect::<Vec<_>>();
         let usual = all("192.168.1.7/24");
         assert_eq!(usual.last(), Some(&Ipv4Addr::new(192, 168, 1, 225)));
         assert_eq!(usual.first(), Some(&Ipv4Addr::new(192, 168, 1, 253)));
@@ -182,13 +136,13 @@ mod tests {
         assert!(
             small
                 .iter()
-                .all(|it| Ipv4Cidr::parse("10.0.0.5/29").unwrap().contains(*it))
+                .all(|it| parse("10.0.0.5/29").unwrap().contains(*it))
         );
     }
 
     #[test]
     fn network_with_the_default_route_is_preferred() {
-        let networks = ["172.17.0.1/16", "192.168.1.7/24"].map(|it| Ipv4Cidr::parse(it).unwrap());
+        let networks = ["172.17.0.1/16", "192.168.1.7/24"].map(|it| parse(it).unwrap());
         let gateways = [Ipv4Addr::new(10, 8, 0, 1), Ipv4Addr::new(192, 168, 1, 1)];
         assert_eq!(prefer_routed(&networks, &gateways), Some(networks[1]));
         assert_eq!(prefer_routed(&networks, &[]), Some(networks[0]));
@@ -214,7 +168,7 @@ IP address       HW type     Flags       HW address            Mask     Device
             "192.168.1.7/31",
             "x/24",
         ] {
-            assert!(Ipv4Cidr::parse(wrong).is_err(), "{wrong}");
+            assert!(parse(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -11,6 +11,7 @@ use std::io::{BufRead, IsTerminal as _, Write, stderr, stdin};
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
+use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::manifest::Name;
 use hearth_client::{Client, Code, Error, Result, WithCode as _};
 use hearth_common::plural::counted;
@@ -21,7 +22,6 @@ use serde::Serialize;
 use super::output::Output;
 use super::quick;
 use crate::render::Render;
-use cidr::Ipv4Cidr;
 use machine::{Machine as _, ThisMachine};
 use network::{Network, NetworkOptions};
 
@@ -65,8 +65,8 @@ pub struct Arguments {
     #[arg(value_parser = clap::value_parser!(u8).range(1..=BOARDS.len() as i64))]
     boards: u8,
     /// A board's address with the length of its network's prefix, such as 192.168.1.241/24; once for each board.
-    #[arg(long = "address", value_name = "ADDRESS/PREFIX", value_parser = Ipv4Cidr::parse)]
-    addresses: Vec<Ipv4Cidr>,
+    #[arg(long = "address", value_name = "ADDRESS/PREFIX", value_parser = cidr::parse)]
+    addresses: Vec<Ipv4Net>,
     /// The web server's address.
     #[arg(long, value_name = "ADDRESS", value_parser = parse_guest_address)]
     guest_address: Option<Ipv4Addr>,
@@ -92,7 +92,7 @@ fn parse_guest_address(text: &str) -> Result<Ipv4Addr, String> {
 #[derive(Serialize)]
 struct Created {
     folder: PathBuf,
-    boards: Vec<Ipv4Cidr>,
+    boards: Vec<Ipv4Net>,
     guest: Ipv4Addr,
     network: Network,
     /// Where the first `up`, `flash` or `pack` creates the cluster key.
@@ -186,7 +186,7 @@ pub fn run(arguments: &Arguments) -> Result<Output> {
 
 impl Arguments {
     /// Free addresses in the network of `own`, the next one last. The network is probed only if addresses are needed.
-    fn proposals(&self, own: Option<Ipv4Cidr>) -> Vec<Ipv4Addr> {
+    fn proposals(&self, own: Option<Ipv4Net>) -> Vec<Ipv4Addr> {
         own.filter(|_| self.needs_addresses())
             .map_or_else(Vec::new, cidr::free)
     }
@@ -205,12 +205,9 @@ pub(super) fn address_for(
     is_silent: bool,
 ) -> Result<String> {
     let first = client.outline.used().find_map(|it| it.address);
-    let own = first.map(|it| Ipv4Cidr {
-        address: it.address(),
-        prefix: it.prefix(),
-    });
+    let own = first.map(|it| it.net());
     if let Some(given) = given {
-        let cidr = Ipv4Cidr::parse(given).or_else(|_| Ipv4Cidr::parse_in_network(given, own));
+        let cidr = cidr::parse(given).or_else(|_| cidr::parse_in_network(given, own));
         return cidr.map(|it| it.to_string()).code(Code::InvalidRequest);
     }
     if !is_silent && !stdin().is_terminal() {
@@ -223,7 +220,7 @@ pub(super) fn address_for(
         (None, _) => Vec::new(),
         (Some(own), None) => cidr::free(own),
         // A lab's network is not this machine's.
-        (Some(own), Some(_)) => own.following().collect(),
+        (Some(own), Some(_)) => cidr::following(own).collect(),
     };
     let claim = |it: &Ipv4Addr| {
         Claim::guest(
@@ -255,7 +252,7 @@ struct AddressPrompt {
     /// Free addresses, the next one last.
     proposals: Vec<Ipv4Addr>,
     /// Some address in the boards' network.
-    own: Option<Ipv4Cidr>,
+    own: Option<Ipv4Net>,
     is_silent: bool,
 }
 
@@ -266,11 +263,11 @@ impl AddressPrompt {
         whose: &str,
         answers: &mut impl BufRead,
         out: &mut impl Write,
-    ) -> Result<Ipv4Cidr> {
+    ) -> Result<Ipv4Net> {
         let proposal = self.proposals.iter().rfind(|it| !self.given.contains(it));
         let proposal = proposal
             .zip(self.own)
-            .map(|(&address, own)| Ipv4Cidr { address, ..own });
+            .map(|(&address, own)| Ipv4Net { address, ..own });
         if self.is_silent {
             let why = match self.own {
                 Some(_) => "no free address was found in this machine's network: give --address",
@@ -293,7 +290,7 @@ impl AddressPrompt {
             }
             let cidr = match (answer.trim(), proposal) {
                 ("", Some(cidr)) => Ok(cidr),
-                (text, _) => Ipv4Cidr::parse_in_network(text, self.own),
+                (text, _) => cidr::parse_in_network(text, self.own),
             };
             match cidr {
                 Ok(cidr) if self.given.contains(&cidr.address) => {
@@ -311,7 +308,7 @@ impl AddressPrompt {
 }
 
 /// Checks that all addresses are distinct and in one network, so that they can reach each other.
-fn check_addresses(boards: &[Ipv4Cidr], guest: Ipv4Addr) -> Result<()> {
+fn check_addresses(boards: &[Ipv4Net], guest: Ipv4Addr) -> Result<()> {
     let all: BTreeSet<_> = boards.iter().map(|it| it.address).chain([guest]).collect();
     if all.len() <= boards.len() {
         return Err(Code::InvalidRequest
@@ -325,7 +322,7 @@ fn check_addresses(boards: &[Ipv4Cidr], guest: Ipv4Addr) -> Result<()> {
 }
 
 /// The quick start's configuration, with this name, these addresses and this network.
-fn configuration(name: &str, boards: &[Ipv4Cidr], guest: Ipv4Addr, network: &Network) -> String {
+fn configuration(name: &str, boards: &[Ipv4Net], guest: Ipv4Addr, network: &Network) -> String {
     let (head, rest) = quick::FIRST.split_once("[[board]]").expect("it has boards");
     let (_, rest) = rest.split_once("[[guest]]").expect("and a guest");
     let mut text = head.replace(&format!("\"{}\"", quick::NAME), &format!("\"{name}\""));
@@ -341,7 +338,7 @@ fn configuration(name: &str, boards: &[Ipv4Cidr], guest: Ipv4Addr, network: &Net
     if boards.len() == 2 {
         text += WITNESS;
     }
-    let own = Ipv4Cidr {
+    let own = Ipv4Net {
         address: guest,
         ..boards[0]
     };
@@ -356,11 +353,11 @@ fn configuration(name: &str, boards: &[Ipv4Cidr], guest: Ipv4Addr, network: &Net
 mod tests {
     use super::*;
 
-    fn cidr(text: &str) -> Ipv4Cidr {
-        Ipv4Cidr::parse(text).unwrap()
+    fn cidr(text: &str) -> Ipv4Net {
+        cidr::parse(text).unwrap()
     }
 
-    fn proposed(subnet: Ipv4Cidr) -> Network {
+    fn proposed(subnet: Ipv4Net) -> Network {
         let options = NetworkOptions::default();
         options
             .choose(subnet, &[], &network::tests::at_home())

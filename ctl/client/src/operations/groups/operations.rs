@@ -3,6 +3,7 @@
 use cluster_proto::guest_from_manifest::default_device_spec;
 use cluster_proto::ids::{GroupId, GuestId, GuestSet};
 use cluster_proto::limits::{GROUP_NAME_BYTES, GROUPS};
+use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::state::types::{
     Backends, Group, GroupSpec, GuestSpec, Manager, Name, NicAddress, Operation, Template, Wanted,
 };
@@ -325,10 +326,8 @@ impl Planner<'_> {
     }
 }
 
-/// The network's number and its prefix length.
-fn subnet(nic: &NicAddress) -> (u64, u8) {
-    let address = u64::from(u32::from_be_bytes(nic.address));
-    (address << nic.prefix >> u32::BITS, nic.prefix)
+fn subnet(nic: &NicAddress) -> Ipv4Net {
+    Ipv4Net::new(nic.address.into(), nic.prefix).network()
 }
 
 /// A group's size and addresses in words.

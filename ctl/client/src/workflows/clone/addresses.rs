@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::GuestSet;
+use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::manifest::{CommandLine, Guest, Mac, NicAddress};
 use hearth_pack::{AddressMap, Claim, secret};
 
@@ -82,7 +83,7 @@ impl Allocator<'_> {
             None => {
                 let first = Ipv4Addr::from(old.address);
                 let start = first.to_bits();
-                let hosts = u32::MAX.checked_shr(old.prefix.into()).unwrap_or(0);
+                let hosts = Ipv4Net::new(first, old.prefix).host_bits();
                 let why = format!("the subnet of {first} has no free address");
                 (1..=hosts)
                     .map(|step| Ipv4Addr::from(start & !hosts | start.wrapping_add(step) & hosts))

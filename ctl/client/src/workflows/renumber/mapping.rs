@@ -1,63 +1,29 @@
 //! Maps the addresses of one subnet to another, also where they stand in a text.
 
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
+
+use cluster_proto::manifest::Ipv4Net;
 
 use crate::{Code, Result};
 
 /// The prefix lengths of a subnet that can hold a cluster.
 const PREFIXES: RangeInclusive<u8> = 8..=30;
 
-/// An IPv4 network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Subnet {
-    network: u32,
-    pub prefix: u8,
-}
-
-impl Subnet {
-    /// The network of a host. `prefix` is at most 32.
-    pub fn of(address: Ipv4Addr, prefix: u8) -> Self {
-        let hosts = Self { network: 0, prefix }.host_bits();
-        Self {
-            network: address.to_bits() & !hosts,
-            prefix,
-        }
-    }
-
-    /// Reads `192.168.8.0/24`. Any address of the network will do.
-    pub fn parse(text: &str) -> Result<Self> {
-        let parsed = text.split_once('/').and_then(|(address, prefix)| {
-            let prefix = prefix.parse().ok().filter(|it| PREFIXES.contains(it))?;
-            Some(Self::of(address.parse().ok()?, prefix))
-        });
-        parsed.ok_or_else(|| {
-            Code::InvalidRequest.error(format!(
-                "`{text}` is not a network: write it like 192.168.8.0/24"
-            ))
-        })
-    }
-
-    fn host_bits(self) -> u32 {
-        u32::MAX.checked_shr(self.prefix.into()).unwrap_or(0)
-    }
-
-    pub fn contains(self, address: Ipv4Addr) -> bool {
-        Self::of(address, self.prefix) == self
-    }
-}
-
-impl fmt::Display for Subnet {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", Ipv4Addr::from_bits(self.network), self.prefix)
+/// Reads `192.168.8.0/24`. Any address of the network will do.
+pub fn parse_subnet(text: &str) -> Result<Ipv4Net> {
+    match text.parse::<Ipv4Net>() {
+        Ok(net) if PREFIXES.contains(&net.prefix) => Ok(net.network()),
+        _ => Err(Code::InvalidRequest.error(format!(
+            "`{text}` is not a network: write it like 192.168.8.0/24"
+        ))),
     }
 }
 
 /// Every host keeps its number, except that the router may get another.
 pub struct Mapping {
-    pub from: Subnet,
-    pub to: Subnet,
+    pub from: Ipv4Net,
+    pub to: Ipv4Net,
     /// The old router and the new one.
     pub gateway: Option<(Ipv4Addr, Ipv4Addr)>,
 }
@@ -72,7 +38,7 @@ impl Mapping {
             return Ok(old);
         }
         let host = old.to_bits() & self.from.host_bits();
-        let new = Ipv4Addr::from_bits(self.to.network | host);
+        let new = self.to.network().address | Ipv4Addr::from_bits(host);
         if host >= self.to.host_bits() {
             let why = format!(
                 "{old} has no counterpart in {}, which is too small",
@@ -90,7 +56,6 @@ impl Mapping {
 
     /// A text with its addresses replaced, and with the prefix lengths and netmasks that follow them.
     pub fn text(&self, old: &str) -> Result<String> {
-        let netmask = |subnet: Subnet| Ipv4Addr::from_bits(!subnet.host_bits());
         let is_number = |it: char| it.is_ascii_digit() || it == '.';
         let (mut new, mut rest, mut has_changed) = (String::new(), old, false);
         while let Some(start) = rest.find(is_number) {
@@ -99,8 +64,8 @@ impl Mapping {
             rest = &rest[start + word.len()..];
             new += before;
             match word.parse::<Ipv4Addr>() {
-                Ok(address) if has_changed && address == netmask(self.from) => {
-                    new += &netmask(self.to).to_string()
+                Ok(address) if has_changed && address == self.from.mask() => {
+                    new += &self.to.mask().to_string()
                 }
                 Ok(address) if self.from.contains(address) => {
                     has_changed = true;
@@ -124,8 +89,8 @@ mod tests {
 
     fn mapping(to: &str) -> Mapping {
         Mapping {
-            from: Subnet::parse("10.7.0.9/24").unwrap(),
-            to: Subnet::parse(to).unwrap(),
+            from: parse_subnet("10.7.0.9/24").unwrap(),
+            to: parse_subnet(to).unwrap(),
             gateway: Some(([10, 7, 0, 254].into(), [192, 168, 8, 1].into())),
         }
     }

@@ -9,6 +9,7 @@ mod mapping;
 use std::net::Ipv4Addr;
 
 use cluster_proto::ids::GuestId;
+use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::manifest::{MAX_NICS, NicAddress};
 use cluster_proto::state::types::{Manager, Operation};
 use hearth_common::source::Source;
@@ -26,7 +27,7 @@ use crate::workflows::edit::{Edit, EditRequest, Settings, is_in_file, plan_edit}
 use crate::workflows::kept_config;
 use crate::workflows::server_guest;
 use crate::{Client, Code, Plan as _, Planned, Result};
-use mapping::{Mapping, Subnet};
+use mapping::{Mapping, parse_subnet};
 
 /// The keys whose values hold the addresses of the cluster itself. Those of repositories and the like do not follow it.
 const ADDRESS_KEYS: [&str; 7] = [
@@ -68,11 +69,11 @@ impl RenumberRequest {
     fn mapping(&self, client: &Client) -> Result<Mapping> {
         let first = client.outline.used().find_map(|it| it.address);
         let from = match (&self.from, first) {
-            (Some(from), _) => Subnet::parse(from)?,
-            (None, Some(first)) => Subnet::of(first.address(), first.prefix()),
+            (Some(from), _) => parse_subnet(from)?,
+            (None, Some(first)) => first.net().network(),
             (None, None) => return Err(refusal(Code::Configuration, "no board has an address")),
         };
-        let to = Subnet::parse(&self.to)?;
+        let to = parse_subnet(&self.to)?;
         if let Some(gateway) = self.gateway.filter(|it| !to.contains(*it)) {
             return Err(refusal(
                 Code::InvalidRequest,
@@ -97,7 +98,7 @@ impl RenumberRequest {
 }
 
 impl Request for RenumberRequest {
-    type Found = (Source, Subnet);
+    type Found = (Source, Ipv4Net);
     type Output = ();
 
     fn check(&self, client: &mut Client) -> Result<(Effects, Self::Found)> {

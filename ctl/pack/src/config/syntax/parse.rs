@@ -231,13 +231,13 @@ pub fn range(text: &str) -> Result<Ipv4Range, String> {
         cidr(&format!("{address}/{prefix}"))
     };
     let (first, last) = (end(first)?, end(last)?.address());
-    let (first, prefix) = (first.address(), first.prefix());
+    let (net, first, prefix) = (first.net(), first.address(), first.prefix());
     if first > last {
         return Err(format!(
             "\"{text}\" is descending: write {last}-{first}/{prefix}"
         ));
     }
-    if (first.to_bits() ^ last.to_bits()).leading_zeros() < prefix.into() {
+    if !net.contains(last) {
         return Err(format!(
             "{first} and {last} are not in the same /{prefix}: keep the range in one subnet"
         ));

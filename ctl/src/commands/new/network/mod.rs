@@ -7,11 +7,11 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use cluster_proto::limits::DNS_SERVERS;
+use cluster_proto::manifest::Ipv4Net;
 use hearth_client::{Code, Result};
 use hearth_pack::parse;
 use serde::Serialize;
 
-use super::cidr::Ipv4Cidr;
 use super::machine::Machine;
 
 /// Boards keep one address for good. This server's are anycast, whereas the NTP pool's hosts come and go.
@@ -131,7 +131,7 @@ impl NetworkOptions {
     /// Completes the options for a cluster in `subnet`, whose boards and guest have the addresses in `taken`.
     pub fn choose(
         &self,
-        subnet: Ipv4Cidr,
+        subnet: Ipv4Net,
         taken: &[Ipv4Addr],
         machine: &impl Machine,
     ) -> Result<Network> {
@@ -160,7 +160,7 @@ impl NetworkOptions {
 
     fn choose_gateway(
         &self,
-        subnet: Ipv4Cidr,
+        subnet: Ipv4Net,
         taken: &[Ipv4Addr],
         machine: &impl Machine,
     ) -> Result<Setting> {
@@ -187,7 +187,7 @@ impl NetworkOptions {
 
     fn choose_dns(
         &self,
-        subnet: Ipv4Cidr,
+        subnet: Ipv4Net,
         gateway: Option<Ipv4Addr>,
         machine: &impl Machine,
     ) -> Setting {
@@ -215,7 +215,7 @@ impl NetworkOptions {
 
     fn choose_ntp(
         &self,
-        subnet: Ipv4Cidr,
+        subnet: Ipv4Net,
         gateway: Option<Ipv4Addr>,
         machine: &impl Machine,
     ) -> Result<Setting> {
@@ -257,7 +257,7 @@ impl Host {
 }
 
 /// Whether this machine sends to `host` from an address in `subnet`.
-fn is_reached_from(subnet: Ipv4Cidr, host: Ipv4Addr, machine: &impl Machine) -> bool {
+fn is_reached_from(subnet: Ipv4Net, host: Ipv4Addr, machine: &impl Machine) -> bool {
     machine
         .address_towards(host)
         .is_some_and(|it| subnet.contains(it))
@@ -298,7 +298,7 @@ impl Network {
     }
 
     /// Its line of each `[[board]]`. Boards get a route out of their subnet only if they may need it for the time.
-    pub fn board_keys(&self, subnet: Ipv4Cidr) -> String {
+    pub fn board_keys(&self, subnet: Ipv4Net) -> String {
         let needs_route = match self.ntp.first() {
             Some(server) => !subnet.contains(server),
             // The user may still add a public server.

@@ -60,8 +60,8 @@ impl Machine for FakeMachine {
     }
 }
 
-fn subnet() -> Ipv4Cidr {
-    Ipv4Cidr {
+fn subnet() -> Ipv4Net {
+    Ipv4Net {
         address: BOARD,
         prefix: 24,
     }
