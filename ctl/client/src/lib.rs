@@ -46,18 +46,20 @@
 //! |---|---|
 //! | `base` | [`clock`], [`transport`], [`ids`], [`Error`], [`Advice`], [`Environment`] |
 //! | `cluster`: talking to boards | [`connection`], [`key_guard`], [`submit`], [`wait`], [`words`] |
-//! | `plan`: how every change is checked and run | [`Plan`], [`Planned`], [`Loss`] |
+//! | `plan`: how every change is checked and run | [`Plan`], [`Planned`], [`Loss`], [`executor`] |
 //! | `operations` on boards | [`boards`], [`power`], [`events`], [`lock`] |
 //! | … on guests | [`guests`], [`migrate`], [`scheduling`], [`protection`], [`policy`], [`guest_agent`] |
 //! | … on container guests | [`containers`], [`compose`] |
-//! | … on data | [`volumes`], [`replicas`], [`snapshots`], [`templates`] |
+//! | … on data | [`volumes`], [`replicas`], [`snapshots`], [`templates`], [`guest_files`], [`backup_schedule`] |
 //! | … on load balancing | [`services`], [`groups`] |
 //! | … on any of these | [`why`] |
 //! | `queries` | [`status`], [`metrics`], [`inventory`] |
 //! | `workflows` for a guest | [`create`], [`edit`], [`update`], [`clone`], [`save`], [`restore`] |
-//! | … for the cluster | [`startup`], [`apply`], [`upgrade`], [`backup`], [`kept_config`], [`settings`], [`managed`] |
+//! | … for the cluster | [`startup`], [`apply`], [`upgrade`], [`kept_config`], [`settings`], [`managed`] |
 //! | … for its boards | [`membership`], [`renumber`] |
-//! | … for its own server | [`server_guest`], [`in_cluster`] |
+//! | … for its own server | [`server_guest`], [`in_cluster`], [`backup_lock`] |
+//!
+//! Backups are the crate `hearth-backup`, which builds its workflows from the [`toolkit`].
 
 // The integration tests share `fake`, so it calls this crate by its name.
 #[cfg(test)]
@@ -72,6 +74,7 @@ mod operations;
 mod plan;
 mod queries;
 pub mod testing;
+pub mod toolkit;
 mod workflows;
 
 pub use base::advice::{ActionId, Advice};
@@ -90,6 +93,7 @@ pub use cluster::submit;
 pub use cluster::wait;
 pub use cluster::wait::{Wait, Waited};
 pub use cluster::words;
+pub use operations::backup_schedule;
 pub use operations::boards;
 pub use operations::events;
 pub use operations::groups;
@@ -116,7 +120,6 @@ pub use queries::inventory;
 pub use queries::metrics;
 pub use queries::status;
 pub use workflows::apply;
-pub use workflows::backup;
 pub use workflows::backup_lock;
 pub use workflows::bug_report;
 pub use workflows::clone;

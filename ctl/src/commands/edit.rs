@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use hearth_client::backup::plan_edit;
+use hearth_backup::plan_edit;
 use hearth_client::edit::{Edit, EditRequest, NewDisk, NewNic, Settings, is_in_file};
 use hearth_client::policy::{SetPolicyRequest, plan_set_policy};
 use hearth_client::{Client, Code, Plan as _, Result};

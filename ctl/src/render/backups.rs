@@ -2,11 +2,11 @@
 
 use std::fmt;
 
-use hearth_client::Error;
-use hearth_client::backup::{
+use hearth_backup::{
     BackedUp, BackupList, FetchedFiles, FileList, GuestBackup, PartVerified, Pruned, Repaired,
     Restored, TrialResult, Tried, Verified, WrittenFiles,
 };
+use hearth_client::Error;
 use hearth_client::guest_files::FileKind;
 use hearth_client::kept_config::{Merged, Pulled};
 use hearth_client::words::listed;

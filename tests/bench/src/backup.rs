@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 use std::process::Stdio;
 use std::time::Instant;
 
-use hearth_client::backup::BackedUp;
+use hearth_backup::BackedUp;
 use serde_json::Value;
 use system::cluster::BOARDS;
 use system::console::Console;

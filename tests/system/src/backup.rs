@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use hearth_client::backup::{BackedUp, GuestBackup};
+use hearth_backup::{BackedUp, GuestBackup};
 
 use crate::Cluster;
 

@@ -67,7 +67,7 @@ impl Stopwatch {
 }
 
 /// Formats milliseconds in the largest unit that suits them.
-pub(crate) fn rough_duration(ms: u64) -> String {
+pub fn rough_duration(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {
         0..120 => format!("{seconds} s"),

@@ -31,7 +31,8 @@ impl CancelToken {
         self.0.fetch_or(Self::INTERRUPTED, Ordering::Relaxed);
     }
 
-    pub(crate) fn is_interrupted(&self) -> bool {
+    /// Whether the cancellation was an [interruption](Self::interrupt).
+    pub fn is_interrupted(&self) -> bool {
         self.0.load(Ordering::Relaxed) & Self::INTERRUPTED != 0
     }
 

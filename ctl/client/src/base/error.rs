@@ -147,7 +147,7 @@ impl Error {
     }
 
     /// Appends a clause that lists the guests or other objects which exist.
-    pub(crate) fn with_listing(mut self, clause: &str) -> Self {
+    pub fn with_listing(mut self, clause: &str) -> Self {
         let listing = format!("; {clause}");
         self.message += &listing;
         self.listing = Some(listing.into());

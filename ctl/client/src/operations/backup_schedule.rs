@@ -15,11 +15,10 @@ use crate::cluster::key_guard::holds_key;
 use crate::cluster::standalone::is_standalone;
 
 /// What follows every error about a damaged repository.
-pub(crate) const REPAIR_ADVICE: &str =
-    "`hearth backup repair` repairs the repository, and backs up again";
+pub const REPAIR_ADVICE: &str = "`hearth backup repair` repairs the repository, and backs up again";
 const HOUR_S: u64 = 3_600;
 /// A recorded time that is further ahead comes from a wrong clock, and counts as none.
-pub(crate) const CLOCK_TOLERANCE_S: u64 = HOUR_S;
+pub const CLOCK_TOLERANCE_S: u64 = HOUR_S;
 /// A failed backup is tried again after this long, or at its next time if that comes first.
 const RETRY_S: u64 = HOUR_S;
 /// The same for a trial that has failed or was skipped.
@@ -38,13 +37,13 @@ pub struct Due {
 }
 
 /// True for the guests that get backups of their own. A group recreates its members, and the server is installed again.
-pub(crate) fn is_backed_up(state: &FullClusterState, id: GuestId) -> bool {
+pub fn is_backed_up(state: &FullClusterState, id: GuestId) -> bool {
     is_standalone(state, id) && state.manager(id) != Manager::Trial && !holds_key(state, id)
 }
 
 /// True if a guest is backed up without being named. The copy that a move has left is not, since its old data would
 /// get a new date.
-pub(crate) fn is_scheduled(state: &FullClusterState, id: GuestId) -> bool {
+pub fn is_scheduled(state: &FullClusterState, id: GuestId) -> bool {
     is_backed_up(state, id) && !state.is_held(id)
 }
 

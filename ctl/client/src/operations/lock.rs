@@ -64,7 +64,7 @@ pub(crate) fn ensure(client: &Client, view: &ClusterView, lock: &mut Lock) -> Re
 }
 
 /// Reads the lock. If there is none, rebuilds it from `view` and writes it.
-pub(crate) fn read_or_rebuild(client: &Client, view: &ClusterView) -> Result<Lock> {
+pub fn read_or_rebuild(client: &Client, view: &ClusterView) -> Result<Lock> {
     let configuration = &client.config().path;
     if let Some(lock) = read(configuration)? {
         return Ok(lock);
@@ -119,7 +119,7 @@ pub(crate) fn refuse_if_lost(
 }
 
 /// The Ethernet addresses of a guest's NICs, in their order.
-pub(crate) fn addresses(state: &FullClusterState, id: GuestId) -> Vec<[u8; 6]> {
+pub fn addresses(state: &FullClusterState, id: GuestId) -> Vec<[u8; 6]> {
     let first = state.guest(id).map(|it| it.spec.mac);
     let others = state.device_spec(id).into_iter().flat_map(|it| &it.cards);
     let all = first.into_iter().chain(others.copied());

@@ -97,7 +97,8 @@ pub struct VolumeFingerprint {
 }
 
 impl Loss {
-    pub(crate) fn new(kind: LossKind, subject: &str, text: String) -> Self {
+    /// A loss of that kind, which `text` describes.
+    pub fn new(kind: LossKind, subject: &str, text: String) -> Self {
         Self {
             kind,
             subject: subject.into(),
@@ -127,7 +128,7 @@ impl Loss {
     }
 
     /// The loss of a running guest's memory.
-    pub(crate) fn memory(view: &ClusterView, guest: GuestId) -> Self {
+    pub fn memory(view: &ClusterView, guest: GuestId) -> Self {
         let (name, mib) = (view.guest_name(guest), view.ram_mib(guest));
         let text = format!("guest {name} will be stopped, and its memory is lost ({mib} MiB)");
         Self::new(LossKind::Memory, &name, text)
@@ -140,7 +141,8 @@ impl Loss {
         }
     }
 
-    pub(crate) fn of(self, volumes: &[VolumeSize]) -> Self {
+    /// Names the volumes that it concerns.
+    pub fn of(self, volumes: &[VolumeSize]) -> Self {
         Self {
             volumes: volumes.to_vec(),
             ..self
@@ -187,7 +189,8 @@ impl fmt::Display for Loss {
 }
 
 impl VolumeSize {
-    pub(crate) fn new(name: &VolumeName, bytes: Option<u64>) -> Self {
+    /// A volume, and its size if that is known.
+    pub fn new(name: &VolumeName, bytes: Option<u64>) -> Self {
         Self {
             name: name.to_string(),
             bytes,
@@ -195,7 +198,7 @@ impl VolumeSize {
     }
 
     /// Formats volumes as "data (16 MiB) and logs (32 MiB)".
-    pub(crate) fn list(volumes: &[Self]) -> String {
+    pub fn list(volumes: &[Self]) -> String {
         let text = |it: &Self| match it.bytes {
             Some(bytes) => format!("{} ({})", it.name, Size(bytes)),
             None => it.name.clone(),

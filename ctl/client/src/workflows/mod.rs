@@ -1,7 +1,6 @@
-//! Changes that take many operations, such as applying a configuration, a backup or an upgrade.
+//! Changes that take many operations, such as applying a configuration or an upgrade.
 
 pub mod apply;
-pub mod backup;
 pub mod backup_lock;
 pub mod bug_report;
 pub mod clone;

@@ -1,83 +1,21 @@
 //! Answers keep the shape that was released, survive a round trip through JSON, and agree with their schemas.
 
-use std::fs;
-
 use hearth_client::boards::media;
 use hearth_client::ids::{PhaseId, TroubleId};
 use hearth_client::scheduling::{balance, scale};
 use hearth_client::{
-    Code, Done, Error, apply, backup, clone, create, edit, events, groups, guests, inventory,
-    metrics, migrate, protection, save, services, snapshots, status, templates, upgrade, volumes,
-    why,
+    Code, Done, Error, apply, clone, create, edit, events, groups, guests, inventory, metrics,
+    migrate, protection, save, services, snapshots, status, templates, upgrade, volumes, why,
 };
-use schemars::{JsonSchema, schema_for};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, from_value, json, to_value};
+use serde_json::{from_value, json};
 
 use crate::fake::Fake;
-
-/// Asserts that `new` has every key of `old` with the same value.
-fn assert_keeps(old: &Value, new: Option<&Value>, path: &str) {
-    let new = new.unwrap_or_else(|| panic!("{path} is gone"));
-    match old {
-        Value::Object(fields) => {
-            for (key, value) in fields {
-                assert_keeps(value, new.get(key), &format!("{path}.{key}"));
-            }
-        }
-        Value::Array(items) if !items.is_empty() => {
-            for (index, item) in items.iter().enumerate() {
-                assert_keeps(item, new.get(index), &format!("{path}[{index}]"));
-            }
-        }
-        _ => assert_eq!(old, new, "{path}"),
-    }
-}
-
-/// Asserts that a value survives JSON unchanged and that its schema names its keys, and returns the JSON.
-pub fn round_trip<T: Serialize + DeserializeOwned + JsonSchema>(value: &T) -> Value {
-    let json = to_value(value).unwrap();
-    assert_eq!(
-        to_value(from_value::<T>(json.clone()).unwrap()).unwrap(),
-        json
-    );
-    let schema = schema_for!(T).to_value();
-    let (is_map, schema) = (
-        schema["additionalProperties"].is_object(),
-        schema.to_string(),
-    );
-    for key in json.as_object().unwrap().keys() {
-        assert!(
-            is_map || schema.contains(&format!("\"{key}\":{{")),
-            "the schema lacks {key}"
-        );
-    }
-    json
-}
-
-/// Reads a released answer as a `T`, and asserts that writing it again loses nothing.
-pub fn released<T: Serialize + DeserializeOwned + JsonSchema>(release: &str, name: &str) {
-    let path = format!(
-        "{}/../../tests/releases/{release}/answers/{name}.json",
-        env!("CARGO_MANIFEST_DIR")
-    );
-    let mut old: Value = serde_json::from_str(&fs::read_to_string(path).unwrap()).unwrap();
-    // The command adds `ok` to every answer, and `lab` to that of a change.
-    old.as_object_mut()
-        .unwrap()
-        .retain(|key, _| key != "ok" && (key != "lab" || ["status", "top"].contains(&name)));
-    let answer: T = from_value(old.clone()).unwrap_or_else(|error| panic!("{name}: {error}"));
-    let new = round_trip(&answer);
-    assert_keeps(&old, Some(&new), name);
-}
+use crate::json::{released, round_trip};
 
 #[test]
 fn the_newest_releases_answers_keep_their_keys_and_values() {
     let release = "384702d";
     released::<Done>(release, "backup-init");
-    released::<backup::BackupList>(release, "backup-list");
-    released::<backup::BackedUp>(release, "backup-run");
     released::<events::EventList>(release, "events");
     released::<groups::GroupList>(release, "group-list");
     released::<clone::Cloned>(release, "guest-clone");

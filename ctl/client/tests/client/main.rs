@@ -2,6 +2,7 @@
 
 mod answers;
 mod fake;
+mod json;
 mod layers;
 mod operations;
 mod plans;

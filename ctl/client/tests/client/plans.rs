@@ -15,8 +15,8 @@ use hearth_client::{
 use serde_json::{from_value, json};
 use test_kit::{example_kernel, guest_spec};
 
-use crate::answers::round_trip;
 use crate::fake::Fake;
+use crate::json::round_trip;
 
 const WEB: GuestId = GuestId(0);
 

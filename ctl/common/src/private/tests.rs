@@ -135,16 +135,10 @@ const PUBLIC_CALLS: [&str; 10] = [
 
 /// The files that may have such calls, and why.
 const EXEMPT: [(&str, &str); 11] = [
+    ("backup/src/damage.rs", "restic's own folders"),
+    ("backup/src/reserve.rs", "random bytes in a repository"),
     (
-        "client/src/workflows/backup/damage.rs",
-        "restic's own folders",
-    ),
-    (
-        "client/src/workflows/backup/reserve.rs",
-        "random bytes in a repository",
-    ),
-    (
-        "client/src/workflows/backup/stage.rs",
+        "backup/src/stage.rs",
         "a tree in a private folder, whose modes restic records",
     ),
     (
@@ -189,6 +183,7 @@ fn the_tool_creates_files_only_through_this_module() {
     );
     for folder in [
         "src",
+        "backup/src",
         "client/src",
         "common/src",
         "lab/src",

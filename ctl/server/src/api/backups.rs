@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use axum::body::Body;
 use axum::response::Response;
-use hearth_client::backup::{
+use hearth_backup::{
     BackedUp, BackupList, BackupRequest, PruneRequest, Pruned, RestoreRequest, Restored, Selection,
     Store, TrialRequest, TrialResult, Tried, check_may_prune, plan_backup, plan_prune,
     plan_restore, plan_scheduled_backups, plan_scheduled_trial,

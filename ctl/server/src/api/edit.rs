@@ -216,7 +216,7 @@ fn change(job: &mut Job, guest: String, edit: Edit, restart: bool) -> ApiResult<
         restart,
     };
     check_file_access(job, &request.guest)?;
-    let plan = hearth_client::backup::plan_edit(&mut job.client, &request)?;
+    let plan = hearth_backup::plan_edit(&mut job.client, &request)?;
     let mut edited = run_on_guest(job, plan, &request.guest)?;
     let changes = edited.changes.iter_mut().map(|it| &mut it.change);
     for text in changes.chain([&mut edited.done]) {

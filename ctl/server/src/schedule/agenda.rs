@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use hearth_client::backup::schedule::Due;
+use hearth_client::backup_schedule::Due;
 
 /// The pause before a chore is repeated. It doubles for as long as the chore stays due.
 const FIRST_PAUSE: Duration = Duration::from_mins(1);

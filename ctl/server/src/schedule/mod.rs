@@ -6,8 +6,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hearth_client::backup::schedule::{due, is_verification_due};
-use hearth_client::backup::{TimeZone, plan_scheduled_verification};
+use hearth_backup::{TimeZone, plan_scheduled_verification};
+use hearth_client::backup_schedule::{due, is_verification_due};
 use hearth_client::{CancelToken, Code};
 use serde_json::{Value, json};
 

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use hearth_backup::{BrowseRequest, Selection};
 use hearth_client::Result;
-use hearth_client::backup::{BrowseRequest, Selection};
 
 use super::repository::RepositoryOptions;
 use crate::commands::{Output, cancel_on_interrupt};

@@ -4,11 +4,12 @@ mod files;
 mod repository;
 mod restore;
 
-use hearth_client::backup::{
+use hearth_backup::{
     BackedUp, BackupRequest, PruneRequest, Pruned, Store, TimeZone, TrialRequest, TrialResult,
     VerifyRequest, check_may_prune, plan_backup, plan_repair, plan_scheduled_backups,
-    plan_scheduled_trial, plan_scheduled_verification, record_removal, schedule,
+    plan_scheduled_trial, plan_scheduled_verification, record_removal,
 };
+use hearth_client::backup_schedule;
 use hearth_client::{Client, Plan as _, Planned, Preview, Result};
 use hearth_common::report::EXIT_CODES;
 
@@ -205,7 +206,7 @@ fn run_due(client: &mut Client) -> Result<Output> {
     let due = |client: &mut Client| {
         let (state, now) = (client.view()?.state, client.unix_ms() / 1000);
         let (config, zone) = (&client.outline.backup, TimeZone::system());
-        Result::<_>::Ok(schedule::due(&state, config, now, &zone))
+        Result::<_>::Ok(backup_schedule::due(&state, config, now, &zone))
     };
     let (guests, mut answer) = (due(client)?.backups, Scheduled::default());
     let mut has_failed = false;
@@ -228,7 +229,7 @@ fn run_due(client: &mut Client) -> Result<Output> {
         has_failed |= tried.result == TrialResult::Failed;
         answer.trials.push(tried);
     }
-    if schedule::is_verification_due(
+    if backup_schedule::is_verification_due(
         &client.view()?,
         &client.outline.backup,
         client.unix_ms() / 1000,

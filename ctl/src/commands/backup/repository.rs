@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use hearth_client::backup::{Store, check_may_prune, record_damage};
+use hearth_backup::{Store, check_may_prune, record_damage};
 use hearth_client::{Client, Code, Progress, Result, WithCode as _};
 use hearth_pack::backup::{
     BackupConfig, DEFAULT_PASSWORD_FILE, RepositoryConfig, repository_location,

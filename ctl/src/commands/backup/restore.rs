@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use hearth_client::backup::{
+use hearth_backup::{
     FileFormat, RestoreRequest, RestoreSiteRequest, RestoreToFilesRequest, Restored, Selection,
     plan_restore, plan_restore_site,
 };

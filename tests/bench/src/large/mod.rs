@@ -9,7 +9,7 @@ mod site;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use hearth_client::backup::{BackedUp, planned_passes};
+use hearth_backup::{BackedUp, planned_passes};
 use system::json;
 
 use self::site::{Cost, PHOTO, Site};

@@ -195,7 +195,7 @@ impl Client {
     }
 
     /// Runs a step that must not stop half way. A cancellation takes effect after it.
-    pub(crate) fn uncancellable<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+    pub fn uncancellable<T>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
         let token = std::mem::take(&mut self.environment.cancel);
         let result = step(self);
         self.environment.cancel = token;
@@ -349,7 +349,7 @@ impl Client {
     }
 
     /// The same, with an outer `None` if the board does not answer.
-    pub(crate) fn ask_device_spec(
+    pub fn ask_device_spec(
         &mut self,
         board: BoardId,
         guest: GuestId,

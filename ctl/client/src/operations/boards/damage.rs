@@ -225,11 +225,7 @@ impl fmt::Display for Damage {
 }
 
 /// What a board has found; `None` if it does not answer.
-pub(crate) fn ask(
-    client: &mut Client,
-    view: &ClusterView,
-    board: BoardId,
-) -> Result<Option<BoardDamage>> {
+pub fn ask(client: &mut Client, view: &ClusterView, board: BoardId) -> Result<Option<BoardDamage>> {
     if !view.answers(board) {
         return Ok(None);
     }

@@ -12,7 +12,8 @@ mod init_port;
 mod last_output;
 mod port;
 
-pub(crate) use addresses::{claimed_addresses, is_answering};
+pub(crate) use addresses::claimed_addresses;
+pub use addresses::is_answering;
 pub use answers::ClaimedAddress;
 pub use freeze::FreezeOutcome;
 pub(crate) use freeze::while_frozen;

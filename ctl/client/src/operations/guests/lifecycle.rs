@@ -23,7 +23,7 @@ use crate::plan::executor::{self, Effects, Request, impl_plan, stale_plan};
 use crate::{Client, ClusterView, Code, Done, Loss, LossKind, Planned, Result, Wait, Waited};
 
 /// How long a guest may take to stop or to start.
-pub(crate) const RUN_TIMEOUT: Duration = Duration::from_secs(60);
+pub const RUN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A guest may get its board between a plan and its immediate execution. For this long it has nothing to lose.
 const START_ALLOWANCE_MS: u64 = 5_000;
 
@@ -456,7 +456,7 @@ pub(crate) fn is_stopped(view: &ClusterView, id: GuestId) -> bool {
 }
 
 /// Returns true if the guest comes to run in time.
-pub(crate) fn wait_running(
+pub fn wait_running(
     client: &mut Client,
     guest: GuestId,
     timeout: Option<Duration>,

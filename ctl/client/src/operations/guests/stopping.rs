@@ -24,7 +24,7 @@ use crate::{Client, ClusterView, Result, Waited};
 const UNMOUNT_ALLOWANCE_S: u64 = 60;
 
 /// Stops a guest and waits until it is off. A note says so if its plug had to be pulled.
-pub(crate) fn stop(client: &mut Client, guest: GuestId) -> Result<Waited> {
+pub fn stop(client: &mut Client, guest: GuestId) -> Result<Waited> {
     let stop = Stop::begin(client, guest, PowerOffAction::Stop)?;
     let waited = wait_until(client, Some(stop.longest_wait()), &mut |view| {
         let explanation = || why::explain(view, guest).map(|it| it.in_short());
@@ -131,7 +131,7 @@ fn allowance_s(stop_timeout_ms: Option<u64>) -> u16 {
 }
 
 /// Tells the cluster the timeouts of these guests, which it needs for the stops that it begins by itself.
-pub(crate) fn record_timeouts(client: &mut Client, guests: GuestSet) {
+pub fn record_timeouts(client: &mut Client, guests: GuestSet) {
     if guests.is_empty() {
         return;
     }

@@ -59,7 +59,7 @@ impl Policy {
     }
 
     /// `base` with the values that are set here.
-    pub(crate) fn applied_to(&self, base: &GuestPolicy) -> Result<GuestPolicy, String> {
+    pub fn applied_to(&self, base: &GuestPolicy) -> Result<GuestPolicy, String> {
         let mut check = match (self.check.as_deref(), base.check.clone()) {
             (None, old) => old,
             (Some(NO_CHECK), _) => None,

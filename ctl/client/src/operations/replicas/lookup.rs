@@ -17,7 +17,7 @@ pub(crate) fn names_of(state: &FullClusterState, guest: GuestId) -> Vec<VolumeNa
 }
 
 /// The boards that are assigned a guest's volumes.
-pub(crate) fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
+pub fn boards_of(state: &FullClusterState, guest: GuestId) -> BoardSet {
     let volumes = state.volumes.iter().flatten();
     let its = volumes.filter(|it| it.guest == guest);
     its.flat_map(|it| state.boards_of(it).iter()).collect()
@@ -35,7 +35,7 @@ pub(crate) fn holds_image(state: &FullClusterState, volume: &Volume) -> bool {
 }
 
 /// Whether a guest only reads a volume. Its disks are in the order of its volumes.
-pub(crate) fn is_read_only(state: &FullClusterState, volume: &Volume) -> bool {
+pub fn is_read_only(state: &FullClusterState, volume: &Volume) -> bool {
     let volumes = state.volumes.iter().flatten();
     let mut matching = volumes.filter(|it| it.guest == volume.guest);
     let disk = matching.position(|it| it == volume);

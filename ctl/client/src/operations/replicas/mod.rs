@@ -26,7 +26,9 @@ use crate::operations::guests::silent::ask_owners;
 use crate::{Client, ClusterView, Code, Result, Waited};
 
 pub(crate) use blocked::{restore_advice, why_waiting};
-pub(crate) use lookup::{board_names, boards_of, holds_image, is_read_only, names_of};
+pub use lookup::boards_of;
+pub use lookup::is_read_only;
+pub(crate) use lookup::{board_names, holds_image, names_of};
 pub(crate) use stopped::{
     awaits_keeper, degraded_while_stopped, lacking_pending_volumes, undecided, view_when_verified,
 };

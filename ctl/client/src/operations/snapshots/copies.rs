@@ -26,7 +26,9 @@ use crate::{Client, ClusterView, Code, Error, Result};
 
 /// The volumes that a guest writes to, as the boards list them.
 pub struct GuestVolumes {
+    /// The view in which the boards were asked.
     pub view: ClusterView,
+    /// The guest.
     pub guest: GuestId,
     /// The guest's name.
     pub name: String,
@@ -71,6 +73,7 @@ pub fn own_volumes(view: &ClusterView, guest: GuestId) -> Vec<VolumeName> {
 }
 
 impl GuestVolumes {
+    /// Asks the boards for the volumes of the guest of that name.
     pub fn query(client: &mut Client, name: &str) -> Result<Self> {
         let mut view = client.view()?;
         let guest = view.guest_named(name)?;
@@ -98,14 +101,17 @@ impl GuestVolumes {
         })
     }
 
+    /// The names of its volumes, as a job has them.
     pub fn wire_names(&self) -> VolumeNames {
         self.volumes.iter().map(wire_name).collect()
     }
 
+    /// The names of these boards.
     pub fn board_list(&self, boards: BoardSet) -> Vec<String> {
         boards.iter().map(|it| self.view.board_name(it)).collect()
     }
 
+    /// A board's disk. It fails if the board has not answered.
     pub fn disk(&self, board: BoardId) -> Result<&Disk> {
         disk_of(&self.disks, board).ok_or_else(|| no_disk(&self.view, board))
     }
@@ -142,6 +148,7 @@ impl GuestVolumes {
         self.boards - self.disks.iter().map(|it| it.0).collect::<BoardSet>()
     }
 
+    /// Whether a board has a snapshot of that name.
     pub fn has_snapshot(&self, board: BoardId, name: &str) -> bool {
         self.on(board)
             .flat_map(|it| &it.snapshots)

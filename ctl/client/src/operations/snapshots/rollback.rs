@@ -75,7 +75,7 @@ pub fn plan_rollback(
 }
 
 /// Rolls a stopped guest back, and keeps its present state as `keep_as`.
-pub(crate) fn roll_back_stopped(
+pub fn roll_back_stopped(
     client: &mut Client,
     guest: &str,
     snapshot: &VolumeName,

@@ -174,13 +174,13 @@ fn prepare(client: &mut Client, request: &TakeSnapshotRequest) -> Result<Prepare
 }
 
 /// A new snapshot.
-pub(crate) struct Taken {
+pub struct Taken {
     pub id: u64,
     pub freeze: Option<FreezeOutcome>,
 }
 
 /// Takes a snapshot on all targets or on none.
-pub(crate) fn take(
+pub fn take(
     client: &mut Client,
     guest: &GuestVolumes,
     current: CurrentCopies,
@@ -211,7 +211,7 @@ pub(crate) fn check_not_started(client: &mut Client, before: &GuestVolumes) -> R
 }
 
 /// Deletes a snapshot that an operation no longer needs. A failure is reported as a note.
-pub(crate) fn discard(
+pub fn discard(
     client: &mut Client,
     guest: &GuestVolumes,
     boards: BoardSet,
@@ -232,7 +232,8 @@ pub(crate) fn discard(
     }
 }
 
-pub(crate) fn new_snapshot(client: &Client, name: &VolumeName) -> Result<NewSnapshot> {
+/// Describes a snapshot that is taken now, with a new ID.
+pub fn new_snapshot(client: &Client, name: &VolumeName) -> Result<NewSnapshot> {
     Ok(NewSnapshot {
         name: wire_name(name),
         id: new_job_id()?,
@@ -242,7 +243,7 @@ pub(crate) fn new_snapshot(client: &Client, name: &VolumeName) -> Result<NewSnap
 
 /// Runs a task that takes only a moment on one board after another. It cannot be cancelled, so that its outcome is
 /// known. It is retried while a board is busy, or has yet to close the volumes of a guest that has just stopped.
-pub(crate) fn change_catalogs(
+pub fn change_catalogs(
     client: &mut Client,
     view: &ClusterView,
     boards: BoardSet,

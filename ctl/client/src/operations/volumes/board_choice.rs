@@ -12,6 +12,7 @@ const MIN_SPARE_PERCENT: i128 = 5;
 
 /// A board that answers, and that the guest's rules allow.
 pub struct Candidate {
+    /// Its number.
     pub board: BoardId,
     capacity_mib: i128,
     /// Whole MiB, so that boards with practically the same space keep their order.

@@ -15,7 +15,9 @@ use crate::{Client, ClusterView, Code, Error, Result};
 /// One board's copy of a volume.
 #[derive(Clone, Copy)]
 pub struct VolumeCopy {
+    /// The board that has it.
     pub board: BoardId,
+    /// Its size.
     pub bytes: u64,
 }
 

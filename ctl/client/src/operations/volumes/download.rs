@@ -67,9 +67,11 @@ pub struct ChangedRange {
 /// What the name of a [`Download`] refers to.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Dataset {
+    /// The volume of that name.
     Volume,
     /// The volume's snapshot with this ID.
     Snapshot(u64),
+    /// The template of that name.
     Template,
 }
 
@@ -96,12 +98,15 @@ struct Received {
 
 /// What to read.
 pub struct Download<'a> {
+    /// The name of the volume or template.
     pub name: &'a VolumeName,
     /// The board, and the size of what is read.
     pub copy: VolumeCopy,
+    /// What is read.
     pub dataset: Dataset,
     /// The ID of the snapshot to compare with.
     pub base: Option<u64>,
+    /// What the board sends of it.
     pub mode: ExportMode,
 }
 

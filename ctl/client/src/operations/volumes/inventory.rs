@@ -62,10 +62,10 @@ pub struct VolumeInfo {
     pub snapshots: Vec<SnapshotInfo>,
     /// The name of the replica that it is part of; 0 if it is new or its resync is incomplete.
     #[serde(skip)]
-    pub(crate) replica: u32,
+    pub replica: u32,
     /// Copies with the same version hold the same bytes; 0 if unknown.
     #[serde(skip)]
-    pub(crate) version: u64,
+    pub version: u64,
 }
 
 /// A snapshot of one volume.
@@ -103,7 +103,8 @@ pub struct TemplateInfo {
 }
 
 impl Disk {
-    pub(crate) fn volume(&self, name: &VolumeName) -> Option<&VolumeInfo> {
+    /// The volume of that name.
+    pub fn volume(&self, name: &VolumeName) -> Option<&VolumeInfo> {
         self.volumes.iter().find(|it| it.name == name.as_str())
     }
 
@@ -124,14 +125,14 @@ impl Disk {
     }
 
     /// The complete template of that name.
-    pub(crate) fn template(&self, name: &VolumeName) -> Option<&TemplateInfo> {
+    pub fn template(&self, name: &VolumeName) -> Option<&TemplateInfo> {
         self.templates
             .iter()
             .find(|it| it.ready && it.name == name.as_str())
     }
 
     /// The snapshots of those of these volumes that it has.
-    pub(crate) fn snapshots<'a>(
+    pub fn snapshots<'a>(
         &'a self,
         volumes: &'a [VolumeName],
     ) -> impl Iterator<Item = &'a SnapshotInfo> {
@@ -156,7 +157,7 @@ impl Disk {
     }
 
     /// Checks that the name is free and that `mib` MiB fit.
-    pub(crate) fn check_creatable(&self, name: &VolumeName, mib: u32) -> Result<()> {
+    pub fn check_creatable(&self, name: &VolumeName, mib: u32) -> Result<()> {
         let (board, bytes) = (&self.board, u64::from(mib) << 20);
         let reused = self.reusable_bytes(name);
         Err(match self.volume(name) {
@@ -209,7 +210,7 @@ impl Disk {
     }
 
     /// Checks that `bytes` are free. `purpose` completes the error's sentence.
-    pub(crate) fn check_space(&self, bytes: u64, purpose: &str) -> Result<()> {
+    pub fn check_space(&self, bytes: u64, purpose: &str) -> Result<()> {
         if bytes <= self.free_bytes {
             return Ok(());
         }
@@ -233,12 +234,7 @@ impl Disk {
     }
 
     /// The first of `NAME-SUFFIX-1`, `NAME-SUFFIX-2` and so on that is neither on the disk nor `taken`.
-    pub(crate) fn unused_name(
-        &self,
-        name: &VolumeName,
-        suffix: &str,
-        taken: &[VolumeName],
-    ) -> VolumeName {
+    pub fn unused_name(&self, name: &VolumeName, suffix: &str, taken: &[VolumeName]) -> VolumeName {
         /// Longer names are cut, to leave space for the suffix.
         const STEM_BYTES: usize = 48;
         let stem = name.as_str().get(..STEM_BYTES).unwrap_or(name.as_str());
@@ -267,7 +263,8 @@ impl Disk {
 }
 
 impl VolumeInfo {
-    pub(crate) fn snapshot(&self, id: u64) -> Option<&SnapshotInfo> {
+    /// Its snapshot with this ID.
+    pub fn snapshot(&self, id: u64) -> Option<&SnapshotInfo> {
         self.snapshots.iter().find(|it| it.id == id)
     }
 
@@ -281,7 +278,7 @@ impl VolumeInfo {
     }
 
     /// What it uses and reserves, without its snapshots.
-    pub(crate) fn occupied_bytes(&self) -> u64 {
+    pub fn occupied_bytes(&self) -> u64 {
         if self.thin {
             self.used_bytes
         } else {
@@ -290,12 +287,12 @@ impl VolumeInfo {
     }
 
     /// What it uses and reserves, with its snapshots.
-    pub(crate) fn total_bytes(&self) -> u64 {
+    pub fn total_bytes(&self) -> u64 {
         self.occupied_bytes() + self.snapshot_bytes.unwrap_or(0)
     }
 
     /// The loss of this unused volume of `board`, with its snapshots.
-    pub(crate) fn loss(&self, name: &VolumeName, board: &str) -> Loss {
+    pub fn loss(&self, name: &VolumeName, board: &str) -> Loss {
         let fingerprint = VolumeFingerprint {
             bytes: self.bytes,
             read_only: self.read_only,

@@ -122,6 +122,7 @@ impl Allocator<'_> {
     }
 }
 
+/// A random, locally administered MAC address.
 pub fn random_mac() -> Result<Mac> {
     let mut octets = [LOCAL_UNICAST; 6];
     octets[1..].copy_from_slice(&secret::random_number().code(Code::Failed)?.to_le_bytes()[..5]);

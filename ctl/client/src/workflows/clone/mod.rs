@@ -147,7 +147,7 @@ pub(crate) struct Prepared {
 }
 
 /// Explains why a copy of `original` is not started, and how to start it.
-pub(crate) fn stays_stopped(copy: &str, inherited: &str, original: &str) -> String {
+pub fn stays_stopped(copy: &str, inherited: &str, original: &str) -> String {
     format!(
         "{copy} stays stopped, since it has {inherited} of {original}: `hearth guest start {copy}` starts it"
     )

@@ -103,18 +103,22 @@ pub fn spec_of(files: &GuestFiles) -> Result<GuestSpec> {
 
 /// What the cluster state records about a new guest.
 pub struct GuestEntry<'a> {
+    /// The guest, as a manifest has it.
     pub guest: &'a Guest,
     /// The digests of its images, by number.
     pub images: Vec<Digest>,
     /// Where its volumes are. The default is its `board` and the next ones by number.
     pub boards: Option<ChosenBoards>,
+    /// Who changes it from now on.
     pub manager: Manager,
+    /// The options of its volumes.
     pub volume_options: VolumeOptionList,
+    /// Its failover delay and its check.
     pub policy: GuestPolicy,
 }
 
 impl<'a> GuestEntry<'a> {
-    pub fn of(files: &'a GuestFiles) -> Self {
+    pub(crate) fn of(files: &'a GuestFiles) -> Self {
         Self {
             guest: &files.guest,
             images: files.images.iter().map(|it| it.image.digest.0).collect(),
@@ -129,6 +133,7 @@ impl<'a> GuestEntry<'a> {
         self.images.get(usize::from(number.0)).copied()
     }
 
+    /// Its specification in the cluster state.
     pub fn spec(&self) -> Result<GuestSpec> {
         let spec = guest_spec(self.guest, &|number| self.digest(number));
         spec.ok_or_else(|| Code::InvalidRequest.error("an image of the guest is missing"))

@@ -26,7 +26,7 @@ use crate::{ClusterView, Code, Result};
 
 pub use ancestry::{PushPlan, check_shareable, plan_push, pull_changes};
 pub(crate) use ancestry::{check_current, require_current};
-pub(crate) use folder::write;
+pub use folder::write;
 pub(crate) use follow::{export, import};
 pub use follow::{follow, is_followed};
 pub use incoming::Merged;

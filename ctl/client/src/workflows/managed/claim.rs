@@ -68,7 +68,7 @@ pub fn claim_with_moves(client: &mut Client, placement: SitePlacement, moves: u3
 }
 
 /// The move count of a guest, or 0. One that Kubernetes does not manage has none: its data may have come from anywhere.
-pub(crate) fn move_count(view: &ClusterView, name: &str) -> u32 {
+pub fn move_count(view: &ClusterView, name: &str) -> u32 {
     let key = SitePlacement::guest_key(name);
     match managed_guest(view, name) {
         Ok(Some(_)) => view.state.placements.move_count(key),

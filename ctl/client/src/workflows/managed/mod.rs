@@ -8,8 +8,9 @@
 //!   configuration for this cluster.
 //! - `claim` records an order's generation and its guest's move count, which comes before anything else.
 //! - `guest` and `service` make the cluster match a template, and remove what they have made.
-//! - `transfer` moves a guest between clusters by way of a backup.
 //! - [`Observer`] says how all of this is doing, in the types of `report`.
+//!
+//! `hearth-backup` moves a guest between clusters.
 
 mod claim;
 mod guest;
@@ -18,22 +19,21 @@ mod report;
 mod service;
 mod table;
 mod template;
-mod transfer;
 
+pub use claim::move_count;
+pub(crate) use claim::refuse_departed;
 pub use claim::{Subject, claim, claim_with_moves, release};
-pub(crate) use claim::{move_count, refuse_departed};
 pub use cluster_proto::state::types::{PlacementStage, SitePlacement, SitePlacements};
 pub use guest::{
     adopt, apply_guest, check_guest, check_template, remove_guest, remove_volumes, shut_down, start,
 };
 pub use observer::Observer;
 pub use report::{
-    BoardReport, GuestReport, ObservedGuest, ObservedService, ServiceReport, SiteReport,
-    VolumeCopies,
+    BackupReference, BoardReport, GuestReport, ObservedGuest, ObservedService, ServiceReport,
+    SiteReport, VolumeCopies,
 };
 pub use service::{apply_service, remove_service};
 pub use template::{
     CloudInit, DiskTemplate, GuestTemplate, Image, Mebibytes, NicTemplate, PortTemplate,
     PowerOffPolicy, Protect, RunState, SecretReference, ServiceTemplate, VirtioBus,
 };
-pub use transfer::{BackupReference, back_up, check_restore, restore};

@@ -124,3 +124,14 @@ pub struct ServiceReport {
     /// What is wrong with it, or how many back ends serve.
     pub why: String,
 }
+
+/// Names one backup of a guest.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct BackupReference {
+    /// The name of the cluster that has made it.
+    pub cluster: String,
+    /// Its number.
+    pub number: u32,
+    /// The ID of restic's snapshot. Two clusters of one name could have the same number.
+    pub id: String,
+}

@@ -17,8 +17,8 @@ use hearth_init_protocol::report::Report;
 use test_boards::Io;
 use test_images::Image;
 
-use super::backups::boards::RealBoards;
 use super::container_streams::{APP, MINUTE, start};
+use super::real_boards::RealBoards;
 use super::rig::*;
 
 const GUEST: &str = "[[guest]]\nname = 'app'\nmemory = 128\nkernel = 'disks'\ninitrd = 'seed.img'\n\

@@ -15,8 +15,8 @@ use hearth_pack::{FirmwareStore, Lock};
 use serde_json::json;
 use test_images::Image;
 
-use super::backups::boards::RealBoards;
 use super::edits::edit;
+use super::real_boards::RealBoards;
 use super::rig::*;
 
 const SECRET: &str = "hunter2-hunter2";

@@ -13,7 +13,7 @@ use hearth_client::{Client, Code, status, why};
 use test_images::Image;
 use test_kit::CommandResult;
 
-use super::backups::boards::RealBoards;
+use super::real_boards::RealBoards;
 use super::rig::*;
 
 pub const APP: GuestId = GuestId(0);

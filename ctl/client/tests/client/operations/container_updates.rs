@@ -20,9 +20,9 @@ use serde_json::json;
 use test_boards::Io;
 use test_images::Image;
 
-use super::backups::boards::RealBoards;
 use super::container_definitions::{orderly_stops, template_names};
 use super::container_streams::{APP, MACHINE, MINUTE, start, start_with};
+use super::real_boards::RealBoards;
 use super::rig::*;
 
 /// Moves the tag to a new image with that verdict, and returns its digest.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster_proto::state::types::Wanted;
 use hearth_client::{Client, Code, status};
 
-use super::backups::boards::{GUESTS, RealBoards, blank_disk};
+use super::real_boards::{GUESTS, RealBoards, blank_disk};
 use super::rig::*;
 
 fn troubles(client: &mut Client) -> String {

@@ -9,7 +9,7 @@ use hearth_client::bug_report;
 use hearth_client::{Client, Code, status};
 use test_boards::Boards;
 
-use super::backups::boards::{GUESTS, RealBoards};
+use super::real_boards::{GUESTS, RealBoards};
 use super::rig::*;
 
 fn start() -> (Rig<RealBoards>, Client) {

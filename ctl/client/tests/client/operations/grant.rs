@@ -8,7 +8,7 @@ use cluster_proto::state::types::{Operation, Protection};
 use hearth_client::{Client, Plan as _, volumes};
 use test_boards::TOOL_KERNEL;
 
-use super::backups::boards::RealBoards;
+use super::real_boards::RealBoards;
 use super::rig::*;
 
 const SERVER: GuestId = GuestId(0);

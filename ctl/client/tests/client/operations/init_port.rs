@@ -14,7 +14,7 @@ use hearth_client::{Client, Code, status};
 use hearth_init_protocol::stream::{Command, Health, MAX_DATA_BYTES, Reply, Request, Transfer};
 use test_boards::Boards;
 
-use super::backups::boards::RealBoards;
+use super::real_boards::RealBoards;
 use super::rig::*;
 
 const APP: GuestId = GuestId(0);

@@ -12,7 +12,7 @@ use hearth_client::volumes::plan_copies;
 use hearth_client::{Client, Code, Done, Plan as _, Result};
 use test_boards::Io;
 
-use super::backups::boards::{RealBoards, blank_disk};
+use super::real_boards::{RealBoards, blank_disk};
 use super::rig::*;
 
 const ONE_BOARD: &str = "\

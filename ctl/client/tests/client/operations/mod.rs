@@ -1,7 +1,6 @@
 //! Plans, executes and cancels long operations through the library, against fake boards in virtual time.
 
 mod absent_boards;
-mod backups;
 mod clones;
 mod cluster;
 mod compose;
@@ -29,6 +28,7 @@ mod new_volumes;
 mod policies;
 mod pools;
 mod power;
+mod real_boards;
 pub mod rig;
 mod server_guest;
 mod shared_config;

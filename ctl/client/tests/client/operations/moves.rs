@@ -8,7 +8,7 @@ use hearth_client::volumes::{plan_copies, plan_export, plan_force, plan_move, pl
 use hearth_client::{Client, Code, LossKind, Plan as _, status};
 use test_boards::{Boards, Io};
 
-use super::backups::boards::{RealBoards, blank_disk};
+use super::real_boards::{RealBoards, blank_disk};
 use super::rig::*;
 
 const DB_TABLE: &str = "\

@@ -21,8 +21,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use test_kit::{BoardSpec, Cluster, Disk, Migrations, Pool, SharedCluster};
 
-use crate::answers::round_trip;
 use crate::fake::Fake;
+use crate::json::round_trip;
 
 pub const MIB: usize = 1 << 20;
 pub const ALPHA: usize = 0;

@@ -21,8 +21,8 @@ use serde_json::{Value, json};
 use test_images::Image;
 use test_kit::{CommandResult, FakeCommand};
 
-use super::backups::boards::RealBoards;
 use super::edits::edit;
+use super::real_boards::RealBoards;
 use super::rig::*;
 use super::shared_config::inside;
 use super::upgrade::Host;

@@ -14,7 +14,7 @@ use hearth_client::kept_config::{
 use hearth_client::settings::{Edit, Section, Setting};
 use hearth_client::transport::{Transport, Wire};
 use hearth_client::{
-    Client, ClusterConfig, Code, ConfigSource, Environment, Plan as _, Result, backup, status,
+    Client, ClusterConfig, Code, ConfigSource, Environment, Plan as _, Result, status,
 };
 use serde_json::json;
 use tempfile::TempDir;
@@ -449,13 +449,6 @@ fn a_folder_is_refused_as_the_servers_repository() {
     let site = Site::new();
     site.rig.edit("rest:http://nas/", "backups");
     assert!(site.apply().unwrap_err().message.contains("is a folder"));
-    let server = inside(site.rig.environment(), &site.rig.path("cluster.toml"));
-    assert!(
-        backup::list(&server, None)
-            .unwrap_err()
-            .message
-            .contains("is a folder")
-    );
 }
 
 #[test]

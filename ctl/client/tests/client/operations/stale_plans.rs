@@ -10,11 +10,10 @@ use hearth_client::edit::plan_edit;
 use hearth_client::guests::{lifecycle, shutdown};
 use hearth_client::upgrade::{UpgradePlan, Upgraded, plan_upgrade};
 use hearth_client::{
-    Client, Code, Plan, Preview, Result, backup, groups, migrate, restore, save, services,
-    snapshots, templates, volumes,
+    Client, Code, Plan, Preview, Result, groups, migrate, restore, save, services, snapshots,
+    templates, volumes,
 };
 
-use super::backups::Site;
 use super::rig::*;
 use super::snapshots::take;
 use super::upgrade::Host;
@@ -286,62 +285,6 @@ table! {
         |_, it| drain::plan_drain(it, request!("board": "gamma")), flood_with_db;
     removal_of_a_replaced_key: [renew_key], |_, it| key::plan_finish(it, true), replace_former_key;
     upgrade_under_a_started_guest: [stop_files], |rig, it| Upgrade::plan(rig, it), start_files;
-}
-
-fn switch_db(site: &mut Site, action: &str) {
-    let request = request!("guest": "db", "action": action, "wait": "unlimited");
-    run(
-        lifecycle::plan_power(&mut site.client, request),
-        &mut site.client,
-    );
-}
-
-fn stop_at_site(site: &mut Site) {
-    switch_db(site, "stop");
-}
-
-fn start_at_site(site: &mut Site) {
-    switch_db(site, "start");
-}
-
-fn replace_at_site(site: &mut Site) {
-    run(
-        lifecycle::plan_delete(&mut site.client, "db"),
-        &mut site.client,
-    );
-    apply(&mut site.client, false).unwrap();
-    stop_at_site(site);
-}
-
-fn back_up_again(site: &mut Site) {
-    site.back_up("db");
-}
-
-/// The same for backups, which need whole boards. Each row begins with one backup of `db`.
-macro_rules! backup_table {
-    ($($name:ident: [$($prepare:ident),*], |$client:ident| $plan:expr, $interfere:ident;)*) => {$(
-        #[test]
-        fn $name() {
-            let site = &mut Site::new();
-            site.back_up("db");
-            $($prepare(site);)*
-            let $client = &mut site.client;
-            let plan = $plan.unwrap();
-            $interfere(site);
-            let before = site.state();
-            assert_fails(plan.execute(&mut site.client), Code::StalePlan);
-            assert_eq!(site.state(), before);
-        }
-    )*};
-}
-
-backup_table! {
-    restore_of_a_backup_over_a_started_guest: [stop_at_site],
-        |it| backup::plan_restore(it, request!("guest": "db")), start_at_site;
-    restore_of_a_backup_over_a_replaced_guest: [stop_at_site],
-        |it| backup::plan_restore(it, request!("guest": "db")), replace_at_site;
-    forgetting_a_guest_that_has_a_new_backup: [],
-        |it| backup::plan_prune(it, request!("forget": ["db"])), back_up_again;
 }
 
 #[test]

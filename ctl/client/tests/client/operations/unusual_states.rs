@@ -9,7 +9,7 @@ use hearth_client::volumes::{plan_copies, plan_create, plan_move};
 use hearth_client::{Client, Code, Plan as _, status};
 use test_boards::Io;
 
-use super::backups::boards::RealBoards;
+use super::real_boards::RealBoards;
 use super::rig::*;
 
 const DB_TABLE: &str = "\

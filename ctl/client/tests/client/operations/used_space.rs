@@ -5,7 +5,7 @@ use std::time::Duration;
 use hearth_client::Code;
 use hearth_client::volumes::{list, list_exact, plan_copies};
 
-use super::backups::boards::GUESTS;
+use super::real_boards::GUESTS;
 use super::rig::*;
 use super::snapshots::take;
 

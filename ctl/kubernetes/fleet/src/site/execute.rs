@@ -1,5 +1,6 @@
 //! Carries a task out.
 
+use hearth_backup::transfer;
 use hearth_client::managed::{self, BackupReference, PlacementStage, SitePlacement, Subject};
 use hearth_client::{Client, Code, Result};
 
@@ -63,13 +64,13 @@ pub fn execute(client: &mut Client, task: &Task) -> Result<Option<BackupReferenc
         }
         Action::Start => managed::start(client, name)?,
         Action::ShutDown(timeout_s) => managed::shut_down(client, name, *timeout_s)?,
-        Action::BackUp => return managed::back_up(client, name).map(Some),
+        Action::BackUp => return transfer::back_up(client, name).map(Some),
         Action::Check(template, Some(backup)) => {
-            managed::check_restore(client, name, backup)?;
+            transfer::check_restore(client, name, backup)?;
             managed::check_template(client, name, template)?;
         }
         Action::Check(template, None) => managed::check_guest(client, name, template)?,
-        Action::Restore(backup) => managed::restore(client, name, backup)?,
+        Action::Restore(backup) => transfer::restore(client, name, backup)?,
         Action::ApplyService(template, adopt) => {
             managed::apply_service(client, name, template, *adopt)?;
         }

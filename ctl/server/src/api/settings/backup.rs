@@ -3,7 +3,7 @@
 use std::num::NonZeroU16;
 use std::path::Path;
 
-use hearth_client::backup::Store;
+use hearth_backup::Store;
 use hearth_client::in_cluster::require_remote;
 use hearth_client::settings::{Edit, Section, Setting};
 use hearth_client::{Code, Done, Preview};

@@ -8,7 +8,7 @@ mod notify;
 mod relay;
 mod secrets;
 
-use hearth_client::backup::server_ssh_key;
+use hearth_backup::server_ssh_key;
 use hearth_client::settings::Edit;
 use hearth_pack::Outline;
 use schemars::JsonSchema;

@@ -36,10 +36,15 @@ const LATE_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An image, and what it is to become.
 pub struct Import<'a> {
+    /// The name of the new dataset.
     pub name: &'a VolumeName,
+    /// Its size in MiB.
     pub mib: u32,
+    /// Its kind.
     pub target: ImportTarget,
+    /// Its contents.
     pub image: &'a mut DiskImage,
+    /// What the boards do with them.
     pub mode: ImportMode,
 }
 

@@ -15,16 +15,23 @@ use crate::{Client, Result};
 
 /// A part of a volume, and what it is to hold. Its offset and length are whole chunks.
 pub enum Change {
+    /// It gets these bytes.
     Data {
+        /// Where it begins.
         offset: u64,
+        /// Its contents.
         bytes: Vec<u8>,
     },
+    /// It becomes zeros.
     Zeros {
+        /// Where it begins.
         offset: u64,
+        /// Its size in bytes.
         length: u64,
     },
     /// The next one is not there yet.
     Pending,
+    /// There are no more.
     End,
 }
 
@@ -42,15 +49,22 @@ pub trait Changes {
 
 /// See [`JobTask::Patch`].
 pub struct Patch<'a> {
+    /// The name of the new volume.
     pub name: &'a VolumeName,
+    /// Its size in MiB.
     pub mib: u32,
+    /// The volume whose snapshot it starts from.
     pub volume: &'a VolumeName,
+    /// The ID of that snapshot.
     pub base: u64,
+    /// Identifies the changes, so that an interrupted patch can continue.
     pub id: u64,
+    /// If set, the result becomes this snapshot of `volume`.
     pub snapshot: Option<NewSnapshot>,
 }
 
 impl Patch<'_> {
+    /// Sends the changes to a board, and continues where an earlier attempt has stopped.
     pub fn run(
         &self,
         client: &mut Client,

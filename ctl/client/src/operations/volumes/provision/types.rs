@@ -211,6 +211,7 @@ impl Provision {
 pub struct ChosenBoards {
     /// The one whose copy counts at first.
     pub home: BoardId,
+    /// All that get a copy.
     pub all: BoardSet,
 }
 

@@ -1,0 +1,249 @@
+//! Repairs damaged repositories, and backs up again.
+//!
+//! The order matters. Once the damaged files are out of the index, a full backup stores again what the guests still
+//! have, which also mends the earlier backups that share it. Only what lacks data even then is removed, and
+//! only if a new backup has taken its place: restic can still restore most of a damaged one.
+
+use hearth_client::backup_lock::{Exclusive, exclude_others};
+use hearth_client::executor::{self, Effects, Request};
+use hearth_client::{Client, Plan, Planned, Preview, Result};
+use hearth_pack::backup::RepositoryConfig;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::catalog::Backup;
+use super::damage::{Damage, lacks_data};
+use super::prune::forget;
+use super::record::{self, record_damage, record_removal};
+use super::repository::GuestBackup;
+use super::restic::is_damaged;
+use super::run::{BackedUp, BackupRequest, SITE, back_up, targets};
+use super::store::Store;
+use crate::Scope;
+
+/// What is damaged, and what a repair may cost.
+pub struct RepairPlan {
+    damage: Vec<Damage>,
+    /// The IDs of the damaged backups that a new one takes the place of.
+    replaced: Vec<String>,
+    steps: Vec<String>,
+    destroys: Vec<String>,
+}
+
+/// What a repair has done.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct Repaired {
+    /// The new backups. If there was damage, each has been read back.
+    pub guests: Vec<GuestBackup>,
+    /// The backups that could not be mended, and are removed.
+    pub removed: Vec<Backup>,
+    /// What is still wrong, a sentence each. The cluster calls its backups good again only if this is empty.
+    pub problems: Vec<String>,
+}
+
+/// Reads all repositories whole, and plans their repair.
+///
+/// # Errors
+/// A repository cannot be reached, or has damaged files that only the operator can delete.
+pub fn plan_repair(client: &mut Client) -> Result<RepairPlan> {
+    let renewed = renewed_guests(client)?;
+    let store = Store::of(client);
+    let (view, catalog, key_tag) = (client.view()?, store.catalog()?, client.key().cluster);
+    // An earlier guest of the same name, or an earlier site, gets no new backup.
+    let is_continued = |backup: &Backup| {
+        let is_current = |it: &Backup| match it.guest.as_deref() {
+            None => it.key_tag == key_tag && !renewed.is_empty(),
+            Some(name) => {
+                renewed.iter().any(|it| it.0 == name)
+                    && it.is_recorded_as(record::succeeded_at(&view, name))
+            }
+        };
+        let mut all = catalog.of(backup.guest.as_deref());
+        all.any(|it| (&it.cluster, it.series) == (&backup.cluster, backup.series) && is_current(it))
+    };
+    let mut plan = RepairPlan {
+        damage: Vec::new(),
+        replaced: Vec::new(),
+        steps: Vec::new(),
+        destroys: Vec::new(),
+    };
+    for config in store.repositories()? {
+        client.step(format!("reading all of {}", config.location));
+        let Some(damage) = Damage::find(&store.restic(&config.location)?)? else {
+            plan.steps.push(format!("{} is sound", config.location));
+            continue;
+        };
+        plan.steps.push(damage.describe()?);
+        for backup in &damage.backups {
+            if is_continued(backup) {
+                plan.replaced.push(backup.id.clone());
+                let condition = ", unless the new backups bring back all that it lacks";
+                plan.destroys.push(store.loss(backup, condition).text);
+            } else {
+                plan.destroys.push(format!(
+                    "{backup} in cluster {} is damaged, and no new backup takes its place. It stays, but restic \
+                     restores what is left of it only before the repair: `{} restore {} --target FOLDER`",
+                    backup.cluster,
+                    damage.restic.command_line(),
+                    backup.id
+                ));
+            }
+        }
+        plan.damage.push(damage);
+    }
+    plan.steps
+        .push("the guests that have backups get new ones".into());
+    Ok(plan)
+}
+
+impl Plan for RepairPlan {
+    type Output = Repaired;
+
+    fn preview(&self) -> Preview {
+        Preview {
+            steps: self.steps.clone(),
+            destroys: self.destroys.clone(),
+        }
+    }
+
+    fn execute(self, client: &mut Client) -> Result<Repaired> {
+        executor::execute(client, Planned::lossless(self))
+    }
+}
+
+impl Request<Scope> for RepairPlan {
+    type Found = ();
+    type Output = Repaired;
+
+    /// A repair removes no backup that the plan has not named, so nothing has to be read again.
+    fn check(&self, _: &mut Client) -> Result<(Effects, ())> {
+        Ok((Effects::default(), ()))
+    }
+
+    fn run(&self, client: &mut Client, (): (), _: &Effects) -> Result<Repaired> {
+        let exclusive = exclude_others(client)?;
+        if !self.damage.is_empty() {
+            // That stays if the repair is interrupted, and has each new backup read back.
+            record_damage(client);
+        }
+        for damage in &self.damage {
+            client.step(format!("repairing {}", damage.restic.config.location));
+            damage.remove()?;
+        }
+        let (BackedUp { guests, failed, .. }, _exclusive) =
+            self.back_up_again(client, exclusive)?;
+        let problems = failed
+            .iter()
+            .map(|(name, why)| format!("the new backup of {name}: {why}"));
+        let mut answer = Repaired {
+            guests,
+            removed: Vec::new(),
+            problems: problems.collect(),
+        };
+        for damage in &self.damage {
+            let is_renewed = |name: &str| answer.guests.iter().any(|it| it.guest == name);
+            let has_site = !answer.guests.is_empty() && !failed.contains_key(SITE);
+            let mut unmended = Vec::new();
+            for backup in &damage.backups {
+                if lacks_data(&damage.restic, backup)? {
+                    unmended.push(backup.clone());
+                }
+            }
+            let (removed, kept): (Vec<_>, Vec<_>) = unmended.into_iter().partition(|it| {
+                self.replaced.contains(&it.id) && it.guest.as_deref().map_or(has_site, is_renewed)
+            });
+            let ids = removed
+                .iter()
+                .chain(&damage.passes)
+                .map(|it| it.id.as_str());
+            forget(&damage.restic, &Vec::from_iter(ids))?;
+            answer.removed.extend(removed);
+            if kept.is_empty() {
+                answer.problems.extend(remaining_damage(damage)?);
+            }
+            let kept = kept.iter().map(|it| kept_text(client, damage, it));
+            answer.problems.extend(kept);
+        }
+        record_removal(client, &answer.removed)?;
+        if answer.problems.is_empty() {
+            record::clear_damage(client)?;
+        }
+        Ok(answer)
+    }
+}
+
+impl RepairPlan {
+    fn back_up_again(
+        &self,
+        client: &mut Client,
+        exclusive: Exclusive,
+    ) -> Result<(BackedUp, Exclusive)> {
+        let targets = renewed_guests(client)?;
+        if targets.is_empty() {
+            let (guests, failed, left_out) = Default::default();
+            return Ok((
+                BackedUp {
+                    guests,
+                    failed,
+                    left_out,
+                },
+                exclusive,
+            ));
+        }
+        // What restic does not find is a wrong file in a snapshot, which later ones would inherit.
+        let is_unexplained = self.damage.is_empty() && record::knows_of_damage(&client.view()?);
+        let is_full = |guest: Option<&str>| {
+            let has_it = |it: &Damage| it.backups.iter().any(|it| it.guest.as_deref() == guest);
+            is_unexplained || self.damage.iter().any(|it| it.is_unread || has_it(it))
+        };
+        back_up(
+            client,
+            exclusive,
+            targets,
+            &is_full,
+            super::run::Occasion::Requested,
+        )
+    }
+}
+
+/// The guests that have a backup, and their repositories. The empty guests of a new site must not hide what it is
+/// restored from.
+fn renewed_guests(client: &mut Client) -> Result<Vec<(String, RepositoryConfig)>> {
+    let (view, mut targets) = (client.view()?, targets(client, &BackupRequest::default())?);
+    targets.retain(|it| record::succeeded_at(&view, &it.0) != 0);
+    Ok(targets)
+}
+
+fn kept_text(client: &Client, damage: &Damage, backup: &Backup) -> String {
+    let cluster = &backup.cluster;
+    let forget = format!("`{} forget {}`", damage.restic.command_line(), backup.id);
+    match cluster == client.outline.cluster.as_str() {
+        true => format!(
+            "{backup} is damaged, and has no successor. If you do not need what is left of it, remove it with \
+             {forget}, and repeat `hearth backup repair`"
+        ),
+        false => format!(
+            "{backup} in cluster {cluster} is damaged. Run `hearth backup repair` there or remove it with \
+             {forget}, and then repeat it here"
+        ),
+    }
+}
+
+fn remaining_damage(damage: &Damage) -> Result<Option<String>> {
+    let arguments: &[&str] = match damage.is_unread {
+        true => &["check", "--read-data"],
+        false => &["check"],
+    };
+    Ok(is_damaged(damage.restic.run(arguments))?.then(|| {
+        let (location, restic) = (&damage.restic.config.location, damage.restic.command_line());
+        match damage.is_unread {
+            true => format!(
+                "{location} has more damage, which its damaged index had hidden: repeat `hearth backup repair`"
+            ),
+            false => format!(
+                "{location} still has errors: repeat `hearth backup repair`. If they stay, `{restic} check` names the \
+                 snapshots of other programs that have them"
+            ),
+        }
+    }))
+}
