@@ -16,7 +16,7 @@ use crate::state::page::Cursor;
 use crate::state::types::{Denied, Operation, Outcome, RequestId};
 use crate::wire::auth::{Authenticator, IncarnationKey, TAG};
 use crate::wire::codec::Writer;
-use crate::wire::frame::{self, Envelope, FIRST_OPERATOR, HEADER, Party, Recipient, View};
+use crate::wire::frame::{self, Envelope, FIRST_OPERATOR, HEADER, Party, Recipient, Refusal, View};
 use crate::wire::message::{Hello, Message, PageHead, Request, Status};
 
 use crate::node::Random;
@@ -51,18 +51,6 @@ pub enum Question {
     /// A page of the cluster state; see [`gather`].
     Show {
         /// From here.
-        from: Cursor,
-    },
-    /// The same with all that is known since version 6, of boards that know that.
-    ShowAll {
-        /// From here.
-        from: Cursor,
-    },
-    /// The same with all that `version` knows, of boards that speak at least version 7.
-    ShowFor {
-        /// The newest version that the caller can read.
-        version: u8,
-        /// The first item of the page.
         from: Cursor,
     },
     /// What one board says of itself and its peers; only that board is asked.
@@ -191,6 +179,7 @@ pub struct Client<A> {
     turn: BoardId,
     sessions: [Session; BOARDS_MAX],
     pending: Option<PendingRequest>,
+    other_version: Option<(BoardId, u8)>,
 }
 
 impl<A: Authenticator> Client<A> {
@@ -218,6 +207,7 @@ impl<A: Authenticator> Client<A> {
             turn: BoardId(BOARDS_MAX as u8 - 1),
             sessions: [const { Session::NEW }; BOARDS_MAX],
             pending: None,
+            other_version: None,
         };
         client.turn = client.next_board();
         client
@@ -240,6 +230,7 @@ impl<A: Authenticator> Client<A> {
             requests: 0,
             sessions: [const { Session::NEW }; BOARDS_MAX],
             pending: None,
+            other_version: None,
             ..*self
         }
     }
@@ -300,10 +291,7 @@ impl<A: Authenticator> Client<A> {
             Question::Reform { board, .. }
             | Question::Peers { board }
             | Question::EndGrace { board, .. } => self.turn = board,
-            Question::Order(_)
-            | Question::Show { .. }
-            | Question::ShowAll { .. }
-            | Question::ShowFor { .. } => {}
+            Question::Order(_) | Question::Show { .. } => {}
         }
         self.pending = Some(PendingRequest {
             question,
@@ -390,13 +378,39 @@ impl<A: Authenticator> Client<A> {
         self.on_message(now, board, message, send)
     }
 
+    /// A board that has answered in another protocol version, and that version.
+    #[must_use]
+    pub fn other_version(&self) -> Option<(BoardId, u8)> {
+        self.other_version
+    }
+
+    #[cold]
+    fn note_other_version(&mut self, version: u8, datagram: &[u8]) {
+        if let Ok(view) = frame::view_of_version(version, datagram, self.cluster)
+            && let Party::Board(board) = view.sender
+            && self.auth.check(
+                &self.auth.life(board.0, view.incarnation),
+                view.covered,
+                view.tag,
+            )
+        {
+            self.other_version = Some((board, version));
+        }
+    }
+
     /// Returns the message of an authentic frame, if it is fresh or a Hello.
     pub(crate) fn accept<'a>(
         &mut self,
         datagram: &'a [u8],
         send: &mut dyn FnMut(BoardId, &[u8]),
     ) -> Option<Accepted<'a>> {
-        let view = frame::view(datagram, self.cluster).ok()?;
+        let view = match frame::view(datagram, self.cluster) {
+            Err(Refusal::Version(version)) => {
+                self.note_other_version(version, datagram);
+                return None;
+            }
+            view => view.ok()?,
+        };
         let Party::Board(board) = view.sender else {
             return None;
         };
@@ -464,12 +478,9 @@ impl<A: Authenticator> Client<A> {
             {
                 Reply::Outcome(answer.id, answer.outcome)
             }
-            (
-                Message::Shown(head, page),
-                Question::Show { from }
-                | Question::ShowAll { from }
-                | Question::ShowFor { from, .. },
-            ) if head.from == *from => Reply::Page(head, page),
+            (Message::Shown(head, page), Question::Show { from }) if head.from == *from => {
+                Reply::Page(head, page)
+            }
             (
                 Message::Peers(status, echoes),
                 Question::Peers { board: asked } | Question::EndGrace { board: asked, .. },
@@ -526,8 +537,6 @@ impl<A: Authenticator> Client<A> {
             },
             Question::Reform { lost, .. } => Request::Reform { id, lost: *lost },
             Question::Show { from } => Request::Show { from: *from },
-            Question::ShowAll { from } => Request::ShowAll { from: *from },
-            &Question::ShowFor { version, from } => Request::ShowFor { version, from },
             Question::Peers { .. } => Request::ShowPeers {},
             Question::EndGrace { absent, .. } => Request::EndGrace { board: *absent },
         };

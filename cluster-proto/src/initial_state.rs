@@ -8,12 +8,11 @@ use crate::guest_from_manifest::{
 };
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::VOTER_SLOTS;
-use crate::manifest::{self, ImageNumber, ManifestView, Protection};
+use crate::manifest::{self, ImageNumber, ManifestView};
 use crate::state::images::Image;
 use crate::state::records::{Board, Denied, Name, VolumeKind};
 use crate::state::types::Template;
 use crate::state::{ClusterState, Images};
-use crate::wire::frame::{SERVICES_SINCE, VERSION_6};
 
 /// Why a manifest makes no cluster state. Whoever packs it asks too, so that a board never has to say so.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +99,7 @@ pub fn initial_state<const B: usize, const G: usize, const D: usize>(
         add_guest(at as u8, &guest, state)?;
     }
     add_services(manifest, state)?;
-    Ok(state.package_digest())
+    Ok(state.checksum())
 }
 
 /// Adds volumes' options, the start order, policies, groups and services. Slots were taken in order, so the manifest's
@@ -128,16 +127,12 @@ fn add_services<const B: usize, const G: usize, const D: usize>(
         let set = state.set_policy(GuestId(u16::from(at)), &policy);
         set.map_err(|denied| InitialStateError::Guest(at, denied))?;
     }
-    // Before that version a container gets no orderly stop.
-    if state.guests().any(|it| state.is_container(it.0)) {
-        state.require_version_8();
-    }
+
     let set = state.set_rejoin_grace(manifest.rejoin_grace_ms());
     debug_assert!(set.is_ok(), "the manifest's parser has checked the range");
     for (at, group) in (0..).zip(manifest.groups()) {
         let guest = group.template;
-        let made =
-            state.raising_limits(&|it| it.create_group(&group.spec, Template::Adopt { guest }));
+        let made = state.create_group(&group.spec, Template::Adopt { guest });
         made.map_err(|denied| InitialStateError::Group(at, denied))?;
     }
     for (at, spec) in (0..).zip(manifest.services()) {
@@ -191,19 +186,14 @@ fn add_guest<const B: usize, const G: usize, const D: usize>(
     };
     let spec = guest_spec(guest, &|number| digest(&state.images, number));
     let spec = spec.as_ref().ok_or(InitialStateError::NoImage(at))?;
-    let made = state.raising_limits(&|it| it.create_machine(spec, &guest.machine));
+    let made = state.create_machine(spec, &guest.machine);
     let id = GuestId(made.map_err(|denied| InitialStateError::Guest(at, denied))?);
-    if guest.disks.len() > manifest::MAX_DISKS {
-        state.terms.version = state.terms.version.max(SERVICES_SINCE);
-    }
+
     for disk in &guest.disks {
         let volume = guest_volume(guest, disk, id, &|number| digest(&state.images, number));
         let volume = volume.ok_or(InitialStateError::NoImage(at))?;
-        if volume.kind == VolumeKind::Replicated {
-            // Boards that do not know it would run the guest without its data.
-            state.terms.version = state.terms.version.max(VERSION_6);
-        }
-        match state.raising_limits(&|it| it.create_volume(&volume)) {
+
+        match state.create_volume(&volume) {
             Ok(_) => {}
             // Two disks over one volume that is only read.
             Err(Denied::Taken) if volume.kind == VolumeKind::Local => {}
@@ -211,24 +201,16 @@ fn add_guest<const B: usize, const G: usize, const D: usize>(
         }
     }
     if let Some(rules) = replica_rules(guest) {
-        let set = state.raising_limits(&|it| it.set_rules(id, rules));
+        let set = state.set_rules(id, rules);
         set.map_err(|denied| InitialStateError::Disk(at, denied))?;
     }
     // Whoever has another package learns it from the cluster state.
     let device_spec = device_spec_of(guest);
     if device_spec != default_device_spec(state.volumes_of(id)) {
-        if !device_spec.rules.is_empty() {
-            // Boards that do not know them would run the guest without.
-            state.terms.version = state.terms.version.max(VERSION_6);
-        }
         state.outfits[id.at()].gear = Some(device_spec);
     }
-    if guest.stay || guest.protect != Protection::None {
-        // Boards that do not know it would pass on a cluster state without.
-        state.terms.version = state.terms.version.max(VERSION_6);
-        state.outfits[id.at()].stay = guest.stay;
-        state.outfits[id.at()].shelter.wanted = guest.protect;
-    }
+    state.outfits[id.at()].stay = guest.stay;
+    state.outfits[id.at()].shelter.wanted = guest.protect;
     let refused = |denied| InitialStateError::Guest(at, denied);
     let addresses = manifest::addresses_of(&guest.nics);
     if !addresses.is_empty() {

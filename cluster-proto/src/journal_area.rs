@@ -10,21 +10,18 @@ use core::fmt;
 use crate::checksum::fnv1a;
 use crate::ids::BoardId;
 use crate::limits::{
-    BASE_GUESTS, BASE_VOLUMES, GUESTS, JOURNAL_GROWTH, LOG, MAX_LOG_COMMAND, MAX_RECORD, PAYLOAD,
-    SECTOR_BODY, VOLUMES,
+    GUESTS, JOURNAL_GROWTH, LOG, MAX_LOG_COMMAND, MAX_RECORD, PAYLOAD, SECTOR_BODY, VOLUMES,
 };
 use crate::node::{FrameKey, Journal};
-use crate::package::Package;
+use crate::package::{KEY_BYTES, Package};
 use crate::state::size::max_encoded_bytes;
 
 /// Bytes of a sector.
 pub const SECTOR_BYTES: usize = SECTOR_BODY + NAME_BYTES + CHECKSUM_BYTES;
-/// Sectors of an area on a disk with extents.
-pub const AREA_SECTORS: usize = 992;
-/// Bytes of such an area.
-pub const AREA_BYTES: usize = AREA_SECTORS * SECTOR_BYTES;
-/// Bytes of an area on a disk with a pool.
-pub const LARGE_AREA_BYTES: usize = 1 << 20;
+/// Bytes of an area.
+pub const AREA_BYTES: usize = 1 << 20;
+/// The format of the journals that this release writes, on a disk and in a witness's file.
+pub const FORMAT: u32 = 2;
 
 /// Bytes of a journal's name, at a sector's start.
 const NAME_BYTES: usize = 8;
@@ -32,8 +29,10 @@ const NAME_BYTES: usize = 8;
 const CHECKSUM_BYTES: usize = 8;
 /// Bytes of a record's length, before it.
 const LENGTH_BYTES: usize = 2;
-/// How a head begins: what it is, and its version.
-const MAGIC: [u8; 12] = *b"HEARTHJB\x01\0\0\0";
+/// Sectors of an area.
+const AREA_SECTORS: usize = AREA_BYTES / SECTOR_BYTES;
+/// How a head begins. In every format, the format's number and the journal's number follow.
+const MAGIC: [u8; 8] = *b"HEARTHJB";
 
 const _: () = assert!(SECTOR_BYTES == 512 && MAX_RECORD <= u16::MAX as usize);
 
@@ -57,8 +56,7 @@ const fn max_journal_bytes(guests: usize, volumes: usize) -> usize {
     (snapshot + JOURNAL_GROWTH as usize + rest) * SECTOR_BYTES
 }
 
-const _: () = assert!(max_journal_bytes(BASE_GUESTS, BASE_VOLUMES) <= AREA_BYTES);
-const _: () = assert!(max_journal_bytes(GUESTS, VOLUMES) <= LARGE_AREA_BYTES);
+const _: () = assert!(max_journal_bytes(GUESTS, VOLUMES) <= AREA_BYTES);
 
 /// One of the two areas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,21 +79,9 @@ impl Area {
     }
 }
 
-/// Whose a journal is to the releases up to `9d2b74e`: one configuration's, on one board. `manifest` is the initial
-/// state's checksum, `station` the board's Ethernet address.
-pub fn owner(cluster: u32, board: BoardId, manifest: u64, station: [u8; 6]) -> u64 {
-    let cluster = cluster.to_le_bytes();
-    let known: [&[u8]; 4] = [&cluster, &[board.0], &manifest.to_le_bytes(), &station];
-    known
-        .iter()
-        .fold(0, |all, part| fnv1a(part) ^ all.rotate_left(17))
-}
-
 /// Whose a journal is: one cluster's, on one board, whatever else the board's package says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JournalOwner {
-    /// The [`owner`] by which an earlier release knows it, in case the board goes back to that.
-    package: u64,
     /// Digests of the board's number with the cluster's name, its key and its former key; zero for none. Any one of
     /// them identifies the cluster, so that each can change, and change back after a failed trial boot.
     marks: [u64; 3],
@@ -104,33 +90,32 @@ pub struct JournalOwner {
 }
 
 impl JournalOwner {
-    /// The board of `package`, whose initial state has the digest `manifest`. `None` if the package has no key.
+    /// The board with the Ethernet address `station`, in the cluster with this `name`, `key` and former key.
     #[must_use]
-    pub fn of(package: &Package<'_>, manifest: u64, station: [u8; 6]) -> Option<Self> {
-        let (key, name) = (package.key()?, package.cluster().as_str());
-        let board = BoardId(package.board_number().0);
+    pub fn new(
+        board: BoardId,
+        name: &str,
+        (key, former_key): ([u8; KEY_BYTES], Option<[u8; KEY_BYTES]>),
+        station: [u8; 6],
+    ) -> Self {
         let mark = |bytes: &[u8]| (fnv1a(bytes) ^ fnv1a(&[board.0]).rotate_left(17)).max(1);
         let key_mark = |key| mark(&FrameKey::new(key, "").cluster.to_le_bytes());
-        let former_key = package.settings().former_key;
-        Some(Self {
-            package: owner(FrameKey::new(key, name).cluster, board, manifest, station),
+        Self {
             marks: [
                 mark(name.as_bytes()),
                 key_mark(key),
                 former_key.map_or(0, key_mark),
             ],
             station: fnv1a(&station),
-        })
+        }
     }
 
-    /// An owner that is known only by its [`owner`] digest.
+    /// The board of `package`, or `None` if the package has no key.
     #[must_use]
-    pub const fn of_one_package(package: u64) -> Self {
-        Self {
-            package,
-            marks: [0; 3],
-            station: 0,
-        }
+    pub fn of(package: &Package<'_>, station: [u8; 6]) -> Option<Self> {
+        let keys = (package.key()?, package.settings().former_key);
+        let board = BoardId(package.board_number().0);
+        Some(Self::new(board, package.cluster().as_str(), keys, station))
     }
 
     fn shares_mark(&self, other: &Self) -> bool {
@@ -162,6 +147,8 @@ fn open(place: usize, sector: &[u8]) -> Option<(u64, &[u8])> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Header {
     name: u64,
+    /// Only this, the name and the number have a meaning in other formats than [`FORMAT`].
+    format: u32,
     number: u64,
     owner: JournalOwner,
     /// How many sectors of records there were when it was written: all that it began with.
@@ -172,13 +159,11 @@ impl Header {
     fn write(&self, sector: &mut [u8]) {
         sector.fill(0);
         let JournalOwner {
-            package,
             marks: [name, key, former_key],
             station,
         } = self.owner;
         let words = [
             self.number,
-            package,
             self.initial_sectors,
             name,
             key,
@@ -186,7 +171,8 @@ impl Header {
             station,
         ];
         let words = words.map(u64::to_le_bytes);
-        let body = MAGIC.iter().chain(words.as_flattened());
+        let format = self.format.to_le_bytes();
+        let body = MAGIC.iter().chain(&format).chain(words.as_flattened());
         let bytes = self.name.to_le_bytes();
         for (to, byte) in sector.iter_mut().zip(bytes.iter().chain(body)) {
             *to = *byte;
@@ -196,17 +182,15 @@ impl Header {
 
     fn read(sector: &[u8]) -> Option<Self> {
         let (name, body) = open(0, sector)?;
-        let (words, _) = body.strip_prefix(&MAGIC)?.as_chunks();
-        let [number, package, initial_sectors, marks @ .., station] =
-            words.first_chunk::<7>()?.map(u64::from_le_bytes);
+        let (format, rest) = body.strip_prefix(&MAGIC)?.split_first_chunk()?;
+        let (words, _) = rest.as_chunks();
+        let [number, initial_sectors, marks @ .., station] =
+            words.first_chunk::<6>()?.map(u64::from_le_bytes);
         Some(Self {
             name,
+            format: u32::from_le_bytes(*format),
             number,
-            owner: JournalOwner {
-                package,
-                marks,
-                station,
-            },
+            owner: JournalOwner { marks, station },
             initial_sectors,
         })
     }
@@ -228,11 +212,18 @@ pub enum Found<'a> {
     Foreign,
     /// A journal that is not whole: what it promised is not known.
     Damaged,
+    /// A journal in another format than [`FORMAT`].
+    OtherFormat {
+        /// Its format.
+        format: u32,
+        /// Both areas, as they were.
+        areas: [&'a mut [u8]; 2],
+    },
     /// A journal's records.
     Records(Records<'a>),
 }
 
-/// The result of [`find_owned`].
+/// The result of [`find`].
 #[derive(Debug)]
 pub struct Located<'a> {
     /// What was in the areas.
@@ -244,44 +235,53 @@ pub struct Located<'a> {
     pub has_moved: bool,
 }
 
-/// Like [`find_owned`], for an owner that is known only by its [`owner`] digest.
-pub fn find(areas: [&mut [u8]; 2], owner: u64) -> (Found<'_>, Newest) {
-    let located = find_owned(areas, Some(&JournalOwner::of_one_package(owner)));
-    (located.found, located.newest)
-}
-
 /// Looks for the newest journal in both areas, as they were read from the disk, and takes it if it is `owner`'s.
 /// Without an owner it takes any, which is for tools that only read it.
-pub fn find_owned<'a>(areas: [&'a mut [u8]; 2], owner: Option<&JournalOwner>) -> Located<'a> {
-    let [first, second] = &areas;
-    let heads = [&**first, &**second].map(|area| Header::read(area.get(..SECTOR_BYTES)?));
-    let known = Area::BOTH.into_iter().zip(heads).zip(areas);
-    let known = known.filter_map(|((area, head), bytes)| Some((head?, area, bytes)));
-    let Some((head, area, bytes)) = known.max_by_key(|(head, ..)| head.number) else {
-        let none = Newest {
-            number: 0,
-            area: Area::Second,
+pub fn find<'a>(areas: [&'a mut [u8]; 2], owner: Option<&JournalOwner>) -> Located<'a> {
+    let heads = areas
+        .each_ref()
+        .map(|area| Header::read(area.get(..SECTOR_BYTES)?));
+    let known = Area::BOTH
+        .into_iter()
+        .zip(heads)
+        .filter_map(|(area, head)| Some((head?, area)));
+    let Some((head, area)) = known.max_by_key(|(head, _)| head.number) else {
+        let has_magic = |area: &&mut [u8]| {
+            area.get(NAME_BYTES..)
+                .is_some_and(|it| it.starts_with(&MAGIC))
         };
         return Located {
-            found: Found::Nothing,
-            newest: none,
+            found: match areas.iter().any(has_magic) {
+                true => Found::Damaged,
+                false => Found::Nothing,
+            },
+            newest: Newest {
+                number: 0,
+                area: Area::Second,
+            },
             has_moved: false,
         };
     };
-    let newest = Newest {
-        number: head.number,
-        area,
-    };
-    // The same package on the same hardware is all that a journal of an earlier release can show.
-    let other = owner.filter(|it| it.package != head.owner.package);
-    let found = match other.is_none_or(|it| it.shares_mark(&head.owner)) {
-        true => gather(&head, bytes).map_or(Found::Damaged, Found::Records),
-        false => Found::Foreign,
+    let found = if head.format != FORMAT {
+        Found::OtherFormat {
+            format: head.format,
+            areas,
+        }
+    } else if owner.is_some_and(|it| !it.shares_mark(&head.owner)) {
+        Found::Foreign
+    } else {
+        let [first, second] = areas;
+        let bytes = if area == Area::First { first } else { second };
+        gather(&head, bytes).map_or(Found::Damaged, Found::Records)
     };
     Located {
+        has_moved: matches!(found, Found::Records(_))
+            && owner.is_some_and(|it| it.station != head.owner.station),
         found,
-        newest,
-        has_moved: other.is_some_and(|it| it.station != head.owner.station),
+        newest: Newest {
+            number: head.number,
+            area,
+        },
     }
 }
 
@@ -382,7 +382,6 @@ pub struct JournalWriter<'a> {
     /// Added to a journal's number, it is the journal's name, which no other journal of this disk has had.
     salt: u64,
     newest: Newest,
-    area_sectors: usize,
     /// Which areas have nothing but sectors of this life's journals, and zeros.
     clean: [bool; 2],
     /// How many sectors the newest journal began with.
@@ -401,26 +400,16 @@ pub struct JournalWriter<'a> {
 }
 
 impl<'a> JournalWriter<'a> {
-    /// Like [`Self::for_owner`], for an owner that is known only by its [`owner`] digest.
-    pub fn new(owner: u64, salt: u64, newest: Newest, staging: &'a mut [u8]) -> Self {
-        Self::for_owner(JournalOwner::of_one_package(owner), salt, newest, staging)
-    }
-
     /// For `owner`'s journals on a disk whose newest is `newest`. `salt` is random. What is not written yet waits in
     /// `staging`, which is as long as an area.
-    pub fn for_owner(
-        owner: JournalOwner,
-        salt: u64,
-        newest: Newest,
-        staging: &'a mut [u8],
-    ) -> Self {
+    pub fn new(owner: JournalOwner, salt: u64, newest: Newest, staging: &'a mut [u8]) -> Self {
         Self {
             owner,
             salt,
             newest,
             clean: [false; 2],
             initial_sectors: 0,
-            area_sectors: AREA_SECTORS,
+
             free: AREA_SECTORS,
             step: Step::None,
             in_flight: 0,
@@ -428,17 +417,6 @@ impl<'a> JournalWriter<'a> {
             used: 0,
             staged: 0,
             begins: false,
-        }
-    }
-
-    /// Makes a new writer use areas of so many bytes instead of [`AREA_BYTES`].
-    #[must_use]
-    pub fn with_area_bytes(self, bytes: usize) -> Self {
-        let area_sectors = bytes / SECTOR_BYTES;
-        Self {
-            area_sectors,
-            free: area_sectors,
-            ..self
         }
     }
 
@@ -484,6 +462,7 @@ impl<'a> JournalWriter<'a> {
             Step::Head => {
                 let head = Header {
                     name: self.name(),
+                    format: FORMAT,
                     number: self.newest.number,
                     owner: self.owner,
                     initial_sectors: self.initial_sectors as u64,
@@ -524,7 +503,7 @@ impl<'a> JournalWriter<'a> {
         let first = self.free;
         for body in self.staging[..self.used].chunks(SECTOR_BODY) {
             let start = (self.free - first) * SECTOR_BYTES;
-            if self.free >= self.area_sectors {
+            if self.free >= AREA_SECTORS {
                 return Err(Full);
             }
             let sector = &mut buffer[start..start + SECTOR_BYTES];
@@ -541,10 +520,10 @@ impl<'a> JournalWriter<'a> {
         let clean = &mut self.clean[usize::from(self.newest.area == Area::Second)];
         if !core::mem::replace(clean, true) {
             // What lay here before would look like damage behind a write that is torn.
-            let all = (self.area_sectors - first) * SECTOR_BYTES;
+            let all = (AREA_SECTORS - first) * SECTOR_BYTES;
             buffer[end..all].fill(0);
             end = all;
-        } else if self.free < self.area_sectors {
+        } else if self.free < AREA_SECTORS {
             // The journal ends here, whatever an older one left.
             buffer[end..end + SECTOR_BYTES].fill(0);
             end += SECTOR_BYTES;

@@ -15,14 +15,12 @@ pub const BOARDS: usize = 16;
 pub const VOTER_SLOTS: usize = 7;
 /// Guests of a cluster, by default.
 pub const GUESTS: usize = 240;
-/// Guests of a cluster until its [limits are raised](crate::state::types::BoardDisks).
-pub const BASE_GUESTS: usize = 64;
+/// The guest slots that every scan of the cluster state covers. Further ones count once they have been used.
+pub const FIRST_GUEST_SLOTS: usize = 64;
 /// Guests that a board runs, at most; one that is moved there counts from its order on.
 pub const BOARD_GUESTS: usize = 16;
 /// Volumes of a cluster, by default.
 pub const VOLUMES: usize = 1_024;
-/// Volumes of a cluster until its limits are raised.
-pub const BASE_VOLUMES: usize = 128;
 /// Volumes of removed members that the cluster state remembers, so that boards delete them.
 pub const DISCARDED_VOLUMES: usize = 256;
 /// Guests and services whose placement generation the cluster state remembers. At least half of them have departed when
@@ -31,7 +29,7 @@ pub const SITE_PLACEMENTS: usize = 2 * (GUESTS + SERVICES);
 /// Images for each guest: a kernel or firmware, an initial RAM disk or cloud-init's seed, and one for each disk.
 pub const IMAGES_PER_GUEST: usize = 2 + MAX_DISKS;
 /// Different images of a cluster.
-pub const IMAGES: usize = IMAGES_PER_GUEST * BASE_GUESTS;
+pub const IMAGES: usize = IMAGES_PER_GUEST * FIRST_GUEST_SLOTS;
 /// Boards that are to hold each image that a guest needs.
 pub const IMAGE_COPIES: usize = 2;
 /// The largest image that boards of protocol version 7 keep in their pools, and only for a guest with firmware.
@@ -44,9 +42,9 @@ pub const MIN_REPLICAS: usize = 2;
 pub const REPLICAS: usize = 3;
 /// Guests whose replicated volumes a board's disk has, at most.
 pub const BOARD_REPLICAS: usize = 48;
-/// The same until the cluster's limits are raised, and always on a disk with extents.
-pub const BASE_REPLICAS: usize = 8;
-/// Guest memory that each replica beyond [`BASE_REPLICAS`] takes, in MiB. The others live on the board's reserve.
+/// The replicas whose memory comes out of a board's reserve.
+pub const RESERVED_REPLICAS: usize = 8;
+/// Guest memory that each replica beyond [`RESERVED_REPLICAS`] takes, in MiB.
 pub const REPLICA_MEMORY_MIB: u32 = 1;
 /// Guests that a board keeps a copy of for others, at most, and so many of its own that others keep.
 pub const BOARD_STANDBYS: usize = 4;

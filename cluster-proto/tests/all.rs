@@ -13,6 +13,7 @@ mod keeping;
 mod limits;
 mod memory;
 mod migration;
+mod participation;
 mod placement;
 mod protection;
 mod restore;

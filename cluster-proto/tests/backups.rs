@@ -42,13 +42,13 @@ fn refused(why: Denied) -> Outcome {
     Outcome::Refused { why }
 }
 
-/// The state as a reader of that version gets it from a snapshot or journal.
-fn reread(scene: &Scene, version: u8) -> ClusterState<4, 4, 2> {
+/// The state as a reader gets it from a snapshot or journal.
+fn reread(scene: &Scene) -> ClusterState<4, 4, 2> {
     let (mut state, mut at) = (ClusterState::new(), Cursor::START);
     while at != Cursor::END {
         let mut buffer = [0; PAYLOAD];
         let mut page = Writer::new(&mut buffer);
-        at = scene.0.write_page_for(version, at, &mut page);
+        at = scene.0.write_page(at, &mut page);
         state.read_page(page.bytes()).unwrap();
     }
     state
@@ -83,17 +83,13 @@ fn a_record_stays_with_its_guest_until_that_is_deleted() {
 }
 
 #[test]
-fn snapshots_of_version_7_have_both() {
+fn snapshots_have_both() {
     let mut scene = Scene::new();
     hold(&mut scene, [1; 32], 100, SOURCE);
     record(&mut scene, GUEST);
     keep(&mut scene, [1; 32]);
-    assert_eq!(scene.0.terms.version, 7);
-    assert_eq!(reread(&scene, 7), scene.0);
+    assert_eq!(reread(&scene), scene.0);
     assert_eq!(scene.0.clone(), scene.0);
-    let older = reread(&scene, 6);
-    assert_eq!(older.backup_record(GUEST), BackupRecord::NONE);
-    assert_eq!(older.configuration(), None);
 }
 
 #[test]
@@ -142,11 +138,10 @@ fn the_second_of_two_concurrent_configurations_is_refused() {
         assert_eq!(outcome == refused(Denied::Superseded), new != kept);
         assert_eq!(scene.0.configuration(), Some(&[kept; 32]));
     }
-    assert!(scene.0.is_version_8());
 }
 
 #[test]
-fn damage_and_homes_keep_their_encoding_and_need_version_8() {
+fn damage_and_homes_keep_their_encoding() {
     let mut buffer = [0; 16];
     let mut to = Writer::new(&mut buffer);
     let (guest, board) = (GuestId(2), BoardId(1));
@@ -154,7 +149,6 @@ fn damage_and_homes_keep_their_encoding_and_need_version_8() {
         Operation::RecordBackupDamage { found_at: 0x0304 },
         Operation::DescribeHome { guest, board },
     ] {
-        assert_eq!(operation.version(), 8);
         operation.put(&mut to).unwrap();
     }
     assert_eq!(to.bytes(), [53, 4, 3, 0, 0, 55, 2, 0, 1]);
@@ -165,13 +159,9 @@ fn damage_of_the_repository_is_remembered_until_it_is_repaired() {
     let mut scene = Scene::new();
     for found_at in [u32::MAX, 0] {
         scene.order(Operation::RecordBackupDamage { found_at });
-        assert_eq!(
-            (scene.0.backup_damage_at, scene.0.terms.version),
-            (found_at, 8)
-        );
-        assert_eq!(reread(&scene, 8), scene.0);
+        assert_eq!(scene.0.backup_damage_at, found_at);
+        assert_eq!(reread(&scene), scene.0);
         assert_eq!(scene.0.clone(), scene.0);
-        assert_eq!(reread(&scene, 7).backup_damage_at, 0);
     }
 }
 
@@ -198,7 +188,7 @@ fn a_described_home_stands_for_the_board_that_has_the_local_volume() {
             scene.order(describe(GUEST, board)),
             Outcome::Done { number: 0 }
         );
-        assert_eq!(reread(&scene, 8).current_home(GUEST, DESTINATION), home);
+        assert_eq!(reread(&scene).current_home(GUEST, DESTINATION), home);
         assert_eq!(scene.0.current_home(GUEST, BoardId(2)), BoardId(2));
     }
 }

@@ -10,7 +10,7 @@ use cluster_proto::state::types::{
     Wanted,
 };
 use cluster_proto::wire::auth::ClusterKey;
-use cluster_proto::wire::frame::{Party, Recipient, VERSION};
+use cluster_proto::wire::frame::{Party, Recipient};
 use cluster_proto::wire::message::{Role, read_echoes};
 
 type TestNode = Node<ClusterKey, 4, 8, 8, 32>;
@@ -302,9 +302,10 @@ fn the_ledger_is_shown_whole_and_a_board_says_whom_it_hears() {
         }
     }
     let at = world.leader().unwrap_or(0);
-    // What came with version 6 stands behind the first page, and is asked for by itself.
-    let shown = |state: &ClusterState<4, 8, 8>| state.checksum_for(VERSION);
-    assert_eq!(shown(&world.copy), shown(world.nodes[at].cluster_state()));
+    assert_eq!(
+        world.copy.checksum(),
+        world.nodes[at].cluster_state().checksum()
+    );
     let joined = |state: &ClusterState<4, 8, 8>| {
         let joins = state.events.iter();
         joins

@@ -277,7 +277,6 @@ fn status() -> impl Strategy<Value = Status> {
     );
     (names, any::<[u64; 7]>(), any::<u16>()).prop_map(
         |((generation, nonce, memory, term, leader), n, leaseless_ms)| Status {
-            speaks: leaseless_ms as u8,
             era: Era { generation, nonce },
             memory: StorageId(memory),
             term: Term(term),

@@ -184,7 +184,7 @@ fn a_third_copy_is_chosen_by_the_ledger_only_before_the_first_use() {
 fn a_copy_is_taken_over_once_and_only_while_it_is_lost() {
     let mut scene = with(VolumeKind::Replicated);
     scene.in_sync(&[SOURCE]);
-    let volunteer = |generation| Operation::Volunteer {
+    let volunteer = |generation| Operation::RebuildReplica {
         guest: GUEST,
         generation,
         board: THIRD,

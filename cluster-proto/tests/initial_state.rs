@@ -5,7 +5,7 @@ use std::slice::from_ref;
 use cluster_proto::guest_from_state::{guest_definition, strip_uncommitted_rules};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
 use cluster_proto::initial_state::{InitialStateError, initial_state};
-use cluster_proto::limits::{BASE_GUESTS, BASE_VOLUMES, BOARDS, GUESTS, VOLUMES};
+use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
 use cluster_proto::manifest::*;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{Denied, VolumeKind, Wanted};
@@ -220,22 +220,14 @@ fn the_largest_cluster_fits_but_for_its_volumes() {
         (made(&manifest).unwrap().1, manifest)
     };
     let disks = ["a", "b", "c", "d"].map(ephemeral);
-    let (state, manifest) = made_of(BASE_GUESTS, &disks[..2]);
-    assert_eq!(state.volumes.all().count(), BASE_VOLUMES);
-    assert_eq!(
-        (state.terms.version, manifest[8]),
-        (5, 3),
-        "as earlier releases have it"
-    );
-    assert_eq!(made_of(BASE_GUESTS, &disks[..3]).0.terms.version, 7);
 
     let (state, manifest) = made_of(MAX_GUESTS, &disks);
-    assert_eq!((state.terms.version, manifest[8]), (7, 8));
+
     assert_eq!(state.guests().count(), GUESTS);
     assert_eq!(state.images.len(), MAX_IMAGES);
     assert_eq!(state.volumes.all().count(), GUESTS * disks.len());
 
-    let mut small = Box::new(ClusterState::<BOARDS, GUESTS, BASE_VOLUMES>::new());
+    let mut small = Box::new(ClusterState::<BOARDS, GUESTS, 128>::new());
     let refused = initial_state(&ManifestView::parse(&manifest).unwrap(), &mut small);
     assert_eq!(refused, Err(InitialStateError::Disk(32, Denied::Capacity)));
 }
@@ -254,20 +246,14 @@ fn an_image_that_is_not_there_is_noticed() {
     );
 }
 
-/// A board of an older release reads neither the package nor the cluster state: it stays outside rather than run the
-/// guest without.
 #[test]
-fn what_a_card_may_do_is_agreed_and_keeps_older_boards_out() {
+fn what_a_card_may_do_is_agreed() {
     let plain = guest("web", &[]);
     let mut ruled = plain.clone();
     ruled.nics[0].rules.any = true;
     let (plain_digest, plain_cluster_state) = made(&packed(0, 4, 2, from_ref(&plain))).unwrap();
     let (digest, state) = made(&packed(0, 4, 2, from_ref(&ruled))).unwrap();
     assert_ne!(digest, plain_digest);
-    assert_eq!(
-        (plain_cluster_state.terms.version, state.terms.version),
-        (5, 6)
-    );
     let described = guest_definition(&state, GuestId(0)).unwrap().guest;
     assert_eq!(described.nics, ruled.nics);
 
@@ -291,10 +277,6 @@ fn a_guest_that_is_to_stay_is_so_in_the_ledger() {
     assert_eq!([0, 1, 2].map(is_to_stay), [false, true, false]);
     assert!(guest_definition(&state, GuestId(1)).unwrap().guest.stay);
     stays.stay = false;
-    let (plain, plain_cluster_state) = made(&packed(0, 4, 2, &[others, stays])).unwrap();
+    let (plain, _) = made(&packed(0, 4, 2, &[others, stays])).unwrap();
     assert_ne!(digest, plain);
-    assert_eq!(
-        (plain_cluster_state.terms.version, state.terms.version),
-        (5, 6)
-    );
 }

@@ -1,13 +1,19 @@
 //! A journal on a raw disk: whenever the power fails, what was durable is read back.
 
+use cluster_proto::ids::BoardId;
 use cluster_proto::journal_area::{
-    AREA_BYTES, Area, Found, Full, JournalWriter, Newest, SECTOR_BYTES, Write, find,
+    AREA_BYTES, Area, FORMAT, Found, Full, JournalOwner, JournalWriter, Newest, SECTOR_BYTES,
+    Write, find,
 };
 use cluster_proto::limits::{JOURNAL_GROWTH, MAX_RECORD};
 use cluster_proto::node::Journal;
 use proptest::prelude::*;
 
-const OWNER: u64 = 7;
+const OWNER: u8 = 7;
+
+fn owner(board: u8) -> JournalOwner {
+    JournalOwner::new(BoardId(board), "home", ([1; 32], None), [2; 6])
+}
 
 /// The two areas, and what they are told to write.
 struct Disk {
@@ -36,14 +42,14 @@ impl Disk {
     }
 
     /// What a boot finds: the records, if any can be read.
-    fn find(&self, owner: u64) -> (Option<Vec<Vec<u8>>>, Newest) {
+    fn find(&self, board: u8) -> (Option<Vec<Vec<u8>>>, Newest) {
         let [mut first, mut second] = self.areas.clone();
-        let (found, newest) = find([&mut first, &mut second], owner);
-        let records = match found {
+        let located = find([&mut first, &mut second], Some(&owner(board)));
+        let records = match located.found {
             Found::Records(records) => Some(records.map(<[u8]>::to_vec).collect()),
-            Found::Nothing | Found::Foreign | Found::Damaged => None,
+            _ => None,
         };
-        (records, newest)
+        (records, located.newest)
     }
 }
 
@@ -61,7 +67,7 @@ impl<'a> Desk<'a> {
         let (_, newest) = disk.find(OWNER);
         Self {
             disk,
-            journal_writer: JournalWriter::new(OWNER, salt, newest, staging),
+            journal_writer: JournalWriter::new(owner(OWNER), salt, newest, staging),
             journals: Vec::new(),
             given: 0,
             durable: 0,
@@ -222,4 +228,34 @@ fn a_journal_that_outgrows_its_area_says_so() {
         grown += 1;
     }
     assert!(grown > 2 * JOURNAL_GROWTH, "{grown}");
+}
+
+/// Both areas of a disk with one journal, whose head is in the first.
+fn written_areas() -> [Vec<u8>; 2] {
+    let mut staging = vec![0; AREA_BYTES];
+    let mut desk = Desk::new(Disk::of(0), 5, &mut staging);
+    desk.begin(&[100]);
+    desk.finish();
+    desk.disk.areas
+}
+
+#[test]
+fn a_journal_whose_head_is_damaged_is_not_blank() {
+    let [mut first, mut second] = written_areas();
+    first[40] ^= 1;
+    let found = find([&mut first, &mut second], Some(&owner(OWNER))).found;
+    assert!(matches!(found, Found::Damaged), "{found:?}");
+}
+
+#[test]
+fn a_journal_of_a_later_format_is_neither_blank_nor_foreign() {
+    let [mut first, mut second] = written_areas();
+    first[16..20].copy_from_slice(&(FORMAT + 1).to_le_bytes());
+    let (covered, sum) = first[..SECTOR_BYTES].split_at_mut(SECTOR_BYTES - 8);
+    let fnv1a = covered.iter().fold(0xcbf2_9ce4_8422_2325_u64, |sum, byte| {
+        (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
+    });
+    sum.copy_from_slice(&fnv1a.to_le_bytes());
+    let found = find([&mut first, &mut second], Some(&owner(OWNER + 1))).found;
+    assert!(matches!(found, Found::OtherFormat { format, .. } if format == FORMAT + 1));
 }

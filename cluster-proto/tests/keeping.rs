@@ -33,7 +33,7 @@ fn stopped(members: &[BoardId]) -> Scene {
     want(&mut scene, Wanted::Stopped);
     let reason = Reason::Operator;
     scene.observe(GUEST, Observation::Gone { reason });
-    scene.apply(Command::UseVersion9 {});
+
     scene
 }
 
@@ -169,7 +169,7 @@ fn an_absent_member_is_replaced_only_after_a_keeper_has_done_without_it() {
     assert_eq!(scene.0.vacancy(GUEST).unwrap().board, DESTINATION);
     let volunteer = |scene: &mut Scene| {
         let (guest, generation) = (GUEST, scene.0.replicas(GUEST).unwrap().generation);
-        scene.order(Operation::Volunteer {
+        scene.order(Operation::RebuildReplica {
             guest,
             generation,
             board: THIRD,
@@ -209,10 +209,7 @@ fn a_successor_that_an_interrupted_tool_has_left_gets_no_keeper() {
 #[test]
 fn a_guest_in_a_reused_slot_has_another_creation_id() {
     let mut scene = stopped(&[SOURCE]);
-    assert_eq!(
-        (scene.0.creation_id(GUEST), scene.0.has_run(GUEST)),
-        (None, None)
-    );
+    assert_eq!(scene.0.has_run(GUEST), Some(true));
     let guest = scene.add("db");
     let first = scene.0.creation_id(guest).unwrap();
     assert_eq!(scene.0.has_run(guest), Some(false));
@@ -223,26 +220,19 @@ fn a_guest_in_a_reused_slot_has_another_creation_id() {
 }
 
 #[test]
-fn only_readers_of_version_9_get_keepers_and_creation_ids() {
+fn snapshots_have_keepers_and_creation_ids() {
     let mut scene = stopped(&[SOURCE]);
-    let guest = scene.add("db");
+    scene.add("db");
     keep(&mut scene, SOURCE);
-    let read_as = |version| {
-        let (mut copy, mut at) = (Scene::new().0, Cursor::START);
-        copy.clear();
-        while at != Cursor::END {
-            let mut buffer = [0; cluster_proto::limits::PAYLOAD];
-            let mut page = Writer::new(&mut buffer);
-            at = scene.0.write_page_for(version, at, &mut page);
-            copy.read_page(page.bytes()).unwrap();
-        }
-        copy
-    };
-    assert_eq!(read_as(9), scene.0);
-    assert_eq!(
-        (read_as(8).keeper(GUEST), read_as(8).creation_id(guest)),
-        (None, None)
-    );
+    let (mut copy, mut at) = (Scene::new().0, Cursor::START);
+    copy.clear();
+    while at != Cursor::END {
+        let mut buffer = [0; cluster_proto::limits::PAYLOAD];
+        let mut page = Writer::new(&mut buffer);
+        at = scene.0.write_page(at, &mut page);
+        copy.read_page(page.bytes()).unwrap();
+    }
+    assert_eq!(copy, scene.0);
 }
 
 #[test]

@@ -8,7 +8,6 @@ use cluster_proto::state::types::{
     Board, Capacity, Command, Digest, Entry, GuestSpec, Image, Phase, Reason, Volume, VolumeKind,
     fetched_marker,
 };
-use cluster_proto::wire::frame::VERSION_6;
 
 type Small = ClusterState<4, 8, 8>;
 
@@ -150,16 +149,16 @@ fn whoever_is_displaced_takes_its_image_along() {
 }
 
 #[test]
-fn boards_that_do_not_count_images_come_to_the_same_for_a_guest_that_moves() {
+fn a_guest_does_not_move_to_a_board_without_memory_for_its_images() {
     let mut state = boards();
     let disk = image(&mut state, 1, 900, &[A], &[]);
     let web = guest(&mut state, "web", 1, disk);
     own(&mut state, web, A);
     let phase = |state: &Small| state.guest(web).expect("it").phase;
     assert_eq!(phase(&state), Phase::Starting);
-    assert_eq!(verdict_live(&state, web, B), Verdict::Fits { left: 800 });
+    assert_eq!(verdict_live(&state, web, B), verdict(&state, web, B));
     assert!(matches!(verdict(&state, web, B), Verdict::Memory { .. }));
-    state.terms.version = VERSION_6;
+
     assert_eq!(choose_live(&state, web), None);
 }
 

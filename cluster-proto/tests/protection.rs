@@ -296,7 +296,6 @@ fn a_backup_survives_the_ledgers_pages() {
         read.read_page(page.bytes()).expect("a page");
     }
     assert_eq!(read, state);
-    assert_eq!(state.terms.version, 6, "older boards stay outside");
 }
 
 #[test]

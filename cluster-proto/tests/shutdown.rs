@@ -58,7 +58,7 @@ impl Scene {
     }
 
     fn retire_for_drain(&mut self) -> Index {
-        self.apply(Command::Retire {
+        self.apply(Command::Stop {
             guest: GUEST,
             epoch: self.epoch(),
             reason: Reason::Drained,
@@ -70,7 +70,6 @@ impl Scene {
 #[test]
 fn a_guest_that_powered_itself_off_stays_off_when_its_configuration_is_applied_again() {
     let mut scene = Scene::with_firmware();
-    assert_eq!(scene.0.terms.version, 7);
     scene.power_off();
     assert_eq!(scene.last(), (EventKind::Left, Reason::PoweredOff, SOURCE));
     scene.order(Operation::revise(GUEST, scene.guest().spec.clone(), false));
@@ -207,30 +206,6 @@ fn a_guest_that_reboots_leaves_a_drained_board_only_if_it_can() {
             },
         );
         assert_eq!(choose(&scene.0, GUEST), Choice::Board(board));
-    }
-}
-
-#[test]
-fn a_container_gets_its_power_button_once_boards_of_version_7_are_shut_out() {
-    for (version, phase) in [(7, Phase::Leaving), (8, Phase::Running)] {
-        let mut scene: Scene = Scene::without_guests();
-        scene.add("db");
-        assert!(!scene.0.is_container(GUEST));
-        let volume = Volume {
-            name: CONTAINER_SERIAL.try_into().unwrap(),
-            guest: GUEST,
-            kind: VolumeKind::Ephemeral,
-            board: SOURCE,
-            size_mib: 1,
-            image: [7; 32],
-        };
-        scene.order(Operation::CreateVolume { volume });
-        assert_eq!(scene.0.container_settings(GUEST), Some(&[7; 32]));
-        scene.run(GUEST, SOURCE);
-        scene.0.terms.version = version;
-        scene.retire_for_drain();
-        assert_eq!(scene.guest().phase, phase);
-        assert_eq!(scene.0.forced_shutdown(GUEST).is_some(), version == 8);
     }
 }
 

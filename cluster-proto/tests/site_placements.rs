@@ -25,7 +25,13 @@ fn refusal(scene: &mut Scene, operation: Operation) -> Option<Denied> {
 }
 
 fn record(scene: &mut Scene, placement: SitePlacement) -> Option<Denied> {
-    refusal(scene, Operation::RecordPlacement { placement })
+    refusal(
+        scene,
+        Operation::RecordMove {
+            placement,
+            moves: 0,
+        },
+    )
 }
 
 #[test]
@@ -33,13 +39,16 @@ fn a_placement_has_these_bytes() {
     let placement = order(SitePlacement::guest_key("a"), 0x0102, Leaving);
     let mut buffer = [0; 32];
     let mut to = Writer::new(&mut buffer);
-    Operation::RecordPlacement { placement }
-        .put(&mut to)
-        .unwrap();
+    Operation::RecordMove {
+        placement,
+        moves: 3,
+    }
+    .put(&mut to)
+    .unwrap();
     let key = 0xaf63_dc4c_8601_ec8c_u64.to_le_bytes();
     assert_eq!(
         to.bytes(),
-        [&[50][..], &key, &[2, 1, 0, 0, 7, 0, 0, 0, 2]].concat()
+        [&[54][..], &key, &[2, 1, 0, 0, 7, 0, 0, 0, 2, 3, 0, 0, 0]].concat()
     );
     assert_ne!(SitePlacement::service_key("a"), placement.key);
 }
@@ -48,7 +57,6 @@ fn a_placement_has_these_bytes() {
 fn only_a_later_order_or_the_same_is_recorded() {
     let mut scene = Scene::new();
     assert_eq!(record(&mut scene, order(1, 5, Active)), None);
-    assert_eq!(scene.0.terms.version, 7);
     assert_eq!(record(&mut scene, order(1, 5, Active)), None);
     let other_definition = SitePlacement {
         revision: 8,
@@ -118,7 +126,6 @@ fn a_move_count_rises_only_with_an_admitted_order_and_outlasts_the_departure() {
     }
     assert_eq!(record(&mut scene, order(1, 7, Departed)), None);
     assert_eq!(scene.0.placements.move_count(1), 3);
-    assert_eq!(scene.0.terms.version, 8);
     assert_eq!(scene.0.clone(), scene.0);
 }
 

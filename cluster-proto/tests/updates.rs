@@ -7,8 +7,8 @@ use cluster_proto::manifest::NicRules;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::{
-    Board, Capacity, Class, Command, Denied, DeviceSpec, DiskSpec, Entry, EventKind, GuestSpec,
-    Observation, Operation, Outcome, Phase, Reason, RequestId, Volume, VolumeKind, Wanted,
+    Board, Capacity, Class, Command, Denied, DeviceSpec, DiskSpec, Entry, GuestSpec, Observation,
+    Operation, Outcome, Phase, Reason, RequestId, Volume, VolumeKind, Wanted,
 };
 use cluster_proto::wire::codec::Writer;
 
@@ -309,7 +309,7 @@ fn what_a_guest_has_besides_is_described_and_travels() {
         at: 1_800_000_000_000,
     });
     let (mut copy, mut at) = (Box::new(ClusterState::<8, 4, 4>::new()), Cursor::START);
-    let (mut old, mut old_at) = (copy.clone(), at);
+
     let mut scratch = [0; 600];
     while at != Cursor::END {
         let mut page = Writer::new(&mut scratch);
@@ -317,13 +317,6 @@ fn what_a_guest_has_besides_is_described_and_travels() {
         copy.read_page(page.bytes()).unwrap();
     }
     assert_eq!(copy, scene.0);
-    while old_at != Cursor::END {
-        let mut page = Writer::new(&mut scratch);
-        old_at = scene.0.write_page_for(5, old_at, &mut page);
-        old.read_page(page.bytes()).unwrap();
-    }
-    let known = |what: EventKind| (what as u8) <= EventKind::Armed as u8;
-    assert!(old.events.iter().all(|event| known(event.what)) && old.marks.is_empty());
 }
 
 /// A board with a tenure that is removed is out; the next life under its number begins anew.

@@ -79,7 +79,6 @@ fn create_group() -> Operation {
 
 fn status() -> Status {
     Status {
-        speaks: 4,
         era: ERA,
         memory: StorageId(0xa1),
         term: Term(7),
@@ -241,6 +240,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
                 era: ERA,
                 seats: membership,
                 manifest: 0xfeed,
+                edition: 2,
             }),
         ),
         (
@@ -344,10 +344,9 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
             }),
         ),
         (
-            "show-for",
+            "show",
             one,
-            Message::Request(Request::ShowFor {
-                version: 7,
+            Message::Request(Request::Show {
                 from: Cursor::START,
             }),
         ),

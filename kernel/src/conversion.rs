@@ -5,13 +5,16 @@
 use alloc::boxed::Box;
 
 use cluster_proto::package::{Package, PackageError};
+use cluster_proto::node::{JournalError, Recovered};
 use el2_hyp::volume::Extent;
 use hearth_convert::extents::table::Condition;
 use hearth_convert::extents::{ConvertObstacle, ExtentDisk, Plan, needed_bytes};
+use hearth_convert::journal;
 use storage::Device;
 use storage::label::PoolLabel;
 
 use crate::disk::{BootContext, DiskState, fits_in_memory, grow_heap};
+use crate::limits::BoardAgent;
 use crate::pool::checksum;
 use crate::{alert, info, random};
 
@@ -27,6 +30,25 @@ const CONVERT_ADVICE: &str = "Switch the board off, and run `hearth volume conve
 #[inline(never)]
 pub(crate) fn open_package(archive: &'static [u8]) -> Result<Package<'static>, PackageError> {
     hearth_convert::manifest::open_package(archive, Box::leak(Box::default()))
+}
+
+/// Gives the agent the cluster state of a journal in another `format` than today's. The journal stays as it is.
+///
+/// # Errors
+/// As for today's journals. A format that the converter does not know is [`JournalError::Unknown`].
+#[cold]
+#[inline(never)]
+pub(crate) fn convert_journal(
+    agent: &mut BoardAgent,
+    format: u32,
+    areas: [&mut [u8]; 2],
+    package: &Package<'_>,
+) -> Result<Recovered, JournalError> {
+    if format != journal::FORMAT {
+        return Err(JournalError::Unknown);
+    }
+    let node = agent.node_mut();
+    node.inherit_state(|state| Ok(journal::read_areas(areas, package, state)?.map(|it| it.era)))
 }
 
 /// Converts a disk with extents to a pool in place, with its journal. Returns the label, for which the heap has grown.

@@ -13,7 +13,7 @@ use core::fmt::Display;
 
 use cluster_proto::agent::JournalLost;
 use cluster_proto::journal_area::{
-    self, Area, Found, JournalOwner, JournalWriter, LARGE_AREA_BYTES, Located, Write,
+    self, AREA_BYTES, Area, Found, JournalOwner, JournalWriter, Located, Write,
 };
 use cluster_proto::node::Journal;
 use cluster_proto::service::damage::Subject;
@@ -27,7 +27,7 @@ use crate::disk::{
 use crate::time::{self, Ticks};
 use crate::{info, random, warn};
 
-const _: () = assert!(storage::label::JOURNAL_AREA_BYTES >= LARGE_AREA_BYTES as u64);
+const _: () = assert!(storage::label::JOURNAL_AREA_BYTES >= AREA_BYTES as u64);
 
 /// The journal is given up after this many failed attempts to make the same sectors durable.
 const MAX_FAILURES: u32 = 3;
@@ -65,7 +65,6 @@ struct OpenJournal<D: 'static> {
     writer: JournalWriter<'static>,
     /// Holds the sectors until they are flushed, since they must be written again if the flush fails.
     buffer: DmaBuffer,
-    area_bytes: usize,
     step: Step,
     /// Where a journal that was given up can go on. One that has outgrown its area cannot.
     interrupted: Option<Step>,
@@ -93,26 +92,12 @@ impl<D: DiskDriver> DiskJournal<D> {
         Self(Mutex::new(None))
     }
 
-    /// Like `open_for`, for an owner that is known only by its [`journal_area::owner`] digest.
-    ///
-    /// # Errors
-    /// Those of `open_for`.
-    pub fn open(
-        &self,
-        disk: Option<&'static BoardDisk<D>>,
-        owner: u64,
-        recover: impl FnOnce(Found<'_>),
-    ) -> Result<(), BootError> {
-        let owner = JournalOwner::of_one_package(owner);
-        self.open_for(disk, owner, |found, _| recover(found))
-    }
-
     /// Reads the journal of `owner`, passes it to `recover`, and starts a new one. `recover` also learns whether it was
     /// written on other hardware. This blocks, so call it at boot.
     ///
     /// # Errors
     /// The board cannot keep a journal. `recover` has not been called.
-    pub(crate) fn open_for(
+    pub(crate) fn open(
         &self,
         disk: Option<&'static BoardDisk<D>>,
         owner: JournalOwner,
@@ -124,12 +109,12 @@ impl<D: DiskDriver> DiskJournal<D> {
         // The previous incarnation's last writes may still be in the disk's cache, and this one will rely on them.
         disk.blocking(|io| io.flush())?
             .map_err(|_| BootError::Flush)?;
-        let area_bytes = LARGE_AREA_BYTES;
+
         let mut is_readable = true;
         let mut read_area = |start| {
-            let mut area = DmaBuffer::new(area_bytes as u32).ok_or(BootError::NoMemory)?;
+            let mut area = DmaBuffer::new(AREA_BYTES as u32).ok_or(BootError::NoMemory)?;
             let read = disk.blocking(|io| {
-                io.transfer(Operation::Read, disk.absolute(start), &mut area, area_bytes)
+                io.transfer(Operation::Read, disk.absolute(start), &mut area, AREA_BYTES)
             })?;
             is_readable &= read.is_ok();
             Ok(area)
@@ -138,12 +123,12 @@ impl<D: DiskDriver> DiskJournal<D> {
             read_area(disk.journal_start()[0])?.leak(),
             read_area(disk.journal_start()[1])?,
         );
-        let areas = [&mut *staging, buffer.bytes(area_bytes)];
+        let areas = [&mut *staging, buffer.bytes(AREA_BYTES)];
         let Located {
             found,
             newest,
             has_moved,
-        } = journal_area::find_owned(areas, Some(&owner));
+        } = journal_area::find(areas, Some(&owner));
         // An unreadable area may have held the newest journal.
         let found = if is_readable { found } else { Found::Damaged };
         if matches!(found, Found::Damaged) {
@@ -154,9 +139,7 @@ impl<D: DiskDriver> DiskJournal<D> {
         let salt = u64::from_le_bytes(random::draw());
         *self.0.lock() = Some(OpenJournal {
             disk,
-            writer: JournalWriter::for_owner(owner, salt, newest, staging)
-                .with_area_bytes(area_bytes),
-            area_bytes,
+            writer: JournalWriter::new(owner, salt, newest, staging),
             buffer,
             step: Step::Idle,
             interrupted: None,
@@ -283,7 +266,7 @@ impl<D: DiskDriver> OpenJournal<D> {
     fn poll(&mut self) {
         loop {
             let next = match self.step {
-                Step::Idle => match self.writer.next(self.buffer.bytes(self.area_bytes)) {
+                Step::Idle => match self.writer.next(self.buffer.bytes(AREA_BYTES)) {
                     Ok(Some(write)) => Ok(Step::WriteDue(write)),
                     Ok(None) if self.recovery == Recovery::None => return,
                     Ok(None) => return self.recovery = Recovery::Finished,

@@ -39,8 +39,6 @@ const AGE_TOLERANCE: Span = Span::millis(1_000);
 const WAIT_TIMEOUT: Span = Span::millis(60_000);
 /// Between two looks whether events can be dated.
 const POLL_PERIOD: Span = Span::millis(1_000);
-/// The version of the protocol from which on boards know when things happened.
-const DATED_SINCE: u8 = 6;
 
 /// What somebody said.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,8 +90,6 @@ pub(super) struct Clock {
     poll_at: Micros,
     /// Since when this board waits for the time.
     waiting_since: Option<Micros>,
-    /// Until then events are given no time, whatever is known.
-    undated_until: Micros,
 }
 
 impl Clock {
@@ -106,7 +102,6 @@ impl Clock {
             leader: None,
             poll_at: Micros(0),
             waiting_since: None,
-            undated_until: Micros(0),
         }
     }
 
@@ -184,7 +179,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     fn on_time(&mut self, now: Micros, said: TimeOfDay) {
-        if self.clock.offer(now, said) && self.clock.undated_until == Micros(0) {
+        if self.clock.offer(now, said) {
             self.node.set_time(now, said.unix_ms);
         }
     }
@@ -232,9 +227,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             RETRY_INTERVAL
         };
         (self.clock.due, self.clock.leader) = (self.now.after(pause), leader);
-        if self.node.common_version() < DATED_SINCE {
-            return;
-        }
+
         let message = match time {
             Some(_) => ServiceMessage::Time { time },
             None if leads => return,
@@ -255,7 +248,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     /// A leader gives the time to all events that have none, once it can. Those that are old by then must not get it:
-    /// while nobody says how late it is, or a board does not know of dates, the node is told a time that is none, and
+    /// while nobody says how late it is, the node is told a time that is none, and
     /// gives that.
     fn poll_timestamps(&mut self) {
         let now = self.now;
@@ -263,17 +256,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let untold = self.clock.waiting_since.unwrap_or(now);
         self.clock.waiting_since = time.is_none().then_some(untold);
         let is_untold = time.is_none() && now.since(untold) >= WAIT_TIMEOUT;
-        if self.node.common_version() < DATED_SINCE {
-            // Once everybody knows of dates, the leader has a moment to see to the old events.
-            self.clock.undated_until = now.after(POLL_PERIOD).after(POLL_PERIOD);
+        if is_untold {
             self.node.set_time(now, 0);
-        } else if is_untold {
-            self.node.set_time(now, 0);
-        } else if self.clock.undated_until != Micros(0) && now >= self.clock.undated_until {
-            self.clock.undated_until = Micros(0);
-            if let Some(time) = time {
-                self.node.set_time(now, time.unix_ms);
-            }
         }
     }
 }

@@ -41,11 +41,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             }
             ServiceMessage::AskAlert { index } => {
                 let now = self.now;
-                let alert = match (self.twin.alert(now), index.checked_sub(1)) {
-                    (None, _) => host.alert(index),
-                    (Some(twin), None) => Some(twin),
-                    (Some(_), Some(index)) => host.alert(index),
-                };
+                let alert = self.alert(index, host);
                 let mut buffer = [0; alerts::MAX_BYTES];
                 let page = encode_optional(Some(&AlertPage { now, alert }), &mut buffer);
                 self.send_message(tool, &ServiceMessage::Alert { index, page }, host);

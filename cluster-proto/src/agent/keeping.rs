@@ -61,7 +61,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn poll_keepers<H: AgentHost<B, G, D>>(&mut self, host: &mut H) {
         let (state, board) = (self.node.cluster_state(), self.node.board());
         // The cluster state of a board without a lease may be old.
-        if !state.is_version_9() || !self.node.lease().holds(self.now) {
+        if !self.node.lease().holds(self.now) {
             return;
         }
         let guests = (0..).map(GuestId).take(state.guest_slots());

@@ -18,9 +18,6 @@ use crate::wire::auth::Authenticator;
 use crate::wire::codec::whole;
 use crate::wire::frame::Party;
 
-/// The version of the protocol from which on boards know what a load is.
-const MIN_VERSION: u8 = 6;
-
 /// What a board knows of loads.
 #[derive(Debug)]
 pub(super) struct Loads<const B: usize> {
@@ -137,15 +134,17 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.loads.polled_at = Some(self.now);
         if let Some(load) = self.own_load(host) {
             let (own, health) = (self.node.board(), host.guest_health());
-            if self.node.common_version() >= MIN_VERSION {
-                let mut room = [0; MAX_LOAD];
-                let load = encode_optional(Some(&load), &mut room);
-                for board in self.node.live_boards().iter().filter(|it| *it != own) {
-                    self.send_message(Party::Board(board), &ServiceMessage::Load { load }, host);
-                    // Earlier releases drop this message, as they do any that they do not know.
-                    if !health.is_empty() {
-                        self.send_guest_health(Party::Board(board), &health, host);
-                    }
+
+            let mut room = [0; MAX_LOAD];
+            let encoded = encode_optional(Some(&load), &mut room);
+            for board in self.node.live_boards().iter().filter(|it| *it != own) {
+                self.send_message(
+                    Party::Board(board),
+                    &ServiceMessage::Load { load: encoded },
+                    host,
+                );
+                if !health.is_empty() {
+                    self.send_guest_health(Party::Board(board), &health, host);
                 }
             }
             self.loads.record(own, self.now, load);

@@ -12,6 +12,7 @@
 //! - [`Agent::tick`] by [`Agent::deadline`], and whenever a journal write completes;
 //! - [`Agent::local`] when a guest has started or ended, or its migration or standby has made progress.
 
+mod alerts;
 mod balancing;
 pub mod clock;
 mod console;

@@ -104,8 +104,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (state, board) = (self.node.cluster_state(), self.node.board());
         // The cluster state of a board that has not joined may be old, or only its package's.
         let has_joined = self.node.lease().holds(self.now);
-        if has_joined && state.is_version_7() && self.repairs.members_provided != Some(state.index)
-        {
+        if has_joined && self.repairs.members_provided != Some(state.index) {
             host.provide_member_volumes(state, board);
             self.repairs.members_provided = Some(state.index);
         }
@@ -122,7 +121,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let report = host.disk_report(self.node.cluster_state());
         self.node.report_disk(DiskSummary {
             has_pool: report.format == DiskFormat::Pool,
-            has_extents: report.format == DiskFormat::Extents,
+
             free_mib: u32::try_from(report.free_bytes >> 20).unwrap_or(u32::MAX),
         });
     }
@@ -130,7 +129,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// How long this board leaves a guest's vacant copy to boards with more free space.
     fn volunteer_delay(&self, guest: GuestId) -> Span {
         let state = self.node.cluster_state();
-        // A copy on extents would lack the guest's snapshots.
+
         let merit = |board| {
             let is_steady = !self.node.unsteady_boards().has(board);
             self.node
@@ -317,13 +316,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if offer == Provision::Offer {
             self.repairs.subset_in[guest.at()] = Some(state.tenure(board));
         }
-        Some(match self.node.all_understand(rebuild.version()) {
-            true => rebuild,
-            false => Operation::Volunteer {
-                guest,
-                generation,
-                board,
-            },
-        })
+        Some(rebuild)
     }
 }

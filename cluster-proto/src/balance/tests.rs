@@ -5,7 +5,6 @@ use crate::contention::CORE;
 use crate::ids::{BoardSet, Incarnation, MigrationId, Tenure};
 use crate::service::time::FIRST_MS;
 use crate::state::types::{CapLimits, Capacity, Command, GuestSpec, Protection, Reason, Standby};
-use crate::wire::frame::VERSION_6;
 
 const ALPHA: BoardId = BoardId(0);
 const BETA: BoardId = BoardId(1);
@@ -320,7 +319,7 @@ fn a_new_leader_knows_who_was_moved_today() {
     let moved_at = |hours: &[u64]| {
         let mut scene = Scene::new(&[1_000]);
         scene.guest(GuestId(0)).reason = Reason::Balanced;
-        scene.cluster_state.terms.version = VERSION_6;
+
         for at in hours {
             scene.cluster_state.index = scene.cluster_state.index.next();
             scene.cluster_state.remember_migration(GuestId(0));

@@ -1,7 +1,7 @@
 //! Flow control: how far the receiver's sink lets the sender go.
 //!
-//! A credit travels in a reply frame ([`Body::Word`](super::frame::Body::Word)), which senders of earlier releases
-//! ignore. It names an absolute chunk number, so a lost credit is made good by the next one.
+//! A credit travels in a reply frame ([`Body::Word`](super::frame::Body::Word)). It names an absolute chunk number,
+//! so a lost credit is made good by the next one.
 
 /// The first byte of a credit. None of replication's replies begins with it.
 const KIND: u8 = 0xfe;

@@ -401,9 +401,6 @@ impl Table {
     /// Whether secrets go to `peer` unencrypted, because one side cannot do better.
     fn allows_clear(&self, peer: &Peer) -> bool {
         let can_encrypt = self.own.is_some_and(|own| own.support.encrypts());
-        // An upgrade has to work beside older boards, whatever the setting is.
-        let is_older_board =
-            peer.support == Support::OlderRelease && matches!(peer.party, Party::Board(_));
-        is_older_board || !(self.is_required || can_encrypt && peer.support.encrypts())
+        !(self.is_required || can_encrypt && peer.support.encrypts())
     }
 }

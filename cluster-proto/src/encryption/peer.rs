@@ -12,18 +12,16 @@ const SUPPORT_SHIFT: u32 = 60;
 /// What a board, witness or tool encrypts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Support {
-    /// Nothing, since it is of an earlier release.
-    OlderRelease = 0,
     /// Nothing, since it has no source of random numbers.
-    LacksEntropy = 1,
+    LacksEntropy = 0,
     /// Commands, consoles and the log; streams only if the other end wants that.
-    Messages = 2,
+    Messages = 1,
     /// Streams as well: it has `encrypt = true`.
-    Streams = 3,
+    Streams = 2,
 }
 
 impl Support {
-    /// The support of a party of this release. `is_required` is its `encrypt` setting.
+    /// The support of a party. `is_required` is its `encrypt` setting.
     pub(super) fn new(has_entropy: bool, is_required: bool) -> Self {
         match (has_entropy, is_required) {
             (false, _) => Self::LacksEntropy,
@@ -36,9 +34,8 @@ impl Support {
     #[must_use]
     pub fn of(sequence: u64) -> Self {
         match sequence >> SUPPORT_SHIFT {
-            0 => Self::OlderRelease,
-            1 => Self::LacksEntropy,
-            2 => Self::Messages,
+            0 => Self::LacksEntropy,
+            1 => Self::Messages,
             _ => Self::Streams,
         }
     }

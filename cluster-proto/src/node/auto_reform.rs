@@ -7,7 +7,6 @@ use super::Node;
 use crate::ids::{BoardId, BoardSet, Index, Micros};
 use crate::state::types::Denied;
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::VERSION;
 use crate::wire::note::Note;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -46,9 +45,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.mutated(super::Mutation::FollowerIgnored) {
             return false;
         }
-        // A board of version 5 that has no vote names its last leader for ever.
-        let mut heard = self.live_statuses();
-        heard.any(|status| status.leader.is_some() && status.speaks > VERSION)
+        self.live_statuses().any(|status| status.leader.is_some())
     }
 
     /// The boards without a voter slot that this one knows of and does not hear. Every reform needs those with a voter

@@ -7,18 +7,13 @@ use crate::state::types::{Command, ServiceChange};
 use crate::wire::auth::Authenticator;
 use crate::wire::message::Status;
 
-/// The version of the protocol from which on boards know of it.
-const MIN_VERSION: u8 = 6;
-
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
     /// Whether this board leads, has nothing else to do, and may [`propose_balancing`](Self::propose_balancing).
     #[must_use]
     pub fn may_balance(&self) -> bool {
-        self.is_settled_leader()
-            && self.common_version() >= MIN_VERSION
-            && !self.cluster_state.is_shutting_down()
+        self.is_settled_leader() && !self.cluster_state.is_shutting_down()
     }
 
     /// Whether this board leads a cluster of which nobody has decided anything yet: whoever led it before was lost
@@ -30,7 +25,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         // The cluster state of a cluster that was founded from its description begins with log entry 1.
         let founded = Index(1);
-        (founded.next().0..self.term_start.0).all(is_first) && self.common_version() >= MIN_VERSION
+        (founded.next().0..self.term_start.0).all(is_first)
     }
 
     /// The boards that are heard.

@@ -6,6 +6,7 @@ use super::guest_copy::{Backoff, GuestCopy};
 use super::keys::Keys;
 use super::outage::Outage;
 use super::own_package::OwnPackage;
+use super::participation::Participation;
 use super::readiness::OwnVolumes;
 use super::reboots::ResetStreak;
 use super::services::ServiceState;
@@ -41,12 +42,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             random: Random(0),
             capacity: Capacity::NONE,
             manifest: 0,
-            initial_checksum: 0,
+
             edition: 0,
             identity: (Name::new(), false),
             configured_membership: Membership::NONE,
             configured_boards: BoardSet(0),
             package: OwnPackage::NEW,
+            participation: Participation::Full,
             links: BoardSet(0),
             lacks_entropy: false,
             introduced_at: Micros(0),
@@ -185,8 +187,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.reset_replicated_state(self.storage_id_from(setup.incarnation.0));
         self.cluster_state.terms = ClusterSettings::first(setup.pace);
         first(&mut self.cluster_state);
-        self.manifest = self.cluster_state.package_digest();
-        self.initial_checksum = self.cluster_state.checksum();
+        self.manifest = self.cluster_state.checksum();
         self.config = self.cluster_state.seats;
         let own = self.cluster_state.board(self.board);
         self.identity = own.map_or_else(Default::default, |own| (own.name.clone(), own.witness));
@@ -194,6 +195,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.configured_membership = self.cluster_state.seats;
         self.configured_boards = self.cluster_state.board_set();
         self.package = OwnPackage::NEW;
+        self.participation = Participation::Full;
         self.links = BoardSet(0);
         self.has_initial_state = true;
         for copy in &mut self.copies {

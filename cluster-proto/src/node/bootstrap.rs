@@ -3,15 +3,13 @@
 use core::cmp::Reverse;
 
 use super::durable::Announced;
+use super::participation::Participation;
 use super::state::{BootstrapState, Peer};
 use super::{Effect, Node, Sink};
 use crate::ids::{BoardId, BoardSet, Era, GENERATION_SHIFT, Index, StorageId, Term};
 use crate::state::types::{EventKind, Membership, Origin, Outcome, Phase, Reason, RequestId};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::VERSION;
-use crate::wire::message::{
-    Bootstrap, BootstrapAck, BootstrapProposal, Message, PROPOSE_SINCE, Role, Status,
-};
+use crate::wire::message::{Bootstrap, BootstrapAck, Message, Role, Status};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
@@ -45,7 +43,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.is_blank_voter() {
             return self.poll_auto_reform(out);
         }
-        if self.package.is_outranked {
+        if self.participation != Participation::Full {
             return;
         }
         let timeout = self.timing.era_timeout();
@@ -53,21 +51,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if yielded_at.is_some_and(|at| self.now.since(at) < timeout) {
             return;
         }
-        // Boards of version 5 do not yield: of those that have their package's cluster state the first one founds.
-        let comes_first = |board: BoardId| {
-            let peer = self.peers.get(board.at()).filter(|_| board < self.board);
-            let peer = peer.filter(|peer| peer.version() < PROPOSE_SINCE);
-            let status = peer.and_then(|peer| peer.status.as_ref());
-            status.is_some_and(|status| status.era.is_blank() && status.memory != StorageId(0))
-        };
-        if self
-            .cluster_state
-            .seats
-            .iter()
-            .any(|slot| comes_first(slot.1))
-        {
-            return;
-        }
+
         let Some(membership) = self.blank_membership() else {
             return;
         };
@@ -93,22 +77,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             era,
             seats: membership,
             manifest: self.manifest,
+            edition: self.edition,
         };
         let own = self.board;
         for (_, board, _) in membership.iter().filter(|slot| slot.1 != own) {
-            let version = self.peers.get(board.at()).map_or(VERSION, Peer::version);
-            let found = found.clone();
-            let message = if version < PROPOSE_SINCE {
-                Message::Found(found)
-            } else {
-                let edition = self.edition;
-                Message::Propose(BootstrapProposal {
-                    found,
-                    edition,
-                    ledger: self.initial_checksum,
-                })
-            };
-            self.send_board(board, &message, out);
+            self.send_board(board, &Message::Found(found.clone()), out);
         }
         self.complete_bootstrap(out);
     }
@@ -129,7 +102,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let peer = self.peers.get(board.at())?;
             let status = peer.status.as_ref()?;
             // One that has joined a history and received nothing of it is no wiser than a blank one.
-            let may_follow = self.edition > 0 && peer.version() >= PROPOSE_SINCE;
+            let may_follow = self.edition > 0;
             let blank = status.last == Index(0)
                 && status.leader.is_none()
                 && (may_follow || status.manifest == self.manifest)
@@ -183,32 +156,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// From a board of version 5.
-    pub(super) fn on_bootstrap(&mut self, board: BoardId, found: &Bootstrap, out: &mut dyn Sink) {
-        if found.manifest == self.manifest {
-            self.accept_bootstrap(board, found, (true, board < self.board), out);
-        }
-    }
-
     /// Another description counts if it is newer and has the same voters: of two that name others, each could found a
     /// cluster without the other's voters.
-    pub(super) fn on_bootstrap_proposal(
-        &mut self,
-        board: BoardId,
-        propose: &BootstrapProposal,
-        out: &mut dyn Sink,
-    ) {
-        let BootstrapProposal {
-            found,
-            edition,
-            ledger: state,
-        } = propose;
-        let is_own_cluster_state = *state == self.initial_checksum;
+    pub(super) fn on_bootstrap(&mut self, board: BoardId, found: &Bootstrap, out: &mut dyn Sink) {
+        let is_own_cluster_state = found.manifest == self.manifest;
         // One that was told of a history, and forgot it, has its own package's cluster state no more.
-        let follows = *edition > self.edition || !self.has_initial_state;
-        let comes_first = (*edition, Reverse(board)) > (self.edition, Reverse(self.board))
+        let follows = found.edition > self.edition || !self.has_initial_state;
+        let comes_first = (found.edition, Reverse(board)) > (self.edition, Reverse(self.board))
             || !self.has_initial_state;
-        if found.manifest == self.manifest
+        if is_own_cluster_state
             || follows && found.seats.boards() == self.configured_membership.boards()
         {
             self.accept_bootstrap(board, found, (is_own_cluster_state, comes_first), out);
@@ -230,7 +186,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let proposes = self.bootstrap.acks.has(self.board);
         if self.bootstrap.reform.is_some()
             || is_led
-            || self.package.is_outranked
+            || self.participation != Participation::Full
             || !self.remembers_nothing()
             || !names_us
             || self.hears_existing_cluster()

@@ -44,10 +44,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
     }
 
-    /// What this board and those that it hears support, unless this board has been started without encryption.
-    pub(super) fn encryption_note(&self) -> Option<Note> {
+    /// What this board and those that it hears support.
+    pub(super) fn encryption_note(&self) -> Note {
         let own = Support::of(self.sequence);
-        let mut sets = [0_u32; 4];
+        let mut sets = [0_u32; 3];
         for (at, peer) in self.peers.iter().enumerate().take(u32::BITS as usize) {
             if at == self.board.at() {
                 sets[own as usize] |= 1 << at;
@@ -55,12 +55,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 sets[Support::of(peer.highest_sequence) as usize] |= 1 << at;
             }
         }
-        let [older, lacks_entropy, messages, streams] = sets;
-        (own != Support::OlderRelease).then_some(Note::Encryption {
-            older,
+        let [lacks_entropy, messages, streams] = sets;
+        Note::Encryption {
             lacks_entropy,
             messages,
             streams,
-        })
+        }
     }
 }

@@ -80,7 +80,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// True if the guests of `board` must not fail over now, even though it seems lost.
     fn keeps_guests(&self, board: BoardId) -> bool {
-        // With three voters the grace would hide this fault, but leaders of earlier releases give none.
+        // With three voters the grace would hide this fault.
         #[cfg(feature = "mutations")]
         if self.mutated(super::Mutation::NoQuietTime) {
             return self.is_disarmed(board);
@@ -121,11 +121,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if peer.incarnation.0 != 0 && peer.incarnation != incarnation {
             return Some(Reason::Rebooted);
         }
-        // `terms` holds the cluster's settings, and has nothing to do with Raft's terms.
-        if peer.status.is_some() && peer.version() < self.cluster_state.terms.version {
-            // Its release is too old for this cluster state, so it gets no more log entries.
-            return Some(Reason::Silent);
-        }
+
         let awaits_contact =
             self.now.since(self.led_since) < self.quorum_timeout() && peer.incarnation.0 == 0;
         if awaits_contact && !self.is_disarmed(board) {

@@ -11,7 +11,6 @@ use crate::ids::{BoardId, Epoch, GuestId, MigrationId, Tenure};
 use crate::limits::{REPORT_GAP, STEADY};
 use crate::state::types::{Guest, Migration, Observation, Origin, Phase, ProtectionState, Reason};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::VERSION_8;
 use crate::wire::message::{JoinRequest, Message, Report, Role};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -236,37 +235,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.report(id, epoch, seen.into(), out);
     }
 
-    /// Whether all boards know [`Reason::PoolFull`]. Without it, a guest that leaves a full pool loses its standby.
-    #[must_use]
-    pub fn can_report_full_pool(&self) -> bool {
-        self.all_understand(Reason::POOL_FULL_SINCE)
-    }
-
-    /// Whether all boards know [`Reason::DiskFailed`], and the operation that records it.
-    #[must_use]
-    pub fn can_evacuate(&self) -> bool {
-        self.all_understand(VERSION_8)
-    }
-
-    /// Replaces a reason that some board could not decode.
-    pub(super) fn known_to_all(&self, mut seen: Observation) -> Observation {
-        if let Observation::Gone {
-            reason: reason @ Reason::PoolFull,
-        } = &mut seen
-            && !self.can_report_full_pool()
-        {
-            *reason = Reason::StartFailed;
-        }
-        if let Observation::Gone {
-            reason: reason @ Reason::Reset,
-        } = &mut seen
-            && self.common_version() < VERSION_8
-        {
-            *reason = Reason::Crashed;
-        }
-        seen
-    }
-
     /// Sends one report to the leader, if there is a leader.
     pub(super) fn report(
         &mut self,
@@ -279,7 +247,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             era: self.era,
             guest,
             epoch,
-            seen: self.known_to_all(seen),
+            seen,
         };
         match self.report_to() {
             Some(leader) => self.send_board(leader, &Message::Report(report), out),
@@ -308,13 +276,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         copy.state = CopyState::None;
         (copy.frozen, copy.migration, copy.handover) = (false, None, None);
         (copy.standby, copy.standby_report) = (None, None);
-        let reason = match reason {
-            // Boards of protocol version 5 may be in the cluster, and could not decode this reason.
-            Reason::NoVolume if self.cluster_state.terms.version < 6 => Reason::StartFailed,
-            // Without version 7 no guest stays off, and earlier boards may be in the cluster.
-            Reason::PoweredOff if !self.cluster_state.is_version_7() => Reason::Crashed,
-            known => known,
-        };
+
         if copy.tenure.0 == 0 {
             // The copy belonged to an earlier era, so there is nobody to report to.
             self.dirty = true;

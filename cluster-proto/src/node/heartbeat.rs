@@ -14,7 +14,7 @@ use crate::state::types::Board;
 use crate::wire::auth::Authenticator;
 use crate::wire::codec::{Wire, Writer};
 use crate::wire::frame::Recipient;
-use crate::wire::message::{ECHO, Echo, Message, Paths, Role, Status, UNICAST_SINCE, read_echoes};
+use crate::wire::message::{ECHO, Echo, Message, Paths, Role, Status, read_echoes};
 use crate::wire::note::{Note, read_notes};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -60,7 +60,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             (self.now.since(self.leaseless_since).0 / 1_000).max(1)
         };
         Status {
-            speaks: crate::wire::frame::NEWEST,
             era: self.era,
             memory: self.storage_id,
             term: self.term,
@@ -96,7 +95,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         scratch: &'a mut [u8; ECHO * BOARDS_MAX],
     ) -> &'a [u8] {
         let mut to = Writer::new(scratch);
-        let has_path_flags = self.common_version() >= UNICAST_SINCE;
+
         for (at, peer) in self.peers.iter().enumerate() {
             let Some(status) = peer.status.as_ref() else {
                 continue;
@@ -106,8 +105,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 board: BoardId(at as u8),
                 heard: peer.detector.is_alive(self.now),
                 promised: peer.promised,
-                unicast: has_path_flags && peer.unicast.is_unicast_only(self.now),
-                paths: match has_path_flags && self.links.has(BoardId(at as u8)) {
+                unicast: peer.unicast.is_unicast_only(self.now),
+                paths: match self.links.has(BoardId(at as u8)) {
                     true => peer.histories.paths(self.now),
                     false => Paths::Untold,
                 },

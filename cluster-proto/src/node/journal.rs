@@ -16,11 +16,6 @@ use crate::wire::codec::{Malformed, Reader, Wire, Writer, tagged};
 
 /// Bytes of a record's checksum.
 const CHECKSUM_BYTES: usize = 8;
-/// Marks a [`Record::Cut`] that holds another voter's announced index instead. Older releases refuse a journal with a
-/// record of an unknown kind, but take this for a cut beyond the end of the log.
-const ANNOUNCED: u64 = 1 << 63;
-/// In such a record the index has so many low bits, and the board's number stands above them.
-const ANNOUNCED_INDEX_BITS: u32 = 56;
 
 tagged! {
     /// A record's head; a page's bytes follow it.
@@ -50,7 +45,7 @@ tagged! {
             /// For whom.
             voted: Option<BoardId>,
         },
-        /// Everything from here on is dropped; or, with the highest bit set, what another voter has announced.
+        /// Everything from here on is dropped.
         5 => Cut {
             /// From where.
             from: Index,
@@ -60,19 +55,36 @@ tagged! {
             /// Up to where.
             commit: Index,
         },
+        /// Another voter has announced that its journal holds the log up to here.
+        7 => Announced {
+            /// The voter.
+            board: BoardId,
+            /// Its storage ID at that time.
+            storage_id: StorageId,
+            /// The index that it has announced.
+            index: Index,
+        },
     }
 }
 
-/// Why a journal does not give a memory back. The board starts as one that remembers nothing: boot it again without a
-/// journal.
+/// Why a journal cannot be replayed. The node has to be booted again before it is used.
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JournalError {
     /// A record that was completed is damaged.
     Damaged,
     /// A record does not follow from those before.
     Disorder,
+    /// A record is intact, and does not decode. The journal must be kept for the build that has written it.
+    Unknown,
     /// It is another board's.
     Foreign,
+}
+
+impl From<Malformed> for JournalError {
+    fn from(_: Malformed) -> Self {
+        Self::Unknown
+    }
 }
 
 /// What a journal gave back.
@@ -92,13 +104,11 @@ fn is_torn(record: &[u8]) -> bool {
 }
 
 /// The record's value and what follows it, if its checksum is right.
-fn read(record: &[u8]) -> Result<(Record, &[u8]), Malformed> {
-    let (body, checksum) = record
+fn read(record: &[u8]) -> Result<(Record, &[u8]), JournalError> {
+    let (body, _) = record
         .split_last_chunk::<CHECKSUM_BYTES>()
-        .ok_or(Malformed::Short)?;
-    if fnv1a(body).to_le_bytes() != *checksum {
-        return Err(Malformed::Range);
-    }
+        .filter(|(body, checksum)| fnv1a(body).to_le_bytes() == **checksum)
+        .ok_or(JournalError::Damaged)?;
     let mut from = Reader::new(body);
     let head = Record::get(&mut from)?;
     if !matches!(head, Record::Page {}) {
@@ -171,22 +181,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let membership = self.config;
         for (_, board, storage_id) in membership.members().filter(|slot| boards.has(slot.1)) {
             if let Some(index) = self.announced.of(board, storage_id) {
-                let from = Index(ANNOUNCED | u64::from(board.0) << ANNOUNCED_INDEX_BITS | index.0);
-                self.record(Journal::Append, &Record::Cut { from }, &[], out);
+                let record = Record::Announced {
+                    board,
+                    storage_id,
+                    index,
+                };
+                self.record(Journal::Append, &record, &[], out);
                 self.journal_growth = growth;
             }
-        }
-    }
-
-    /// Reads back what [`Self::persist_announced`] wrote. It is about the memory that had the voter slot at that time.
-    fn replay_announced(&mut self, packed: u64) {
-        // Seven bits are left.
-        let board = BoardId(((packed & !ANNOUNCED) >> ANNOUNCED_INDEX_BITS) as u8);
-        let index = Index(packed & ((1 << ANNOUNCED_INDEX_BITS) - 1));
-        let newest = self.log.newest_membership(self.cluster_state.seats_at);
-        let membership = newest.map_or(self.cluster_state.seats, |(_, membership)| membership);
-        if let Some(storage_id) = membership.storage_id(board) {
-            self.announced.raise(board, storage_id, index);
         }
     }
 
@@ -281,7 +283,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let (head, rest) = match read(record) {
                 Ok(read) => read,
                 Err(_) if records.peek().is_none() && is_torn => break,
-                Err(_) => return Err(JournalError::Damaged),
+                Err(error) => return Err(error),
             };
             if !known && !matches!(head, Record::Identity { .. }) {
                 return Err(JournalError::Disorder);
@@ -339,9 +341,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     self.has_initial_state = false;
                     self.cluster_state.clear();
                 }
-                self.cluster_state
-                    .read_page(rest)
-                    .map_err(|_| JournalError::Damaged)?;
+                self.cluster_state.read_page(rest)?;
                 self.log
                     .restart(self.cluster_state.index, self.cluster_state.term);
             }
@@ -356,7 +356,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.log.push(entry).map_err(|_| JournalError::Disorder)?;
             }
             Record::Voted { term, voted } => (self.term, self.voted_for) = (term, voted),
-            Record::Cut { from } if from.0 & ANNOUNCED != 0 => self.replay_announced(from.0),
+            Record::Announced {
+                board,
+                storage_id,
+                index,
+            } => {
+                self.announced.raise(board, storage_id, index);
+            }
             Record::Cut { from } => self.log.truncate(from),
             Record::Agreed { commit } => {
                 while self.cluster_state.index < commit {

@@ -91,6 +91,17 @@ impl<A: Authenticator> Keys<A> {
             (view, _) => view.map(|view| (view, KeyAge::Present)),
         }
     }
+
+    /// The sender of a frame of another protocol `version`, if one of these keys has made it. It may be a replay.
+    pub fn authenticate(&self, version: u8, datagram: &[u8]) -> Option<Party> {
+        let mut keys = core::iter::once(&self.present).chain(&self.former);
+        keys.find_map(|KeyContext { auth, cluster, .. }| {
+            let view = frame::view_of_version(version, datagram, *cluster).ok()?;
+            let key = auth.life(view.sender.number(), view.incarnation);
+            auth.check(&key, view.covered, view.tag)
+                .then_some(view.sender)
+        })
+    }
 }
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>

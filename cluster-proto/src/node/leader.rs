@@ -22,7 +22,6 @@ use crate::placement::{
 };
 use crate::state::types::{Command, Guest, Observation, Phase, Reason, Wanted};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::{SERVICES_SINCE, VERSION_10};
 use crate::wire::message::{HandOver, JoinRequest, Report, Role};
 
 /// How soon a paused pass over the waiting guests continues.
@@ -53,9 +52,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             let away = self.fence_lost_boards(out);
             self.poll_membership(out);
             self.propose_timing(out);
-            self.propose_disks(None, out);
-            self.propose_version_9(None, out);
-            self.propose_version_10(out);
+            self.propose_disks(out);
+
             self.watch_reachability(away, out);
             // Decide one thing at a time, on a cluster state that includes all earlier decisions.
             if self.cluster_state.index == self.log.last() && !self.log.is_full() {
@@ -73,14 +71,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if !self.leads() || join.era != self.era || self.defers_joins() || self.keeps_out(board) {
             return;
         }
-        let version = self.cluster_state.terms.version;
+
         let Some(peer) = self.peers.get_mut(board.at()) else {
             return;
         };
-        if board != self.board && peer.version() < version {
-            // Its release is too old to apply the log.
-            return;
-        }
+
         let incarnation = if board == self.board {
             self.incarnation
         } else {
@@ -130,7 +125,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if matches!(report.seen, Observation::Unbacked { .. }) && self.needs_standby(report.guest) {
             return;
         }
-        let command = match self.known_to_all(report.seen.clone()) {
+        let command = match report.seen.clone() {
             Observation::Gone {
                 reason: Reason::Reset,
             } => self.command_for_reset(report.guest, report.epoch),
@@ -292,7 +287,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             ..
         } = pass;
         let mut next = self.next_waiting(None);
-        let held = if next.is_some() && self.cluster_state.is_version_7() {
+        let held = if next.is_some() {
             self.held_guests()
         } else {
             self.start_order.clear();
@@ -351,18 +346,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// The command that stops a guest, which then waits to be placed again.
     fn stop_command(&self, guest: GuestId, reason: Reason) -> Command {
-        let epoch = self.cluster_state.epoch(guest);
-        match self.common_version() >= VERSION_10 && self.all_understand(SERVICES_SINCE) {
-            true => Command::Stop {
-                guest,
-                epoch,
-                reason,
-            },
-            false => Command::Retire {
-                guest,
-                epoch,
-                reason,
-            },
+        Command::Stop {
+            guest,
+            epoch: self.cluster_state.epoch(guest),
+            reason,
         }
     }
 

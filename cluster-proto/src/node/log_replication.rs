@@ -9,7 +9,7 @@ use crate::limits::{APPEND_ENTRIES, APPEND_RETRY, FRAME_HEADS, NARROW_FRAME, PAT
 use crate::state::page::Cursor;
 use crate::state::types::{Command, Entry};
 use crate::wire::auth::Authenticator;
-use crate::wire::codec::Writer;
+use crate::wire::codec::{Wire as _, Writer};
 use crate::wire::message::{AppendHead, AppendResponse, Message, Role, read_entries};
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
@@ -109,8 +109,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn replicate_to(&mut self, board: BoardId, out: &mut dyn Sink) {
         let (now, last, base, commit) = (self.now, self.log.last(), self.log.base(), self.commit);
         let peer = &mut self.peers[board.at()];
-        if peer.status.is_none() || peer.version() < self.cluster_state.terms.version {
-            // An older release would apply the entries that it knows, and miss the rest.
+        if peer.status.is_none() {
             return;
         }
         let reported = peer
@@ -156,7 +155,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let mut scratch = [0; PATH_FRAME - FRAME_HEADS];
         let mut to = Writer::new(&mut scratch);
         let peer = &self.peers[board.at()];
-        let (previous, version) = (peer.progress.sent, peer.version());
+        let previous = peer.progress.sent;
         let Some(previous_term) = self.log.term_at(previous) else {
             return;
         };
@@ -167,7 +166,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 break;
             };
             let before = to.used();
-            let fits = entry.put_for(version, &mut to).is_ok();
+            let fits = entry.put(&mut to).is_ok();
             if !fits || count > 0 && to.used() > NARROW_FRAME - FRAME_HEADS {
                 to.truncate(before);
                 break;

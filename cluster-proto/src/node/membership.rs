@@ -7,7 +7,6 @@ use crate::ids::{BoardId, StorageId};
 use crate::limits::{INTRODUCTION_GAP, VOTER_SLOTS};
 use crate::state::types::{Command, Membership, Operation, RequestId};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::VERSION;
 
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
@@ -167,7 +166,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.cluster_state.index.0 > 0 && self.cluster_state.board(self.board).is_none();
         let is_outdated = self.edition < self.cluster_state.terms.edition;
         let is_time = self.now >= self.introduced_at.after(INTRODUCTION_GAP);
-        if !unknown || is_outdated || !is_time || self.common_version() == VERSION {
+        if !unknown || is_outdated || !is_time {
             return;
         }
         self.introduced_at = self.now;

@@ -17,10 +17,11 @@
 //! The others, by subject:
 //!
 //! - Transport: `session` and `operators` (replay protection), `keys` (key rotation), `unicast` (networks without
-//!   multicast), `paths` (boards with two NICs), `encryption`.
+//!   multicast), `paths` (boards with two NICs), `encryption`, `other_version`.
 //! - Forming a cluster: `bootstrap`, `membership`, and after a majority has lost its state `reform` and `auto_reform`.
 //!   `own_package` and `sole_voter` guard a cluster that grows from one board.
-//! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals).
+//! - Persistence: `journal`, `stable` (what waits for the disk), `durable` and `recovery` (outdated journals),
+//!   `participation` (journals that cannot be replayed).
 //! - Guests: `migration`, `standbys`, `replicas`, `readiness` and `disks` (volumes), `services`, `balancing`,
 //!   `spreading` (soft anti-affinity), `power_button` (shutdowns), `start_order` (guests that wait for others),
 //!   `sweep` (the limit on searches for boards).
@@ -51,8 +52,10 @@ mod log_replication;
 mod membership;
 mod migration;
 mod operators;
+mod other_version;
 mod outage;
 mod own_package;
+mod participation;
 mod paths;
 mod power_button;
 mod readiness;
@@ -74,7 +77,6 @@ mod sweep;
 mod timestamps;
 mod timing;
 mod unicast;
-mod version_9;
 
 pub use crate::wire::auth::FrameKey;
 pub(crate) use disks::Footprints;
@@ -124,8 +126,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     capacity: Capacity,
     /// A digest of the initial cluster state. It is equal on boards that were packed from the same configuration.
     manifest: u64,
-    /// The checksum of the whole initial cluster state, including what `manifest` leaves out for older releases.
-    initial_checksum: u64,
+
     /// The edition (revision number) of the configuration in this board's package.
     edition: u32,
     /// This board's name in its package, and whether it is a witness.
@@ -134,6 +135,7 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     configured_membership: Membership,
     configured_boards: BoardSet,
     package: own_package::OwnPackage,
+    participation: participation::Participation,
     /// The other boards on the cluster's own link, if this board is on it.
     links: BoardSet,
     /// True if the board has no source of randomness. Its storage id could repeat, so it gets none and never votes.
@@ -452,9 +454,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.role == Role::Leader {
             self.poll_leader(out);
         }
-        if self.cluster_state.is_version_7() {
-            self.poll_services(out);
-        }
+        self.poll_services(out);
         if self.dirty {
             self.dirty = false;
             self.reconcile_copies(out);

@@ -18,15 +18,12 @@ pub(super) struct OwnPackage {
     settings: u64,
     /// False while another boot partition holds a package too, as during a trial boot.
     is_confirmed: bool,
-    /// The board has a journal on a disk that is missing, so this package may be far behind the cluster.
-    pub is_outranked: bool,
 }
 
 impl OwnPackage {
     pub const NEW: Self = Self {
         settings: 0,
         is_confirmed: true,
-        is_outranked: false,
     };
 }
 
@@ -41,12 +38,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Says whether this node's package is the only one from which the board can start. By default it is.
     pub fn confirm_package(&mut self, is_confirmed: bool) {
         self.package.is_confirmed = is_confirmed;
-    }
-
-    /// Says that the disk with this board's journal is missing. The node then takes no part in a founding, since
-    /// the new cluster would replace the one on the disks when they return.
-    pub fn report_missing_journal(&mut self) {
-        self.package.is_outranked = true;
     }
 
     /// Takes note that the board's package was replaced while it runs. This does nothing for an older edition, or
@@ -75,12 +66,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             status.manifest == self.manifest
                 && (!self.peers[board.at()].is_on_trial || trusts_trials)
         })
-    }
-
-    /// True if any board could start from another image than the one that it runs, as far as it was last heard.
-    pub(super) fn is_any_on_trial(&self) -> bool {
-        let mut others = self.cluster_state.board_set().without(self.board).iter();
-        !self.package.is_confirmed || others.any(|it| self.peers[it.at()].is_on_trial)
     }
 
     /// True if this node is the only voter, and may start from a package that names no other board.

@@ -227,7 +227,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let (foreign, _, heard) = self.foreign_era;
         let called = !foreign.is_blank() && self.now.since(heard) <= self.timing.era_timeout();
         // The leader of another history may be out of this board's reach, and not of theirs who follow it.
-        // A board of version 5 that has no vote names its last leader for ever.
         let told = self
             .live_statuses()
             .any(|it| it.votes && it.leader.is_some() && it.era != self.era);
@@ -272,7 +271,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let peer = self.peers.get(board.at());
         let heard = peer.filter(|peer| peer.incarnation.0 != 0 && peer.detector.is_alive(self.now));
         let Some(peer) = heard else {
-            return if lost.has(board) {
+            // A board of another version is not off, whatever the operator says.
+            return if lost.has(board) && self.other_version(board).is_none() {
                 VoterState::Lost
             } else {
                 VoterState::Missing
@@ -299,8 +299,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let more = (status.last_term, status.last) > own;
         #[cfg(feature = "mutations")]
         let more = more && !self.mutated(super::Mutation::OlderState);
-        let outdone = status.era == self.era && status.votes && (more || !member);
-        outdone.then_some(Denied::Behind)
+        let is_better = match (status.votes, member) {
+            (true, false) => true,
+            (false, true) => false,
+            // After a conversion nobody has a vote, and the logs alone decide.
+            (true, true) | (false, false) => more,
+        };
+        (status.era == self.era && is_better).then_some(Denied::Behind)
     }
 
     fn complete_reform(&mut self, reform: &Reform, out: &mut dyn Sink) {

@@ -8,7 +8,7 @@ use crate::placement::PlacementHints;
 use crate::state::page::Cursor;
 use crate::state::types::{Command, Denied, Operation, Outcome, RequestId};
 use crate::wire::auth::Authenticator;
-use crate::wire::frame::{Party, Recipient, SERVICES_SINCE, VERSION, VERSION_6, VERSION_9};
+use crate::wire::frame::{Party, Recipient};
 use crate::wire::message::{Answer, ECHO, Forward, Message, PageHead, Request, Role};
 
 /// How long a board tries to have a command agreed before it says that it cannot.
@@ -30,9 +30,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.submit_operation(id, operation, Some(number), out)
             }
             Request::Reform { id, lost } => self.request_reform(id, lost, Some(number), out),
-            Request::Show { from } => self.send_state_page(number, VERSION, from, out),
-            Request::ShowAll { from } => self.send_state_page(number, VERSION_6, from, out),
-            Request::ShowFor { version, from } => self.send_state_page(number, version, from, out),
+            Request::Show { from } => self.send_state_page(number, from, out),
             Request::ShowPeers {} => self.send_peers(number, out),
             Request::EndGrace { board } => {
                 self.end_grace(board);
@@ -45,7 +43,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let mut scratch = [0; ECHO * BOARDS_MAX];
         let notes = [
             self.return_blocked_note(),
-            self.encryption_note(),
+            Some(self.encryption_note()),
             self.outage.last_outage_note(self.now),
             Some(self.package_note()),
         ];
@@ -58,10 +56,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         );
     }
 
-    fn send_state_page(&mut self, number: u8, version: u8, from: Cursor, out: &mut dyn Sink) {
+    fn send_state_page(&mut self, number: u8, from: Cursor, out: &mut dyn Sink) {
         let mut buffer = [0; _];
         let state = self.state_to_show(from);
-        let (page, next) = state.write_sent_page(version, from, &mut buffer);
+        let (page, next) = state.write_sent_page(from, &mut buffer);
         let index = state.index;
         let head = PageHead {
             era: self.era,
@@ -99,11 +97,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.send_outcome(&id, outcome, operator, out);
             return;
         }
-        if !self.all_understand(operation.version()) {
-            let why = Denied::OldRelease;
-            self.send_outcome(&id, Outcome::Refused { why }, operator, out);
-            return;
-        }
+
         if let Some(waiting) = self.forwards.iter_mut().find(|waiting| waiting.id == id) {
             waiting.operator = operator;
             return;
@@ -144,16 +138,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if self.role != Role::Leader {
             return false;
         }
-        if let Command::Operate { operation, .. } = &command
-            && operation.version() > self.common_version()
-        {
-            // A board came meanwhile that does not know it.
-            return false;
-        }
-        if let Command::Operate { operation, .. } = &command {
-            self.propose_disks(Some(operation), out);
-            self.propose_version_9(Some(operation), out);
-        }
+        // The operation's outcome may depend on which boards have a pool.
+        self.propose_disks(out);
         let crowded = self.is_log_crowded();
         if crowded {
             self.counters.log_full += 1;
@@ -164,16 +150,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Half of the log is for what the cluster needs to heal: neither operators nor health reports can fill it.
     pub(super) fn is_log_crowded(&self) -> bool {
         self.log.last().0 - self.cluster_state.index.0 >= L as u64 / 2
-    }
-
-    /// True if an operation of `version` shuts no board out. From version 7 on, boards that are down count, too.
-    /// From version 9 on, so does the image to which a board on trial could fall back.
-    pub(crate) fn all_understand(&self, version: u8) -> bool {
-        let is_first_use = version >= SERVICES_SINCE && version > self.cluster_state.terms.version;
-        let mut others = self.cluster_state.board_set().without(self.board).iter();
-        version <= self.common_version()
-            && !(is_first_use && version >= VERSION_9 && self.is_any_on_trial())
-            && (!is_first_use || others.all(|it| self.peers[it.at()].version() >= version))
     }
 
     /// An order to move a guest anywhere names a steady board on the guests' network, if only some are: the cluster

@@ -2,6 +2,7 @@
 
 use super::keys::{KeyAge, KeyContext};
 use super::operators::{Freshness, Tool};
+use super::participation::Participation;
 use super::paths::{Path, PathHistories};
 use super::state::Peer;
 use super::{Effect, Node, Sink};
@@ -48,10 +49,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Err(refusal) => {
                 match refusal {
                     Refusal::Noise => self.counters.noise += 1,
-                    Refusal::Version(version) => {
-                        self.counters.version += 1;
-                        self.counters.other_version = version;
-                    }
+                    Refusal::Version(version) => self.on_other_version(version, datagram, out),
                     Refusal::Stranger => self.counters.stranger += 1,
                     Refusal::Address => self.counters.address += 1,
                 }
@@ -75,6 +73,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         match view.sender {
+            Party::Board(_) if self.participation == Participation::ToolsOnly => false,
             Party::Board(board) => self.on_board_frame(board, path, &view, age, out),
             // Tools speak on the network.
             Party::Operator(_) if path == Path::Link => {
@@ -339,6 +338,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Seals a message and sends it. One that does not fit a frame is not sent; none does not, by the limits.
     pub(super) fn send(&mut self, to: Recipient, message: &Message<'_>, out: &mut dyn Sink) {
+        let is_for_tool = matches!(to, Recipient::One(Party::Operator(_)));
+        if self.participation == Participation::ToolsOnly && !is_for_tool {
+            return;
+        }
         let mut buffer = [0; MAX_FRAME];
         let mut body = Writer::new(&mut buffer[HEADER..MAX_FRAME - crate::wire::auth::TAG]);
         if message.put(&mut body).is_err() {
@@ -384,7 +387,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Message::Page(head, page) => self.on_page(board, &head, page, out),
             Message::PageAck(ack) => self.on_page_ack(board, &ack, out),
             Message::Found(found) => self.on_bootstrap(board, &found, out),
-            Message::Propose(propose) => self.on_bootstrap_proposal(board, &propose, out),
             Message::Noted(noted) => self.on_bootstrap_ack(board, &noted, out),
             Message::JoinMe(join) => self.on_join(board, &join, out),
             Message::Report(report) => self.on_report(&report, out),

@@ -4,7 +4,7 @@
 use super::state::{IncomingSnapshot, Peer};
 use super::{Node, Sink};
 use crate::ids::{BoardId, Index, Span};
-use crate::limits::{BASE_GUESTS, FRAME_HEADS, MAX_FRAME, NARROW_FRAME, PATH_FRAME};
+use crate::limits::{FIRST_GUEST_SLOTS, FRAME_HEADS, MAX_FRAME, NARROW_FRAME, PATH_FRAME};
 use crate::state::ClusterState;
 use crate::state::page::Cursor;
 use crate::wire::auth::Authenticator;
@@ -15,20 +15,20 @@ use crate::wire::message::{Message, PageAck, PageHead, Role};
 pub(super) type PageBuffer = [u8; PATH_FRAME - FRAME_HEADS];
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// Writes the page from `from` on that goes in a frame to whoever knows `version`, and where the next one begins.
+    /// Writes the page from `from` on that goes in a frame, and where the next one begins.
     /// It is short, unless its first item is not.
     pub(super) fn write_sent_page<'a>(
         &self,
-        version: u8,
+
         from: Cursor,
         buffer: &'a mut PageBuffer,
     ) -> (&'a [u8], Cursor) {
         let mut page = Writer::new(&mut buffer[..NARROW_FRAME - FRAME_HEADS]);
-        let mut next = self.write_page_for(version, from, &mut page);
+        let mut next = self.write_page(from, &mut page);
         let mut used = page.used();
         if used == 0 && next != Cursor::END {
             let mut page = Writer::new(buffer);
-            next = self.write_page_for(version, from, &mut page);
+            next = self.write_page(from, &mut page);
             used = page.used();
         }
         (&buffer[..used], next)
@@ -75,7 +75,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 |peer: &Peer| peer.progress.page.is_some() && peer.detector.is_alive(self.now);
             let is_taken = self.incoming_snapshot.index.0 != 0
                 || (self.role == Role::Leader && self.peers.iter().any(sends));
-            self.shows_staging = self.cluster_state.guest_slots() > BASE_GUESTS && !is_taken;
+            self.shows_staging = self.cluster_state.guest_slots() > FIRST_GUEST_SLOTS && !is_taken;
             if self.shows_staging {
                 self.staging.copy_from(&self.cluster_state);
                 self.outgoing_snapshot = Index(0);
@@ -93,9 +93,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             self.staging.copy_from(&self.cluster_state);
             self.outgoing_snapshot = self.cluster_state.index;
         }
-        let version = self.peers[board.at()].version();
+
         let mut buffer = [0; _];
-        let (page, next) = self.staging.write_sent_page(version, from, &mut buffer);
+        let (page, next) = self.staging.write_sent_page(from, &mut buffer);
         let head = PageHead {
             era: self.era,
             term: self.term,
@@ -104,7 +104,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             next,
             // Only the last page needs it, and it costs a walk over the cluster state.
             checksum: if next == Cursor::END {
-                self.staging.checksum_for(version)
+                self.staging.checksum()
             } else {
                 0
             },
@@ -188,7 +188,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         let peer = &self.peers[board.at()];
-        if peer.progress.page.is_none() || peer.version() < self.cluster_state.terms.version {
+        if peer.progress.page.is_none() {
             return;
         }
         let from = if ack.index == self.outgoing_snapshot {

@@ -8,9 +8,6 @@ use crate::placement::{choose_standby, displaces_standby};
 use crate::state::types::{Command, Observation, ProtectionState, Reason, Standby};
 use crate::wire::auth::Authenticator;
 
-/// The first protocol version with standbys.
-const MIN_VERSION: u8 = 6;
-
 impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: usize>
     Node<A, B, G, D, L>
 {
@@ -141,11 +138,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let runs = guest.is_settled()
             && !self.to_fence.has(guest.owner)
             && !self.cluster_state.awaits_board(id);
-        if !wants_one
-            || !runs
-            || self.common_version() < MIN_VERSION
-            || !self.standby_sweep.admit(id)
-        {
+        if !wants_one || !runs || !self.standby_sweep.admit(id) {
             return None;
         }
         let choose = |away| choose_standby(&self.cluster_state, id, away);

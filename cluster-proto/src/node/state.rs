@@ -16,7 +16,6 @@ use crate::state::readiness::VolumeReport;
 use crate::state::types::{Membership, Operation, RequestId};
 use crate::timing::Timing;
 use crate::wire::auth::{Authenticator, IncarnationKey};
-use crate::wire::frame::{NEWEST, VERSION};
 use crate::wire::message::{Paths, Role, Status};
 
 /// SplitMix64: spreads 64 bits of entropy over as many numbers as are needed. Nothing here has to be secret, only
@@ -117,6 +116,8 @@ pub(super) struct Peer {
     pub is_on_trial: bool,
     /// True if it leads from an old journal, by its newest heartbeat.
     pub is_outdated_leader: bool,
+    /// The other protocol version that it was last heard to speak, and when.
+    pub other_version: Option<(u8, Micros)>,
 }
 
 impl Peer {
@@ -146,6 +147,7 @@ impl Peer {
         unsteady: BoardSet(0),
         is_on_trial: false,
         is_outdated_leader: false,
+        other_version: None,
     };
 
     /// A peer that has not been heard yet.
@@ -154,13 +156,6 @@ impl Peer {
             detector: Detector::new(timing),
             ..Self::NEW
         }
-    }
-
-    /// The newest version that both it and this board know. One that has said nothing yet is taken for one of the
-    /// oldest.
-    pub fn version(&self) -> u8 {
-        let said = self.status.as_ref().map(|status| status.speaks);
-        said.map_or(VERSION, |speaks| speaks.clamp(VERSION, NEWEST))
     }
 }
 
@@ -263,10 +258,9 @@ pub struct Counters {
     pub accepted: u64,
     /// Bytes that are no frame.
     pub noise: u64,
-    /// Frames of another version.
+    /// This cluster's frames of another protocol version.
     pub version: u64,
-    /// The version of the newest of them. Nobody vouches for it: it is a hint that a board of another version is about.
-    pub other_version: u8,
+
     /// Frames of another cluster.
     pub stranger: u64,
     /// Frames for somebody else, or from nobody.
@@ -322,7 +316,7 @@ impl Counters {
         accepted: 0,
         noise: 0,
         version: 0,
-        other_version: 0,
+
         stranger: 0,
         address: 0,
         twin: 0,
@@ -354,8 +348,7 @@ pub struct PeerView {
     pub heard: bool,
     /// Whether it hears this board.
     pub hears_us: bool,
-    /// The newest version of the protocol that it says it could speak; zero when it has said nothing yet.
-    pub speaks: u8,
+
     /// The failure detector's current timeout for it.
     pub patience: Span,
 }
@@ -457,7 +450,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             incarnation: peer.incarnation,
             heard: peer.detector.is_alive(self.now),
             hears_us: peer.hears.has(self.board),
-            speaks: peer.status.as_ref().map_or(0, |status| status.speaks),
+
             patience: peer.detector.timeout(),
         })
     }
@@ -484,22 +477,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     #[must_use]
     pub fn is_reforming(&self) -> bool {
         self.bootstrap.reform.is_some()
-    }
-
-    /// The newest protocol version that all live or joined boards know. Nothing newer is sent.
-    #[must_use]
-    pub fn common_version(&self) -> u8 {
-        let counts = |(at, peer): &(usize, &Peer)| {
-            // B is at most 64.
-            let is_in = self.cluster_state.tenure(BoardId(*at as u8)).0 != 0;
-            peer.status.is_some() && (is_in || peer.detector.is_alive(self.now))
-        };
-        let counted = self.peers.iter().enumerate().filter(counts);
-        let lowest = counted.map(|(_, peer)| peer.version()).min();
-        // A board that is too old for the cluster state does not hold the version back.
-        lowest
-            .unwrap_or(NEWEST)
-            .max(self.cluster_state.terms.version)
     }
 
     /// The entry at `index`, if the log still has it.

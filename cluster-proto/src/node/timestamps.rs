@@ -25,11 +25,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Has it agreed how late it is, once nothing more has happened for a moment: what has to be decided waits for no
     /// clock.
     pub(super) fn timestamp_events(&mut self, out: &mut dyn Sink) {
-        let Some(newest) = self
-            .cluster_state
-            .newest_undated_event()
-            .filter(|_| self.common_version() >= 6)
-        else {
+        let Some(newest) = self.cluster_state.newest_undated_event() else {
             return;
         };
         if self.undated.0 != newest {

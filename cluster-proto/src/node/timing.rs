@@ -76,7 +76,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         } else {
             (self.voters_share_package(), promise_ms.max(wanted))
         };
-        if is_time && self.common_version() >= 6 && self.log.last() == self.cluster_state.index {
+        if is_time && self.log.last() == self.cluster_state.index {
             let lease_ms = wanted;
             let command = Command::Pace {
                 lease_ms,

@@ -30,7 +30,7 @@ impl PackageOutline {
         edition: u32,
     ) -> Self {
         Self {
-            digest: initial.package_digest(),
+            digest: initial.checksum(),
             edition,
             boards: initial.board_set(),
             voters: initial.seats.boards(),

@@ -6,7 +6,7 @@
 use core::cell::LazyCell;
 
 use crate::ids::{BoardId, BoardSet, GuestId};
-use crate::limits::{BASE_REPLICAS, REPLICA_MEMORY_MIB, SERVICE_MEMORY_MIB};
+use crate::limits::{REPLICA_MEMORY_MIB, RESERVED_REPLICAS, SERVICE_MEMORY_MIB};
 use crate::state::ClusterState;
 use crate::state::records::Digest;
 
@@ -37,37 +37,21 @@ pub(crate) fn anti_affinity_conflict<const B: usize, const G: usize, const D: us
     other.map(|other| other.0)
 }
 
-/// What counts as used memory.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Accounting {
-    /// Guests and the images that they need.
-    All,
-    /// Guests alone, as boards of version 5 do.
-    Guests,
-}
-
 /// The memory in MiB that `board` would use with these guests, including its replicas and the services' tables.
 pub(super) fn used_mib<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
     board: BoardId,
     guests: &Guests<G>,
-    accounting: Accounting,
 ) -> u32 {
-    let images = match accounting {
-        Accounting::All => images_mib(state, board, guests),
-        Accounting::Guests => 0,
-    };
+    let images = images_mib(state, board, guests);
     let there = state.guests().filter(|(id, ..)| guests[id.at()]);
     let services = if state.has_services() {
         SERVICE_MEMORY_MIB
     } else {
         0
     };
-    let extra_replicas = match state.disks.has_raised_limits {
-        // There are no more than guests.
-        true => state.replica_count(board).saturating_sub(BASE_REPLICAS) as u32,
-        false => 0,
-    };
+    // There are no more than guests.
+    let extra_replicas = state.replica_count(board).saturating_sub(RESERVED_REPLICAS) as u32;
     let own = services + extra_replicas * REPLICA_MEMORY_MIB;
     there.fold(images.saturating_add(own), |sum, (_, _, guest)| {
         sum.saturating_add(guest.spec.memory_mib)
@@ -113,10 +97,5 @@ pub fn free_mib<const B: usize, const G: usize, const D: usize>(
     board: BoardId,
 ) -> u32 {
     let all = state.board(board).map_or(0, |it| it.capacity.memory_mib);
-    all.saturating_sub(used_mib(
-        state,
-        board,
-        &guests_on(state, board),
-        Accounting::All,
-    ))
+    all.saturating_sub(used_mib(state, board, &guests_on(state, board)))
 }

@@ -25,7 +25,7 @@ mod standbys;
 pub use make_way::make_way;
 pub(crate) use memory::anti_affinity_conflict;
 pub use memory::free_mib;
-use memory::{Accounting, guests_on, used_mib};
+use memory::{guests_on, used_mib};
 use preemption::displace;
 pub use spare::{absorbs, failover_targets, lacks_service_memory, missing_spare};
 pub(crate) use spare::{fits_instead_of, fits_somewhere};
@@ -33,11 +33,6 @@ use spread::Crowding;
 pub(crate) use spread::crowding;
 pub use spread::{is_more_crowded, less_crowded_board, unwanted_neighbours};
 pub use standbys::{choose_standby, displaces_standby, free_mib_as_standby, is_overfull};
-
-/// The first protocol version in which a guest may migrate to a board with fewer cores than it has vCPUs.
-pub const SHARED_SINCE: u8 = 6;
-/// The first protocol version in which all boards count the memory of images.
-const IMAGES_SINCE: u8 = 6;
 
 /// The CPU demand assumed for a guest that has never been measured, in thousandths of a core. It is enough to keep the
 /// guest off a busy board.
@@ -62,14 +57,7 @@ pub enum Verdict {
     NoReplica(BoardSet),
     /// The board's hardware differs in this way from what the running guest has seen.
     Class(Incompatibility),
-    /// The board has fewer cores than the running guest has vCPUs, and the cluster may still have boards of version 5,
-    /// which refuse such a migration.
-    Cores {
-        /// The guest's vCPUs.
-        need: u16,
-        /// The board's cores.
-        has: u16,
-    },
+
     /// Anti-affinity: this other guest is on the board.
     Apart(GuestId),
     /// The board already has [`BOARD_GUESTS`] guests.
@@ -238,25 +226,6 @@ pub fn verdict<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     board: BoardId,
 ) -> Verdict {
-    evaluate(state, id, board, Accounting::All)
-}
-
-/// The memory accounting that every board of this cluster implements.
-fn agreed_accounting<const B: usize, const G: usize, const D: usize>(
-    state: &ClusterState<B, G, D>,
-) -> Accounting {
-    match state.terms.version {
-        IMAGES_SINCE.. => Accounting::All,
-        _ => Accounting::Guests,
-    }
-}
-
-fn evaluate<const B: usize, const G: usize, const D: usize>(
-    state: &ClusterState<B, G, D>,
-    id: GuestId,
-    board: BoardId,
-    accounting: Accounting,
-) -> Verdict {
     let Some(guest) = state.guest(id) else {
         return Verdict::Absent;
     };
@@ -272,9 +241,9 @@ fn evaluate<const B: usize, const G: usize, const D: usize>(
     }
     let mut guests = guests_on(state, board);
     guests[id.at()] = false;
-    let others = used_mib(state, board, &guests, accounting);
+    let others = used_mib(state, board, &guests);
     guests[id.at()] = true;
-    let all = used_mib(state, board, &guests, accounting);
+    let all = used_mib(state, board, &guests);
     let has = entry.capacity.memory_mib;
     match has.checked_sub(all) {
         Some(left) => Verdict::Fits { left },
@@ -348,7 +317,7 @@ pub fn choose_except<const B: usize, const G: usize, const D: usize>(
         .filter(|(board, _)| !hints.away.has(*board))
         .map(|(board, _)| (board, verdict(state, id, board)));
     let failed = failed_board(state, id);
-    if let Some(board) = best_board(state, id, verdicts, hints, failed, Accounting::All) {
+    if let Some(board) = best_board(state, id, verdicts, hints, failed) {
         return Choice::Board(board);
     }
     // A drain leaves a guest running that no other board can take, and its reboot must not change that.
@@ -415,7 +384,6 @@ fn best_board<const B: usize, const G: usize, const D: usize>(
     verdicts: impl Iterator<Item = (BoardId, Verdict)>,
     hints: PlacementHints<'_>,
     failed: Option<BoardId>,
-    accounting: Accounting,
 ) -> Option<BoardId> {
     let fits = verdicts.filter_map(|(board, verdict)| match verdict {
         Verdict::Fits { left } if !hints.away.has(board) => Some((board, left)),
@@ -433,7 +401,7 @@ fn best_board<const B: usize, const G: usize, const D: usize>(
         breaks_caps: !keeps_caps(state, id, board),
         crowding: crowding(state, id, board),
         added_contention: hints.added_contention(state, id, board),
-        lacks_images: accounting == Accounting::All && !state.has_images(id, board),
+        lacks_images: !state.has_images(id, board),
         free_mib: core::cmp::Reverse(left),
         board,
     });
@@ -441,9 +409,7 @@ fn best_board<const B: usize, const G: usize, const D: usize>(
 }
 
 /// Like [`verdict`], for a guest that resumes from a board of `class` and needs compatible hardware.
-///
-/// Every board evaluates this when it applies a command, and all must agree. So while version 5 may be present, its
-/// rules hold: no more vCPUs than cores, and images are not counted.
+
 #[must_use]
 pub fn verdict_in_class<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,
@@ -451,15 +417,11 @@ pub fn verdict_in_class<const B: usize, const G: usize, const D: usize>(
     class: &Class,
     board: BoardId,
 ) -> Verdict {
-    let verdict = evaluate(state, id, board, agreed_accounting(state));
+    let verdict = verdict(state, id, board);
     if !matches!(verdict, Verdict::Fits { .. }) {
         return verdict;
     }
-    if let Some((need, has)) = shares_cores(state, id, board)
-        && state.terms.version < SHARED_SINCE
-    {
-        return Verdict::Cores { need, has };
-    }
+
     let there = state.board(board).map(|entry| &entry.capacity.class);
     let difference = there.and_then(|there| class.incompatibility(there));
     difference.map_or(verdict, Verdict::Class)
@@ -506,7 +468,7 @@ pub fn choose_live_except<const B: usize, const G: usize, const D: usize>(
         .boards()
         .map(|(board, _)| (board, verdict_live(state, id, board)));
     let failed = refused_by(state, id);
-    best_board(state, id, verdicts, hints, failed, agreed_accounting(state))
+    best_board(state, id, verdicts, hints, failed)
 }
 
 /// The destination of the guest's last migration, if it refused or was lost, and the event is still recorded.
@@ -536,14 +498,7 @@ pub fn choose_in_class<const B: usize, const G: usize, const D: usize>(
         .boards()
         .filter(|(board, _)| to.is_none_or(|to| to == *board));
     let verdicts = asked.map(|(board, _)| (board, verdict_in_class(state, id, class, board)));
-    best_board(
-        state,
-        id,
-        verdicts,
-        PlacementHints::NOTHING,
-        None,
-        agreed_accounting(state),
-    )
+    best_board(state, id, verdicts, PlacementHints::NOTHING, None)
 }
 
 /// True if guest `id` fits on a board other than `from` without preemption.

@@ -1,6 +1,6 @@
 //! Preemption: chooses the guests of lower priority that must stop so that a more important one fits.
 
-use super::memory::{Accounting, Guests, guests_on, used_mib};
+use super::memory::{Guests, guests_on, used_mib};
 use super::{hard_constraint, others_on, shares_cores};
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::BOARD_GUESTS;
@@ -54,7 +54,7 @@ fn victims<const B: usize, const G: usize, const D: usize>(
     let mut guests = guests_on(state, board);
     guests[id.at()] = true;
     let is_enough = |guests: &Guests<G>, gone: usize| {
-        used_mib(state, board, guests, Accounting::All) <= entry.capacity.memory_mib
+        used_mib(state, board, guests) <= entry.capacity.memory_mib
             && places.saturating_sub(gone) < BOARD_GUESTS
     };
     // All victims shut down at the same time, so one that has not been asked yet goes first.

@@ -1,6 +1,6 @@
 //! Whether the cluster has room for the loss of any board, for one more guest, or for services.
 
-use super::memory::{Accounting, guests_on, used_mib};
+use super::memory::{guests_on, used_mib};
 use super::standbys::free_mib_with_standbys;
 use super::{Verdict, anti_affinity_conflict, fits_except, hard_constraint, verdict};
 use crate::ids::{BoardId, BoardSet, GuestId};
@@ -52,7 +52,7 @@ pub fn failover_targets<const B: usize, const G: usize, const D: usize>(
             board != lost
                 && matches!(verdict(state, id, board), Verdict::Fits { .. })
                 && guests.iter().filter(|is_there| **is_there).count() <= BOARD_GUESTS
-                && used_mib(state, board, &guests, Accounting::All) <= entry.capacity.memory_mib
+                && used_mib(state, board, &guests) <= entry.capacity.memory_mib
         });
         (goes[id.at()], is_done[id.at()]) = (room.map(|it| it.0), true);
         Some((id, goes[id.at()]))
@@ -79,7 +79,7 @@ pub(crate) fn fits_instead_of<const B: usize, const G: usize, const D: usize>(
     };
     let mut guests = guests_on(state, board);
     (guests[leaving.at()], guests[id.at()]) = (false, true);
-    let needed = used_mib(state, board, &guests, Accounting::All);
+    let needed = used_mib(state, board, &guests);
     anti_affinity_conflict(state, id, board).is_none_or(|other| other == leaving)
         && hard_constraint(state, id, guest, board).is_ok_and(|it| needed <= it.capacity.memory_mib)
 }

@@ -47,9 +47,6 @@ pub(crate) fn crowding<const B: usize, const G: usize, const D: usize>(
     id: GuestId,
     board: BoardId,
 ) -> Crowding {
-    if !state.is_version_7() {
-        return Crowding::default();
-    }
     let all = unwanted_neighbours(state, id, board);
     let staying = state
         .groups()

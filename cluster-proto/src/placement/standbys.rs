@@ -1,6 +1,6 @@
 //! Places the standbys of protected guests. Standbys only get the memory that running guests leave free.
 
-use super::memory::{Accounting, guests_on, used_mib};
+use super::memory::{guests_on, used_mib};
 use super::{Verdict, verdict_live};
 use crate::ids::{BoardId, BoardSet, GuestId};
 use crate::limits::{BOARD_GUESTS, BOARD_STANDBYS};
@@ -19,7 +19,7 @@ pub(super) fn free_mib_with_standbys<const B: usize, const G: usize, const D: us
     }
     let count = guests.iter().filter(|is_there| **is_there).count();
     let has = state.board(board)?.capacity.memory_mib;
-    let left = has.checked_sub(used_mib(state, board, &guests, Accounting::All));
+    let left = has.checked_sub(used_mib(state, board, &guests));
     left.filter(|_| count <= BOARD_GUESTS)
 }
 

@@ -58,6 +58,10 @@ pub enum Kind {
     DivergedCopy,
     /// This board's pool has no space for such a snapshot, so the copy's resync waits.
     ResyncWaits,
+    /// Another board of the cluster speaks another protocol version.
+    OtherVersion,
+    /// The journal is damaged or missing, and the board has found no cluster to join.
+    LostJournal,
     /// The board has no memory for the connection tables of services.
     Services,
 }
@@ -83,6 +87,8 @@ impl Kind {
             Self::OlderCopy => ("older_copy", false),
             Self::DivergedCopy => ("diverged_copy", false),
             Self::ResyncWaits => ("resync_waits", true),
+            Self::OtherVersion => ("other_version", true),
+            Self::LostJournal => ("lost_journal", true),
             Self::Services => ("services", true),
         }
     }

@@ -13,7 +13,6 @@ use super::events::EventKind;
 use super::operation::Operation;
 use super::records::{CompletedRequest, Origin, Outcome, Phase, Reason, RequestId, Target, Wanted};
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, Tenure};
-use crate::wire::frame::{VERSION_9, VERSION_10};
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies the entry at `index`, which must be the next one. Returns the outcome if it is an operator's command.
@@ -22,18 +21,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.index = index;
         self.term = entry.term;
         let answer = self.apply_command(index, entry);
-        if self.is_version_7() {
-            self.finish_shutdowns();
-            if self.is_shutting_down() {
-                self.advance_cluster_shutdown();
-            }
+        self.finish_shutdowns();
+        if self.is_shutting_down() {
+            self.advance_cluster_shutdown();
         }
         self.promote_successors();
         self.volumes.reindex();
-        if self.is_version_9() {
-            self.reconcile_keepers();
-            self.finish_replica_moves();
-        }
+        self.reconcile_keepers();
+        self.finish_replica_moves();
         // These two are frequent, and affect no standby, service or group.
         if !matches!(entry.decree, Command::Clock { .. } | Command::Cap { .. }) {
             self.reconcile();
@@ -68,9 +63,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             } => self.assign_standby(*guest, *epoch, Target::new(*to, *tenure)),
             Command::Unback { guest, id, reason } => self.drop_standby(*guest, *id, *reason),
             Command::Service { change } => self.apply_service_change(*change),
-            Command::Disks { disks } => self.record_disks(*disks),
-            Command::UseVersion9 {} => self.require_version(VERSION_9),
-            Command::UseVersion10 {} => self.require_version(VERSION_10),
+            Command::Disks { disks } => self.disks = *disks,
+
             Command::Stop {
                 guest,
                 epoch,
@@ -142,11 +136,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 tenure,
                 reason,
             } => self.assign_owner(*guest, *epoch, *board, *tenure, *reason),
-            Command::Retire {
-                guest,
-                epoch,
-                reason: Reason::Drained,
-            } => self.retire_cleanly(*guest, *epoch, Reason::Drained),
+
             Command::Retire {
                 guest,
                 epoch,
@@ -272,14 +262,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Applies an owner's report about its copy of a guest.
     fn apply_observation(&mut self, id: GuestId, epoch: Epoch, seen: &Observation) {
-        if matches!(
-            seen,
-            Observation::Gone {
-                reason: Reason::PoolFull
-            }
-        ) {
-            self.require_version_7();
-        }
         if self.epoch(id) != epoch {
             return;
         }

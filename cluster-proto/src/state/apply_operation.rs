@@ -16,8 +16,6 @@ const GUEST_VCPUS_MAX: u16 = 64;
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies an operator's command.
     pub(super) fn apply_operation(&mut self, operation: &Operation) -> Outcome {
-        // A release that does not know this operation would diverge from here on, so it is shut out.
-        self.require_version(operation.version());
         let result = match operation {
             _ if self.would_start_held_guest(operation) => Err(Denied::Held),
             Operation::CreateGuest { spec } => self.add_guest(spec, &MachineOptions::KERNEL),
@@ -40,6 +38,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.set_stop_timeout(*guest, *timeout_s)
             }
             Operation::RecordBackup { guest, record } => self.record_backup(*guest, record),
+
             Operation::KeepConfiguration { digest } => self.keep_configuration(digest),
             Operation::ReplaceConfiguration { digest, expected } => {
                 self.replace_configuration(digest, expected.as_ref())
@@ -50,7 +49,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 wake_after_s,
             } => self.shut_down_cluster(*force_after_s, *wake_after_s),
             Operation::CancelClusterShutdown {} => self.cancel_cluster_shutdown(),
-            Operation::RecordPlacement { placement } => self.placements.record(placement),
+
             Operation::RecordMove { placement, moves } => {
                 self.placements.record_with_moves(placement, *moves)
             }
@@ -166,11 +165,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::SetRules { guest, rules } => self.set_rules(*guest, *rules),
             Operation::Evacuate { guest, epoch, to } => self.evacuate(*guest, *epoch, *to),
             Operation::Decline { guest, board, why } => self.decline(*guest, *board, *why),
-            Operation::Volunteer {
-                guest,
-                generation,
-                board,
-            } => self.volunteer(*guest, *generation, *board),
+
             Operation::Replicate { guest, to } => self.replicate(*guest, *to),
             Operation::Localize { guest } => self.localize(*guest),
             Operation::Keep {
@@ -255,7 +250,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         {
             return Err(Denied::Taken);
         }
-        let at = self.guests[..self.guest_limit()]
+        let at = self
+            .guests
             .iter()
             .position(|slot| slot.guest.is_none())
             .ok_or(Denied::Capacity)?;

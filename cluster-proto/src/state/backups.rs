@@ -104,7 +104,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     pub(super) fn record_backup_damage(&mut self, found_at: u32) -> u16 {
-        self.require_version_8();
         self.backup_damage_at = found_at;
         NO_NUMBER
     }

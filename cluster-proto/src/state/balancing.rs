@@ -2,31 +2,9 @@
 
 use super::ClusterState;
 use super::events::EventKind;
-use super::records::{Denied, Guest, Migration, Phase, Reason, Target};
+use super::records::{Denied, Guest, Phase, Reason, Target};
 use super::settings::{CapLimits, Overload};
 use crate::ids::{Epoch, GuestId};
-use crate::wire::frame::VERSION_6;
-
-impl Guest {
-    /// Whether the reason for its placement or its migration is unknown to that version.
-    pub(super) fn has_newer_reason(&self, version: u8) -> bool {
-        let is_new = |reason: Reason| reason != reason.for_version(version);
-        is_new(self.reason) || self.moving.as_ref().is_some_and(|it| is_new(it.reason))
-    }
-
-    /// What boards and tools of that version are told.
-    pub(super) fn for_version(&self, version: u8) -> Self {
-        let order = |order: Migration| Migration {
-            reason: order.reason.for_version(version),
-            ..order
-        };
-        Self {
-            reason: self.reason.for_version(version),
-            moving: self.moving.clone().map(order),
-            ..self.clone()
-        }
-    }
-}
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Has a running guest moved as [`begin_migration`](Self::begin_migration) does, and remembers how things were.
@@ -38,7 +16,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         reason: Reason,
         strain: &Overload,
     ) {
-        self.terms.version = self.terms.version.max(VERSION_6);
         let is_free = |guest: &Guest| guest.moving.is_none();
         let was_free = self.guest(id).is_some_and(is_free);
         self.begin_migration(id, epoch, to, reason);
@@ -49,7 +26,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Gives a guest the cap that it needs, if it still may.
     pub(super) fn adjust_cap(&mut self, id: GuestId, epoch: Epoch, cap: u16) {
-        self.terms.version = self.terms.version.max(VERSION_6);
         let limits = self.limits(id);
         let may = limits.is_some_and(|limits| (limits.least..=limits.most).contains(&cap));
         if !may || self.epoch(id) != epoch {

@@ -218,7 +218,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     } => CHECK_SHUTDOWN_S,
                     _ => self.stop_timeout_s(id),
                 };
-                self.retire_within(id, self.epoch(id), Reason::CheckFailed, timeout_s);
+                self.stop_to_restart(id, Reason::CheckFailed, timeout_s);
             }
             CheckReport::Steady {} => status.restarts = 0,
         }

@@ -8,7 +8,7 @@ use super::records::{Capacity, Reason, RequestId};
 use super::replicas::SetChange;
 use super::settings::Overload;
 use crate::ids::{BoardId, Epoch, GuestId, Incarnation, Index, MigrationId, Tenure, Term};
-use crate::wire::codec::{Full, Wire, Writer, record, tagged};
+use crate::wire::codec::{record, tagged};
 
 tagged! {
     /// An owner's report about its copy of a guest.
@@ -29,24 +29,24 @@ tagged! {
         },
         /// The copy has run long enough for its earlier failures to be forgotten.
         3 => Steady {},
-        /// The in-sync set of the guest's volumes changes. Since version 6.
+        /// The in-sync set of the guest's volumes changes.
         4 => Replicated {
             /// The new set.
             change: SetChange,
         },
-        /// The standby is ready to take over. Since version 6.
+        /// The standby is ready to take over.
         5 => Backed {
             /// The standby's id.
             id: MigrationId,
         },
-        /// The standby has failed. Since version 6.
+        /// The standby has failed.
         6 => Unbacked {
             /// The standby's id.
             id: MigrationId,
             /// The reason.
             reason: Reason,
         },
-        /// A shutdown's time has run out, or the copy has no power button. Since version 7.
+        /// A shutdown's time has run out, or the copy has no power button.
         7 => ShutdownFailed {
             /// The shutdown's id.
             id: Index,
@@ -155,21 +155,21 @@ tagged! {
             /// Why the owner wants to keep it.
             reason: Reason,
         },
-        /// Records the time of day, as the timestamp of the events before it. Since version 6.
+        /// Records the time of day, as the timestamp of the events before it.
         10 => Clock {
             /// Milliseconds since 1970 (UTC).
             at: u64,
         },
-        /// Sets the cluster's timing. Since version 6.
+        /// Sets the cluster's timing.
         11 => Pace {
             /// The length of a lease, in milliseconds.
             lease_ms: u16,
             /// The length of lease that promises must cover, in milliseconds.
             promise_ms: u16,
         },
-        /// Turns automatic balancing on in a new cluster. Since version 6.
+        /// Turns automatic balancing on in a new cluster.
         12 => Balance {},
-        /// Rebalances: starts a live migration to a board with more free CPU time. Since version 6.
+        /// Rebalances: starts a live migration to a board with more free CPU time.
         13 => Relieve {
             /// The guest.
             guest: GuestId,
@@ -184,7 +184,7 @@ tagged! {
             /// The load that caused it.
             strain: Overload,
         },
-        /// Adjusts a guest's CPU cap to its demand. Since version 6.
+        /// Adjusts a guest's CPU cap to its demand.
         14 => Cap {
             /// The guest.
             guest: GuestId,
@@ -193,7 +193,7 @@ tagged! {
             /// Percent of one core, all its vCPUs together.
             cap: u16,
         },
-        /// Assigns a standby to a protected guest. Since version 6.
+        /// Assigns a standby to a protected guest.
         15 => Back {
             /// The guest.
             guest: GuestId,
@@ -204,7 +204,7 @@ tagged! {
             /// That board's tenure.
             tenure: Tenure,
         },
-        /// Drops a guest's standby. Since version 6.
+        /// Drops a guest's standby.
         16 => Unback {
             /// The guest.
             guest: GuestId,
@@ -213,21 +213,20 @@ tagged! {
             /// The reason.
             reason: Reason,
         },
-        /// Records a fact about services or groups. Known since version 7.
+        /// Records a fact about services or groups.
         17 => Service {
             /// The fact.
             change: ServiceChange,
         },
-        /// Records the formats of the boards' disks, and may raise the limits. Known since version 7.
+        /// Records which boards have a pool.
         18 => Disks {
             /// What the boards have reported.
             disks: BoardDisks,
         },
-        /// Begins to use version 9, which shuts earlier releases out.
-        19 => UseVersion9 {},
+
         /// Stops a guest for a drain or for a guest of higher priority, so that it is placed again. It is asked to shut
-        /// down before its plug is pulled. This and what follows is known since version 10.
-        20 => Stop {
+        /// down before its plug is pulled.
+        19 => Stop {
             /// The guest.
             guest: GuestId,
             /// The guest's ownership epoch.
@@ -235,8 +234,7 @@ tagged! {
             /// The reason.
             reason: Reason,
         },
-        /// Begins to use version 10, which shuts earlier releases out.
-        21 => UseVersion10 {},
+
     }
 }
 
@@ -247,22 +245,5 @@ record! {
         term: Term,
         /// The log command.
         decree: Command,
-    }
-}
-
-impl Entry {
-    /// Encodes the entry for a board of protocol `version`. A command that the board neither knows nor needs becomes a
-    /// no-op, so that the board can still acknowledge the entry.
-    ///
-    /// # Errors
-    /// [`Full`] if it does not fit.
-    pub fn put_for(&self, version: u8, to: &mut Writer<'_>) -> Result<(), Full> {
-        match &self.decree {
-            Command::Clock { .. } | Command::Balance {} if version < 6 => {
-                self.term.put(to)?;
-                Command::Begin {}.put(to)
-            }
-            _ => self.put(to),
-        }
     }
 }

@@ -25,8 +25,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.guest(id).ok_or(Denied::Unknown)?;
         self.board(board).ok_or(Denied::NoBoard)?;
         let home = pinned_by_volume(self, id).ok_or(Denied::Invalid)?;
-        self.require_version_8();
-        if let Some(by) = self.successor(id).filter(|_| self.is_version_9()) {
+        if let Some(by) = self.successor(id) {
             // It was made for the former description, and has to stay with the volumes too.
             self.inherit_home(id, by);
         }
@@ -83,8 +82,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 && it.name == volume.name
                 && self.boards_of(it).has(volume.board)
         };
-        // Boards of version 7 know no containers, and would refuse.
-        let is_container = self.is_version_8() && self.is_container(volume.guest);
+
+        let is_container = self.is_container(volume.guest);
         (is_container || self.machine_options(volume.guest).has_firmware())
             && !self.volumes.all().any(is_shared)
     }

@@ -3,8 +3,7 @@
 use super::ClusterState;
 use super::records::{Name, Reason, Wanted};
 use crate::ids::{BoardId, Epoch, GroupId, GuestId, Index, ServiceId};
-use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice};
-use crate::wire::frame::VERSION_6;
+use crate::wire::codec::{choice, record};
 
 choice! {
     /// The kind of an event. An operator's command has its own kind, except for migrations and restores, whose first
@@ -55,7 +54,7 @@ choice! {
         Disarmed = 20,
         /// An operator turned failover on, from a board or everywhere.
         Armed = 21,
-        /// A board or witness was made known, or given another name. This and what follows is known since version 6.
+        /// A board or witness was made known, or given another name.
         Admitted = 22,
         /// A board or witness was removed.
         Dismissed = 23,
@@ -92,7 +91,7 @@ choice! {
         Rebuilding = 38,
         /// An operator has a guest's volumes kept on its board alone.
         Localized = 39,
-        /// A service was created. This and what follows is known since version 7.
+        /// A service was created.
         ServiceCreated = 40,
         /// A service was changed.
         ServiceChanged = 41,
@@ -136,8 +135,7 @@ choice! {
         ClusterHalting = 60,
         /// The cluster's shutdown is over: a board has booted again, or an operator has cancelled it.
         ClusterResumed = 61,
-        /// A guest resumes with its memory, because its fenced board has returned within its failover delay. This and
-        /// what follows is known since version 8.
+        /// A guest resumes with its memory, because its fenced board has returned within its failover delay.
         Resumed = 62,
         /// A guest passes its check for the first time, or again.
         CheckPassed = 63,
@@ -175,78 +173,30 @@ impl EventKind {
     }
 }
 
-/// One line of the cluster state's event log.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Event {
-    /// The log index of the entry that caused it.
-    pub index: Index,
-    /// The kind of event.
-    pub what: EventKind,
-    /// The reason.
-    pub reason: Reason,
-    /// To which board, if to one.
-    pub board: Option<BoardId>,
-    /// To which guest, if to one.
-    pub guest: Option<GuestId>,
-    /// The name of that guest, or else of the service, group or removed board. Its slot may be another's by now.
-    pub name: Name,
-    /// The guest's ownership epoch.
-    pub epoch: Epoch,
-    /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much as
-    /// there is. Known since version 6.
-    pub cap: Option<u16>,
-    /// The service that it concerns; [`ClusterState::service_name_of`] gives its name. Known since version 7.
-    pub service: Option<ServiceId>,
-    /// The size that the group should have since then, if it concerns a group. Known since version 7.
-    pub size: Option<u8>,
-}
-
-impl Event {
-    /// What boards and tools of that version are told.
-    pub(super) fn for_version(&self, version: u8) -> Self {
-        Self {
-            reason: self.reason.for_version(version),
-            cap: self.cap.filter(|_| version >= 6),
-            ..self.clone()
-        }
-    }
-}
-
-/// It ends with the cap, where there is one. So it has to be the last of what it is written to.
-impl Wire for Event {
-    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
-        self.index.put(to)?;
-        self.what.put(to)?;
-        self.reason.put(to)?;
-        self.board.put(to)?;
-        self.guest.put(to)?;
-        self.name.put(to)?;
-        self.epoch.put(to)?;
-        if !self.what.is_known(VERSION_6) {
-            self.service.put(to)?;
-            self.size.put(to)?;
-        }
-        self.cap.map_or(Ok(()), |cap| cap.put(to))
-    }
-
-    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let (index, what) = (Wire::get(from)?, EventKind::get(from)?);
-        let is_old = what.is_known(VERSION_6);
-        Ok(Self {
-            index,
-            what,
-            reason: Wire::get(from)?,
-            board: Wire::get(from)?,
-            guest: Wire::get(from)?,
-            name: Wire::get(from)?,
-            epoch: Wire::get(from)?,
-            service: if is_old { None } else { Wire::get(from)? },
-            size: if is_old { None } else { Wire::get(from)? },
-            cap: match from.left() {
-                0 => None,
-                _ => Some(Wire::get(from)?),
-            },
-        })
+record! {
+    /// One line of the cluster state's event log.
+    Event {
+        /// The log index of the entry that caused it.
+        index: Index,
+        /// The kind of event.
+        what: EventKind,
+        /// The reason.
+        reason: Reason,
+        /// To which board, if to one.
+        board: Option<BoardId>,
+        /// To which guest, if to one.
+        guest: Option<GuestId>,
+        /// The name of that guest, or else of the service, group or removed board. Its slot may be another's by now.
+        name: Name,
+        /// The guest's ownership epoch.
+        epoch: Epoch,
+        /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much as
+        /// there is.
+        cap: Option<u16>,
+        /// The service that it concerns; [`ClusterState::service_name_of`] gives its name.
+        service: Option<ServiceId>,
+        /// The size that the group should have since then, if it concerns a group.
+        size: Option<u8>,
     }
 }
 
@@ -341,8 +291,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         guest: Option<GuestId>,
     ) -> Event {
         let known = guest.and_then(|guest| self.guest(guest));
-        // Boards that do not know it would have another cluster state.
-        let is_scaled = what == EventKind::Scaled && self.terms.version >= VERSION_6;
+        let is_scaled = what == EventKind::Scaled;
         let cap = known.filter(|_| is_scaled).map(|known| known.share.cap);
         Event {
             cap,

@@ -12,10 +12,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// True if a guest is paused on a fenced board, and will resume there if the board returns in time.
     #[must_use]
     pub fn awaits_board(&self, id: GuestId) -> bool {
-        self.is_version_8()
-            && self
-                .guest(id)
-                .is_some_and(|it| it.phase != Phase::Unowned && self.tenure(it.owner).0 == 0)
+        self.guest(id)
+            .is_some_and(|it| it.phase != Phase::Unowned && self.tenure(it.owner).0 == 0)
     }
 
     /// True if a guest should wait for its board, which is being fenced for `reason`.

@@ -31,7 +31,7 @@ const _: () =
     assert!(BOARDS <= FETCHED_OFFSET as usize && FETCHED_OFFSET as usize + BOARDS <= BOARDS_MAX);
 
 /// The number under which a board notes, beside its own, that it took memory for an image that it has: then the image
-/// is none of its package. Boards of version 5 keep that note as any other board's, so all have the same cluster state.
+/// is none of its package.
 #[must_use]
 pub fn fetched_marker(board: BoardId) -> BoardId {
     BoardId(board.0 + FETCHED_OFFSET)

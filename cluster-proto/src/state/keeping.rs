@@ -69,7 +69,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Whether the boards look after this guest's replicas although it has no owner.
     #[must_use]
     pub fn is_kept_by_boards(&self, id: GuestId) -> bool {
-        self.is_version_9() && self.has_idle_replicas(id)
+        self.has_idle_replicas(id)
     }
 
     /// Whether a guest without an owner has replicas of its own.
@@ -176,11 +176,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Ends a guest's keeper and voids the requests for one, because its volumes or their current copy have changed.
     pub(super) fn interrupt_keeping(&mut self, id: GuestId) {
-        if self.is_version_9() {
-            let keeping = &mut self.additions[id.at()].keeping;
-            (keeping.keeper, keeping.refused) = (None, BoardSet(0));
-            keeping.revision = keeping.revision.wrapping_add(1);
-        }
+        let keeping = &mut self.additions[id.at()].keeping;
+        (keeping.keeper, keeping.refused) = (None, BoardSet(0));
+        keeping.revision = keeping.revision.wrapping_add(1);
     }
 
     /// Lets all copies be tried again wherever `board` has one, since it may have come back with another disk.

@@ -1,7 +1,6 @@
 //! How a guest boots, and which optional parts its machine has (docs/internals/firmware.md).
 
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
-use crate::wire::frame::{SERVICES_SINCE, VERSION_8};
 
 /// The serial number that marks the disk behind a guest's UEFI variables. The guest sees it as flash, not as a disk.
 pub const VARIABLES_SERIAL: &str = "hearth-efivars";
@@ -34,7 +33,7 @@ pub enum VirtioBus {
     /// PCI Express.
     Pci,
     /// PCI Express on which some device numbers are skipped, so that devices keep their addresses when one before them
-    /// is removed. Known since version 8, and made by [`VirtioBus::pci`].
+    /// is removed. It is made by [`VirtioBus::pci`].
     SparsePci {
         /// Bit *n* is set if device number *n* is skipped. At least one is.
         vacant: u16,
@@ -63,22 +62,6 @@ impl VirtioBus {
         match self {
             Self::SparsePci { vacant } => vacant,
             Self::Mmio | Self::Pci => 0,
-        }
-    }
-
-    /// The oldest protocol version that knows it.
-    pub(crate) const fn version(self) -> u8 {
-        match self {
-            Self::SparsePci { .. } => VERSION_8,
-            Self::Mmio | Self::Pci => SERVICES_SINCE,
-        }
-    }
-
-    /// What tools of that version are told.
-    pub(super) const fn for_version(self, version: u8) -> Self {
-        match self {
-            Self::SparsePci { .. } if version < VERSION_8 => Self::Pci,
-            known => known,
         }
     }
 }
@@ -116,7 +99,7 @@ choice! {
 }
 
 record! {
-    /// A guest's settings that came with guest machine 4.
+    /// A guest's settings for its firmware and its bus.
     #[derive(Copy)]
     MachineOptions {
         /// How it boots.
@@ -133,7 +116,7 @@ record! {
 }
 
 impl MachineOptions {
-    /// The defaults of a guest with a kernel. Earlier releases know no others.
+    /// The defaults of a guest with a kernel.
     pub const KERNEL: Self = Self {
         boot: BootMethod::Kernel,
         bus: VirtioBus::Mmio,
@@ -192,17 +175,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_bus_that_skips_numbers_is_new_in_version_8() {
-        for (bus, bytes, version) in [
-            (VirtioBus::Mmio, &[0][..], SERVICES_SINCE),
-            (VirtioBus::pci(0), &[1], SERVICES_SINCE),
-            (VirtioBus::pci(0x0102), &[2, 2, 1], VERSION_8),
+    fn a_bus_is_read_back_and_a_sparse_one_skips_a_number() {
+        for (bus, bytes) in [
+            (VirtioBus::Mmio, &[0][..]),
+            (VirtioBus::pci(0), &[1]),
+            (VirtioBus::pci(0x0102), &[2, 2, 1]),
         ] {
             let mut buffer = [0; 3];
             bus.put(&mut Writer::new(&mut buffer)).unwrap();
-            assert_eq!((&buffer[..bytes.len()], bus.version()), (bytes, version));
+            assert_eq!(&buffer[..bytes.len()], bytes);
             assert_eq!(VirtioBus::get(&mut Reader::new(bytes)), Ok(bus));
-            assert_eq!(bus.for_version(SERVICES_SINCE).version(), SERVICES_SINCE);
         }
         assert!(VirtioBus::get(&mut Reader::new(&[2, 0, 0])).is_err());
     }

@@ -38,9 +38,6 @@ pub(crate) mod nic_rules;
 pub(crate) mod operation;
 mod options;
 pub mod page;
-mod page_v7;
-mod page_v8;
-mod page_v9;
 mod policy;
 mod protection;
 pub mod readiness;
@@ -61,7 +58,6 @@ pub(crate) mod start_order;
 pub mod timestamps;
 pub mod types;
 mod updates;
-mod versions;
 mod volume_options;
 mod volume_table;
 mod volumes;
@@ -72,6 +68,7 @@ pub use volume_table::{GuestVolumes, VolumeTable};
 
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, Index, Tenure, Term};
 use crate::limits::{ANSWERS, DISCARDED_VOLUMES, EVENTS, GROUPS, REJOIN_GRACE_MS, SERVICES};
+use crate::wire::codec::record;
 use announcers::Announcement;
 use checks::CheckStatus;
 use cluster_shutdown::ClusterShutdown;
@@ -79,9 +76,9 @@ use disks::BoardDisks;
 use events::Event;
 use fault::Fault;
 use groups::Group;
+use lives::GuestAdditions;
 use membership::Membership;
 use options::GuestOptions;
-use page_v9::GuestAdditions;
 use policy::GuestPolicy;
 use records::{Board, CompletedRequest, Digest, Guest, Phase, RequestId};
 use services::Service;
@@ -89,13 +86,14 @@ use settings::{ClusterSettings, GuestExtensions};
 use site_placements::SitePlacements;
 use timestamps::LogTimestamp;
 
-/// A slot in the table of guests. The epoch outlives the guest, so a reused slot never repeats one.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct GuestEntry {
-    /// The newest ownership epoch.
-    pub epoch: Epoch,
-    /// The guest, if the slot is in use.
-    pub guest: Option<Guest>,
+record! {
+    /// A slot in the table of guests. The epoch outlives the guest, so a reused slot never repeats one.
+    GuestEntry {
+        /// The newest ownership epoch.
+        epoch: Epoch,
+        /// The guest, if the slot is in use.
+        guest: Option<Guest>,
+    }
 }
 
 /// The cluster state: `B` boards, `G` guests and [`IMAGES_PER_GUEST`](crate::limits::IMAGES_PER_GUEST) times as many
@@ -124,7 +122,7 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub events: Ring<Event, EVENTS>,
     /// The outcomes of recent operations, so that a retried one is not applied twice.
     pub answers: Ring<CompletedRequest, ANSWERS>,
-    /// The timestamps of events. Boards of version 5 have none.
+    /// The timestamps of events.
     pub marks: Ring<LogTimestamp, EVENTS>,
     /// The cluster's settings.
     pub terms: ClusterSettings,
@@ -154,11 +152,11 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     pub unreachable: BoardSet,
     /// The groups, by slot.
     pub groups: [Option<Group>; GROUPS],
-    /// The formats of the boards' disks.
+    /// The boards that have a pool.
     pub disks: BoardDisks,
     /// Hashes of the names of removed members' volumes.
     pub discarded: Ring<u64, DISCARDED_VOLUMES>,
-    /// By how much [`Self::guest_slots`] exceeds the base limit.
+    /// By how much [`Self::guest_slots`] exceeds [`FIRST_GUEST_SLOTS`](crate::limits::FIRST_GUEST_SLOTS).
     pub extra_guest_slots: u16,
     /// The image that holds the configuration's text.
     pub configuration: Option<Digest>,

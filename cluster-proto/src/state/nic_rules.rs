@@ -8,7 +8,7 @@ use heapless::Vec;
 use serde::{Deserialize, Serialize};
 
 record! {
-    /// A NIC's exceptions from the switch's default rules. Since protocol version 6 and manifest version 5.
+    /// A NIC's exceptions from the switch's default rules.
     #[derive(Default, Serialize, Deserialize)]
     NicRules {
         /// True if it may send from any MAC address that is not assigned to someone else.
@@ -28,7 +28,7 @@ record! {
 
 impl NicRules {
     /// As a `vlan`, it leads nowhere: the NIC reaches only its board's DHCP server. IEEE 802.1Q keeps this number off
-    /// every wire. Since protocol version 7.
+    /// every wire.
     pub const NOWHERE: u16 = VLAN_MAX + 1;
 
     /// True if there is no exception.

@@ -8,7 +8,7 @@ use super::machine_options::{MachineOptions, PowerOffAction};
 use super::options::Manager;
 use super::policy::GuestPolicy;
 use super::protection::Protection;
-use super::records::{Digest, GuestSpec, Name, Volume, VolumeKind, Wanted};
+use super::records::{Digest, GuestSpec, Name, Volume, Wanted};
 use super::replica_rules::{ReplicaObstacle, ReplicaRules};
 use super::services::ServiceSpec;
 use super::settings::{CapLimits, DeviceSpec};
@@ -17,9 +17,7 @@ use super::volume_options::VolumeOptionList;
 use crate::ids::{
     BoardId, BoardSet, Epoch, GroupId, GuestId, GuestSet, MigrationId, ServiceId, VolumeId,
 };
-use crate::values::devices::MAX_DISKS;
 use crate::wire::codec::tagged;
-use crate::wire::frame::{SERVICES_SINCE, VERSION, VERSION_8, VERSION_9, VERSION_10};
 
 tagged! {
     /// An operator's command.
@@ -123,8 +121,7 @@ tagged! {
             /// Where; none: on the board that suits it best.
             to: Option<BoardId>,
         },
-        /// Adds or renames a board or witness. A board also submits this for itself. This and the following exist since
-        /// version 6.
+        /// Adds or renames a board or witness. A board also submits this for itself.
         14 => Admit {
             /// Its number.
             board: BoardId,
@@ -227,15 +224,7 @@ tagged! {
             /// Why not.
             why: Option<ReplicaObstacle>,
         },
-        /// A board takes over a copy of a guest's volumes that is lost.
-        27 => Volunteer {
-            /// The guest.
-            guest: GuestId,
-            /// The generation of the set in which it has found that.
-            generation: u32,
-            /// The board.
-            board: BoardId,
-        },
+
         /// Converts a running guest's local volumes to replicated ones.
         28 => Replicate {
             /// The guest.
@@ -248,7 +237,7 @@ tagged! {
             /// The guest.
             guest: GuestId,
         },
-        /// Sets the addresses of a guest without an owner. This and what follows is known since version 7.
+        /// Sets the addresses of a guest without an owner.
         30 => SetAddresses {
             /// The guest.
             guest: GuestId,
@@ -362,6 +351,7 @@ tagged! {
             /// The whole record.
             record: BackupRecord,
         },
+
         /// Names the image that holds the configuration's text. The previous one is no longer kept.
         46 => KeepConfiguration {
             /// An image that a board holds, of at most [`CONFIGURATION_BYTES`](crate::limits::CONFIGURATION_BYTES).
@@ -384,12 +374,8 @@ tagged! {
         },
         /// Cancels that while guests are still shutting down.
         49 => CancelClusterShutdown {},
-        /// Records the order of a controller that places guests among clusters, unless a later one is known.
-        50 => RecordPlacement {
-            /// The order.
-            placement: SitePlacement,
-        },
-        /// Sets a guest's failover delay and check, even while it runs. This and what follows is known since version 8.
+
+        /// Sets a guest's failover delay and check, even while it runs.
         51 => SetPolicy {
             /// The guest, or a group's template for the whole group.
             guest: GuestId,
@@ -406,7 +392,8 @@ tagged! {
             /// When the damage was found, in seconds since 1970; zero after a repair.
             found_at: u32,
         },
-        /// Does what `RecordPlacement` does, and raises the guest's move count in the same step.
+        /// Records the order of a controller that places guests among clusters, unless a later one is known. It also
+        /// raises the guest's move count.
         54 => RecordMove {
             /// The order.
             placement: SitePlacement,
@@ -441,8 +428,7 @@ tagged! {
             /// The image that the sender expects the cluster to keep now.
             expected: Option<Digest>,
         },
-        /// A board asks to be the [keeper](super::ClusterState::keeper) of a guest's replicas. This and what follows is
-        /// known since version 9.
+        /// A board asks to be the [keeper](super::ClusterState::keeper) of a guest's replicas.
         59 => Keep {
             /// The guest, which has no owner.
             guest: GuestId,
@@ -497,7 +483,7 @@ tagged! {
             /// The board that gets one. If that is the board which a move is leaving, the move is cancelled.
             to: BoardId,
         },
-        /// Does what `Volunteer` does, but the lost replica stays until the new one is in sync.
+        /// A board takes over a lost replica. If there is a free slot, the lost one stays until the new one is in sync.
         71 => RebuildReplica {
             /// The guest.
             guest: GuestId,
@@ -516,8 +502,7 @@ tagged! {
             instead_of: BoardId,
         },
         /// Asks a guest to shut down, and pulls its plug when the time has run out, or at once if it cannot react.
-        /// Boards know it since version 10. It needs no more of the cluster state than `Shutdown` does, so its first
-        /// use does not have to wait for a board that is off.
+
         65 => Stop {
             /// The guest.
             guest: GuestId,
@@ -538,7 +523,7 @@ tagged! {
 }
 
 impl Operation {
-    /// The command that creates a guest. With the default options, earlier releases understand it.
+    /// The command that creates a guest.
     #[must_use]
     pub fn create_guest(spec: GuestSpec, machine: MachineOptions) -> Self {
         if machine == MachineOptions::KERNEL {
@@ -559,72 +544,6 @@ impl Operation {
             allowed: spec.allowed,
             wanted: spec.wanted,
             stay,
-        }
-    }
-
-    /// The oldest version that knows it.
-    #[must_use]
-    pub fn version(&self) -> u8 {
-        match self {
-            Self::Equip { gear, .. } if gear.disks.len() > MAX_DISKS => SERVICES_SINCE,
-            Self::CreateMachine { machine, .. } => machine.bus.version(),
-            Self::Admit { .. }
-            | Self::Dismiss { .. }
-            | Self::Revise { .. }
-            | Self::Equip { .. }
-            | Self::Replace { .. }
-            | Self::Follow { .. }
-            | Self::Balance { .. }
-            | Self::Limit { .. }
-            | Self::Force { .. }
-            | Self::Relocate { .. }
-            | Self::Protect { .. }
-            | Self::SetRules { .. }
-            | Self::Decline { .. }
-            | Self::Volunteer { .. }
-            | Self::Replicate { .. }
-            | Self::Localize { .. } => 6,
-            Self::CreateVolume { volume } if volume.kind == VolumeKind::Replicated => 6,
-            Self::SetAddresses { .. }
-            | Self::PreferApart { .. }
-            | Self::SetManager { .. }
-            | Self::CreateService { .. }
-            | Self::UpdateService { .. }
-            | Self::DeleteService { .. }
-            | Self::CreateGroup { .. }
-            | Self::UpdateGroup { .. }
-            | Self::RollGroup { .. }
-            | Self::DeleteGroup { .. }
-            | Self::SetVolumeOptions { .. }
-            | Self::PlaceReplicas { .. }
-            | Self::SetPowerOffAction { .. }
-            | Self::Shutdown { .. }
-            | Self::Stop { .. }
-            | Self::RecordBackup { .. }
-            | Self::KeepConfiguration { .. }
-            | Self::StartAfter { .. }
-            | Self::ShutDownCluster { .. }
-            | Self::CancelClusterShutdown {}
-            | Self::RecordPlacement { .. } => SERVICES_SINCE,
-            Self::SetPolicy { .. }
-            | Self::SetRejoinGrace { .. }
-            | Self::RecordBackupDamage { .. }
-            | Self::RecordMove { .. }
-            | Self::Evacuate { .. }
-            | Self::GrantAccess { .. }
-            | Self::ReplaceConfiguration { .. }
-            | Self::DescribeHome { .. } => VERSION_8,
-            Self::Keep { .. }
-            | Self::EndKeeping { .. }
-            | Self::ReplicateStopped { .. }
-            | Self::LocalizeStopped { .. }
-            | Self::ProvideVolumes { .. }
-            | Self::MoveReplica { .. }
-            | Self::RebuildReplica { .. }
-            | Self::ForceFormer { .. }
-            | Self::RecordVerification { .. } => VERSION_9,
-            Self::SetStopTimeout { .. } => VERSION_10,
-            _ => VERSION,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What the cluster state records about a guest since version 7: its addresses, manager, machine options and more.
+//! What the cluster state records about a guest: its addresses, manager, machine options and more.
 
 use super::ClusterState;
 use super::addresses::NicAddresses;
@@ -11,7 +11,6 @@ use super::start_order::DependencyList;
 use super::volume_options::VolumeOptionList;
 use crate::ids::GuestId;
 use crate::wire::codec::{choice, record};
-use crate::wire::frame::SERVICES_SINCE;
 
 choice! {
     /// Who manages a guest, service or group. A manager removes only its own.
@@ -32,7 +31,7 @@ choice! {
 }
 
 record! {
-    /// A guest's settings that came with version 7.
+    /// A guest's addresses, manager, machine options, shutdown and backup record.
     GuestOptions {
         /// The configured addresses of its NICs.
         addresses: NicAddresses,
@@ -106,7 +105,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let id = GuestId(self.create_guest(spec)?);
         if *machine != MachineOptions::KERNEL {
             self.options_mut(id)?.machine = *machine;
-            self.terms.version = self.terms.version.max(machine.bus.version());
         }
         Ok(id.0)
     }
@@ -174,12 +172,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     pub(super) fn options_mut(&mut self, id: GuestId) -> Result<&mut GuestOptions, Denied> {
         self.guest(id).ok_or(Denied::Unknown)?;
-        self.require_version_7();
         Ok(&mut self.options[id.at()])
-    }
-
-    /// Keeps older boards out from here on: they would lose what is about to be recorded.
-    pub(super) fn require_version_7(&mut self) {
-        self.terms.version = self.terms.version.max(SERVICES_SINCE);
     }
 }

@@ -1,195 +1,134 @@
-//! The cluster state in pieces: for snapshots, journals and an operator's view. A cursor names an item; a page is as
-//! many items from a cursor on as fit. Reading builds the same cluster state again.
+//! The cluster state in pages, for snapshots, journals and tools.
 //!
-//! What came with version 6 stands behind the head, in its section, and is left out for whoever knows version 5 only.
+//! Each table of the state is a [`Section`] of numbered items, and a [`Cursor`] names one item. A page has as many
+//! items from a cursor on as fit. Empty slots and defaults are left out. [`size`](super::size) bounds the total.
 
 use super::ClusterState;
-use super::page_v7::{self, put_unless};
-use super::settings::{ClusterSettings, GuestExtensions};
-use super::{page_v8, page_v9};
+use super::addresses::NicAddress;
+use super::announcers::Announcement;
+use super::backups::Verification;
+use super::checks::CheckStatus;
+use super::groups::Group;
+use super::lives::GuestAdditions;
+use super::options::GuestOptions;
+use super::policy::GuestPolicy;
+use super::services::{Backends, Service};
+use super::settings::GuestExtensions;
+use super::volume_options::VolumeOptions;
+use crate::checksum::fnv1a;
 use crate::ids::GuestId;
-use crate::limits::{EVENTS, PAYLOAD};
-use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
-use crate::wire::frame::{NEWEST, SERVICES_SINCE, VERSION, VERSION_8, VERSION_9};
+use crate::limits::{GROUPS, PAYLOAD, REJOIN_GRACE_MAX_MS, SERVICES};
+use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer, choice, record};
 
-/// Where in the cluster state: `section` then `item`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Cursor {
-    /// 0 head, 1 boards, 2 guests, 3 volumes, 4 images, 5 events, 6 answers.
-    pub section: u8,
-    /// The item's place in it.
-    pub item: u16,
+/// The bytes before an item's value: its cursor and its length.
+pub(super) const ITEM_HEAD: usize = 5;
+/// The records that share an item in the tables of small records: discarded volumes, placements and move counts.
+pub(super) const RUN: usize = 16;
+
+choice! {
+    /// A table of the cluster state.
+    #[derive(PartialOrd, Ord)]
+    #[allow(missing_docs, reason = "each is named after its field of the state")]
+    Section {
+        /// One item with all fields that are not tables.
+        Head = 0,
+        Boards = 1,
+        Guests = 2,
+        Extensions = 3,
+        Options = 4,
+        Policies = 5,
+        Checks = 6,
+        Additions = 7,
+        Volumes = 8,
+        Images = 9,
+        Services = 10,
+        Announcements = 11,
+        Groups = 12,
+        Discarded = 13,
+        Placements = 14,
+        Moves = 15,
+        Events = 16,
+        Timestamps = 17,
+        Answers = 18,
+        /// Follows the last table, and has no items.
+        End = 19,
+    }
+}
+
+impl Section {
+    fn next(self) -> Self {
+        Self::get(&mut Reader::new(&[self as u8 + 1])).unwrap_or(Self::End)
+    }
+}
+
+record! {
+    /// The position of an item in the cluster state.
+    #[derive(Copy, PartialOrd, Ord)]
+    Cursor {
+        /// The item's table.
+        section: Section,
+        /// Its number in that table.
+        item: u16,
+    }
 }
 
 impl Cursor {
     /// The first item.
-    pub const START: Self = Self {
-        section: 0,
-        item: 0,
-    };
-    /// Behind the last.
-    pub const END: Self = Self {
-        section: SECTIONS,
-        item: 0,
-    };
+    pub const START: Self = Self::first_of(Section::Head);
+    /// Behind the last item.
+    pub const END: Self = Self::first_of(Section::End);
+
+    const fn first_of(section: Section) -> Self {
+        Self { section, item: 0 }
+    }
 }
 
-const SECTIONS: u8 = 7;
-/// Where in the head's section the terms stand, the moments begin that are agreed, and what guests have besides.
-const SETTINGS_ITEM: u16 = 1;
-const FIRST_TIMESTAMP: u16 = SETTINGS_ITEM + 1;
-const FIRST_EXTENSIONS: u16 = FIRST_TIMESTAMP + EVENTS as u16;
+fn put_some<T: Wire>(value: Option<&T>, to: &mut Writer<'_>) -> Result<(), Full> {
+    value.map_or(Ok(()), |value| value.put(to))
+}
 
-impl Wire for Cursor {
-    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
-        self.section.put(to)?;
-        self.item.put(to)
-    }
+fn put_unless<T: Wire + PartialEq>(
+    value: &T,
+    default: &T,
+    to: &mut Writer<'_>,
+) -> Result<(), Full> {
+    put_some(Some(value).filter(|it| *it != default), to)
+}
 
-    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        let cursor = Self {
-            section: Wire::get(from)?,
-            item: Wire::get(from)?,
-        };
-        if cursor.section > SECTIONS {
-            Err(Malformed::Range)
-        } else {
-            Ok(cursor)
-        }
-    }
+fn put_run<'a, T: Wire + 'a>(
+    table: impl Iterator<Item = &'a T>,
+    item: usize,
+    to: &mut Writer<'_>,
+) -> Result<(), Full> {
+    table
+        .skip(item * RUN)
+        .take(RUN)
+        .try_for_each(|it| it.put(to))
+}
+
+fn get_valid<T: Wire>(
+    from: &mut Reader<'_>,
+    is_valid: impl FnOnce(&T) -> bool,
+) -> Result<T, Malformed> {
+    Some(T::get(from)?).filter(is_valid).ok_or(Malformed::Range)
+}
+
+fn slot<T>(table: &mut [T], item: usize) -> Result<&mut T, Malformed> {
+    table.get_mut(item).ok_or(Malformed::Range)
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    fn items(&self, section: u8, version: u8) -> usize {
-        match section {
-            0 if version < 6 => 1,
-            0 if version >= VERSION_9 && self.is_version_9() => {
-                usize::from(page_v9::FIRST_GUEST) + self.guest_slots()
-            }
-            0 if version >= VERSION_8 && self.is_version_8() => page_v8::END,
-            0 if version >= SERVICES_SINCE && self.is_version_7() => {
-                page_v7::FIRST_OPTIONS + self.guest_slots()
-            }
-            0 => usize::from(FIRST_EXTENSIONS) + self.guest_slots(),
-            1 => B,
-            2 => self.guest_slots(),
-            3 => self.volumes.used_slots().len(),
-            4 => self.images.len(),
-            5 => self.events.len(),
-            6 => self.answers.len(),
-            _ => 0,
-        }
-    }
-
-    fn put_item(
-        &self,
-        section: u8,
-        item: usize,
-        version: u8,
-        to: &mut Writer<'_>,
-    ) -> Result<(), Full> {
-        match section {
-            0 if item >= usize::from(page_v9::FIRST_ITEM) => self.put_v9_item(item, to),
-            0 if item >= usize::from(page_v8::FIRST_ITEM) => self.put_v8_item(item, to),
-            0 if item >= usize::from(page_v7::FIRST_ITEM) => self.put_v7_item(item, version, to),
-            0 if item >= usize::from(FIRST_EXTENSIONS) => {
-                let extensions = self.outfits.get(item - usize::from(FIRST_EXTENSIONS));
-                match extensions {
-                    Some(it) if version < SERVICES_SINCE && it.has_extra_disks() => {
-                        it.put_for_version_6(to)
-                    }
-                    _ => put_unless(extensions, &GuestExtensions::NONE, to),
-                }
-            }
-            0 if item == usize::from(SETTINGS_ITEM) => {
-                put_unless(Some(&self.terms), &ClusterSettings::FIRST, to)
-            }
-            0 if item >= usize::from(FIRST_TIMESTAMP) => {
-                let mut marks = self.marks.iter();
-                let mark = marks.nth(item - usize::from(FIRST_TIMESTAMP));
-                mark.map_or(Ok(()), |mark| mark.put(to))
-            }
-            0 => {
-                self.index.put(to)?;
-                self.term.put(to)?;
-                self.seats.put(to)?;
-                self.seats_at.put(to)?;
-                self.disarmed.put(to)
-            }
-            1 => self
-                .boards
-                .get(item)
-                .ok_or(Full)?
-                .as_ref()
-                .map_or(Ok(()), |board| board.put(to)),
-            2 => {
-                let place = self.guests.get(item).ok_or(Full)?;
-                if place.epoch.0 == 0 && place.guest.is_none() {
-                    return Ok(());
-                }
-                place.epoch.put(to)?;
-                match &place.guest {
-                    Some(guest) if guest.has_newer_reason(version) => {
-                        Some(guest.for_version(version)).put(to)
-                    }
-                    guest => guest.put(to),
-                }
-            }
-            3 => self
-                .volumes
-                .get(item)
-                .ok_or(Full)?
-                .as_ref()
-                .map_or(Ok(()), |volume| volume.put(to)),
-            4 => self.images.get(item).ok_or(Full)?.put(to),
-            5 => {
-                let event = self.events.iter().nth(item).ok_or(Full)?;
-                match event.what.is_known(version) {
-                    true if version < VERSION_8 => event.for_version(version).put(to),
-                    true => event.put(to),
-                    false => Ok(()),
-                }
-            }
-            6 => {
-                let answer = self.answers.iter().nth(item).ok_or(Full)?;
-                answer.for_version(version).put(to)
-            }
-            _ => Err(Full),
-        }
-    }
-
-    /// Writes as many items from `from` on as fit, each as section, place, length and value; empty places are left out.
-    /// Returns where the next page begins, [`Cursor::END`] when this is the last.
+    /// Writes as many items from `from` on as fit, each as its cursor, its length and its value. Returns where the next
+    /// page begins, or [`Cursor::END`] if this one is the last.
     pub fn write_page(&self, from: Cursor, to: &mut Writer<'_>) -> Cursor {
-        self.write_page_for(NEWEST, from, to)
-    }
-
-    /// The same for whoever knows `version`.
-    pub fn write_page_for(&self, version: u8, from: Cursor, to: &mut Writer<'_>) -> Cursor {
         let mut at = from;
-        while at.section < SECTIONS {
-            if at.section == 0
-                && usize::from(at.item) >= usize::from(FIRST_EXTENSIONS) + self.guest_slots()
-            {
-                at.item = at.item.max(page_v7::FIRST_ITEM);
-            }
-            if at.section == 0
-                && usize::from(at.item) >= page_v7::FIRST_OPTIONS + self.guest_slots()
-            {
-                at.item = at.item.max(page_v8::FIRST_ITEM);
-            }
-            if at.section == 0 && usize::from(at.item) >= page_v8::END {
-                at.item = at.item.max(page_v9::FIRST_ITEM);
-            }
-            if usize::from(at.item) >= self.items(at.section, version) {
-                at = Cursor {
-                    section: at.section + 1,
-                    item: 0,
-                };
+        while at.section != Section::End {
+            if usize::from(at.item) >= self.item_count(at.section) {
+                at = Cursor::first_of(at.section.next());
                 continue;
             }
             let before = to.used();
-            if self.put_tagged(at, version, to).is_err() {
+            if self.put_tagged(at, to).is_err() {
                 to.truncate(before);
                 return at;
             }
@@ -198,28 +137,95 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Cursor::END
     }
 
-    fn put_tagged(&self, at: Cursor, version: u8, to: &mut Writer<'_>) -> Result<(), Full> {
+    fn item_count(&self, section: Section) -> usize {
+        match section {
+            Section::Head => 1,
+            Section::Boards => B,
+            Section::Guests
+            | Section::Extensions
+            | Section::Options
+            | Section::Policies
+            | Section::Checks
+            | Section::Additions => self.guest_slots(),
+            Section::Volumes => self.volumes.used_slots().len(),
+            Section::Images => self.images.len(),
+            Section::Services => SERVICES,
+            Section::Announcements => self.announcements.len(),
+            Section::Groups => GROUPS,
+            Section::Discarded => self.discarded.len().div_ceil(RUN),
+            Section::Placements | Section::Moves => self.placements.records.len().div_ceil(RUN),
+            Section::Events => self.events.len(),
+            Section::Timestamps => self.marks.len(),
+            Section::Answers => self.answers.len(),
+            Section::End => 0,
+        }
+    }
+
+    fn put_tagged(&self, at: Cursor, to: &mut Writer<'_>) -> Result<(), Full> {
         let start = to.used();
         at.put(to)?;
         0u16.put(to)?;
-        self.put_item(at.section, usize::from(at.item), version, to)?;
-        let length = u16::try_from(to.used() - start - ITEM_HEAD)
-            .map_err(|_| Full)?
-            .to_le_bytes();
-        if length == [0, 0] {
+        self.put_item(at.section, usize::from(at.item), to)?;
+        let length = u16::try_from(to.used() - start - ITEM_HEAD).map_err(|_| Full)?;
+        if length == 0 {
             to.truncate(start);
             return Ok(());
         }
-        to.patch(start + 3, length[0]);
-        to.patch(start + 4, length[1]);
+        let [low, high] = length.to_le_bytes();
+        to.patch(start + ITEM_HEAD - 2, low);
+        to.patch(start + ITEM_HEAD - 1, high);
         Ok(())
     }
 
-    /// Takes a page into this cluster state. Pages in order, from an empty cluster state on, make the cluster state
-    /// that was written.
+    /// Writes nothing for an item that is left out. `item` is below the section's [count](Self::item_count).
+    fn put_item(&self, section: Section, item: usize, to: &mut Writer<'_>) -> Result<(), Full> {
+        match section {
+            Section::Head => self.put_head(to),
+            Section::Boards => put_some(self.boards[item].as_ref(), to),
+            Section::Guests => put_unless(&self.guests[item], &Self::NO_GUEST, to),
+            Section::Extensions => put_unless(&self.outfits[item], &GuestExtensions::NONE, to),
+            Section::Options => put_unless(&self.options[item], &GuestOptions::NONE, to),
+            Section::Policies => put_unless(&self.policies[item], &GuestPolicy::NONE, to),
+            Section::Checks => put_unless(&self.checks[item], &CheckStatus::NONE, to),
+            Section::Additions => put_unless(&self.additions[item], &GuestAdditions::NONE, to),
+            Section::Volumes => put_some(self.volumes[item].as_ref(), to),
+            Section::Images => put_some(self.images.get(item), to),
+            Section::Services => put_some(self.services[item].as_ref(), to),
+            Section::Announcements => self.announcements[item].put(to),
+            Section::Groups => put_some(self.groups[item].as_ref(), to),
+            Section::Discarded => put_run(self.discarded.iter(), item, to),
+            Section::Placements => put_run(self.placements.records.iter(), item, to),
+            Section::Moves => put_run(self.placements.moves.iter(), item, to),
+            Section::Events => put_some(self.events.iter().nth(item), to),
+            Section::Timestamps => put_some(self.marks.iter().nth(item), to),
+            Section::Answers => put_some(self.answers.iter().nth(item), to),
+            Section::End => Ok(()),
+        }
+    }
+
+    fn put_head(&self, to: &mut Writer<'_>) -> Result<(), Full> {
+        self.index.put(to)?;
+        self.term.put(to)?;
+        self.seats.put(to)?;
+        self.seats_at.put(to)?;
+        self.disarmed.put(to)?;
+        self.terms.put(to)?;
+        self.rejoin_grace_ms.put(to)?;
+        self.backup_damage_at.put(to)?;
+        self.verification.put(to)?;
+        self.granted_guest.put(to)?;
+        self.unreachable.put(to)?;
+        self.disks.put(to)?;
+        self.extra_guest_slots.put(to)?;
+        self.configuration.put(to)?;
+        self.cluster_shutdown.put(to)?;
+        self.placements.floor.put(to)
+    }
+
+    /// Reads a page into this state. All pages in order, read into an empty state, give the state that was written.
     ///
     /// # Errors
-    /// [`Malformed`] when an item is none or has no place here; what was read before it stays.
+    /// [`Malformed`] if an item does not decode or does not fit. The items before it stay.
     pub fn read_page(&mut self, page: &[u8]) -> Result<(), Malformed> {
         let mut from = Reader::new(page);
         while from.left() > 0 {
@@ -232,74 +238,127 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         Ok(())
     }
 
+    /// Checks each item by itself. References between items are never trusted, since pages arrive one by one.
     fn read_item(&mut self, at: Cursor, from: &mut Reader<'_>) -> Result<(), Malformed> {
-        let place = usize::from(at.item);
+        let item = usize::from(at.item);
         match at.section {
-            0 if at.item >= page_v9::FIRST_ITEM => self.read_v9_item(place, from)?,
-            0 if at.item >= page_v8::FIRST_ITEM => self.read_v8_item(place, from)?,
-            0 if at.item >= page_v7::FIRST_ITEM => self.read_v7_item(place, from)?,
-            0 if at.item >= FIRST_EXTENSIONS => {
-                let extensions = self.outfits.get_mut(place - usize::from(FIRST_EXTENSIONS));
-                *extensions.ok_or(Malformed::Range)? = Wire::get(from)?;
-            }
-            0 if at.item >= FIRST_TIMESTAMP => self.marks.push(Wire::get(from)?),
-            0 if at.item == SETTINGS_ITEM => self.terms = Wire::get(from)?,
-            0 => {
-                self.index = Wire::get(from)?;
-                self.term = Wire::get(from)?;
-                self.seats = Wire::get(from)?;
-                self.seats_at = Wire::get(from)?;
-                self.disarmed = Wire::get(from)?;
-            }
-            1 => *self.boards.get_mut(place).ok_or(Malformed::Range)? = Some(Wire::get(from)?),
-            2 => {
-                let slot = self.guests.get_mut(place).ok_or(Malformed::Range)?;
-                slot.epoch = Wire::get(from)?;
-                slot.guest = Wire::get(from)?;
+            Section::Head => self.read_head(from)?,
+            Section::Boards => *slot(&mut self.boards, item)? = Some(Wire::get(from)?),
+            Section::Guests => {
+                *slot(&mut self.guests, item)? = Wire::get(from)?;
                 self.use_guest_slot(GuestId(at.item));
             }
-            3 => self
-                .volumes
-                .insert(place, Wire::get(from)?)
-                .ok_or(Malformed::Range)?,
-            4 => self
-                .images
-                .push(Wire::get(from)?)
-                .map_err(|_| Malformed::Range)?,
-            5 => self.events.push(Wire::get(from)?),
-            6 => self.answers.push(Wire::get(from)?),
-            _ => return Err(Malformed::Range),
+            Section::Extensions => *slot(&mut self.outfits, item)? = Wire::get(from)?,
+            Section::Options => {
+                *slot(&mut self.options, item)? = get_valid(from, Self::are_valid_options)?;
+            }
+            Section::Policies => {
+                *slot(&mut self.policies, item)? = get_valid(from, GuestPolicy::is_valid)?;
+            }
+            Section::Checks => *slot(&mut self.checks, item)? = Wire::get(from)?,
+            Section::Additions => {
+                let is_valid = |it: &GuestAdditions| it.keeping.keeper.is_none_or(|it| it.at() < B);
+                *slot(&mut self.additions, item)? = get_valid(from, is_valid)?;
+            }
+            Section::Volumes => {
+                let inserted = self.volumes.insert(item, Wire::get(from)?);
+                inserted.ok_or(Malformed::Range)?;
+            }
+            Section::Images => {
+                let pushed = self.images.push(Wire::get(from)?);
+                pushed.map_err(|_| Malformed::Range)?;
+            }
+            Section::Services => {
+                *slot(&mut self.services, item)? = Some(get_valid(from, Self::is_valid_service)?);
+            }
+            Section::Announcements => self.read_announcement(from)?,
+            Section::Groups => {
+                let group = get_valid(from, |it: &Group| it.is_valid(G))?;
+                *slot(&mut self.groups, item)? = Some(group);
+            }
+            Section::Discarded => {
+                while from.left() > 0 {
+                    self.discarded.push(Wire::get(from)?);
+                }
+            }
+            Section::Placements => {
+                while from.left() > 0 {
+                    let pushed = self.placements.records.push(Wire::get(from)?);
+                    pushed.map_err(|_| Malformed::Range)?;
+                }
+            }
+            Section::Moves => {
+                let run = self.placements.moves.chunks_mut(RUN).nth(item);
+                for count in run.ok_or(Malformed::Range)? {
+                    *count = Wire::get(from)?;
+                }
+            }
+            Section::Events => self.events.push(Wire::get(from)?),
+            Section::Timestamps => self.marks.push(Wire::get(from)?),
+            Section::Answers => self.answers.push(Wire::get(from)?),
+            Section::End => return Err(Malformed::Range),
         }
         Ok(())
     }
 
-    /// A 64-bit checksum (FNV-1a) of the cluster state's encoding. It finds mistakes, not malice: frames are
-    /// authenticated.
+    fn read_head(&mut self, from: &mut Reader<'_>) -> Result<(), Malformed> {
+        self.index = Wire::get(from)?;
+        self.term = Wire::get(from)?;
+        self.seats = Wire::get(from)?;
+        self.seats_at = Wire::get(from)?;
+        self.disarmed = Wire::get(from)?;
+        self.terms = Wire::get(from)?;
+        self.rejoin_grace_ms = get_valid(from, |ms| *ms <= REJOIN_GRACE_MAX_MS)?;
+        self.backup_damage_at = Wire::get(from)?;
+        self.verification = get_valid(from, |it: &Verification| it.parts <= Verification::PARTS)?;
+        self.granted_guest =
+            get_valid(from, |it: &Option<GuestId>| it.is_none_or(|id| id.at() < G))?;
+        self.unreachable = Wire::get(from)?;
+        self.disks = Wire::get(from)?;
+        self.extra_guest_slots = Wire::get(from)?;
+        self.configuration = Wire::get(from)?;
+        self.cluster_shutdown = Wire::get(from)?;
+        self.placements.floor = Wire::get(from)?;
+        Ok(())
+    }
+
+    fn read_announcement(&mut self, from: &mut Reader<'_>) -> Result<(), Malformed> {
+        let announcement = get_valid(from, |new: &Announcement| {
+            let mut known = self.announcements.iter();
+            new.board.at() < B && known.all(|it| (it.address, it.vlan) != (new.address, new.vlan))
+        })?;
+        let pushed = self.announcements.push(announcement);
+        pushed.map_err(|_| Malformed::Range)
+    }
+
+    fn are_valid_options(options: &GuestOptions) -> bool {
+        options.addresses.iter().flatten().all(NicAddress::is_valid)
+            && VolumeOptions::are_valid(&options.volumes)
+            && options.after.iter().all(|slot| usize::from(*slot) < G)
+    }
+
+    fn is_valid_service(service: &Service) -> bool {
+        let backends_fit = match service.spec.backends {
+            Backends::Guests { guests } => guests.iter().all(|it| it.at() < G),
+            Backends::Group { group } => group.at() < GROUPS,
+        };
+        service.spec.is_valid()
+            && backends_fit
+            && service.candidates().iter().all(|it| it.at() < G)
+            && (service.healthy & service.draining).is_empty()
+    }
+
+    /// A 64-bit checksum of the state's encoding. It finds mistakes, not malice: frames are authenticated. Boards that
+    /// were packed from the same configuration have initial states with the same checksum.
     #[must_use]
     pub fn checksum(&self) -> u64 {
-        self.checksum_for(NEWEST)
-    }
-
-    /// By what boards see that they were packed alike, of the first cluster state: as version 5 reckons it, unless the
-    /// description wants something that boards of that version cannot do.
-    #[must_use]
-    pub fn package_digest(&self) -> u64 {
-        let is_plain = self.terms == ClusterSettings::FIRST;
-        self.checksum_for(if is_plain { VERSION } else { NEWEST })
-    }
-
-    /// The same of what `version` knows.
-    #[must_use]
-    pub fn checksum_for(&self, version: u8) -> u64 {
-        let mut sum = 0xcbf2_9ce4_8422_2325;
+        let mut sum = 0_u64;
         let mut scratch = [0; PAYLOAD];
         let mut at = Cursor::START;
         loop {
             let mut page = Writer::new(&mut scratch);
-            let next = self.write_page_for(version, at, &mut page);
-            sum = page.bytes().iter().fold(sum, |sum: u64, byte| {
-                (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3)
-            });
+            let next = self.write_page(at, &mut page);
+            sum = sum.rotate_left(17) ^ fnv1a(page.bytes());
             if next == Cursor::END || next == at {
                 return sum;
             }
@@ -307,6 +366,3 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
     }
 }
-
-/// Section, place and length before an item's value.
-pub(super) const ITEM_HEAD: usize = 5;

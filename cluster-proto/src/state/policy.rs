@@ -1,6 +1,4 @@
 //! How the cluster reacts to trouble: a guest's `failover_delay` and `check`, and the cluster's `rejoin_grace`.
-//!
-//! All three came with protocol version 8. A cluster that keeps their defaults does not need that version.
 
 use super::ClusterState;
 use super::events::EventKind;
@@ -9,7 +7,7 @@ use super::services::{CheckPath, is_valid_check_path};
 use crate::ids::{GuestId, GuestSet, Span};
 use crate::limits::{
     CHECK_FAILURES_MAX, CHECK_INTERVAL_MAX_S, CHECK_STARTUP_MAX_S, FAILOVER_DELAY_MAX_MS,
-    REJOIN_GRACE_MAX_MS, REJOIN_GRACE_MS,
+    REJOIN_GRACE_MAX_MS,
 };
 use crate::wire::codec::{record, tagged};
 
@@ -94,7 +92,7 @@ impl GuestCheck {
 }
 
 record! {
-    /// A guest's settings that came with version 8. They can change while it runs, and its successor keeps them.
+    /// A guest's failover delay and check. They can change while it runs, and its successor keeps them.
     #[derive(Default)]
     GuestPolicy {
         /// How long it waits for its lost board before it restarts elsewhere, in milliseconds.
@@ -156,9 +154,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !policy.is_valid() || (self.belongs_to_group(id) && members.is_none()) {
             return Err(Denied::Invalid);
         }
-        if *policy != GuestPolicy::NONE {
-            self.require_version_8();
-        }
+
         for guest in (members.unwrap_or(GuestSet::EMPTY) | GuestSet::of(id)).iter() {
             if self.guest_check(guest).is_some_and(|old| {
                 policy
@@ -194,9 +190,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if grace_ms > REJOIN_GRACE_MAX_MS {
             return Err(Denied::Invalid);
         }
-        if grace_ms != REJOIN_GRACE_MS {
-            self.require_version_8();
-        }
+
         self.rejoin_grace_ms = grace_ms;
         Ok(NO_NUMBER)
     }

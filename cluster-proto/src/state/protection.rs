@@ -8,7 +8,6 @@ use super::records::{Denied, Guest, Origin, Phase, Reason, Target, VolumeKind, W
 use crate::ids::{BoardId, BoardSet, Epoch, GuestId, MigrationId, Tenure};
 use crate::placement::{anti_affinity_conflict, free_mib_as_standby, is_overfull};
 use crate::wire::codec::{choice, record};
-use crate::wire::frame::VERSION_6;
 
 choice! {
     /// How much of a guest's memory survives the loss of its board.
@@ -177,7 +176,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         epoch: Epoch,
         Target { board, tenure }: Target,
     ) {
-        self.terms.version = self.terms.version.max(VERSION_6);
         let protection = self.protection_state(id);
         let is_wanted = protection.wanted != Protection::None && protection.backup.is_none();
         let runs = self.guest(id).is_some_and(Guest::is_settled);

@@ -5,7 +5,6 @@ use super::backends::BackendChange;
 use super::checks::CheckReport;
 use crate::ids::{BoardId, BoardSet, Epoch, GroupId, GuestId, Index, ServiceId};
 use crate::wire::codec::tagged;
-use crate::wire::frame::SERVICES_SINCE;
 
 tagged! {
     /// A fact about services or groups that a board has established. One that is out of date changes nothing.
@@ -52,7 +51,7 @@ tagged! {
             /// Its ownership epoch at that time.
             epoch: Epoch,
         },
-        /// An owner has news about a guest's own check. Known since version 8.
+        /// An owner has news about a guest's own check.
         5 => Check {
             /// The guest.
             guest: GuestId,
@@ -67,11 +66,6 @@ tagged! {
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
-    /// False while nothing of version 7 has been used, so that such a cluster does not pay for it.
-    pub(crate) fn is_version_7(&self) -> bool {
-        self.terms.version >= SERVICES_SINCE
-    }
-
     /// True if applying `change` would alter the cluster state.
     pub(crate) fn is_altered_by(&self, change: ServiceChange) -> bool {
         match change {
@@ -140,17 +134,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Brings back ends, groups and announcers in line with the rest of the cluster state.
     pub(super) fn reconcile(&mut self) {
-        if !self.is_version_7() {
-            return;
-        }
         self.reconcile_backends();
         // A shutdown ends members, and a group must not react to that.
         if !self.is_shutting_down() {
             GroupId::all().for_each(|id| self.reconcile_group(id));
         }
         self.reconcile_announcers();
-        if self.is_version_8() {
-            self.reconcile_checks();
-        }
+        self.reconcile_checks();
     }
 }

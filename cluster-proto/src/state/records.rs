@@ -278,7 +278,7 @@ choice! {
         Local = 0,
         /// They are made from the image at every start.
         Ephemeral = 1,
-        /// They are kept in sync on several boards. Since version 6.
+        /// They are kept in sync on several boards.
         Replicated = 2,
     }
 }
@@ -345,7 +345,7 @@ choice! {
         Busy = 18,
         /// An image that it starts from could not be had: no board that answers has it, or its own has no room for it.
         NoImage = 19,
-        /// Its board was short of cores. This and what follows is known since version 6.
+        /// Its board was short of cores.
         Balanced = 20,
         /// It needed more of the cores than it had.
         Needed = 21,
@@ -353,25 +353,19 @@ choice! {
         OldVolumes = 22,
         /// The board's disk has no volume of that name for it.
         NoVolume = 23,
-        /// The board's pool had no space for its write, and another copy had. This and what follows is known since
-        /// version 7.
+        /// The board's pool had no space for its write, and another copy had.
         PoolFull = 24,
         /// It powered itself off.
         PoweredOff = 25,
         /// It powered off after its power button was pressed.
         ShutDown = 26,
-        /// It rebooted itself. Only its owner's report has this reason. This and what follows is known since version 8.
+        /// It rebooted itself. Only its owner's report has this reason.
         Reset = 27,
         /// It kept failing its check.
         CheckFailed = 28,
         /// Its board's disk has failed, so it migrates to another copy.
         DiskFailed = 29,
     }
-}
-
-impl Reason {
-    /// The first protocol version that knows [`Self::PoolFull`].
-    pub(crate) const POOL_FULL_SINCE: u8 = 7;
 }
 
 choice! {
@@ -409,13 +403,12 @@ choice! {
         Moving = 14,
         /// It is not being migrated.
         NotMoving = 15,
-        /// A board runs a release that does not know this command.
-        OldRelease = 16,
+
         /// A newer edition of the configuration has been applied.
         Outdated = 17,
         /// Nobody would be left that has all of its data.
         NoData = 18,
-        /// A guest, service or group has that address. This and what follows answers only operations of version 7.
+        /// A guest, service or group has that address.
         AddressTaken = 19,
         /// Another service has that port on the same address.
         PortTaken = 20,
@@ -468,17 +461,6 @@ record! {
         id: RequestId,
         /// What became of it.
         outcome: Outcome,
-    }
-}
-
-impl CompletedRequest {
-    /// What tools of `version` are told.
-    pub(super) fn for_version(&self, version: u8) -> Self {
-        let mut told = self.clone();
-        if let Outcome::Refused { why } = &mut told.outcome {
-            *why = why.for_version(version);
-        }
-        told
     }
 }
 

@@ -108,10 +108,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Remembers that the `former` boards have had a copy of a guest's volumes, which are on the `current` ones now.
     pub(super) fn note_vacated(&mut self, id: GuestId, former: BoardSet, current: BoardSet) {
-        if self.is_version_9() {
-            let vacated = &mut self.additions[id.at()].vacated;
-            *vacated = (*vacated | former) - current;
-        }
+        let vacated = &mut self.additions[id.at()].vacated;
+        *vacated = (*vacated | former) - current;
     }
 
     /// Notes that a guest gives up its volumes. They stay on their boards, where they must not pass for what another

@@ -9,7 +9,7 @@ use super::fault::Mutation;
 use super::records::{Denied, Phase, Reason, Volume, VolumeKind};
 use super::replica_rules::{Declined, ReplicaRules};
 use crate::ids::{BoardId, BoardSet, GuestId, Incarnation};
-use crate::limits::{MIN_REPLICAS, REPLICAS};
+use crate::limits::{BOARD_REPLICAS, MIN_REPLICAS, REPLICAS};
 use crate::values::devices::MAX_GUEST_VOLUMES;
 use crate::wire::codec::record;
 
@@ -122,7 +122,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Whether a board can have the replicated volumes of one more guest.
     pub(super) fn has_replica_slot(&self, board: BoardId) -> bool {
-        self.replica_count(board) < self.replica_limit(board)
+        self.replica_count(board) < BOARD_REPLICAS
     }
 
     /// A guest gets another replicated volume, whose board is `home`. The first says on which boards all of them are:
@@ -172,7 +172,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 return Err(Denied::Capacity);
             }
         }
-        self.require_version_7();
         self.outfits[id.at()].replicas.boards = boards;
         Ok(id.0)
     }
@@ -442,8 +441,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let mut set = self.outfits[heir.at()].replicas.clone();
         let was_local =
             |it: &Volume| it.kind == VolumeKind::Local && names(by).any(|name| *name == it.name);
-        if self.is_version_9()
-            && !is_kept
+        if !is_kept
             && let Some(local) = self
                 .volumes_of(id)
                 .find(|it| was_local(it) && set.boards.has(it.board))

@@ -9,16 +9,14 @@ use super::class::Class;
 use super::events::EventKind;
 use super::records::{Denied, Origin, Phase, Reason, Wanted};
 use crate::ids::{BoardId, Epoch, GuestId, MigrationId};
-use crate::placement::{choose_in_class, has_disk_volumes};
-use crate::wire::frame::VERSION_6;
+use crate::placement::choose_in_class;
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Names the owner that is to take a guest in under the name `id`.
     ///
     /// # Errors
-    /// `Running` for a guest that has an owner or is to get one, `LocalVolume` for one with volumes while boards of
-    /// version 5 may be members, `NoBoard` if none of that class (or that one) can take it, `Invalid` for a name that
-    /// is none of a file's, and for a guest that waits to take another's place.
+    /// `Running` for a guest that has an owner or is to get one,  `NoBoard` if none of that class (or that one) can take
+    /// it, `Invalid` for a name that is none of a file's, and for a guest that waits to take another's place.
     pub(super) fn restore(
         &mut self,
         guest: GuestId,
@@ -36,10 +34,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if known.phase != Phase::Unowned || known.wanted != Wanted::Stopped {
             return Err(Denied::Running);
         }
-        // Boards of version 5 refuse it.
-        if has_disk_volumes(self, guest) && self.terms.version < VERSION_6 {
-            return Err(Denied::LocalVolume);
-        }
+
         let owner = choose_in_class(self, guest, class, to).ok_or(Denied::NoBoard)?;
         let tenure = self.tenure(owner);
         let place = self.guests.get_mut(guest.at()).ok_or(Denied::Unknown)?;

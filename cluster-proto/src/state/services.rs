@@ -220,7 +220,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// True if there is at least one service.
     #[must_use]
     pub fn has_services(&self) -> bool {
-        self.is_version_7() && self.services.iter().any(Option::is_some)
+        self.services.iter().any(Option::is_some)
     }
 
     /// Adds a service, and returns its slot.
@@ -237,7 +237,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if lacks_service_memory(self).is_some() {
             return Err(Denied::NoMemory);
         }
-        self.require_version_7();
         self.services[id.at()] = Some(Service {
             spec: spec.clone(),
             created: self.index,

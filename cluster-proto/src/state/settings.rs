@@ -1,7 +1,4 @@
 //! The cluster's settings, and the guests' extensions beyond [`GuestSpec`](super::records::GuestSpec).
-//!
-//! Both came with protocol version 6. Once an operator uses them, boards of version 5 cannot join until they are
-//! upgraded ([`ClusterSettings::version`]).
 
 use heapless::{String, Vec};
 
@@ -14,15 +11,13 @@ use super::replicas::Replicas;
 use crate::ids::{BoardId, GuestId, Index};
 use crate::limits::MIGRATIONS_PER_DAY;
 use crate::timing::Timing;
-use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, MAX_NICS, Serial};
-use crate::wire::codec::{Full, Wire as _, Writer, record};
-use crate::wire::frame::{VERSION, VERSION_6};
+use crate::values::devices::{MAX_GUEST_DISKS, MAX_NICS, Serial};
+use crate::wire::codec::record;
 
 record! {
     /// The settings of the whole cluster.
     ClusterSettings {
-        /// The oldest version that knows everything in this cluster state.
-        version: u8,
+
         /// The newest edition of the description that was carried out; zero: none that was counted.
         edition: u32,
         /// How long a lease is, milliseconds.
@@ -36,9 +31,8 @@ record! {
 }
 
 impl ClusterSettings {
-    /// The defaults, which version 5 implies.
+    /// The defaults.
     pub const FIRST: Self = Self {
-        version: VERSION,
         edition: 0,
         lease_ms: Timing::DEFAULT.milliseconds(),
         promise_ms: Timing::DEFAULT.milliseconds(),
@@ -49,13 +43,7 @@ impl ClusterSettings {
     #[must_use]
     pub fn first(pace: Timing) -> Self {
         let ms = pace.milliseconds();
-        let version = if pace == Timing::DEFAULT {
-            VERSION
-        } else {
-            VERSION_6
-        };
         Self {
-            version,
             lease_ms: ms,
             promise_ms: ms,
             ..Self::FIRST
@@ -133,7 +121,7 @@ record! {
 }
 
 record! {
-    /// What the cluster state records about a guest since version 6.
+    /// A guest's devices, replicas, protection and migrations.
     GuestExtensions {
         /// Its device spec; `None` means that of its package, or the default.
         gear: Option<DeviceSpec>,
@@ -169,26 +157,6 @@ impl GuestExtensions {
         shelter: ProtectionState::NONE,
         described_home: None,
     };
-
-    /// True if it lists more disks than earlier releases can decode.
-    pub(super) fn has_extra_disks(&self) -> bool {
-        self.replicas.sizes.len() > MAX_DISKS
-            || self
-                .gear
-                .as_ref()
-                .is_some_and(|it| it.disks.len() > MAX_DISKS)
-    }
-
-    /// Encodes it without those disks, for an earlier tool. Earlier boards are shut out of a cluster that has any.
-    #[cold]
-    pub(super) fn put_for_version_6(&self, to: &mut Writer<'_>) -> Result<(), Full> {
-        let mut known = self.clone();
-        known.replicas.sizes.truncate(MAX_DISKS);
-        if let Some(device_spec) = &mut known.gear {
-            device_spec.disks.truncate(MAX_DISKS);
-        }
-        known.put(to)
-    }
 }
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
@@ -216,11 +184,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         extensions.into_iter().flat_map(|it| &it.moves).copied()
     }
 
-    /// Remembers that a guest is to be moved, where all boards can.
+    /// Remembers that a guest is to be moved.
     pub(crate) fn remember_migration(&mut self, id: GuestId) {
-        if self.terms.version < VERSION_6 {
-            return;
-        }
         let migrations = &mut self.outfits[id.at()].moves;
         if migrations.is_full() {
             migrations.remove(0);
@@ -248,7 +213,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn set_timing(&mut self, lease_ms: u16, promise_ms: u16) {
         let are_paces = Timing::new(lease_ms).is_some() && Timing::new(promise_ms).is_some();
         if are_paces && lease_ms <= promise_ms {
-            self.terms.version = self.terms.version.max(VERSION_6);
             (self.terms.lease_ms, self.terms.promise_ms) = (lease_ms, promise_ms);
         }
     }

@@ -10,7 +10,7 @@ use super::ClusterState;
 use super::events::EventKind;
 use super::machine_options::PowerOffAction;
 use super::records::{Denied, Phase, Reason, Wanted};
-use crate::ids::{Epoch, GuestId, Index};
+use crate::ids::{GuestId, Index};
 use crate::limits::SHUTDOWN_TIMEOUT_MAX_S;
 use crate::wire::codec::{choice, record};
 
@@ -23,8 +23,7 @@ choice! {
         Force = 1,
         /// The button is no longer pressed. The guest may have taken an earlier press, so the shutdown is remembered.
         Withdrawn = 2,
-        /// Like `Force`, but a guest that is dead or has not enabled its button has its plug pulled at once. Known
-        /// since version 10.
+        /// Like `Force`, but a guest that is dead or has not enabled its button has its plug pulled at once.
         Stop = 3,
     }
 }
@@ -75,13 +74,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.shutdown(id).filter(Shutdown::is_forced)
     }
 
-    /// True if log entries from before version 10 press a guest's button before they pull its plug.
-    #[must_use]
-    pub fn shuts_down_cleanly(&self, id: GuestId) -> bool {
-        // Boards of version 7 know no containers, and have to reach the same state while they may apply the log.
-        self.machine_options(id).has_firmware() || (self.is_version_8() && self.is_container(id))
-    }
-
     fn has_live_copy(&self, id: GuestId) -> bool {
         self.guest(id)
             .is_some_and(|it| matches!(it.phase, Phase::Starting | Phase::Running))
@@ -123,44 +115,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         self.begin_shutdown(id, shutdown);
         Ok(id.0)
-    }
-
-    /// Like [`retire`](Self::retire), but a guest that can shut down first gets its time for that.
-    #[inline(never)]
-    pub(super) fn retire_cleanly(&mut self, id: GuestId, epoch: Epoch, reason: Reason) {
-        self.retire_within(id, epoch, reason, self.stop_timeout_s(id));
-    }
-
-    /// The same with another timeout.
-    pub(super) fn retire_within(
-        &mut self,
-        id: GuestId,
-        epoch: Epoch,
-        reason: Reason,
-        timeout_s: u16,
-    ) {
-        if self.is_version_10() {
-            if self.epoch(id) == epoch {
-                self.stop_to_restart(id, reason, timeout_s);
-            }
-        } else if !self.shuts_down_cleanly(id) {
-            self.retire(id, epoch, reason);
-        } else if self.epoch(id) == epoch
-            && self.has_live_copy(id)
-            && self.forced_shutdown(id).is_none()
-        {
-            let shutdown = Shutdown {
-                id: self.index,
-                // A guest that an operator is shutting down must not come back.
-                then: self
-                    .shutdown(id)
-                    .map_or(PowerOffAction::Restart, |it| it.then),
-                mode: ShutdownMode::Force,
-                timeout_s,
-                reason,
-            };
-            self.begin_shutdown(id, shutdown);
-        }
     }
 
     fn begin_shutdown(&mut self, id: GuestId, shutdown: Shutdown) {

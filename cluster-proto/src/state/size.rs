@@ -3,14 +3,12 @@
 //! `cluster-proto/tests/limits` compares it with guests and volumes that are as long as they can be.
 
 use super::announcers::Announcement;
-use super::backups::BackupRecord;
+use super::backups::{BackupRecord, Verification};
 use super::cluster_shutdown::ClusterShutdown;
 use super::groups::Group;
+use super::lives::GuestAdditions;
 use super::machine_options::MachineOptions;
-use super::page::ITEM_HEAD;
-use super::page_v7::{DISCARDED_RUN, PLACEMENT_RUN};
-use super::page_v8::MOVES_RUN;
-use super::page_v9::GuestAdditions;
+use super::page::{ITEM_HEAD, RUN};
 use super::records::{Board, CompletedRequest, Digest};
 use super::services::Service;
 use super::shutdown::Shutdown;
@@ -23,13 +21,14 @@ use crate::values::devices::{MAX_DISKS, MAX_GUEST_DISKS, MAX_NICS};
 use crate::values::{CommandLine, Name};
 
 /// The items that a state has once.
-const HEAD_BYTES: usize = 256 + ITEM_HEAD + size_of::<Digest>() + item_bytes::<ClusterShutdown>();
+const HEAD_BYTES: usize =
+    256 + size_of::<Digest>() + item_bytes::<ClusterShutdown>() + item_bytes::<Verification>();
 /// A guest's slot: its name and command line, the rest of its spec, and its epoch, owner and migration.
 const GUEST_BYTES: usize = 2 + Name::MAX_BYTES + 2 + CommandLine::MAX_BYTES + 87 + 59;
 /// What a guest's extensions add to [`MAX_DEVICE_SPEC`].
 const EXTENSION_BYTES: usize = 163;
 /// An event: its index, kind, reason, board, guest, name, epoch, service, size and cap.
-const EVENT_BYTES: usize = 8 + 1 + 1 + 2 + 3 + 2 + Name::MAX_BYTES + 8 + 2 + 2 + 2;
+const EVENT_BYTES: usize = 8 + 1 + 1 + 2 + 3 + 2 + Name::MAX_BYTES + 8 + 3 + 2 + 2;
 /// The addresses of a guest's NICs, each with its prefix, gateway and name servers.
 const ADDRESSES_BYTES: usize = 2 + MAX_NICS * (1 + 4 + 1 + 5 + 2 + 4 * DNS_SERVERS);
 /// The options of a guest's volumes, and the names of their templates.
@@ -85,9 +84,7 @@ pub const fn max_encoded_bytes(guests: usize, volumes: usize) -> usize {
         + ANSWERS * item_bytes::<CompletedRequest>()
         + SERVICES * (item_bytes::<Service>() + item_bytes::<Announcement>())
         + GROUPS * item_bytes::<Group>()
-        + table_bytes(DISCARDED_VOLUMES, DISCARDED_RUN, size_of::<u64>())
-        + table_bytes(SITE_PLACEMENTS, PLACEMENT_RUN, PLACEMENT_BYTES)
-        + table_bytes(SITE_PLACEMENTS, MOVES_RUN, size_of::<u32>())
-        + 4 * item_bytes::<u32>()
-        + item_bytes::<super::backups::Verification>()
+        + table_bytes(DISCARDED_VOLUMES, RUN, size_of::<u64>())
+        + table_bytes(SITE_PLACEMENTS, RUN, PLACEMENT_BYTES)
+        + table_bytes(SITE_PLACEMENTS, RUN, size_of::<u32>())
 }

@@ -4,8 +4,8 @@
 use super::ClusterState;
 use super::checks::CheckStatus;
 use super::events::EventKind;
+use super::lives::GuestAdditions;
 use super::options::GuestOptions;
-use super::page_v9::GuestAdditions;
 use super::policy::GuestPolicy;
 use super::records::{Denied, Guest, Name, Phase, Reason, Volume, VolumeKind, Wanted};
 use super::settings::{DeviceSpec, GuestExtensions};
@@ -109,8 +109,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.outfits[id.at()].successor = Some(by);
         self.record_operator_event(EventKind::Revised, None, Some(id));
         if now {
-            let epoch = self.epoch(id);
-            self.retire_cleanly(id, epoch, Reason::Operator);
+            self.stop_to_restart(id, Reason::Operator, self.stop_timeout_s(id));
         }
         Ok(id.0)
     }

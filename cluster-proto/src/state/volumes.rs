@@ -49,9 +49,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     pub(super) fn free_volume_slot(&self) -> Option<usize> {
-        self.volumes[..self.volume_limit()]
-            .iter()
-            .position(Option::is_none)
+        self.volumes.iter().position(Option::is_none)
     }
 
     pub(super) fn delete_volume(&mut self, id: VolumeId) -> Result<u16, Denied> {

@@ -8,21 +8,9 @@ use crate::wire::auth::TAG;
 pub const MAGIC: [u8; 2] = *b"He";
 /// The first bytes of an [encrypted](crate::encryption) one.
 pub(crate) const SEALED_MAGIC: [u8; 2] = *b"Hx";
-/// The version that this code speaks.
-pub const VERSION: u8 = 5;
-/// The newest version whose messages and log entries this code knows. Those that are new since [`VERSION`] are sent
-/// while everybody says that they know them.
-pub const NEWEST: u8 = VERSION_10;
-/// The version that added changes to a running cluster, balancing, replicated volumes and protection.
-pub const VERSION_6: u8 = 6;
-/// The version that added services, groups, NIC addresses, managers and soft anti-affinity.
-pub const SERVICES_SINCE: u8 = 7;
-/// The version that added guests' failover delays and checks, and a configurable rejoin grace.
-pub const VERSION_8: u8 = 8;
-/// The version that added keepers for the replicas of stopped guests, and guests' creation IDs.
-pub const VERSION_9: u8 = 9;
-/// The version from which every guest is asked to shut down before its plug is pulled.
-pub const VERSION_10: u8 = 10;
+/// The protocol version. Parties of different versions only tell each other theirs, so the header, the tag and
+/// [`Hello`](super::message::Hello) are the same in all.
+pub const VERSION: u8 = 10;
 /// Bytes before the body.
 pub const HEADER: usize = 28;
 /// The kind of a service message.
@@ -132,18 +120,27 @@ pub struct View<'a> {
     pub tag: &'a [u8; TAG],
 }
 
-/// Looks at `bytes` as a frame of the cluster `cluster`.
+/// Looks at `bytes` as a frame of this version and of the cluster `cluster`.
 ///
 /// # Errors
 /// The first [`Refusal`] that applies, cheapest first. The tag is not checked here.
 #[inline]
 pub fn view(bytes: &[u8], cluster: u32) -> Result<View<'_>, Refusal> {
+    view_of_version(VERSION, bytes, cluster)
+}
+
+/// Like [`view`], for a frame of any one `version`. Only today's has a body that can be read.
+///
+/// # Errors
+/// As [`view`].
+#[inline]
+pub fn view_of_version(version: u8, bytes: &[u8], cluster: u32) -> Result<View<'_>, Refusal> {
     let (header, _) = bytes.split_first_chunk::<HEADER>().ok_or(Refusal::Noise)?;
     let (covered, tag) = bytes.split_last_chunk::<TAG>().ok_or(Refusal::Noise)?;
     if header[..2] != MAGIC {
         return Err(Refusal::Noise);
     }
-    if header[offset::VERSION] != VERSION {
+    if header[offset::VERSION] != version {
         return Err(Refusal::Version(header[offset::VERSION]));
     }
     if header[offset::CLUSTER..offset::SENDER] != cluster.to_le_bytes() {

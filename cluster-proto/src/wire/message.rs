@@ -39,9 +39,7 @@ choice! {
 record! {
     /// A board's status, sent in every heartbeat.
     Status {
-        /// The newest version of the protocol that it could speak; it speaks the one of its frames. So a cluster in the
-        /// middle of an update is seen.
-        speaks: u8,
+
         /// Its era.
         era: Era,
         /// Its storage id.
@@ -80,13 +78,7 @@ record! {
 /// Bytes of an [`Echo`].
 pub const ECHO: usize = 18;
 
-/// The version from which on [`Echo::unicast`] is known: who does not know it reads no echo behind it.
-pub const UNICAST_SINCE: u8 = 6;
-
-/// The version from which on [`Propose`] is known.
-pub const PROPOSE_SINCE: u8 = 6;
-
-/// By which networks one board hears another. Told while everybody knows version 6, as [`Echo::unicast`].
+/// By which networks one board hears another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Paths {
     /// One of them is not on the cluster's own link, or it hears nothing.
@@ -268,23 +260,13 @@ record! {
         seats: Membership,
         /// The digest of the manifest that its first cluster state is made from.
         manifest: u64,
-    }
-}
-
-record! {
-    /// A [`Bootstrap`] for voters whose package may be of another edition. Since version 6.
-    BootstrapProposal {
-        /// What is proposed.
-        found: Bootstrap,
-        /// The edition of the description in the sender's package.
+        /// The edition of the configuration in the sender's package.
         edition: u32,
-        /// The checksum of the whole cluster state with which it begins.
-        ledger: u64,
     }
 }
 
 record! {
-    /// Accepts a [`Bootstrap`] or a [`BootstrapProposal`].
+    /// Accepts a [`Bootstrap`].
     BootstrapAck {
         /// The accepted era.
         era: Era,
@@ -336,7 +318,7 @@ record! {
 }
 
 record! {
-    /// Asks the leader to record a fact about services. Known since version 7.
+    /// Asks the leader to record a fact about services.
     ServiceProposal {
         /// The sender's era.
         era: Era,
@@ -362,28 +344,15 @@ tagged! {
             /// The voters that are off and have lost their state, as the operator vouches.
             lost: BoardSet,
         },
-        /// To show its cluster state, from a cursor on.
+        /// To show a page of its cluster state.
         2 => Show {
             /// From here.
             from: Cursor,
         },
         /// To show its peers.
         3 => ShowPeers {},
-        /// A page of the cluster state with all that is known since version 6.
-        4 => ShowAll {
-            /// From here.
-            from: Cursor,
-        },
-        /// A page of the cluster state with all that a version knows. Known since version 7.
-        5 => ShowFor {
-            /// The newest version that the tool can read.
-            version: u8,
-            /// The first item of the page.
-            from: Cursor,
-        },
-        /// To stop waiting for a board that is silent after an outage, and then to show its peers. Known to any board
-        /// that sends [`Note::Absent`](super::note::Note::Absent).
-        6 => EndGrace {
+        /// To stop waiting for a board that is silent after an outage, and then to show its peers.
+        4 => EndGrace {
             /// The silent board.
             board: BoardId,
         },
@@ -459,7 +428,7 @@ pub enum Message<'a> {
     JoinMe(JoinRequest),
     Report(Report),
     HandOver(HandOver),
-    Propose(BootstrapProposal),
+
     ServiceProposal(ServiceProposal),
     Forward(Forward),
     Answer(Answer),
@@ -477,7 +446,7 @@ pub enum Message<'a> {
 /// The kind of [`Hello`], the only message that is looked at without a session.
 pub const KIND_HELLO: u8 = 1;
 /// The kind of [`Handshake`].
-pub const KIND_HANDSHAKE: u8 = 22;
+pub const KIND_HANDSHAKE: u8 = 21;
 
 /// Whether messages of a kind are encrypted. Those that leases, elections and handshakes need are not.
 #[must_use]
@@ -509,8 +478,8 @@ impl<'a> Message<'a> {
             Self::Peers(..) => 17,
             Self::Parcel(_) => KIND_SERVICE_MESSAGE,
             Self::HandOver(_) => 19,
-            Self::Propose(_) => 20,
-            Self::ServiceProposal(_) => 21,
+
+            Self::ServiceProposal(_) => 20,
             Self::Handshake(_) => KIND_HANDSHAKE,
         }
     }
@@ -543,7 +512,7 @@ impl<'a> Message<'a> {
             Self::JoinMe(message) => message.put(to),
             Self::Report(message) => message.put(to),
             Self::HandOver(message) => message.put(to),
-            Self::Propose(message) => message.put(to),
+
             Self::ServiceProposal(message) => message.put(to),
             Self::Forward(message) => message.put(to),
             Self::Answer(message) => message.put(to),
@@ -580,8 +549,8 @@ impl<'a> Message<'a> {
             17 => Self::Peers(Wire::get(from)?, echoes(from)?),
             KIND_SERVICE_MESSAGE => Self::Parcel(from.rest()),
             19 => Self::HandOver(Wire::get(from)?),
-            20 => Self::Propose(Wire::get(from)?),
-            21 => Self::ServiceProposal(Wire::get(from)?),
+
+            20 => Self::ServiceProposal(Wire::get(from)?),
             KIND_HANDSHAKE => Self::Handshake(Wire::get(from)?),
             _ => return Err(Malformed::Range),
         };

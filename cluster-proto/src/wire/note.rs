@@ -1,7 +1,7 @@
 //! Notes: optional facts that follow the echoes of a heartbeat, or of the answer to `ShowPeers`.
 //!
-//! A note is as long as an echo, and begins with a byte that is no board's number. Readers of echoes stop there, so
-//! releases without notes accept the frame and ignore them. A note of an unknown kind is skipped.
+//! A note is as long as an echo, and begins with a byte that is no board's number. Readers of echoes stop there. A
+//! note of an unknown kind is skipped.
 
 use super::codec::{Reader, Wire, Writer, tagged};
 use super::message::ECHO;
@@ -46,16 +46,15 @@ tagged! {
             /// For some of the guests without an owner.
             part: ReportPart,
         },
-        /// The sender's disk. Earlier releases send none.
+        /// The sender's disk.
         5 => Disk {
-            /// Its format and free space.
+            /// Whether it has a pool, and its free space.
             disk: DiskSummary,
         },
         /// To operators: the sender and the boards that it hears, by [what they encrypt](crate::encryption::Support).
         /// Each set has a bit for the first 32 boards.
         6 => Encryption {
-            /// Nothing, since they run an earlier release.
-            older: u32,
+
             /// Nothing, since they have no random numbers.
             lacks_entropy: u32,
             /// Commands, consoles and the log.

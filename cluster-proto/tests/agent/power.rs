@@ -110,7 +110,6 @@ fn a_new_cluster_starts_its_guests_in_order() {
             spec.initial_state.create_guest(described).unwrap();
         }
         spec.initial_state.options = state.options.clone();
-        spec.initial_state.terms.version = state.terms.version;
     }
     (0..3).for_each(|board| cluster.boot(board));
     assert_started_in_order(&mut cluster, Index(0));

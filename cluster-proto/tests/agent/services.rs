@@ -4,8 +4,8 @@ use cluster_proto::ids::{BoardId, GroupId, GuestId, GuestSet, ServiceId, Span};
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::balancing::{BackendReport, GuestReport, ServiceReport};
 use cluster_proto::state::types::{
-    Backends, Denied, GroupSpec, GuestSpec, HealthCheck, Manager, Operation, Outcome, Protocol,
-    Service, ServicePort, ServiceSpec, Template, Wanted,
+    Backends, GroupSpec, GuestSpec, HealthCheck, Manager, Operation, Outcome, Protocol, Service,
+    ServicePort, ServiceSpec, Template, Wanted,
 };
 use cluster_proto::wire::codec::whole;
 use test_kit::Cluster;
@@ -203,36 +203,6 @@ fn a_tool_gets_a_back_ends_report_from_its_board_alone() {
             &[]
         };
         assert_eq!(whole::<ServiceReport>(report).unwrap().backends, expected);
-    }
-}
-
-#[test]
-fn a_new_version_is_refused_while_a_boards_version_is_unknown() {
-    let mut cluster = started(new_cluster(&[0, 1, 2]));
-    let (guest, set) = (GuestId(0), 1);
-    for operation in [
-        Operation::PreferApart { guest, set },
-        Operation::SetRejoinGrace { grace_ms: 0 },
-    ] {
-        let board = BoardId(3);
-        done(
-            &mut cluster,
-            Operation::Admit {
-                board,
-                name: "off".try_into().unwrap(),
-                witness: false,
-                edition: 1,
-            },
-        );
-        assert_eq!(
-            cluster.submit(operation.clone()),
-            Outcome::Refused {
-                why: Denied::OldRelease
-            }
-        );
-        assert_eq!(cluster.state().terms.version, operation.version() - 1);
-        done(&mut cluster, Operation::Dismiss { board });
-        done(&mut cluster, operation);
     }
 }
 

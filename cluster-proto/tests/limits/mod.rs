@@ -1,4 +1,4 @@
-//! When a cluster's limits are raised, and a cluster that reaches them.
+//! A cluster that reaches its limits.
 
 mod poll_cost;
 mod shortage;
@@ -14,18 +14,9 @@ use cluster_proto::state::types::*;
 use cluster_proto::wire::codec::Writer;
 use test_kit::{FullState, Rack, longest_name as name};
 
-const NO_DISK: DiskSummary = DiskSummary {
-    has_pool: false,
-    has_extents: false,
-    free_mib: 0,
-};
 const POOL: DiskSummary = DiskSummary {
     has_pool: true,
-    ..NO_DISK
-};
-const EXTENTS: DiskSummary = DiskSummary {
-    has_extents: true,
-    ..NO_DISK
+    free_mib: 0,
 };
 
 fn spec(number: usize) -> GuestSpec {
@@ -55,65 +46,22 @@ fn create_volume(rack: &mut Rack, volume: Volume) -> Result<u16, Denied> {
 }
 
 #[test]
-fn the_base_limits_hold_until_the_last_disk_is_converted() {
-    let mut rack = Rack::new(&[POOL, POOL, EXTENTS]);
-    for guest in 0..=BASE_GUESTS {
-        assert_eq!(create_guest(&mut rack, guest).is_ok(), guest < BASE_GUESTS);
+fn a_replica_beyond_the_reserve_takes_memory() {
+    let mut rack = Rack::new(&[POOL; 3]);
+    let free = |rack: &Rack| free_mib(rack.state(), BoardId(0));
+    let before = free(&rack);
+    for guest in 0..=RESERVED_REPLICAS {
+        assert_eq!(free(&rack), before);
+        create_guest(&mut rack, guest).unwrap();
+        create_volume(&mut rack, volume(guest, guest, 0)).unwrap();
     }
-    assert_eq!(
-        rack.state().terms.version,
-        5,
-        "earlier releases can still join"
-    );
-    assert_eq!(rack.state().checksum(), rack.state().checksum_for(6));
-    for guest in 0..=BASE_REPLICAS {
-        assert_eq!(
-            create_volume(&mut rack, volume(guest, guest, 0)).is_ok(),
-            guest < BASE_REPLICAS
-        );
-    }
-    for number in BASE_REPLICAS..=BASE_VOLUMES {
-        assert_eq!(
-            create_volume(&mut rack, volume(0, number, 0)).is_ok(),
-            number < BASE_VOLUMES
-        );
-    }
-    assert!(rack.state().is_version_9(), "stopped guests have replicas");
-
-    rack.machines[2].node.report_disk(POOL);
-    rack.run_until(|it| it.disks.pools == BoardSet(0b111));
-    let free_before = free_mib(rack.state(), BoardId(0));
-    assert_eq!(create_guest(&mut rack, 64), Ok(64));
-    assert_eq!(create_volume(&mut rack, volume(64, 128, 0)), Ok(128));
-    assert_eq!(
-        free_mib(rack.state(), BoardId(0)),
-        free_before - REPLICA_MEMORY_MIB
-    );
-
-    // An old card comes back. Only its own board is limited again.
-    rack.machines[0].node.report_disk(EXTENTS);
-    rack.run_until(|it| it.disks.extents == BoardSet(1));
-    assert_eq!(create_guest(&mut rack, 65), Ok(65));
-    assert_eq!(
-        create_volume(&mut rack, volume(65, 129, 0)),
-        Err(Denied::Capacity)
-    );
-    assert_eq!(create_volume(&mut rack, volume(65, 129, 1)), Ok(129));
-}
-
-#[test]
-fn a_cluster_with_a_diskless_board_locks_earlier_releases_out_only_when_it_must() {
-    let mut rack = Rack::new(&[POOL, POOL, NO_DISK]);
-    for guest in 0..=BASE_GUESTS {
-        assert_eq!(create_guest(&mut rack, guest), Ok(guest as u16));
-        assert_eq!(rack.state().terms.version == 7, guest == BASE_GUESTS);
-    }
+    assert_eq!(free(&rack), before - REPLICA_MEMORY_MIB);
 }
 
 #[test]
 fn a_tool_reads_a_large_state_that_changes_between_all_pages() {
     let mut rack = Rack::new(&[POOL; 3]);
-    (0..=BASE_GUESTS).for_each(|guest| _ = create_guest(&mut rack, guest).unwrap());
+    (0..=FIRST_GUEST_SLOTS).for_each(|guest| _ = create_guest(&mut rack, guest).unwrap());
     for _ in 0..2 {
         let (mut read, mut next) = (Box::<FullState>::default(), Some(Cursor::START));
         let expected = rack.state().checksum();
@@ -280,7 +228,7 @@ fn filled<T: Clone, const N: usize, L: heapless::LenType>(item: T) -> heapless::
 #[test]
 fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
     let mut state = Box::<FullState>::default();
-    (state.terms.version, state.disks.has_raised_limits) = (8, true);
+
     let address = NicAddress {
         address: [10, 7, 0, 1],
         prefix: 24,

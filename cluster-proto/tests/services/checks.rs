@@ -154,7 +154,7 @@ fn no_member_restarts_while_most_fail() {
 }
 
 #[test]
-fn a_guest_with_firmware_is_shut_down_first_and_earlier_tools_can_read_that() {
+fn a_guest_with_firmware_is_shut_down_first() {
     let (mut cluster, app) = checked_guest();
     cluster.0.options[app.at()].machine = MachineOptions::uefi([1; 16]);
     cluster.check(app, PASSED);
@@ -165,9 +165,8 @@ fn a_guest_with_firmware_is_shut_down_first_and_earlier_tools_can_read_that() {
         CheckVerdict::Restarting {}
     );
     assert_eq!(cluster.0.shutdown(app).unwrap().timeout_s, CHECK_SHUTDOWN_S);
-    let copy = |version| read::<16>(&pages(&cluster, version)).unwrap();
-    assert_eq!(copy(8).check_status(app), cluster.0.check_status(app));
-    assert_eq!(copy(7).shutdown(app).unwrap().reason, Reason::Hung);
+    let copy = read::<16>(&pages(&cluster)).unwrap();
+    assert_eq!(copy.check_status(app), cluster.0.check_status(app));
 }
 
 #[test]

@@ -95,8 +95,7 @@ impl Cluster {
     fn refuses(&mut self, operation: Operation, why: Denied) {
         let mut before = self.0.clone();
         assert_eq!(self.order(operation), Outcome::Refused { why });
-        (before.index, before.term, before.terms.version) =
-            (self.0.index, self.0.term, self.0.terms.version);
+        (before.index, before.term) = (self.0.index, self.0.term);
         before.answers = self.0.answers.clone();
         assert!(
             before == self.0,

@@ -1,10 +1,10 @@
 //! Failover delays, checks, the rejoin grace and the grant.
 
-use cluster_proto::limits::{FAILOVER_DELAY_MAX_MS, PAYLOAD, REJOIN_GRACE_MAX_MS};
+use cluster_proto::limits::{FAILOVER_DELAY_MAX_MS, REJOIN_GRACE_MAX_MS};
 use cluster_proto::service::balancing::CheckFailure;
-use cluster_proto::state::page::Cursor;
 use cluster_proto::wire::codec::{Wire as _, Writer};
 
+use super::snapshots::{pages, read};
 use super::*;
 
 const CHECK: GuestCheck = GuestCheck::new(CheckProbe::Tcp { port: 22 });
@@ -96,32 +96,14 @@ fn values_out_of_range_are_refused() {
 }
 
 #[test]
-fn only_pages_of_version_8_have_the_settings() {
+fn snapshots_have_the_settings() {
     let mut cluster = Cluster::with_group(group(2, 4), 64);
     let guest = cluster.stopped("db", 64);
-    assert_eq!(
-        (cluster.0.terms.version, cluster.0.checksum()),
-        (7, cluster.0.checksum_for(7))
-    );
+
     cluster.done(set(guest, POLICY));
     cluster.done(Operation::SetRejoinGrace { grace_ms: 0 });
     cluster.done(grant(guest));
-    let [older, newer] = [7, 8].map(|version| {
-        let (mut state, mut at) = (cluster.0.clone(), Cursor::START);
-        state.clear();
-        while at != Cursor::END {
-            let mut buffer = [0; PAYLOAD];
-            let mut page = Writer::new(&mut buffer);
-            at = cluster.0.write_page_for(version, at, &mut page);
-            state.read_page(page.bytes()).unwrap();
-        }
-        state
-    });
-    assert!(newer == cluster.0 && older.groups == newer.groups && older.guests == newer.guests);
-    assert_eq!(
-        (older.guest_policy(guest), older.rejoin_grace()),
-        (&GuestPolicy::NONE, Span::millis(15_000))
-    );
+    assert!(read::<16>(&pages(&cluster)).unwrap() == cluster.0);
 }
 
 #[test]

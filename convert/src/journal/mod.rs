@@ -15,15 +15,16 @@ mod frozen;
 mod replay;
 mod to_current;
 
-use core::fmt;
-
 use cluster_proto::ids::{BoardId, Era, Index, Term};
+use cluster_proto::node::JournalError;
 use cluster_proto::package::Package;
 use cluster_proto::state::ClusterState;
-use cluster_proto::wire::codec::Malformed;
 
 use area::Header;
 use replay::Replayed;
+
+/// The format that this module reads.
+pub const FORMAT: u32 = 1;
 
 /// The last entry of a journal's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,39 +37,13 @@ pub struct Position {
     pub term: Term,
 }
 
-/// Why a journal cannot be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JournalError {
-    /// A checksum fails, or the contents are not what any release wrote.
-    Damaged,
-    /// It belongs to another board or cluster.
-    Foreign,
-}
-
-impl fmt::Display for JournalError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Damaged => "the journal is damaged",
-            Self::Foreign => "the journal belongs to another board or cluster",
-        })
-    }
-}
-
-impl core::error::Error for JournalError {}
-
-impl From<Malformed> for JournalError {
-    fn from(_: Malformed) -> Self {
-        Self::Damaged
-    }
-}
-
 /// Reads the newest journal in a disk's two journal areas into `state`. The bytes of the areas are rearranged.
 ///
 /// Returns `None` if there is no journal of format 1, or if it has no cluster state yet. `state` is changed only if the
 /// result is a position.
 ///
 /// # Errors
-/// [`JournalError`] if the journal is damaged, or was not written by the board of `package`.
+/// [`JournalError`] if the journal is damaged, makes no sense, or was not written by the board of `package`.
 pub fn read_areas<const B: usize, const G: usize, const D: usize>(
     areas: [&mut [u8]; 2],
     package: &Package<'_>,
@@ -80,7 +55,7 @@ pub fn read_areas<const B: usize, const G: usize, const D: usize>(
 /// Like [`read_areas`], for records that were stored in another way, such as in a witness's file.
 ///
 /// # Errors
-/// [`JournalError`] if the journal is damaged, or was not written by `board`.
+/// [`JournalError`] if the journal is damaged, makes no sense, or was not written by `board`.
 pub fn read_records<const B: usize, const G: usize, const D: usize>(
     records: &mut dyn Iterator<Item = &[u8]>,
     board: BoardId,

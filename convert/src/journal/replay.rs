@@ -3,7 +3,7 @@
 use alloc::collections::VecDeque;
 
 use cluster_proto::ids::{BoardId, Era, Index, StorageId, Term};
-use cluster_proto::wire::codec::{Malformed, Reader, Wire};
+use cluster_proto::wire::codec::{Reader, Wire};
 
 use super::JournalError;
 use super::frozen::checksum::fnv1a;
@@ -44,12 +44,12 @@ tagged! {
 
 impl Record {
     /// Returns the head and the bytes behind it, if the checksum is right.
-    fn read(record: &[u8]) -> Result<(Self, &[u8]), Malformed> {
+    fn read(record: &[u8]) -> Result<(Self, &[u8]), JournalError> {
         let (body, checksum) = record
             .split_last_chunk::<CHECKSUM_BYTES>()
-            .ok_or(Malformed::Short)?;
+            .ok_or(JournalError::Damaged)?;
         if fnv1a(body).to_le_bytes() != *checksum {
-            return Err(Malformed::Range);
+            return Err(JournalError::Damaged);
         }
         let mut from = Reader::new(body);
         let head = Self::get(&mut from)?;
@@ -94,7 +94,7 @@ pub(super) fn replay(
                 return Err(JournalError::Foreign);
             }
             ((Record::Identity { era, .. }, _), None) => replayed = Some(Replayed::new(era)),
-            (_, None) => return Err(JournalError::Damaged),
+            (_, None) => return Err(JournalError::Unknown),
         }
     }
     let Some(mut replayed) = replayed.filter(|it| !it.era.is_blank() && it.state.index.0 != 0)
@@ -126,7 +126,7 @@ impl Replayed {
         }
         self.end_snapshot()?;
         match head {
-            Record::Identity { .. } | Record::Page {} => Err(JournalError::Damaged),
+            Record::Identity { .. } | Record::Page {} => Err(JournalError::Unknown),
             Record::Append { index, entry } => self.append(index, entry),
             Record::Vote { .. } => Ok(()),
             Record::Truncate { from } => self.truncate(from),
@@ -136,7 +136,7 @@ impl Replayed {
 
     fn end_snapshot(&mut self) -> Result<(), JournalError> {
         if !self.is_in_tail && !self.state.is_consistent() {
-            return Err(JournalError::Damaged);
+            return Err(JournalError::Unknown);
         }
         self.is_in_tail = true;
         Ok(())
@@ -145,7 +145,7 @@ impl Replayed {
     fn append(&mut self, index: Index, entry: Entry) -> Result<(), JournalError> {
         self.truncate(index)?;
         if index != self.last().next() || self.unapplied.len() == LOG {
-            return Err(JournalError::Damaged);
+            return Err(JournalError::Unknown);
         }
         self.unapplied.push_back(entry);
         Ok(())
@@ -154,14 +154,14 @@ impl Replayed {
     fn truncate(&mut self, from: Index) -> Result<(), JournalError> {
         // A committed entry is never replaced.
         let kept = from.0.checked_sub(self.state.index.next().0);
-        let kept = kept.ok_or(JournalError::Damaged)?;
+        let kept = kept.ok_or(JournalError::Unknown)?;
         self.unapplied.truncate(kept.min(LOG as u64) as usize);
         Ok(())
     }
 
     fn apply_up_to(&mut self, index: Index) -> Result<(), JournalError> {
         while self.state.index < index {
-            let entry = self.unapplied.pop_front().ok_or(JournalError::Damaged)?;
+            let entry = self.unapplied.pop_front().ok_or(JournalError::Unknown)?;
             self.state.apply(self.state.index.next(), &entry);
         }
         Ok(())

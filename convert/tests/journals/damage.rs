@@ -2,8 +2,9 @@
 
 use std::thread;
 
+use cluster_proto::node::JournalError;
 use cluster_proto::state::ClusterState;
-use hearth_convert::journal::{JournalError, read_records};
+use hearth_convert::journal::read_records;
 
 use crate::site::{CHECKSUM_BYTES, ENTRY, SECTOR_BYTES, Site, empty_state, used_area};
 
@@ -91,7 +92,7 @@ fn state_that_does_not_fit_changes_nothing() {
     let mut state = Box::new(ClusterState::<4, 16, 2>::new());
     let mut records = journal.records.iter().map(Vec::as_slice);
     let outcome = read_records(&mut records, journal.board, &mut state);
-    assert_eq!(outcome, Err(DAMAGED));
+    assert_eq!(outcome, Err(JournalError::Unknown));
     assert!(*state == ClusterState::new());
 }
 

@@ -1,7 +1,7 @@
 //! A board reads only its own journal.
 
 use cluster_proto::ids::BoardId;
-use hearth_convert::journal::JournalError;
+use cluster_proto::node::JournalError;
 
 use crate::site::{Journal, Outcome, Site, empty_state};
 

@@ -7,9 +7,10 @@ use std::process::Command;
 
 use cluster_proto::ids::BoardId;
 use cluster_proto::limits::{BOARDS, GUESTS, VOLUMES};
+use cluster_proto::node::JournalError;
 use cluster_proto::state::ClusterState;
 use disk_layout::{checksum, partition};
-use hearth_convert::journal::{JournalError, Position, read_areas, read_records};
+use hearth_convert::journal::{Position, read_areas, read_records};
 use hearth_convert::manifest::open_package;
 use storage::label::PoolLabel;
 use storage::{Device, DiskError};

@@ -7,7 +7,6 @@ use cluster_proto::state::types::{
     Board, Capacity, Command, Denied, Entry, Guest, GuestSpec, Observation, Operation, Outcome,
     Phase, Reason, Replica, RequestId, SetChange, Volume, VolumeKind,
 };
-use cluster_proto::wire::frame::NEWEST;
 use cluster_proto::wire::message::{Role, Status};
 use hearth_pack::FullClusterState;
 
@@ -202,7 +201,6 @@ impl Scene {
     pub fn pack(&mut self, packed: [u64; 3]) {
         let report = |manifest| BoardReport {
             status: Status {
-                speaks: NEWEST,
                 era: self.0.era,
                 memory: StorageId(1),
                 term: Term(1),

@@ -10,12 +10,13 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 
+use cluster_proto::journal_area::FORMAT;
 use cluster_proto::limits::MAX_RECORD;
 use cluster_proto::node::Journal as Place;
 use hearth_common::private;
 
-/// The first bytes of a journal, and its version.
-const HEAD: [u8; 12] = *b"HEARTHJL\x01\0\0\0";
+/// The first bytes of a journal. Its format follows, in four bytes.
+const MAGIC: [u8; 8] = *b"HEARTHJL";
 /// Bytes of a record's length.
 const LENGTH: usize = 4;
 /// The longest journal that is read; one is begun again after some thousand records.
@@ -31,8 +32,10 @@ const NEW: &str = "journal.new";
 pub enum RecoveredState {
     /// Nothing.
     Nothing,
-    /// These records.
-    Records(Vec<Vec<u8>>),
+    /// These records, in this format.
+    Records(u32, Vec<Vec<u8>>),
+    /// A journal of a later release.
+    LaterFormat,
     /// Something that is no journal: why.
     Unreadable(String),
 }
@@ -75,7 +78,7 @@ impl Journal {
         match place {
             Place::Begin => {
                 let mut file = private::create(&self.folder.join(NEW))?;
-                file.write_all(&HEAD)?;
+                file.write_all(&[&MAGIC[..], &FORMAT.to_le_bytes()].concat())?;
                 put(&mut file, record)?;
                 self.new = Some(file);
                 Ok(())
@@ -133,11 +136,18 @@ pub fn read(folder: &Path) -> io::Result<RecoveredState> {
             "it is longer than any journal".into(),
         ));
     }
-    let Some(mut rest) = bytes.strip_prefix(&HEAD) else {
+    let Some((format, mut rest)) = bytes
+        .strip_prefix(&MAGIC)
+        .and_then(<[u8]>::split_first_chunk)
+    else {
         return Ok(RecoveredState::Unreadable(
             "it does not begin like one".into(),
         ));
     };
+    let format = u32::from_le_bytes(*format);
+    if format > FORMAT {
+        return Ok(RecoveredState::LaterFormat);
+    }
     let mut records = Vec::new();
     while let Some((length, behind)) = rest.split_first_chunk::<LENGTH>() {
         let length = u32::from_le_bytes(*length) as usize;
@@ -156,7 +166,7 @@ pub fn read(folder: &Path) -> io::Result<RecoveredState> {
         records.push(record.to_vec());
         rest = behind;
     }
-    Ok(RecoveredState::Records(records))
+    Ok(RecoveredState::Records(format, records))
 }
 
 /// Puts a journal that cannot be read aside, so that whoever wants to know can look at it. Returns where it is now.
@@ -175,9 +185,11 @@ pub fn put_aside(folder: &Path) -> io::Result<PathBuf> {
 mod tests {
     use super::*;
 
+    const HEAD_BYTES: usize = MAGIC.len() + size_of::<u32>();
+
     fn records(folder: &Path) -> Vec<Vec<u8>> {
         match read(folder).unwrap() {
-            RecoveredState::Records(records) => records,
+            RecoveredState::Records(FORMAT, records) => records,
             other => panic!("{other:?}"),
         }
     }
@@ -219,7 +231,7 @@ mod tests {
         let folder = written();
         let path = folder.path().join(CURRENT);
         let whole = fs::read(&path).unwrap();
-        let two = HEAD.len() + LENGTH + 1 + LENGTH + 2;
+        let two = HEAD_BYTES + LENGTH + 1 + LENGTH + 2;
         for end in two..whole.len() {
             fs::write(&path, &whole[..end]).unwrap();
             assert_eq!(records(folder.path()), [&b"a"[..], b"bb"], "at {end}");
@@ -241,11 +253,12 @@ mod tests {
         };
         assert!(unreadable(b"") && unreadable(b"HEARTHJL") && unreadable(&[0; 64]));
         let mut other = whole.clone();
-        other[8] = 2; // Another version.
-        assert!(unreadable(&other));
+        other[MAGIC.len()] += 1;
+        assert!(!unreadable(&other));
+        assert_eq!(read(folder.path()).unwrap(), RecoveredState::LaterFormat);
         for (byte, value) in [(3, 1), (1, 0xff)] {
             let mut long = whole.clone();
-            long[HEAD.len() + byte] = value;
+            long[HEAD_BYTES + byte] = value;
             assert!(unreadable(&long), "{byte}");
         }
         let aside = put_aside(folder.path()).unwrap();

@@ -18,9 +18,10 @@ use cluster_proto::agent::peers::Endpoint;
 use cluster_proto::encryption::Keyring;
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::initial_state::initial_state;
+use cluster_proto::journal_area::FORMAT;
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::manifest::ManifestView;
-use cluster_proto::node::{FrameKey, Recovered, Setup};
+use cluster_proto::node::{FrameKey, JournalError, Recovered, Setup};
 use cluster_proto::package::Settings;
 use cluster_proto::service::time::Source;
 use cluster_proto::wire::auth::ClusterKey;
@@ -183,26 +184,33 @@ fn now() -> Micros {
     Micros(u64::try_from(instant::since_boot().as_micros()).unwrap_or(u64::MAX))
 }
 
-/// A node with the memory that is in `folder`, or, if that cannot be read, with a new one.
+/// A node with the state that is in `folder`. A damaged journal is set aside, and the node then founds no cluster.
 fn begin(
     identity: &Identity,
     keyring: &Keyring,
     folder: &Path,
     teller: &mut Reporter,
 ) -> io::Result<Box<Voter>> {
-    let unreadable = match journal::read(folder)? {
+    let unknown = || {
+        io::Error::other(
+            "this release cannot read its journal. Run the witness of the release that has written it",
+        )
+    };
+    let damage = match journal::read(folder)? {
         RecoveredState::Nothing => return boot(identity, keyring),
-        RecoveredState::Records(records) => {
+        RecoveredState::LaterFormat => return Err(unknown()),
+        RecoveredState::Records(format, records) => {
             let mut agent = boot(identity, keyring)?;
-            let recalled = agent
-                .node_mut()
-                .replay_journal(records.iter().map(Vec::as_slice));
-            match recalled {
+            match replay(&mut agent, format, &records) {
                 Ok(Recovered::Remembered) => {
-                    teller.report("it remembers what it promised".to_string());
+                    teller.report(String::from(match format {
+                        FORMAT => "it remembers what it promised",
+                        _ => "its journal is of an earlier release; the cluster returns when all boards are here",
+                    }));
                     return Ok(agent);
                 }
                 Ok(Recovered::Nothing) => return boot(identity, keyring),
+                Err(JournalError::Unknown) => return Err(unknown()),
                 Err(error) => format!("{error:?}"),
             }
         }
@@ -210,10 +218,26 @@ fn begin(
     };
     let aside = journal::put_aside(folder)?;
     teller.report(format!(
-        "its memory cannot be read ({unreadable}) and is now {}; it begins as a newcomer",
+        "its memory cannot be read ({damage}) and is now {}; it begins as a newcomer",
         aside.display()
     ));
-    boot(identity, keyring)
+    let mut agent = boot(identity, keyring)?;
+    agent.node_mut().report_lost_journal();
+    Ok(agent)
+}
+
+/// Gives the agent the state in a journal's `records`. Those of an earlier `format` are converted.
+fn replay(agent: &mut Voter, format: u32, records: &[Vec<u8>]) -> Result<Recovered, JournalError> {
+    let (node, mut records) = (agent.node_mut(), records.iter().map(Vec::as_slice));
+    let board = node.board();
+    match format {
+        FORMAT => node.replay_journal(records),
+        hearth_convert::journal::FORMAT => node.inherit_state(|state| {
+            let position = hearth_convert::journal::read_records(&mut records, board, state)?;
+            Ok(position.map(|it| it.era))
+        }),
+        _ => Err(JournalError::Unknown),
+    }
 }
 
 /// A node that remembers nothing.

@@ -2,8 +2,8 @@
 
 use cluster_proto::ids::{BoardId, Incarnation};
 use cluster_proto::initial_state::{InitialStateError, initial_state};
-use cluster_proto::journal_area::{Found, JournalOwner};
-use cluster_proto::node::{FrameKey, JournalError, Recovered, Setup};
+use cluster_proto::journal_area::JournalOwner;
+use cluster_proto::node::{FrameKey, Setup};
 use cluster_proto::package::Package;
 use cluster_proto::state::types::{Capacity, Class};
 use el2_hyp::arch::timer;
@@ -12,9 +12,10 @@ use el2_hyp::machine::Version;
 use el2_hyp::record::header::VERSIONS;
 
 use super::host::{BoardInfo as _, MemberHost};
+use super::journal_recovery::{self, JournalState};
 use crate::limits::BoardAgent;
 use crate::net::datagram;
-use crate::{alert, cores, info, memory, random, time, warn};
+use crate::{alert, cores, memory, random, time, warn};
 
 /// The memory that is free at boot, divided by this, is not offered to guests. It is left for page tables, devices
 /// and images that are about to be dropped.
@@ -42,9 +43,7 @@ pub(super) fn boot_agent(
         capacity: capacity(host.guests().hardware().cores),
         edition: settings.edition,
         is_random: host.info().has_entropy(),
-        journal: host
-            .board_disk()
-            .is_some_and(|disk| disk.can_hold_journal()),
+        journal: true,
         pace: settings.pace,
         former_pace: settings.former_pace,
         ..Setup::new(
@@ -71,16 +70,17 @@ pub(super) fn boot_agent(
              random seed in its device tree (/chosen, rng-seed){way_out}"
         );
     }
-    let owner = JournalOwner::of(package, agent.node().manifest(), host.net().mac())?;
-    if setup.journal && !replay_journal(agent, host, owner, &mut setup) {
+    let owner = JournalOwner::of(package, host.net().mac())?;
+    let (journal, is_writable) = journal_recovery::recover(agent, host, package, owner);
+    if journal != JournalState::Recovered {
         // A replay that failed half way may have changed the agent.
+        setup.journal = is_writable;
         start_incarnation(agent, &mut setup, package).ok()?;
     }
-    if host
-        .media()
-        .is_some_and(|it| it.is_disk_missing() || it.has_unreadable_disk())
-    {
-        agent.node_mut().report_missing_journal();
+    if journal == JournalState::Preserved {
+        agent.node_mut().stand_aside();
+    } else if journal == JournalState::Lost || host.media().is_some_and(|it| it.is_disk_missing()) {
+        agent.node_mut().report_lost_journal();
     }
     agent.enable_encryption(&setup, host.keyring(), random::draw(), settings.encrypt);
     agent.expect(package.manifest(), datagram::PORT);
@@ -103,49 +103,6 @@ fn start_incarnation(
         result = initial_state(package.manifest(), state).map(drop)
     });
     result
-}
-
-/// Opens the journal, and returns whether the votes and the log of the previous boot were recovered from it.
-fn replay_journal(
-    agent: &mut BoardAgent,
-    host: &impl MemberHost,
-    owner: JournalOwner,
-    setup: &mut Setup,
-) -> bool {
-    let mut outcome = Ok(Recovered::Nothing);
-    let opened =
-        host.journal()
-            .open_for(host.board_disk(), owner, |found, has_moved| match found {
-                Found::Nothing => {}
-                Found::Foreign => info!(
-                    "cluster: the journal on the disk belongs to another board or cluster; \
-                 starting a new one"
-                ),
-                Found::Damaged => outcome = Err(JournalError::Damaged),
-                Found::Records(records) => {
-                    outcome = agent.node_mut().replay_journal(records);
-                    if has_moved {
-                        info!("cluster: the journal on the disk was written on other hardware");
-                        agent.node_mut().disown_journal();
-                    }
-                }
-            });
-    match outcome {
-        Ok(Recovered::Nothing) => {}
-        Ok(Recovered::Remembered) => info!("cluster: this board remembers what it promised"),
-        Err(error) => warn!(
-            "cluster: this board has forgotten what it promised, and comes back as a newcomer: its journal on the \
-             disk is not whole ({error:?})"
-        ),
-    }
-    if let Err(error) = opened {
-        alert!(
-            Journal,
-            "cluster: this board keeps no journal on its disk: {error}"
-        );
-        setup.journal = false;
-    }
-    outcome == Ok(Recovered::Remembered)
 }
 
 /// What this board offers to the cluster's placement.

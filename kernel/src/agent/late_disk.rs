@@ -43,7 +43,7 @@ impl LateDiskRestart {
         let is_empty = turn.owned_guests().next().is_none() && !is_awaiting_guest;
         if is_empty && has_turn && can_restart(host) {
             media.request_restart();
-        } else if now >= self.evacuate_at && agent.node().can_evacuate() {
+        } else if now >= self.evacuate_at {
             self.evacuate_at = now.after(EVACUATION_INTERVAL);
             for slot in 0..MAX_BOARD_GUESTS {
                 let state = agent.node().cluster_state();

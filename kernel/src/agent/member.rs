@@ -10,12 +10,10 @@ use cluster_proto::agent::images::StreamRings;
 use cluster_proto::ids::{Micros, Span};
 use cluster_proto::node::{Halt, Path};
 use cluster_proto::package::Package;
-use cluster_proto::service::datasets::POOLS_SINCE;
 use cluster_proto::service::time::Source;
 use cluster_proto::state::types::Reason;
 use el2_hyp::host::Network as _;
 use el2_hyp::lock::Mutex;
-use el2_hyp::machine::Version;
 
 use super::addresses::AddressSync;
 use super::checks::Checks;
@@ -28,6 +26,7 @@ use super::status::{self, LoggedStatus};
 use super::turn::Turn;
 use super::{arrivals, departures, halt, join, standbys};
 use crate::image_archive::{ArchiveContext, ImageArchive};
+use crate::info;
 use crate::limits::{BoardAgent, MAX_BOARD_GUESTS};
 use crate::net::FrameQueues;
 use crate::net::datagram::FRAME_BYTES;
@@ -37,17 +36,13 @@ use crate::wall_clock::TimeSample;
 
 /// The most datagrams that one turn takes from each network, so that a flood cannot starve the core's vCPUs.
 const DATAGRAMS_PER_TURN: usize = 32;
-/// The protocol version since which boards can run version 3 of the guest machine.
-const MACHINE_V3_SINCE: u8 = 6;
-/// The same for version 4.
-const MACHINE_V4_SINCE: u8 = 7;
 
 /// The board's membership in a cluster. It is far too large for a stack.
 // The fields that every pass of the core loop reads come first, at short offsets.
 #[repr(C)]
 pub struct Member {
     has_joined: AtomicBool,
-    has_older_peers: AtomicBool,
+
     /// The self-test is timing a request to the pool.
     awaits_pool: AtomicBool,
     due: AtomicTicks,
@@ -67,6 +62,8 @@ struct Locked {
     balancer: BalancerSync,
     checks: Checks,
     late_disk: LateDiskRestart,
+    /// The board has left what an earlier release stored as it is, because its image is on trial.
+    awaits_confirmation: bool,
     logged: LoggedStatus,
     /// The longest that a heartbeat was overdue since the status was last logged.
     worst_delay: Span,
@@ -85,7 +82,7 @@ impl Member {
     pub const fn new() -> Self {
         Self {
             has_joined: AtomicBool::new(false),
-            has_older_peers: AtomicBool::new(false),
+
             awaits_pool: AtomicBool::new(false),
             due: AtomicTicks::new(Ticks::NEVER),
             instructions: AtomicU64::new(0),
@@ -99,6 +96,7 @@ impl Member {
                 balancer: BalancerSync::NEW,
                 checks: Checks::NEW,
                 late_disk: LateDiskRestart::NEW,
+                awaits_confirmation: false,
                 logged: LoggedStatus::NONE,
                 worst_delay: Span(0),
                 sample_due: AT_ONCE,
@@ -115,10 +113,16 @@ impl Member {
         package: &Package<'static>,
         rings: &'static mut StreamRings,
     ) {
-        let Locked { agent, state, .. } = &mut *self.locked.lock();
+        let Locked {
+            agent,
+            state,
+            awaits_confirmation,
+            ..
+        } = &mut *self.locked.lock();
         let Some(setup) = join::boot_agent(agent, host, package) else {
             return;
         };
+        *awaits_confirmation = agent.node().stands_aside() && host.upgrade().is_on_trial();
         agent.enable_image_streams(rings);
         if package.settings().encrypt && host.pool().is_present() {
             host.replication().spread_over_cores();
@@ -134,11 +138,6 @@ impl Member {
     #[inline]
     pub fn has_joined(&self) -> bool {
         self.has_joined.load(Ordering::Relaxed)
-    }
-
-    /// Whether a board of the cluster runs a release that knows no pools.
-    pub(crate) fn has_older_peers(&self) -> bool {
-        self.has_older_peers.load(Ordering::Relaxed)
     }
 
     /// Queues an unauthenticated datagram of an image stream for the next turn.
@@ -283,17 +282,11 @@ impl Locked {
             if self.sample_due <= time::now() {
                 self.sample_due = turn.sample_guests();
                 self.late_disk.poll(agent, turn);
+                if self.awaits_confirmation && host.upgrade().is_confirmed() {
+                    info!("this image is kept: the board restarts to convert its disk");
+                    host.upgrade().restart();
+                }
             }
-            // A new guest must be able to migrate to every board, including those that have not been upgraded yet.
-            let version = agent.node().common_version();
-            member
-                .has_older_peers
-                .store(version < POOLS_SINCE, Ordering::Relaxed);
-            turn.state.machine = match version {
-                MACHINE_V4_SINCE.. => Version::V4,
-                MACHINE_V3_SINCE.. => Version::V3,
-                _ => Version::V2,
-            };
         }
 
         // What follows takes the locks of replica groups, which other cores may be holding. A heartbeat must not wait.

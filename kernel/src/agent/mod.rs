@@ -36,6 +36,7 @@ mod halt;
 mod host;
 mod image_pacer;
 mod join;
+mod journal_recovery;
 mod last_output;
 mod late_disk;
 mod load;

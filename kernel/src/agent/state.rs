@@ -11,7 +11,6 @@ use cluster_proto::node::FrameKey;
 use cluster_proto::package::Package;
 use cluster_proto::service::StartError;
 use el2_hyp::gate::Authority;
-use el2_hyp::machine::Version;
 use el2_hyp::record::intake::GuestState;
 
 use super::copy::GuestCopy;
@@ -39,8 +38,7 @@ pub struct AgentState {
     pub arrived: [Option<(StreamId, Box<GuestState>)>; MAX_BOARD_GUESTS],
     /// The era in which the incoming streams were opened.
     pub era: Era,
-    /// The version of the guest machine that new guests get.
-    pub machine: Version,
+
     /// The capability to open output gates.
     pub authority: Authority,
     /// What the keys of streams are derived from.
@@ -71,7 +69,7 @@ impl AgentState {
             copies: [None; MAX_BOARD_GUESTS],
             arrived: [const { None }; MAX_BOARD_GUESTS],
             era: Era::BLANK,
-            machine: Version::V2,
+
             authority: Authority::new(),
             secret: None,
             keys: [None; 2],

@@ -7,7 +7,7 @@ use cluster_proto::bulk::frame::StreamId;
 use cluster_proto::ids::{Epoch, GuestId};
 use cluster_proto::limits::WEIGHT_MAX;
 use cluster_proto::node::Local;
-use cluster_proto::state::types::{MachineOptions, Reason};
+use cluster_proto::state::types::Reason;
 use el2_hyp::guest::Stop;
 use el2_hyp::sched::{Cap, Weight};
 
@@ -68,12 +68,7 @@ impl<H: MemberHost> Turn<'_, H> {
         match created {
             Ok(id) => {
                 self.state.copies[id] = Some(GuestCopy::new(guest, epoch));
-                // Any other options need the latest machine, with which a guest is created.
-                if let Some(slot) = guests.find(id)
-                    && slot.source().guest.machine == MachineOptions::KERNEL
-                {
-                    slot.guest.set_machine(self.state.machine);
-                }
+
                 info!("cluster: guest {name} is to start here, epoch {epoch}");
                 guests.start(id);
                 Ok(())

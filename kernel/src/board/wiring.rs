@@ -119,7 +119,6 @@ impl<P: Platform> GuestHost for Core<P> {
         Ok(AttachedVolume {
             extent,
             limits: disk.limits(),
-            has_discards: self.offers_discards(),
             is_read_only,
         })
     }
@@ -140,7 +139,6 @@ impl<P: Platform> GuestHost for Core<P> {
         Ok(AttachedVolume {
             extent,
             limits: disk.limits(),
-            has_discards: self.offers_discards(),
             is_read_only: false,
         })
     }
@@ -156,13 +154,6 @@ impl<P: Platform> GuestHost for Core<P> {
             self.board().pool.detach(guest);
             disk.holders().release(Holder::Guest(guest));
         }
-    }
-}
-
-impl<P: Platform> Core<P> {
-    /// A board of an earlier release would refuse a guest that was offered discards.
-    fn offers_discards(&self) -> bool {
-        !self.board().member.has_older_peers()
     }
 }
 

@@ -82,13 +82,6 @@ pub enum DiskState {
     UnknownFormat,
 }
 
-impl DiskState {
-    /// True if the disk holds something that the board could not open, which may include its journal.
-    pub fn is_unreadable(self) -> bool {
-        !matches!(self, Self::Blank | Self::Pool)
-    }
-}
-
 /// What opening a disk needs to know about this boot.
 #[derive(Default)]
 pub struct BootContext<'a> {

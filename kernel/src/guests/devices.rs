@@ -147,11 +147,9 @@ fn block_device(
         volume.is_read_only || disk.read_only,
         serial,
     );
-    if volume.has_discards {
-        block.offer_discards();
-        // Only a pool has discards, and its disk never sees a guest's buffers.
-        block.lift_segment_limit();
-    }
+    block.offer_discards();
+    // A pool's disk never sees a guest's buffers.
+    block.lift_segment_limit();
     Ok(block)
 }
 

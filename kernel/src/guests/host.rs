@@ -37,8 +37,6 @@ pub struct AttachedVolume {
     pub limits: Limits,
     /// Whether writes are refused.
     pub is_read_only: bool,
-    /// Whether the device offers discard and write-zeroes.
-    pub has_discards: bool,
 }
 
 /// Why a guest cannot have a volume.

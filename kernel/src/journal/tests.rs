@@ -1,7 +1,9 @@
 use super::*;
 use crate::testing::{FakeDisk, advance_us, log, package};
 
-const OWNER: u64 = 7;
+fn owner(board: u8, station: u8) -> JournalOwner {
+    JournalOwner::of(&package::package(board, 3, &[]), [station; 6]).unwrap()
+}
 
 struct Board {
     medium: FakeDisk,
@@ -13,7 +15,7 @@ struct Board {
 impl Board {
     fn boot(medium: FakeDisk) -> Self {
         let (disk, journal, mut last_recovered) = (medium.boot(), DiskJournal::new(), None);
-        let opened = journal.open(Some(disk), OWNER, |found| {
+        let opened = journal.open(Some(disk), owner(0, 2), |found, _| {
             if let Found::Records(records) = found {
                 last_recovered = records.last().map(<[u8]>::to_vec);
             }
@@ -65,22 +67,16 @@ fn a_record_is_reported_exactly_when_it_survives_a_power_cut() {
 }
 
 #[test]
-fn a_journal_follows_its_board_to_another_package_and_to_other_hardware() {
-    let owner = |board, manifest, station| {
-        JournalOwner::of(&package::package(board, 3, &[]), manifest, [station; 6]).unwrap()
-    };
+fn a_journal_follows_its_board_to_other_hardware() {
     let cases = [
-        (owner(0, 1, 2), Some(false)),
-        (owner(0, 9, 2), Some(false)),
-        (owner(0, 9, 4), Some(true)),
-        (owner(1, 1, 2), None),
+        (owner(0, 2), Some(false)),
+        (owner(0, 4), Some(true)),
+        (owner(1, 2), None),
     ];
     for (next, expected) in cases {
         let mut board = Board::boot(FakeDisk::with_pool());
         board.journal = DiskJournal::new();
-        let opened = board
-            .journal
-            .open_for(Some(board.disk), owner(0, 1, 2), |_, _| {});
+        let opened = board.journal.open(Some(board.disk), owner(0, 2), |_, _| {});
         assert_eq!(opened, Ok(()));
         board.journal.write(Journal::Begin, b"header");
         board.journal.write(Journal::Complete, b"state");
@@ -89,7 +85,7 @@ fn a_journal_follows_its_board_to_another_package_and_to_other_hardware() {
 
         let mut moved = None;
         let opened =
-            DiskJournal::new().open_for(Some(board.medium.boot()), next, |found, has_moved| {
+            DiskJournal::new().open(Some(board.medium.boot()), next, |found, has_moved| {
                 moved = matches!(found, Found::Records(_)).then_some(has_moved);
             });
         assert_eq!((opened, moved), (Ok(()), expected));

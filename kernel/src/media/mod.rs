@@ -32,7 +32,7 @@ use platform::usb::poll_task;
 use spin::Once;
 use storage::relocation::Redirect;
 
-use crate::disk::{BoardDisk, BoardIo, DiskDriver, DiskHooks, IoResult, Requester};
+use crate::disk::{BoardDisk, BoardIo, DiskDriver, DiskHooks, DiskState, IoResult, Requester};
 use crate::pool::BoardPool;
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
 use crate::{cores, warn};
@@ -196,10 +196,10 @@ impl<D: DiskDriver> Media<D> {
         (self.state.lock().as_ref()).is_some_and(|it| it.disks.is_missing)
     }
 
-    /// Returns true if the board's disk holds something that it could not open, so that its journal may be there.
-    pub(crate) fn has_unreadable_disk(&self) -> bool {
+    /// What the board has found on its disk. Without one, that is blank.
+    pub(crate) fn disk_state(&self) -> DiskState {
         let disk = self.state.lock().as_ref().and_then(|it| it.disks.disk);
-        disk.is_some_and(|it| it.state().is_unreadable())
+        disk.map_or(DiskState::Blank, |it| it.state())
     }
 
     /// Returns true if the USB disk that was missing at boot is there now, and no tool is giving the board another.

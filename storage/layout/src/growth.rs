@@ -1,7 +1,7 @@
 //! Gives a pool the unused space of its disk: first the partition is enlarged, if there is one, and then the pool.
 
 use crate::partition::{self, FirstSector};
-use cluster_proto::journal_area::LARGE_AREA_BYTES;
+use cluster_proto::journal_area::AREA_BYTES;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use storage::growth::Growth;
 use storage::label::PoolLabel;
@@ -71,7 +71,6 @@ impl DiskGrowth {
         pool: &mut Pool,
         id: u64,
     ) -> storage::Result<()> {
-        self.pool
-            .execute(partition, pool, id, LARGE_AREA_BYTES as u64)
+        self.pool.execute(partition, pool, id, AREA_BYTES as u64)
     }
 }

@@ -53,7 +53,7 @@ pub use import::imported_id;
 pub use init::{CommandResult, FakeCommand, FakeContainer, FakeInit};
 pub use jobs::DiskJobs;
 pub use network::{Datagram, Network, board_endpoint};
-pub use rack::{Machine, Rack, longest_name};
+pub use rack::{FullNode, Machine, Rack, longest_name, rack_key};
 pub use restic::{REPOSITORY_PASSWORD, create_repository};
 pub use script::{
     CONSOLE_OUTPUT, Consoles, Migrations, PowerButton, Resync, Script, Standbys, Switches,

@@ -5,19 +5,18 @@ use std::collections::VecDeque;
 use cluster_proto::client::{Client, Question, Reply};
 use cluster_proto::ids::{BoardId, BoardSet, GuestId, Incarnation, Micros, Span};
 use cluster_proto::journal_area::{
-    Area, Found, JournalWriter, LARGE_AREA_BYTES, SECTOR_BYTES, find,
+    AREA_BYTES, Area, Found, JournalOwner, JournalWriter, SECTOR_BYTES, find,
 };
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
 use cluster_proto::node::{Effect, FrameKey, Local, Node, Setup, Sink};
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::*;
 use cluster_proto::wire::auth::ClusterKey;
-use cluster_proto::wire::frame::{NEWEST, Party, Recipient};
+use cluster_proto::wire::frame::{Party, Recipient};
 use cluster_proto::wire::message::PageHead;
 
 use crate::FullState;
 
-const OWNER: u64 = 7;
 const VOTERS: usize = 3;
 const STEP: Span = Span::millis(1);
 /// How often each board brings one guest's replicas in sync.
@@ -30,7 +29,8 @@ pub fn longest_name(stem: &str, number: usize) -> Name {
     name.as_str().try_into().expect("a short stem")
 }
 
-fn key() -> FrameKey {
+/// The key of every rack.
+pub fn rack_key() -> FrameKey {
     FrameKey::new([9; 32], "rack")
 }
 
@@ -108,14 +108,16 @@ fn give(node: &mut FullNode, marks: bool, mut input: impl FnMut(&mut FullNode)) 
     }
 }
 
-type FullNode = Node<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>;
+/// A node at full capacity.
+pub type FullNode = Node<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>;
 
 /// One board of a [`Rack`].
 pub struct Machine {
     /// Its part of the protocol.
     pub node: Box<FullNode>,
     out: Outputs,
-    areas: [Vec<u8>; 2],
+    /// Its journal's areas.
+    pub areas: [Vec<u8>; 2],
 }
 
 /// The boards, their network and their clock.
@@ -140,16 +142,16 @@ impl Rack {
             disks: disks.to_vec(),
             now: Micros(1_000),
             marks_leader_inputs: false,
-            buffer: vec![0; LARGE_AREA_BYTES],
+            buffer: vec![0; AREA_BYTES],
             tool: Client::new(
-                ClusterKey::new(&key().key),
-                &key().key,
-                key().cluster,
+                ClusterKey::new(&rack_key().key),
+                &rack_key().key,
+                rack_key().cluster,
                 BoardSet(1),
                 1,
             ),
         };
-        let garbage = || vec![0xa5; LARGE_AREA_BYTES];
+        let garbage = || vec![0xa5; AREA_BYTES];
         disks
             .iter()
             .for_each(|_| rack.boot_next([garbage(), garbage()]));
@@ -158,12 +160,19 @@ impl Rack {
     }
 
     fn boot_next(&mut self, areas: [Vec<u8>; 2]) {
+        self.boot_with(areas, |node, found| match found {
+            Found::Records(records) => _ = node.replay_journal(records).expect("a whole journal"),
+            other => assert!(matches!(other, Found::Nothing), "{other:?}"),
+        });
+    }
+
+    fn boot_with(&mut self, areas: [Vec<u8>; 2], recover: impl FnOnce(&mut FullNode, Found<'_>)) {
         let board = BoardId(self.machines.len() as u8);
         let seed = self.now.0 * 100 + u64::from(board.0);
         let setup = Setup {
             capacity: Capacity::new(4_096, 4),
             journal: true,
-            ..Setup::new(board, key(), (Incarnation(seed), seed))
+            ..Setup::new(board, rack_key(), (Incarnation(seed), seed))
         };
         let mut node = Box::new(const { Node::new() });
         node.boot(&setup, self.now, |state: &mut FullState| {
@@ -173,15 +182,13 @@ impl Rack {
             }
         });
         let [mut first, mut second] = areas.clone();
-        let (found, newest) = find([&mut first, &mut second], OWNER);
-        match found {
-            Found::Records(records) => _ = node.replay_journal(records).expect("a whole journal"),
-            other => assert!(matches!(other, Found::Nothing), "{other:?}"),
-        }
+        let owner = JournalOwner::new(board, "rack", (rack_key().key, None), [2; 6]);
+        let located = find([&mut first, &mut second], Some(&owner));
+        let newest = located.newest;
+        recover(&mut node, located.found);
         node.report_disk(self.disks[board.at()]);
         let out = Outputs {
-            journal: JournalWriter::new(OWNER, seed, newest, first.leak())
-                .with_area_bytes(LARGE_AREA_BYTES),
+            journal: JournalWriter::new(owner, seed, newest, first.leak()),
             frames: Vec::new(),
             events: VecDeque::new(),
             outcome: None,
@@ -199,6 +206,34 @@ impl Rack {
     /// Boots a board that was taken off the end of [`Self::machines`].
     pub fn bring_back(&mut self, machine: Machine) {
         self.boot_next(machine.areas);
+    }
+
+    /// Like [`Self::bring_back`], but `recover` takes the place of the journal's replay.
+    pub fn bring_back_with(&mut self, machine: Machine, recover: impl FnOnce(&mut FullNode)) {
+        self.boot_with(machine.areas, |node, _| recover(node));
+    }
+
+    /// Hands a frame to the first board, and returns what that sends in response.
+    pub fn inject(&mut self, frame: &[u8]) -> Vec<Vec<u8>> {
+        let Machine { node, out, .. } = &mut self.machines[0];
+        let before = out.frames.len();
+        node.receive(self.now, frame, out);
+        out.frames[before..].iter().map(|it| it.1.clone()).collect()
+    }
+
+    /// Orders a reform around the first board, and waits for its outcome.
+    pub fn reform(&mut self, lost: BoardSet) -> Result<u16, Denied> {
+        let id = self.request_id();
+        let Machine { node, out, .. } = &mut self.machines[0];
+        node.reform(self.now, id, lost, out);
+        self.await_outcome()
+    }
+
+    fn request_id(&self) -> RequestId {
+        RequestId {
+            operator: 1,
+            request: self.now.0,
+        }
     }
 
     fn step(&mut self) {
@@ -289,10 +324,7 @@ impl Rack {
     /// Reads a page of the first board's cluster state, as a tool does.
     pub fn page(&mut self, from: Cursor) -> (PageHead, Vec<u8>) {
         let mut sent = Vec::new();
-        let question = Question::ShowFor {
-            version: NEWEST,
-            from,
-        };
+        let question = Question::Show { from };
         self.tool.ask(self.now, question, &mut |_, frame: &[u8]| {
             sent.push(frame.to_vec())
         });
@@ -313,16 +345,13 @@ impl Rack {
 
     /// Submits an operation on the first board, and waits for its outcome.
     pub fn submit(&mut self, operation: Operation) -> Result<u16, Denied> {
+        let id = self.request_id();
         let Machine { node, out, .. } = &mut self.machines[0];
-        node.command(
-            self.now,
-            RequestId {
-                operator: 1,
-                request: self.now.0,
-            },
-            operation,
-            out,
-        );
+        node.command(self.now, id, operation, out);
+        self.await_outcome()
+    }
+
+    fn await_outcome(&mut self) -> Result<u16, Denied> {
         self.step();
         self.wait(|rack| rack.machines[0].out.outcome.is_some());
         match self.machines[0].out.outcome.take().expect("just seen") {

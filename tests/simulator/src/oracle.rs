@@ -9,7 +9,6 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use cluster_proto::ids::{BoardId, Epoch, Era, GuestId, Index, StorageId, Term};
 use cluster_proto::node::Counters;
 use cluster_proto::state::types::{Command, EventKind, Membership, Operation, Phase, Reason};
-use cluster_proto::wire::frame::SERVICES_SINCE;
 use cluster_proto::wire::message::Role;
 
 use crate::handover::HandOvers;
@@ -282,7 +281,7 @@ impl Oracle {
             );
         }
         self.announcers.check(board, now, machines, stats)?;
-        if moved && era == self.newest_era && node.cluster_state().terms.version >= SERVICES_SINCE {
+        if moved && era == self.newest_era {
             self.groups.check(node, now, stats)?;
         }
         self.moves.check(board, machine, now)?;
@@ -492,19 +491,11 @@ fn note(command: &Command, stats: &mut Stats) {
         }
         Command::Join { .. } => stats.see("board_joined"),
         Command::Fence { .. } => stats.see("fenced"),
-        Command::Retire {
-            reason: Reason::Displaced,
-            ..
-        }
-        | Command::Stop {
+        Command::Stop {
             reason: Reason::Displaced,
             ..
         } => stats.see("guest_displaced"),
-        Command::Retire {
-            reason: Reason::Drained,
-            ..
-        }
-        | Command::Stop {
+        Command::Stop {
             reason: Reason::Drained,
             ..
         } => stats.see("guest_drained"),

@@ -6,7 +6,7 @@ use super::Group;
 use super::plan::Step;
 use crate::checksum::fnv1a;
 use crate::ids::{GroupId, GuestId, GuestSet};
-use crate::limits::{GROUP_SIZE_MAX, SHUTDOWN_GRACE_S};
+use crate::limits::GROUP_SIZE_MAX;
 use crate::state::ClusterState;
 use crate::state::addresses::NicAddress;
 use crate::state::events::EventKind;
@@ -75,7 +75,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.record_member_event(EventKind::MemberRetiring, member);
                 self.reconcile_backends();
             }
-            Step::ShutDown(member) if self.is_version_10() => {
+            Step::ShutDown(member) => {
                 self.stop(
                     member,
                     PowerOffAction::Stop,
@@ -83,14 +83,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                     self.stop_timeout_s(member),
                 );
             }
-            Step::ShutDown(member) => {
-                self.request_shutdown(member, PowerOffAction::Stop, SHUTDOWN_GRACE_S, true)
-                    .ok()?;
-            }
-            Step::Stop(member) => {
-                self.guest_mut(member)?.wanted = Wanted::Stopped;
-                self.retire(member, self.epoch(member), Reason::None);
-            }
+
             Step::Remove(member) => {
                 self.record_member_event(EventKind::MemberRemoved, member);
                 self.discard_volumes(member);
@@ -141,7 +134,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     fn free_guest_slots(&self) -> GuestSet {
-        let slots = GuestSet::ALL.iter().take(self.guest_limit());
+        let slots = GuestSet::ALL.iter().take(G);
         slots.filter(|id| self.guest(*id).is_none()).collect()
     }
 
@@ -153,9 +146,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         leaving: Option<GuestId>,
     ) -> bool {
         let volumes_of = |guest| self.volumes_of(guest).count();
-        let free_volumes = self
-            .volume_limit()
-            .saturating_sub(self.volumes.all().count());
+        let free_volumes = D.saturating_sub(self.volumes.all().count());
         copies <= self.free_guest_slots().len() + usize::from(leaving.is_some())
             && copies * volumes_of(original) <= free_volumes + leaving.map_or(0, volumes_of)
     }

@@ -331,7 +331,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if let Some(rules) = rules {
             self.make_placeholders(id, rules);
         }
-        self.require_version_7();
         if let Some(former) = former {
             self.remove_guest(former);
         }

@@ -32,7 +32,6 @@ pub(super) enum Step {
     Add,
     Retire(GuestId),
     ShutDown(GuestId),
-    Stop(GuestId),
     Remove(GuestId),
     Delete,
     /// The group is as it should be, or a member has yet to start, drain or stop.
@@ -184,23 +183,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Some(Phase::Leaving) => None,
             Some(Phase::Starting | Phase::Running) => {
                 let is_draining = self.services().any(|it| it.1.draining.has(member));
-                match self.retires_by_button(member) {
-                    _ if is_draining => None,
-                    true if self.forced_shutdown(member).is_some() => None,
-                    true => Some(Step::ShutDown(member)),
-                    false => Some(Step::Stop(member)),
-                }
+                let is_stopping = self.forced_shutdown(member).is_some();
+                (!is_draining && !is_stopping).then_some(Step::ShutDown(member))
             }
         }
-    }
-
-    /// Log entries from before version 10 pull the plug of any member but a container.
-    fn retires_by_button(&self, member: GuestId) -> bool {
-        self.is_version_10()
-            || self.is_version_8()
-                && self.is_container(member)
-                && !self.awaits_board(member)
-                && !self.is_shutting_down()
     }
 
     fn growth_step(&self, group: &Group) -> Step {

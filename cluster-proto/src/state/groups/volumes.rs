@@ -90,10 +90,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// True unless something is known against new volumes on `board`. A new cluster knows nothing yet.
     fn takes_member_volumes(&self, board: BoardId) -> bool {
-        let BoardDisks { pools, extents, .. } = self.disks;
+        let BoardDisks { pools } = self.disks;
         self.board(board).is_some_and(|it| {
             let is_fenced = it.tenure.0 == 0 && it.fenced_at.0 != 0;
-            let may_have_pool = pools.has(board) || (pools | extents).is_empty();
+            let may_have_pool = pools.has(board) || pools.is_empty();
             !it.witness && !it.drained && !is_fenced && may_have_pool
         })
     }

@@ -9,40 +9,12 @@ use crate::state::ClusterState;
 use crate::state::events::EventKind;
 use crate::state::machine_options::PowerOffAction;
 use crate::state::records::{Denied, Origin, Phase, Reason, Wanted};
-use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};
-
-/// A guest's own time to shut down, in seconds. The lack of one is encoded as no bytes, as in stored snapshots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct StopTimeout(u16);
-
-impl StopTimeout {
-    pub(in crate::state) const NONE: Self = Self(0);
-}
-
-impl Wire for StopTimeout {
-    fn put(&self, to: &mut Writer<'_>) -> Result<(), Full> {
-        match *self {
-            Self::NONE => Ok(()),
-            Self(seconds) => seconds.put(to),
-        }
-    }
-
-    fn get(from: &mut Reader<'_>) -> Result<Self, Malformed> {
-        match from.left() {
-            0 => Ok(Self::NONE),
-            _ => Wire::get(from).map(Self),
-        }
-    }
-}
 
 impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// How long a guest may take to shut down when the cluster stops it by itself, in seconds.
     #[must_use]
     pub fn stop_timeout_s(&self, id: GuestId) -> u16 {
-        let own = self
-            .additions
-            .get(id.at())
-            .map_or(0, |it| it.stop_timeout.0);
+        let own = self.additions.get(id.at()).map_or(0, |it| it.stop_timeout);
         own.max(SHUTDOWN_GRACE_S)
     }
 
@@ -56,7 +28,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if timeout_s > SHUTDOWN_TIMEOUT_MAX_S {
             return Err(Denied::Invalid);
         }
-        self.additions[id.at()].stop_timeout = StopTimeout(timeout_s);
+        self.additions[id.at()].stop_timeout = timeout_s;
         Ok(id.0)
     }
 
@@ -92,7 +64,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Applies [`Command::Stop`](crate::state::types::Command::Stop).
     #[inline(never)]
     pub(in crate::state) fn evict(&mut self, id: GuestId, epoch: Epoch, reason: Reason) {
-        self.require_version_7();
         if self.epoch(id) != epoch {
             return;
         }

@@ -172,7 +172,7 @@ identifiers! {
         VolumeOn = "local_volume",
         NoReplica = "no_replica",
         Class = "other_class",
-        Cores = "too_few_cores",
+
         Apart = "anti_affinity",
         Full = "guest_limit",
         Memory = "no_memory",
@@ -229,8 +229,7 @@ identifiers! {
 identifiers! {
     /// What a board encrypts.
     EncryptionId from Support {
-        /// Nothing, since it runs an earlier release.
-        OlderRelease = "older_release",
+
         /// Nothing, since it has no source of random numbers.
         LacksEntropy = "no_random_numbers",
         /// Commands, consoles, the log and uploads.

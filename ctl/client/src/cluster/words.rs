@@ -338,12 +338,7 @@ pub fn verdict(
             format!("does not have all of the guest's data, which {boards} {have}")
         }
         Verdict::Class(other) => format!("is of another class: {}", difference(other)),
-        Verdict::Cores { need, has } => {
-            format!(
-                "{}, so the guest can move there only by a restart",
-                shared_cores(*need, *has)
-            )
-        }
+
         Verdict::Apart(other) => {
             format!("runs {}, from which the guest is kept apart", guest(*other))
         }
@@ -393,10 +388,7 @@ pub fn denied(why: Denied) -> &'static str {
             "it is migrating to another board: wait, or cancel that first (`hearth migrate --cancel`)"
         }
         Denied::NotMoving => "it is not migrating",
-        Denied::OldRelease => {
-            "a board runs an older release that does not know this command, or is down and its release is unknown: \
-             upgrade all boards first (`hearth upgrade`)"
-        }
+
         Denied::Outdated => {
             "a newer configuration has already been applied. Make your change in that one (`hearth config pull`)"
         }

@@ -1,6 +1,7 @@
 //! Volumes with a single copy: records that an operator has chosen that, and finds those for which nobody has.
 
 use cluster_proto::ids::{BoardId, GuestId};
+use cluster_proto::limits::BOARD_REPLICAS;
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{Manager, Operation, Volume, VolumeKind, VolumeOptions};
 use hearth_pack::FullClusterState;
@@ -98,7 +99,7 @@ fn other_boards(view: &ClusterView, guest: GuestId) -> Vec<BoardId> {
             && !board.drained
             && Some(*id) != pinned_by_volume(state, guest)
             && (allowed.is_empty() || allowed.has(*id))
-            && state.replica_count(*id) < state.replica_limit(*id)
+            && state.replica_count(*id) < BOARD_REPLICAS
     });
     boards.map(|it| it.0).collect()
 }

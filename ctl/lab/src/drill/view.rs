@@ -13,7 +13,6 @@ use cluster_proto::ids::{BoardId, Era, Micros, Term};
 use cluster_proto::node::FrameKey;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::types::{Phase, Protection};
-use cluster_proto::wire::frame::NEWEST;
 use cluster_proto::wire::message::{Role, Status};
 use hearth_common::wire::{PORT, Wire};
 use hearth_convert::manifest::open_package;
@@ -310,10 +309,7 @@ impl Viewer {
         let mut state = Box::new(FullClusterState::new());
         let mut next = Cursor::START;
         for _ in 0..MAX_PAGES {
-            let question = Question::ShowFor {
-                version: NEWEST,
-                from: next,
-            };
+            let question = Question::Show { from: next };
             self.begin(at, question)?;
             let until = Instant::now() + PAGE;
             let mut read = None;

@@ -1,7 +1,6 @@
 //! Makes sure that boards which start on used disks resume their cluster, and remembers which configuration that has.
 //!
-//! A board keeps its journal under any package of the same cluster. Only a journal of an earlier release is bound to
-//! its package, so such boards start from their previous packages once more.
+//! A board keeps its journal under any package of the same cluster.
 
 mod package;
 #[cfg(test)]
@@ -164,7 +163,7 @@ pub enum Start {
     FoundedAgain(String),
 }
 
-/// Installs the new packages, unless the cluster can resume only without them.
+/// Installs the new packages.
 ///
 /// # Errors
 /// It cannot resume and would lose guests, groups or services, unless `may_drop`.
@@ -185,12 +184,7 @@ pub fn choose_packages(
     let digest = hearth_pack::configuration_digest(&first.new.state);
     applied.convert(&first.new)?;
 
-    let needs_old = |it: &Inspected| {
-        !it.resumes_with(&it.new) && it.old.as_ref().is_some_and(|old| it.resumes_with(old))
-    };
-    let can_keep = |it: &Inspected| it.old.as_ref().is_some_and(|old| old.setup == it.new.setup);
-    let keeps = boards.iter().any(needs_old) && boards.iter().all(can_keep);
-    if keeps || boards.iter().any(|it| it.resumes_with(&it.new)) {
+    if boards.iter().any(|it| it.resumes_with(&it.new)) {
         if let Some(old) = first
             .old
             .as_ref()
@@ -198,9 +192,7 @@ pub fn choose_packages(
         {
             applied.set_guests_of(&old.state)?;
         }
-        if !keeps {
-            install()?;
-        }
+        install()?;
         applied.set_outdated(!applied.is(&digest))?;
         return Ok(if applied.is(&digest) {
             Start::Current
@@ -209,7 +201,7 @@ pub fn choose_packages(
         });
     }
 
-    let start = founding(&boards, &first.new, boards.iter().any(needs_old), may_drop)?;
+    let start = founding(&boards, &first.new, may_drop)?;
     install()?;
     if first.new.is_standalone() {
         // The journal stays on the disk, and resumes if the board becomes a cluster again.
@@ -220,27 +212,20 @@ pub fn choose_packages(
 }
 
 /// Says what it costs to found a cluster from `package` on the disks of `boards`.
-fn founding(
-    boards: &[Inspected],
-    package: &PackageInfo,
-    has_old_packages: bool,
-    may_drop: bool,
-) -> Result<Start, Failure> {
-    let states = boards.iter().filter_map(|it| it.journal.as_ref()?.replay());
+fn founding(boards: &[Inspected], package: &PackageInfo, may_drop: bool) -> Result<Start, Failure> {
+    let states = boards
+        .iter()
+        .filter_map(|it| it.journal.as_ref()?.replay(it.old.as_ref()));
     let Some(state) = states.max_by_key(|it| (it.term, it.index)) else {
         return Ok(Start::Current);
     };
-    let (cause, remedy) = match (package.is_standalone(), has_old_packages) {
-        (true, _) => (
+    let (cause, remedy) = match package.is_standalone() {
+        true => (
             "a single board is standalone",
             "write `standalone = false` under [cluster]",
         ),
-        (false, true) => (
-            "an earlier release has written them, and the boards, key or settings have changed since",
-            "undo that change, run `hearth up` and `hearth down` once, and make it again",
-        ),
-        (false, false) => (
-            "they were written for another cluster, or by an earlier release under another configuration",
+        false => (
+            "they were written for another cluster",
             "start it with its own cluster.toml, cluster.key and cluster.lock",
         ),
     };

@@ -1,41 +1,30 @@
 //! Reads a package and a journal as a booting board would.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use cluster_proto::ids::{BoardId, Incarnation, Micros};
 use cluster_proto::initial_state::initial_state;
-use cluster_proto::journal_area::{self, Found, JournalOwner};
+use cluster_proto::journal_area::{self, Found, JournalOwner, Records};
 use cluster_proto::limits::{BOARDS, GUESTS, LOG, VOLUMES};
-use cluster_proto::manifest::{Board, ConsoleMode, MAX_BOARDS, Mac, Name};
-use cluster_proto::node::{FrameKey, Node, Recovered, Setup};
-use cluster_proto::package::{KEY_BYTES, Settings};
+use cluster_proto::manifest::{MAX_BOARDS, Mac};
+use cluster_proto::node::{FrameKey, JournalError, Node, Recovered, Setup};
+use cluster_proto::package::KEY_BYTES;
 use cluster_proto::state::types::ClusterSettings;
-use cluster_proto::timing::Timing;
 use cluster_proto::wire::auth::ClusterKey;
 use hearth_convert::manifest::open_package;
 use hearth_pack::FullClusterState;
 
-/// What a board gets only from its package, and never from `hearth apply`.
-#[derive(PartialEq)]
-pub struct BoardSetup {
-    cluster: Name,
-    key: [u8; KEY_BYTES],
-    board: BoardId,
-    boards: Vec<Board>,
-    console: ConsoleMode,
-    settings: Settings,
-}
-
 /// A package without its images.
 pub struct PackageInfo {
-    pub setup: BoardSetup,
     /// The initial cluster state.
     pub state: Box<FullClusterState>,
     /// When the newest of its source files was written, in seconds since 1970.
     pub date: u32,
     /// What its board marks its journal with. A standalone board keeps none.
     pub owner: Option<JournalOwner>,
+    /// Its file, by which the converter recognises a journal of an earlier release.
+    path: PathBuf,
 }
 
 impl PackageInfo {
@@ -49,39 +38,25 @@ impl PackageInfo {
         let mut state = Box::new(FullClusterState::new());
         state.terms = ClusterSettings::first(package.settings().pace);
         initial_state(package.manifest(), &mut state).ok()?;
-        let setup = BoardSetup {
-            cluster: package.cluster().clone(),
-            key: package.key()?,
-            board: BoardId(package.board_number().0),
-            boards: package.manifest().boards().collect(),
-            console: package.manifest().summary().console,
-            // These three follow from the file's history, not from its contents.
-            settings: Settings {
-                edition: 0,
-                date: 0,
-                former_pace: Timing::DEFAULT,
-                ..package.settings()
-            },
-        };
-        let (digest, mac) = (
-            state.package_digest(),
-            package.board().mac.map_or(nic, Mac::octets),
-        );
-        let owner = JournalOwner::of(&package, digest, mac)?;
+        let owner = JournalOwner::of(&package, package.board().mac.map_or(nic, Mac::octets))?;
         Some(Self {
-            setup,
             state,
             date: package.settings().date,
             owner: (!package.manifest().is_standalone()).then_some(owner),
+            path: path.into(),
         })
     }
 
-    /// What a release that binds a journal to its package marks it with.
-    #[cfg(test)]
-    pub fn owner_of_earlier_release(&self, mac: [u8; 6]) -> JournalOwner {
-        let tag = FrameKey::new(self.setup.key, self.setup.cluster.as_str()).cluster;
-        let digest = self.state.package_digest();
-        JournalOwner::of_one_package(journal_area::owner(tag, self.setup.board, digest, mac))
+    /// The cluster state that its board would convert from a journal of an earlier release.
+    fn convert(
+        &self,
+        areas: [&mut [u8]; 2],
+    ) -> Result<Option<Box<FullClusterState>>, JournalError> {
+        let (bytes, mut converted) = (fs::read(&self.path).unwrap_or_default(), Vec::new());
+        let package = open_package(&bytes, &mut converted).map_err(|_| JournalError::Foreign)?;
+        let mut state = Box::new(FullClusterState::new());
+        let position = hearth_convert::journal::read_areas(areas, &package, &mut state)?;
+        Ok(position.map(|_| state))
     }
 
     pub fn is_standalone(&self) -> bool {
@@ -103,33 +78,43 @@ impl Journal {
     fn find<T>(&self, owner: Option<&JournalOwner>, read: impl FnOnce(Found<'_>) -> T) -> T {
         // The search rearranges the bytes.
         let [mut first, mut second] = self.areas.clone();
-        read(journal_area::find_owned([&mut first, &mut second], owner).found)
+        read(journal_area::find([&mut first, &mut second], owner).found)
     }
 
+    /// True if the board of `package` keeps this journal, rather than start a new one.
     pub fn belongs_to(&self, package: &PackageInfo) -> bool {
-        let is_whole = |found: Found<'_>| matches!(found, Found::Records(_));
+        let is_kept = |found: Found<'_>| match found {
+            Found::Records(_) => true,
+            Found::OtherFormat { areas, .. } => {
+                !matches!(package.convert(areas), Err(JournalError::Foreign))
+            }
+            Found::Nothing | Found::Foreign | Found::Damaged => false,
+        };
         package
             .owner
-            .is_some_and(|it| self.find(Some(&it), is_whole))
+            .is_some_and(|it| self.find(Some(&it), is_kept))
     }
 
-    /// The last cluster state that its board knew to be committed, whichever board that was.
-    pub fn replay(&self) -> Option<Box<FullClusterState>> {
-        self.find(None, |found| {
-            let Found::Records(records) = found else {
-                return None;
-            };
-            let mut node = Box::new(Node::<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>::new());
-            let key = FrameKey::new([0; KEY_BYTES], "");
-            let has_state = (0..).map(BoardId).take(MAX_BOARDS).any(|board| {
-                node.boot(
-                    &Setup::new(board, key, (Incarnation(1), 1)),
-                    Micros(0),
-                    |_| {},
-                );
-                node.replay_journal(records.clone()) == Ok(Recovered::Remembered)
-            });
-            has_state.then(|| Box::new(node.cluster_state().clone()))
+    /// Its cluster state, whichever board has written it. One of an earlier release needs that board's `package`.
+    pub fn replay(&self, package: Option<&PackageInfo>) -> Option<Box<FullClusterState>> {
+        self.find(None, |found| match found {
+            Found::Records(records) => replay(&records),
+            Found::OtherFormat { areas, .. } => package?.convert(areas).ok()?,
+            Found::Nothing | Found::Foreign | Found::Damaged => None,
         })
     }
+}
+
+fn replay(records: &Records<'_>) -> Option<Box<FullClusterState>> {
+    let mut node = Box::new(Node::<ClusterKey, BOARDS, GUESTS, VOLUMES, LOG>::new());
+    let key = FrameKey::new([0; KEY_BYTES], "");
+    let has_state = (0..).map(BoardId).take(MAX_BOARDS).any(|board| {
+        node.boot(
+            &Setup::new(board, key, (Incarnation(1), 1)),
+            Micros(0),
+            |_| {},
+        );
+        node.replay_journal(records.clone()) == Ok(Recovered::Remembered)
+    });
+    has_state.then(|| Box::new(node.cluster_state().clone()))
 }

@@ -27,8 +27,8 @@ impl Sink for Records<'_> {
 }
 
 impl Lab {
-    /// One that has founded a cluster with the guest `web`, on an earlier release if `has_old_journal`.
-    fn used(has_old_journal: bool) -> Self {
+    /// One that has founded a cluster with the guest `web`.
+    fn used() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let path = |name| folder.path().join(name);
         fs::write(path("kernel"), [1; 4096]).unwrap();
@@ -42,14 +42,12 @@ impl Lab {
         }];
         let lab = Self { folder, alpha };
         lab.pack("web", BOARDS);
-        let mut package = PackageInfo::read(&lab.alpha[0].staged, [2; 6]).unwrap();
-        if has_old_journal {
-            package.owner = Some(package.owner_of_earlier_release([2; 6]));
-        }
+        let package = PackageInfo::read(&lab.alpha[0].staged, [2; 6]).unwrap();
+
         assert_eq!(lab.up(), Ok(Start::Current));
         let (mut staging, mut buffer) = (vec![0; AREA_BYTES], vec![0; AREA_BYTES]);
-        let newest = journal_area::find([&mut staging, &mut buffer], 0).1;
-        let mut records = Records(JournalWriter::for_owner(
+        let newest = journal_area::find([&mut staging, &mut buffer], None).newest;
+        let mut records = Records(JournalWriter::new(
             package.owner.unwrap(),
             1,
             newest,
@@ -80,6 +78,10 @@ impl Lab {
     }
 
     fn pack(&self, guest: &str, boards: &str) -> PackageInfo {
+        self.pack_as("home", guest, boards)
+    }
+
+    fn pack_as(&self, name: &str, guest: &str, boards: &str) -> PackageInfo {
         let (cluster, output) = (
             self.folder.path().join("cluster.toml"),
             self.alpha[0].staged.clone(),
@@ -87,7 +89,7 @@ impl Lab {
         let guest = format!("guest = [{{ name = '{guest}', memory = 64, kernel = 'kernel' }}]");
         fs::write(
             &cluster,
-            format!("cluster.name = 'home'\n{boards}\n{guest}"),
+            format!("cluster.name = '{name}'\n{boards}\n{guest}"),
         )
         .unwrap();
         pack::run(&pack::Arguments {
@@ -118,7 +120,7 @@ impl Lab {
 
 #[test]
 fn a_changed_file_resumes_from_new_packages() {
-    let lab = Lab::used(false);
+    let lab = Lab::used();
     let applied = AppliedConfiguration::in_folder(lab.folder.path());
     lab.apply("db", BOARDS);
     assert_eq!(lab.up(), Ok(Start::Current));
@@ -134,7 +136,7 @@ fn a_changed_file_resumes_from_new_packages() {
 #[test]
 fn a_record_of_another_release_counts_until_the_file_is_written() {
     for (age_s, expected) in [(0, Start::Current), (60, Start::Outdated)] {
-        let lab = Lab::used(false);
+        let lab = Lab::used();
         lab.pack("db", BOARDS);
         let applied = AppliedConfiguration::in_folder(lab.folder.path());
         applied.set("d626c6d80a66ceb7").unwrap();
@@ -149,7 +151,7 @@ fn a_record_of_another_release_counts_until_the_file_is_written() {
 
 #[test]
 fn a_cluster_resumes_with_a_new_key_and_without_its_packages() {
-    let lab = Lab::used(false);
+    let lab = Lab::used();
     fs::remove_file(&lab.alpha[0].package).unwrap();
     fs::write(lab.folder.path().join("cluster.key"), "7".repeat(64)).unwrap();
     lab.pack("web", BOARDS);
@@ -157,32 +159,18 @@ fn a_cluster_resumes_with_a_new_key_and_without_its_packages() {
 }
 
 #[test]
-fn the_journal_of_an_earlier_release_keeps_its_packages() {
-    let lab = Lab::used(true);
-    let before = lab.package();
-    lab.apply("db", BOARDS);
-    assert_eq!(
-        (lab.up(), lab.package() == before),
-        (Ok(Start::Current), true)
-    );
-    lab.pack("mail", BOARDS);
-    assert_eq!(
-        (lab.up(), lab.package() == before),
-        (Ok(Start::Outdated), true)
-    );
-}
-
-#[test]
 fn a_cluster_that_cannot_resume_drops_no_guest_unasked() {
     let alone = BOARDS.replace(", { name = 'beta', address = '10.7.0.2/24' }", "");
-    let cases = [
-        (true, BOARDS.replace("10.7", "10.8"), "an earlier release"),
-        (false, alone, "standalone = false"),
-    ];
-    for (has_old_journal, boards, advice) in cases {
-        let lab = Lab::used(has_old_journal);
+    for (has_other_key, boards, advice) in [
+        (true, BOARDS, "another cluster"),
+        (false, &alone, "standalone = false"),
+    ] {
+        let lab = Lab::used();
+        if has_other_key {
+            fs::write(lab.folder.path().join("cluster.key"), "7".repeat(64)).unwrap();
+        }
         let before = lab.package();
-        lab.pack("db", &boards);
+        lab.pack_as(if has_other_key { "other" } else { "home" }, "db", boards);
         let refusal = lab.up().unwrap_err();
         assert!(
             refusal.contains("guest web") && refusal.contains(advice),
@@ -193,13 +181,4 @@ fn a_cluster_that_cannot_resume_drops_no_guest_unasked() {
         let start = choose_packages(lab.folder.path(), &lab.alpha, true).unwrap();
         assert!(matches!(start, Start::FoundedAgain(it) if it.contains("Dropped: guest web")));
     }
-}
-
-#[test]
-fn a_lost_disk_needs_no_old_package() {
-    let lab = Lab::used(true);
-    let before = lab.package();
-    lab.pack("mail", BOARDS);
-    fs::remove_file(lab.folder.path().join("disk")).unwrap();
-    assert!(lab.up() == Ok(Start::Current) && lab.package() != before);
 }

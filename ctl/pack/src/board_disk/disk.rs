@@ -5,7 +5,7 @@ use std::io::{Seek as _, SeekFrom};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use cluster_proto::journal_area::LARGE_AREA_BYTES;
+use cluster_proto::journal_area::AREA_BYTES;
 use disk_layout::checksum;
 use disk_layout::partition::{self, PartitionError};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
@@ -93,7 +93,7 @@ impl Disk {
     /// Reads the two areas of the board's journal.
     pub fn journal_areas(&self) -> Result<[Vec<u8>; 2], Failure> {
         let (offsets, bytes) = match self.pool_label() {
-            Some(label) => (label.journal_offsets(), LARGE_AREA_BYTES),
+            Some(label) => (label.journal_offsets(), AREA_BYTES),
             None => (
                 JOURNAL_START.map(|it| it.0 * SECTOR_BYTES),
                 (JOURNAL_SECTORS * SECTOR_BYTES) as usize,

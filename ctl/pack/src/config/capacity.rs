@@ -1,7 +1,7 @@
 //! Whether guests fit their boards' memory.
 
 use cluster_proto::guest_from_manifest::replica_rules;
-use cluster_proto::limits::{BASE_REPLICAS, REPLICA_MEMORY_MIB, SERVICE_MEMORY_MIB};
+use cluster_proto::limits::{REPLICA_MEMORY_MIB, RESERVED_REPLICAS, SERVICE_MEMORY_MIB};
 use cluster_proto::manifest::MemoryMib;
 use hearth_common::source::Problem;
 
@@ -24,7 +24,7 @@ fn storage_mib(guests: &[&ReadGuest], boards: usize) -> u64 {
     let extra_replicas = replicas
         .sum::<u64>()
         .div_ceil(boards.max(1) as u64)
-        .saturating_sub(BASE_REPLICAS as u64);
+        .saturating_sub(RESERVED_REPLICAS as u64);
     let mut volumes = guests
         .iter()
         .flat_map(|it| &it.planned)

@@ -16,7 +16,7 @@ pub fn is_standalone(state: &FullClusterState, id: GuestId) -> bool {
 /// Identifies a configuration by its initial cluster state. Each protocol version encodes that differently, so the text
 /// begins with the version.
 pub fn configuration_digest(initial: &FullClusterState) -> String {
-    format!("{VERSION}:{:016x}", initial.package_digest())
+    format!("{VERSION}:{:016x}", initial.checksum())
 }
 
 /// The package digest in a stored [`configuration_digest`]. It is `None` for that of another protocol version, which

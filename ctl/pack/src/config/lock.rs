@@ -462,7 +462,7 @@ mod tests {
             lock.package()
         };
         let state = Box::new(crate::FullClusterState::new());
-        let digest = state.package_digest();
+        let digest = state.checksum();
         assert_eq!(package(crate::configuration_digest(&state)), Some(digest));
         assert_eq!(package(format!("{digest:016x}")), None);
     }

@@ -148,8 +148,7 @@ impl<'a> Block<'a> {
         Self::new(Backend::Local(Local::new(extent, limits)), shape)
     }
 
-    /// Makes a new local disk offer discard and write-zeroes, which go to [`BoardDisk::discard`]. Boards of release
-    /// `d9584c5` and earlier refuse the record of a guest with such a device.
+    /// Makes a new local disk offer discard and write-zeroes, which go to [`BoardDisk::discard`].
     pub fn offer_discards(&mut self) {
         if let Backend::Local(local) = &mut self.backend {
             local.offers_discards = true;

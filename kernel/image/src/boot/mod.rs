@@ -24,7 +24,7 @@ global_asm!(
     include_str!("start.S"),
     STACK_SIZE = const STACK_SIZE,
     MAX_CORES = const MAX_CORES,
-    PROTOCOL = const cluster_proto::wire::frame::NEWEST,
+    PROTOCOL = const cluster_proto::wire::frame::VERSION,
 );
 
 /// Memory that only assembly and the hardware use by itself.

@@ -55,7 +55,7 @@ impl Checks {
     #[inline(never)]
     pub fn poll(&mut self, agent: &mut BoardAgent, turn: &mut Turn<'_, impl MemberHost>) {
         let now = now_micros();
-        if now < self.poll_at || !(self.is_needed || agent.node().cluster_state().is_version_8()) {
+        if now < self.poll_at {
             return;
         }
         (self.poll_at, self.is_needed) = (now.after(POLL_INTERVAL), false);

@@ -36,7 +36,10 @@ fn assert_left_alone(disk: &FakeDisk, state: DiskState, advice: &str) {
     let board = &cluster.boards[0];
     board.machine.select();
     assert_eq!(board.parts.disk.get().unwrap().state(), state);
-    assert!(board.core.media().unwrap().has_unreadable_disk());
+    assert_eq!(
+        board.core.media().unwrap().disk_state(),
+        crate::disk::DiskState::Extents
+    );
     assert!(board.logged("alert Disk") > 0 && board.logged(advice) > 0);
     assert!(disk.equals(&before));
 }

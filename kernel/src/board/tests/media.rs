@@ -613,7 +613,10 @@ fn a_boards_usb_disk_of_a_newer_release_is_left_alone() {
         let newer = ssd.image().with_newer_label(copy);
         let before = newer.image();
         lab.boot_with(&[&newer]);
-        assert!(lab.media().has_unreadable_disk() && lab.logged("newer release"));
+        assert!(
+            lab.media().disk_state() == crate::disk::DiskState::UnknownFormat
+                && lab.logged("newer release")
+        );
         assert_failed(&lab.prepare("usb1", PoolSource::Empty), "newer release");
         assert!(newer.equals(&before));
     }
@@ -621,5 +624,8 @@ fn a_boards_usb_disk_of_a_newer_release_is_left_alone() {
     let newer = lab.card.image().with_newer_label(1);
     lab.card.replace_with(&newer);
     lab.boot_with(&[&ssd]);
-    assert!(lab.media().has_unreadable_disk() && lab.card.equals(&newer));
+    assert!(
+        lab.media().disk_state() == crate::disk::DiskState::UnknownFormat
+            && lab.card.equals(&newer)
+    );
 }

@@ -81,7 +81,7 @@ fn start(backing: Backing) -> Cluster {
         Some(FakeDisk::with_pool().with_volume("base", Kind::Thin, 4))
     });
     lab.run_until("the pools are recorded", |lab| {
-        lab.state(0, |it| it.disks.has_raised_limits)
+        lab.state(0, |it| it.disks.pools == it.board_set())
     });
     let guest = GuestId(0);
     let options = [VolumeOptions {
@@ -137,7 +137,7 @@ fn a_member_with_firmware_gets_variables_without_a_template() {
     let archives = (0..BOARDS).map(|board| archive(board, BOARDS, &model));
     let mut lab = Cluster::boot(archives.collect(), || Some(FakeDisk::with_pool()));
     lab.run_until("the pools are recorded", |lab| {
-        lab.state(0, |it| it.disks.has_raised_limits)
+        lab.state(0, |it| it.disks.pools == it.board_set())
     });
     CONFIRMED.set(0);
     lab.execute(Operation::CreateGroup {

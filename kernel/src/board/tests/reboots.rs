@@ -37,13 +37,13 @@ fn reboots_stay_on_their_board_and_only_a_loop_is_slowed_down() {
         downtime: None,
     });
     lab.run_until("it has migrated", |it| it.senders() == [0, 2]);
-    let version = lab.state(0, |it| it.terms.version);
+
     for _ in 0..QUICK_REBOOTS {
         let (failures, away) = end_by(&mut lab, KEY_RESET);
         assert!(failures == 0 && away < BACKOFF_MIN.0, "{failures} {away}");
     }
     assert_eq!(lab.senders(), [0, 2]);
-    assert_eq!(lab.state(0, |it| it.terms.version), version);
+
     for doublings in 0..2 {
         let (failures, away) = end_by(&mut lab, KEY_RESET);
         assert!(

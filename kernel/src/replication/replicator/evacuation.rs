@@ -55,9 +55,7 @@ impl Evacuation {
         if pinned_by_volume(state, id).is_some() {
             return Err("it has a local volume");
         }
-        if !node.can_evacuate() {
-            return Err("a board runs an older release, or has not answered since this one booted");
-        }
+
         // A member whose board is out may be back in a moment, and is the only place with the unflushed writes.
         let members = state.replicas(id).map_or(BoardSet(0), Replicas::members);
         let is_member_away = members.iter().any(|it| state.tenure(it).0 == 0);
@@ -82,7 +80,6 @@ impl Evacuation {
         let is_due = now >= self.next_request_at
             && is_settled
             && node.lease().holds(now)
-            && node.can_evacuate()
             && pinned_by_volume(state, id).is_none()
             && choose_live(state, id).is_some();
         if is_due {

@@ -7,7 +7,7 @@ use core::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use cluster_proto::agent::KeeperStatus;
 use cluster_proto::agent::peers::{Destination, Endpoint};
 use cluster_proto::bulk::frame::StreamSecret;
-use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::replication::fault::Fault;
 use cluster_proto::state::types::{self, VolumeKind};
 use el2_hyp::lock::Mutex;
@@ -409,10 +409,7 @@ fn update_group<D: DiskDriver>(
         // A conversion runs to its end whatever the state is now, and then reconciles again.
         (_, Some(Conversion::RecordingSoleCopy | Conversion::ToLocal)) => {}
         (None, Some(Conversion::ToReplicated)) if is_local => {}
-        (Some(mut view), _) => {
-            if state.is_protected(id) && !agent.node().can_report_full_pool() {
-                view.failover_targets = BoardSet(0);
-            }
+        (Some(view), _) => {
             replica.endpoints.clear();
             for other in &view.others {
                 match agent.find(other.board) {

@@ -3,7 +3,7 @@
 
 use cluster_proto::agent::KeeperStatus;
 use cluster_proto::ids::{BoardSet, Micros};
-use cluster_proto::state::types::{Command, Operation, Wanted};
+use cluster_proto::state::types::{Operation, Wanted};
 
 use super::world::{GUEST, World};
 use crate::violation::{Violation, violation};
@@ -14,9 +14,8 @@ const REACTION_STEPS: u64 = 30;
 const INTERRUPTION_STEPS: u64 = 1_500;
 
 impl World {
-    /// Stops the guest or lets it run again. Its boards keep its replicas from the first call on.
+    /// Stops the guest or lets it run again.
     pub(super) fn set_stopped(&mut self, is_stopped: bool) {
-        self.commit(Command::UseVersion9 {});
         let wanted = if is_stopped {
             Wanted::Stopped
         } else {

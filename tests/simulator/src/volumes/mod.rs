@@ -84,7 +84,7 @@ pub enum Strike {
     Fail(usize, u64),
     /// An operator has the guest stopped and started.
     Restart,
-    /// An operator stops the guest, or starts it again. From then on it has keepers whenever it has no owner.
+    /// An operator stops the guest, or starts it again.
     Stop(bool),
     /// An operator has the guest moved while it runs.
     Move,

@@ -255,9 +255,7 @@ impl World {
             board: self.boards[at].id,
         });
         // A board that has had a keeper rolls back only once it knows that its copy is forced.
-        if self.newest().is_version_9() {
-            self.boards[at].sees = self.states.len() - 1;
-        }
+        self.boards[at].sees = self.states.len() - 1;
         self.operator.taken.insert(kept.id);
         self.guest.roll_back(&contents);
         self.stats.see("rolled_back");

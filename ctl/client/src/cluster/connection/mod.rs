@@ -10,6 +10,7 @@ mod channel;
 mod follower;
 mod names;
 mod open;
+mod other_version;
 mod search;
 mod time_of_day;
 mod view;
@@ -483,6 +484,9 @@ impl Client {
     fn nobody_answers(&self) -> Error {
         if let Err(standalone) = self.config.source.require_cluster() {
             return Code::Unreachable.error(standalone.message);
+        }
+        if let Some(mismatch) = self.version_mismatch() {
+            return mismatch;
         }
         let without_seed = self.boards_without_seed();
         if !without_seed.is_empty() {

@@ -10,7 +10,6 @@ use cluster_proto::service::progress::Progress;
 use cluster_proto::state::page::Cursor;
 use cluster_proto::state::readiness::VolumeReport;
 use cluster_proto::state::types::{DiskSummary, EventKind, Phase, Wanted};
-use cluster_proto::wire::frame::NEWEST;
 use cluster_proto::wire::message::{Echo, Role, Status};
 use cluster_proto::wire::note::Note;
 use hearth_pack::FullClusterState;
@@ -261,6 +260,7 @@ impl Client {
         late: BoardSet,
     ) -> Result<ClusterView> {
         let Some((source, mut leader)) = best_source(&reports, late) else {
+            self.greet_earlier_releases()?;
             return Err(self.nobody_answers());
         };
         if self.time_sync_at.has_passed() && late.is_empty() {
@@ -332,10 +332,7 @@ impl Client {
         let mut started = 0;
         while started < MAX_READ_ATTEMPTS {
             started += usize::from(from == Cursor::START);
-            let question = Question::ShowFor {
-                version: NEWEST,
-                from,
-            };
+            let question = Question::Show { from };
             let Some(Response::Page(head, page)) = self.ask(question, TIMEOUT)? else {
                 return Err(self.nobody_answers());
             };

@@ -150,7 +150,6 @@ impl Policy<'_> {
             | DeleteGroup { .. }
             | KeepConfiguration { .. }
             | ReplaceConfiguration { .. }
-            | RecordPlacement { .. }
             | RecordMove { .. }
             | RecordBackupDamage { .. }
             | RecordVerification { .. } => Ok(()),

@@ -278,7 +278,7 @@ pub(crate) fn services_of(view: &ClusterView, group: GroupId) -> Vec<String> {
 fn obstacle(view: &ClusterView, id: GroupId, group: &Group) -> Option<String> {
     Some(match view.state.group_obstacle(id)? {
         GroupObstacle::NoSlot => {
-            let limit = view.state.guest_limit();
+            let limit = cluster_proto::limits::GUESTS;
             format!("the cluster has reached its limit of {limit} guests, or that of volumes")
         }
         GroupObstacle::NoPool => {

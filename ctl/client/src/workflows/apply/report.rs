@@ -81,7 +81,7 @@ pub fn outdated_packages(
     view: &ClusterView,
     wanted: &FullClusterState,
 ) -> Option<String> {
-    let manifest = wanted.package_digest();
+    let manifest = wanted.checksum();
     let older = boards_where(client, view, |status| status.manifest != manifest)?;
     Some(format!(
         "{older}: `hearth upgrade` repacks them, one after another. The voters \

@@ -58,13 +58,7 @@ pub fn claim(client: &mut Client, placement: SitePlacement) -> Result<()> {
 /// # Errors
 /// Those of [`claim`].
 pub fn claim_with_moves(client: &mut Client, placement: SitePlacement, moves: u32) -> Result<()> {
-    let view = client.view()?;
-    let is_higher = moves > view.state.placements.move_count(placement.key);
-    let operation = match is_higher {
-        true => Operation::RecordMove { placement, moves },
-        false => Operation::RecordPlacement { placement },
-    };
-    submit(client, operation).map(drop)
+    submit(client, Operation::RecordMove { placement, moves }).map(drop)
 }
 
 /// The move count of a guest, or 0. One that Kubernetes does not manage has none: its data may have come from anywhere.

@@ -148,12 +148,7 @@ pub(super) fn is_stuck(
 /// False if a drain can take a guest to another board only by a restart, as when their processors differ.
 fn can_migrate(state: &FullClusterState, guest: GuestId, from: BoardId) -> bool {
     // The drain lets a guest share the cores of a board that has too few.
-    let takes_it = |to| {
-        matches!(
-            verdict_live(state, guest, to),
-            Verdict::Fits { .. } | Verdict::Cores { .. }
-        )
-    };
+    let takes_it = |to| matches!(verdict_live(state, guest, to), Verdict::Fits { .. });
     state
         .guest(guest)
         .is_some_and(|it| it.stay != Reason::CannotMove)

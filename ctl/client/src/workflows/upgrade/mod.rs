@@ -255,7 +255,7 @@ impl Outdated {
         lock::refuse_if_lost(&client.config().path, &view, &wanted)?;
         let goal = UpgradeGoal {
             image: host.image_id(),
-            package: wanted.package_digest(),
+            package: wanted.checksum(),
             configuration: &configuration,
             without_key: client.without_new_key()?.unwrap_or_default(),
             all: request.all,

@@ -1,6 +1,7 @@
 //! Chooses the boards for a guest's first volumes and replicas by their disks, which the cluster state does not know.
 
 use cluster_proto::ids::{BoardId, BoardSet, GuestId};
+use cluster_proto::limits::BOARD_REPLICAS;
 use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::VolumeKind;
 use storage::VolumeName;
@@ -269,7 +270,7 @@ impl<'a> Survey<'a> {
             others.filter_map(|it| self.planned_boards(it).or(Some(state.replicas(it)?.boards)));
         let planned = self.found.placements.values().map(|it| it.all);
         let sets = sets.chain(planned.filter(|it| it.len() > 1));
-        sets.filter(|it| it.has(board)).count() < state.replica_limit(board)
+        sets.filter(|it| it.has(board)).count() < BOARD_REPLICAS
     }
 }
 

@@ -208,7 +208,7 @@ pub fn check_placeable(
     // Too few cores are an obstacle only until the restore has raised the cluster's version.
     let can = |board| {
         let verdict = verdict_in_class(&view.state, id, &class, board);
-        matches!(verdict, Verdict::Fits { .. } | Verdict::Cores { .. })
+        matches!(verdict, Verdict::Fits { .. })
     };
     match boards.any(can) {
         true => Ok(()),
