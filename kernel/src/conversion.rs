@@ -4,8 +4,8 @@
 
 use alloc::boxed::Box;
 
-use cluster_proto::package::{Package, PackageError};
 use cluster_proto::node::{JournalError, Recovered};
+use cluster_proto::package::{Package, PackageError};
 use el2_hyp::volume::Extent;
 use hearth_convert::extents::table::Condition;
 use hearth_convert::extents::{ConvertObstacle, ExtentDisk, Plan, needed_bytes};

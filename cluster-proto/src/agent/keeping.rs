@@ -30,7 +30,6 @@ const MAX_DOUBLINGS: u8 = 8;
 
 /// What a board's replica can do for a guest that has no owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum KeeperStatus {
     /// Nothing: its volumes are missing or in use, or its disk has failed.
     Unable,

@@ -9,7 +9,6 @@ use super::readiness::ReadinessCache;
 use super::{Agent, AgentHost};
 use crate::ids::{BoardId, GuestId, Index, Micros, Span, Tenure};
 use crate::node::Footprints;
-use crate::service::datasets::DiskFormat;
 use crate::state::readiness::keeps_volumes;
 use crate::state::types::{DiskSummary, Operation, Phase, Replica, ReplicaObstacle};
 use crate::wire::auth::Authenticator;
@@ -118,11 +117,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     }
 
     fn report_disk<H: AgentHost<B, G, D>>(&mut self, host: &H) {
-        let report = host.disk_report(self.node.cluster_state());
+        let free_bytes = host.pool_free_bytes();
         self.node.report_disk(DiskSummary {
-            has_pool: report.format == DiskFormat::Pool,
-
-            free_mib: u32::try_from(report.free_bytes >> 20).unwrap_or(u32::MAX),
+            has_pool: free_bytes.is_some(),
+            free_mib: u32::try_from(free_bytes.unwrap_or(0) >> 20).unwrap_or(u32::MAX),
         });
     }
 

@@ -7,8 +7,6 @@ use crate::ids::GuestId;
 use crate::state::records::Name;
 use crate::wire::codec::{choice, record};
 
-/// The first protocol version whose boards have pools.
-pub const POOLS_SINCE: u8 = 7;
 /// The most entries of a [`DatasetPage`].
 pub const PAGE_ENTRIES: usize = 6;
 /// The most guests that a report names as waiting for space.
@@ -27,7 +25,7 @@ choice! {
         /// There is no disk, or it has no volumes that the board can use.
         #[default]
         None = 0,
-        /// Each volume is a run of sectors.
+        /// Extents, which only the tool finds, on a disk whose board is off.
         Extents = 1,
         /// A pool.
         Pool = 2,

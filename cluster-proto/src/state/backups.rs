@@ -57,7 +57,6 @@ record! {
     /// How far the schedule has read the repositories back. A *round* reads all of them, part by part. Times are
     /// seconds since 1970 (UTC), and zero means never.
     #[derive(Copy, Default)]
-    #[non_exhaustive]
     Verification {
         /// The last attempt.
         attempted_at: u32,

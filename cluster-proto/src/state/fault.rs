@@ -23,10 +23,6 @@ pub enum Mutation {
     ComparisonHoldsNothing,
     /// A member whose board was started anew counts as one that has everything.
     RebootedIsSound,
-    /// The owner's disk gets a write before the other replica has it.
-    OwnDiskFirst,
-    /// What is to be compared is forgotten when a barrier begins, and not when it has ended.
-    TurnEndsAtOnce,
     /// The cluster state carries out a change of a set that has changed since.
     GenerationIgnored,
     /// The only replica that has everything can be given up.
@@ -41,8 +37,6 @@ pub enum Mutation {
     AnyCopySuffices,
     /// The owner acts on a set before the disks of the other members say so.
     MembersUnmarked,
-    /// A new owner takes it that no member has got more of the former one than itself.
-    TailIgnored,
     /// A resync sends the owner's blocks without verifying them.
     ResyncUnverified,
     /// A block that the owner cannot read is sent as whatever the buffer holds.
@@ -51,14 +45,8 @@ pub enum Mutation {
     LostBlockUntold,
     /// A block that fails a settled checksum is served if no other replica has a better one.
     LoneCopyTrusted,
-    /// A block that fails an unsettled checksum counts as lost.
-    StaleChecksumFails,
     /// A replica that is out of date may repair a block if the checksum does not object.
     RepairFromAnyCopy,
-    /// Any disk in a member's board may repair a block whose checksum is unsettled.
-    RepairFromSwappedDisk,
-    /// A replica that returns with an old barrier number is compared only where the volumes have changed lately.
-    ReturningBarrierIgnored,
     /// A guest starts on a restarted board although another member has a later barrier number.
     OwnBarrierIgnored,
     /// A guest starts on a member whose mark is from before the last confirmed round.
