@@ -13,8 +13,8 @@
 
 extern crate alloc;
 
-#[cfg(not(target_os = "none"))]
 pub mod client;
+#[cfg(not(target_os = "none"))]
 pub mod configuration;
 pub mod extents;
 pub mod journal;
