@@ -8,7 +8,7 @@ use cluster_proto::node::{JournalError, Recovered};
 use cluster_proto::package::{Package, PackageError};
 use el2_hyp::volume::Extent;
 use hearth_convert::extents::table::Condition;
-use hearth_convert::extents::{ConvertObstacle, ExtentDisk, Plan, needed_bytes};
+use hearth_convert::extents::{ConvertObstacle, ExtentDisk, Plan, StaleChecksums, needed_bytes};
 use hearth_convert::journal;
 use storage::Device;
 use storage::label::PoolLabel;
@@ -60,7 +60,7 @@ pub(crate) fn convert_journal(
 pub(crate) fn convert_disk(
     device: &mut dyn Device,
     partition: Extent,
-    boot: &BootContext<'_>,
+    boot: &BootContext,
 ) -> Result<PoolLabel, DiskState> {
     let old = ExtentDisk::read(device).map_err(|_| DiskState::Damaged)?;
     if boot.is_on_trial {
@@ -68,11 +68,9 @@ pub(crate) fn convert_disk(
         return Err(DiskState::Extents);
     }
     let plan = plan(&old, partition).ok_or(DiskState::Extents)?;
-    // Without a package nothing says that the board was in a cluster.
-    let uses = match boot.package.map(|it| it.manifest()) {
-        Some(manifest) => old.uses(&mut manifest.guests(), manifest.is_standalone()),
-        None => old.uses(&mut core::iter::empty(), true),
-    };
+    if !passes_checksums(&old, device) || !grow_heap(plan.label()) {
+        return Err(DiskState::Extents);
+    }
     let volumes = old.table.volumes().len();
     info!("disk: converting it to a pool, with its {volumes} volumes and its journal");
     let mut log_progress = |bytes: u64| {
@@ -82,7 +80,13 @@ pub(crate) fn convert_disk(
     };
     let id = u64::from_le_bytes(random::draw());
     // The label decides, since it may be on the disk even after an error.
-    let _ = old.convert(device, &plan, uses, id, &mut log_progress);
+    let _ = old.convert(
+        device,
+        &plan,
+        StaleChecksums::default(),
+        id,
+        &mut log_progress,
+    );
     let Some(label) = PoolLabel::find(device, checksum) else {
         alert!(
             Disk,
@@ -94,7 +98,26 @@ pub(crate) fn convert_disk(
     Ok(label)
 }
 
-/// Plans the conversion and grows the heap for its pool, or raises an alert that says what is in the way.
+/// Reads the blocks whose checksums the pool would inherit. Returns false, with an alert, if any of them fails.
+fn passes_checksums(old: &ExtentDisk, device: &mut dyn Device) -> bool {
+    info!("disk: it has extents; checking its volumes against their checksums");
+    let mut logged_gib = 0;
+    let mismatches = old.find_mismatches(device, &mut |bytes| {
+        if bytes >> 30 > logged_gib {
+            logged_gib = bytes >> 30;
+            info!("disk: {logged_gib} GiB checked");
+        }
+    });
+    if let Some(mismatch) = mismatches.first() {
+        alert!(
+            Disk,
+            "disk: its extents are not converted: {mismatch}. {CONVERT_ADVICE}"
+        );
+    }
+    mismatches.is_empty()
+}
+
+/// Plans the conversion, or raises an alert that says what is in the way.
 fn plan(old: &ExtentDisk, partition: Extent) -> Option<Plan<'_>> {
     if old.condition == Condition::MaybeOutdated {
         alert!(
@@ -106,9 +129,7 @@ fn plan(old: &ExtentDisk, partition: Extent) -> Option<Plan<'_>> {
     }
     let mib = needed_bytes(&old.table, partition) >> 20;
     let reason = match Plan::new(&old.table, partition) {
-        Ok(plan) if fits_in_memory(plan.label()) => {
-            return grow_heap(plan.label()).then_some(plan);
-        }
+        Ok(plan) if fits_in_memory(plan.label()) => return Some(plan),
         Ok(_) => "this board has too little memory for so large a pool".into(),
         Err(ConvertObstacle::TooSmall) => alloc::format!("a pool needs {mib} MiB"),
         Err(ConvertObstacle::NoSpace) => alloc::format!("that needs {mib} MiB free in one piece"),

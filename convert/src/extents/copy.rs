@@ -16,7 +16,7 @@ use storage::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, Device, ERASE_BYTES, MAX_P
 use super::offline::{ExtentDisk, SEGMENT_BYTES, read_salvaging};
 use super::plan::old_volumes;
 use super::table::{JOURNAL_SECTORS, JOURNAL_START, Table};
-use super::trust::{TrustedChecksums, VolumeUses};
+use super::trust::{StaleChecksums, TrustedChecksums};
 
 const JOURNAL_BYTES: u64 = JOURNAL_SECTORS * SECTOR_BYTES;
 
@@ -90,7 +90,7 @@ impl<'a> CopyPlan<'a> {
         &self,
         source: &mut dyn Device,
         target: &mut dyn Device,
-        uses: VolumeUses,
+        stale: StaleChecksums,
         random: u64,
         on_progress: &mut dyn FnMut(u64),
     ) -> Result<(), CopyError> {
@@ -108,7 +108,7 @@ impl<'a> CopyPlan<'a> {
         let journal = stage_journal(source, target)?;
         let ignore_progress = &mut |_| {};
         let mut sums = SourceChecksums {
-            trusted: TrustedChecksums::new(table, replicas, uses, ignore_progress),
+            trusted: TrustedChecksums::new(table, replicas, stale, ignore_progress),
             table,
             source,
         };

@@ -11,7 +11,7 @@ use storage::{BLOCK_BYTES, Device};
 
 use super::metadata::{self, MetadataTable, REGION_BYTES};
 use super::table::{Condition, Copies, Table, TableError, Volume};
-use super::trust::{TrustedChecksums, VolumeUses};
+use super::trust::{StaleChecksums, TrustedChecksums};
 
 /// How much of a volume is read at a time.
 pub(super) const SEGMENT_BYTES: usize = 1 << 20;
@@ -105,13 +105,13 @@ impl ExtentDisk {
         })
     }
 
-    /// True if a volume is one of several in-sync copies. A standalone board may have written to it since, without
-    /// updating its checksums.
+    /// True if a volume is or was a replica. A standalone board may have written to it since, without updating its
+    /// checksums.
     #[must_use]
     pub fn is_replica(&self, volume: &Volume) -> bool {
         let payload = self.replicas.find(volume.name());
         let replica = payload.and_then(|it| ReplicaMetadata::read(it));
-        replica.is_some_and(|it| it.name != 0 && it.members.iter().count() > 1)
+        replica.is_some_and(|it| it.name != 0)
     }
 
     /// Calls `each` with every segment of the volume in this entry of the table, in order.
@@ -130,8 +130,8 @@ impl ExtentDisk {
             extent.sectors() * SECTOR_BYTES,
         );
         let ignore_progress = &mut |_| {};
-        let uses = VolumeUses::default();
-        let mut sums = TrustedChecksums::new(&self.table, &self.replicas, uses, ignore_progress);
+        let stale = StaleChecksums::default();
+        let mut sums = TrustedChecksums::new(&self.table, &self.replicas, stale, ignore_progress);
         let mut buffer = vec![0; SEGMENT_BYTES];
         for offset in (0..length).step_by(SEGMENT_BYTES) {
             let bytes = &mut buffer[..(length - offset).min(SEGMENT_BYTES as u64) as usize];

@@ -12,7 +12,7 @@ use storage::label::{MIN_DISK_BYTES, PoolLabel, tail_offset};
 use storage::takeover::{self, OldVolume};
 use storage::{BLOCK_BYTES, CHUNK_BYTES, Device, ERASE_BYTES, Kind, MAX_POOL_BYTES};
 
-use super::trust::{TrustedChecksums, VolumeUses};
+use super::trust::{StaleChecksums, TrustedChecksums};
 use disk_layout::checksum;
 
 fn bytes_of(extent: Extent) -> Range<u64> {
@@ -154,14 +154,14 @@ impl<'a> Plan<'a> {
         &self,
         device: &mut dyn Device,
         replicas: &MetadataTable,
-        uses: VolumeUses,
+        stale: StaleChecksums,
         random: u64,
         on_progress: &mut dyn FnMut(u64),
     ) -> storage::Result<()> {
         let volumes = old_volumes(self.table, replicas, random);
         let journal =
             JOURNAL_START.map(|it| it.0 * SECTOR_BYTES..(it.0 + JOURNAL_SECTORS) * SECTOR_BYTES);
-        let mut old = TrustedChecksums::new(self.table, replicas, uses, on_progress);
+        let mut old = TrustedChecksums::new(self.table, replicas, stale, on_progress);
         takeover::take_over(
             device,
             &self.label.with_id(random),

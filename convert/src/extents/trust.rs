@@ -1,8 +1,8 @@
 //! Decides which checksums of a disk with extents the pool inherits.
 //!
 //! In a pool a checksum decides. One that is dropped lets damage pass for data, and a stale one turns good data into
-//! an I/O error. So exactly those are kept whose mismatch means damage on extents, too: all of a stamped snapshot, and
-//! those in a replica's settled regions.
+//! an I/O error. So those count that were meant to be current: all of a stamped snapshot, and those in a replica's
+//! settled regions. Whether they are current shows only in the data; see [`Mismatch`](super::Mismatch).
 
 use alloc::vec::Vec;
 
@@ -22,19 +22,18 @@ const AMBIGUOUS: u32 = 1;
 
 const _: () = assert!(MAX_VOLUMES <= u64::BITS as usize);
 
-/// How the volumes were used, which their checksums do not say. The default is to know nothing.
+/// The volumes whose checksums the owner has declared stale, so that a pool inherits none of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct VolumeUses {
-    /// A bit for each entry of the table whose volume is replicated. On the disk, a replica that is the only member of
-    /// its in-sync set looks like one that has become a local volume.
-    pub replicated: u64,
-    /// A bit for each entry whose volume may have been written without checksums, so that none of them counts.
-    pub unchecked: u64,
-}
+pub struct StaleChecksums(u64);
 
-impl VolumeUses {
-    fn is_replicated(self, entry: usize) -> bool {
-        self.replicated >> entry & 1 != 0
+impl StaleChecksums {
+    /// Adds the volume in this entry of the table.
+    pub fn insert(&mut self, entry: usize) {
+        self.0 |= 1 << entry;
+    }
+
+    fn contains(self, entry: usize) -> bool {
+        self.0 >> entry & 1 != 0
     }
 }
 
@@ -92,7 +91,7 @@ impl<'a> Member<'a> {
 pub struct TrustedChecksums<'a> {
     table: &'a Table,
     replicas: &'a MetadataTable,
-    uses: VolumeUses,
+    stale: StaleChecksums,
     /// `None` if a volume lies where they would be.
     stored: Option<Checksums>,
     /// That of the current volume.
@@ -105,13 +104,13 @@ impl<'a> TrustedChecksums<'a> {
     pub fn new(
         table: &'a Table,
         replicas: &'a MetadataTable,
-        uses: VolumeUses,
+        stale: StaleChecksums,
         on_progress: &'a mut dyn FnMut(u64),
     ) -> Self {
         Self {
             table,
             replicas,
-            uses,
+            stale,
             stored: Checksums::of(table),
             trust: Trust::None,
             done_bytes: 0,
@@ -119,11 +118,16 @@ impl<'a> TrustedChecksums<'a> {
         }
     }
 
+    /// Returns false if no checksum of the volume in this entry of the table counts.
+    pub fn covers(&mut self, device: &mut dyn Device, entry: usize) -> bool {
+        self.stored.is_some() && self.judge(device, entry).is_some()
+    }
+
     #[cold]
     fn judge(&mut self, device: &mut dyn Device, entry: usize) -> Option<Trust> {
         let volumes = self.table.volumes();
         let volume = &volumes[entry];
-        if self.uses.unchecked >> entry & 1 != 0 {
+        if self.stale.contains(entry) {
             return None;
         }
         // A snapshot that became a replica keeps its stamp, although it is written to.
@@ -139,9 +143,6 @@ impl<'a> TrustedChecksums<'a> {
                 .then_some(Trust::All);
         }
         let own = Member::of(volume, self.replicas)?;
-        if own.replica.members.iter().count() < 2 && !self.uses.is_replicated(entry) {
-            return None;
-        }
         let members = volumes
             .iter()
             .filter_map(|it| Member::of(it, self.replicas));

@@ -6,7 +6,7 @@ use disk_layout::checksum;
 use fastrand::Rng;
 use hearth_convert::extents::ConvertObstacle;
 use hearth_convert::extents::table::{Condition, JOURNAL_START, TableError, Volume};
-use hearth_convert::extents::{ExtentDisk, Plan, layout_hash, needed_bytes};
+use hearth_convert::extents::{Plan, layout_hash, needed_bytes};
 use storage::label::PoolLabel;
 use storage::{Device, Kind};
 
@@ -15,7 +15,7 @@ use crate::old_disk::{MIB, NewDisk, OldDisk, lose_erase_block, read_table};
 const JOURNAL_BYTES: usize = 992 * 512;
 
 /// Makes `volumes` a replica whose first region is unsettled.
-fn replicate(old: &mut OldDisk, volumes: &[&Volume], name: u32, members: BoardSet) {
+pub fn replicate(old: &mut OldDisk, volumes: &[&Volume], name: u32, members: BoardSet) {
     let layout = layout_hash(&mut volumes.iter().map(|it| it.extent()));
     let mut payload = [0; 32];
     payload[..16].copy_from_slice(
@@ -76,7 +76,7 @@ fn assert_converted(old: &OldDisk) -> NewDisk {
         );
         let expected = match name {
             "logs" | "snapshot" => [None, None, Some(3)],
-            "data" => [Some(1), None, Some(3)],
+            "data" | "alone" => [Some(1), None, Some(3)],
             _ => [Some(1), Some(2), Some(3)],
         };
         assert_eq!(
@@ -85,7 +85,7 @@ fn assert_converted(old: &OldDisk) -> NewDisk {
             "{name}"
         );
     }
-    assert_eq!(new.requests.pool().unverified_bytes(), 61 * MIB - 8 * 4096);
+    assert_eq!(new.requests.pool().unverified_bytes(), 61 * MIB - 10 * 4096);
     for (byte, offset) in (1..).zip(new.label.journal_offsets()) {
         let mut area = vec![9; JOURNAL_BYTES + 512];
         new.disk.read(offset, &mut area).unwrap();
@@ -168,22 +168,6 @@ fn converted_volumes_are_overwritten_and_deleted_without_a_leak() {
 }
 
 #[test]
-fn the_only_member_of_a_set_keeps_its_checksums_if_its_board_knows_it_as_a_replica() {
-    let mut old = used_disk(0);
-    old.uses.replicated = u64::MAX;
-    old.convert(5).unwrap();
-    let mut new = NewDisk::open(old.disk);
-    assert_eq!(
-        [
-            new.read("alone", 0),
-            new.read("alone", 200),
-            new.read("local", 200)
-        ],
-        [Some(1), None, Some(2)]
-    );
-}
-
-#[test]
 fn a_page_of_checksums_that_is_damaged_or_in_another_place_holds_none() {
     for damaged_byte in [0, 5, 8, 4095] {
         let mut old = used_disk(0);
@@ -239,25 +223,6 @@ fn a_small_disk_and_a_volume_at_the_end_are_obstacles() {
     old.create("last", 4, false);
     old.remove(&gap);
     assert_eq!(obstacle(&old), Some(ConvertObstacle::EndInUse));
-}
-
-#[test]
-fn a_board_trusts_no_checksum_of_a_volume_that_a_standalone_board_may_have_written() {
-    for (is_standalone, logs) in [(false, None), (true, Some(2))] {
-        let mut old = used_disk(0);
-        let disk = ExtentDisk {
-            table: old.table.clone(),
-            condition: Condition::Paired,
-            replicas: old.replicas.clone(),
-        };
-        old.uses = disk.uses(&mut std::iter::empty(), is_standalone);
-        old.convert(5).unwrap();
-        let mut new = NewDisk::open(old.disk);
-        assert_eq!(
-            ["logs", "snapshot", "alone", "local"].map(|it| new.read(it, 200)),
-            [logs, None, Some(2), Some(2)]
-        );
-    }
 }
 
 #[test]

@@ -1,25 +1,18 @@
 //! Extents are read offline, and copied to a pool on another disk.
 
 use el2_hyp::volume::{Extent, Sector};
-use hearth_convert::extents::{CopyPlan, ExtentDisk};
+use hearth_convert::extents::CopyPlan;
 use storage::label::PoolLabel;
 
 use crate::conversion::used_disk;
 use crate::disk::Disk;
-use crate::old_disk::{MIB, NewDisk, OldDisk};
-
-fn read(old: &mut OldDisk) -> ExtentDisk {
-    ExtentDisk {
-        replicas: old.replicas.clone(),
-        ..ExtentDisk::read(&mut old.disk).unwrap()
-    }
-}
+use crate::old_disk::{MIB, NewDisk};
 
 /// The blocks among 0 and 200 whose checksums count, and which fail them.
 fn damaged_blocks(volume: &str) -> &'static [u64] {
     match volume {
         "logs" | "snapshot" => &[0, 200],
-        "data" => &[200],
+        "data" | "alone" => &[200],
         _ => &[],
     }
 }
@@ -27,7 +20,7 @@ fn damaged_blocks(volume: &str) -> &'static [u64] {
 #[test]
 fn an_export_finds_the_blocks_that_fail_a_trusted_checksum() {
     let mut old = used_disk(0);
-    let extents = read(&mut old);
+    let extents = old.extents();
     for (entry, volume) in extents.table.volumes().iter().enumerate() {
         let (mut bytes, mut damaged) = (0, Vec::new());
         let Ok(()) = extents.read_volume(&mut old.disk, entry, &mut |segment| {
@@ -43,7 +36,7 @@ fn an_export_finds_the_blocks_that_fail_a_trusted_checksum() {
 #[test]
 fn a_copy_fits_its_smallest_target_and_inherits_the_trusted_checksums() {
     let mut old = used_disk(0);
-    let extents = read(&mut old);
+    let extents = old.extents();
     let bytes = CopyPlan::target_bytes(&extents.table, 0).unwrap();
     let partition = |bytes| Extent::new(Sector(63), bytes / 512).unwrap();
     assert!(CopyPlan::new(&extents, partition(bytes - 4 * MIB)).is_none());
@@ -51,7 +44,7 @@ fn a_copy_fits_its_smallest_target_and_inherits_the_trusted_checksums() {
     let former = PoolLabel::new(bytes, 0, 5).unwrap();
     former.format(&mut target, disk_layout::checksum).unwrap();
     let plan = CopyPlan::new(&extents, partition(bytes)).unwrap();
-    plan.execute(&mut old.disk, &mut target, old.uses, 7, &mut |_| {})
+    plan.execute(&mut old.disk, &mut target, old.stale, 7, &mut |_| {})
         .unwrap();
 
     let mut new = NewDisk::open(target);

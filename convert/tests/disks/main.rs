@@ -6,5 +6,6 @@ mod copying;
 #[allow(dead_code, reason = "the pool's own tests use the rest")]
 mod disk;
 mod labels;
+mod mismatches;
 mod old_disk;
 mod old_format;

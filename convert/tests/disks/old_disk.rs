@@ -4,7 +4,7 @@ use disk_layout::checksum;
 use el2_hyp::volume::{Extent, Sector};
 use hearth_convert::extents::metadata::MetadataTable;
 use hearth_convert::extents::table::{Condition, Copies, Table, TableError, UNIT_SECTORS, Volume};
-use hearth_convert::extents::{Plan, VolumeUses};
+use hearth_convert::extents::{ExtentDisk, Plan, StaleChecksums};
 use storage::VolumeName;
 use storage::label::PoolLabel;
 use storage::requests::{Client, OnFailure, Requests, Sectors};
@@ -21,7 +21,7 @@ pub struct OldDisk {
     pub table: Table,
     pub replicas: MetadataTable,
     pub partition: Extent,
-    pub uses: VolumeUses,
+    pub stale: StaleChecksums,
     pub builder: TableBuilder,
     pub payloads: Vec<(String, [u8; 32])>,
 }
@@ -60,7 +60,7 @@ impl OldDisk {
             payloads: Vec::new(),
             replicas: MetadataTable::NONE,
             partition: Extent::new(Sector(first_sector), mib * UNIT_SECTORS).unwrap(),
-            uses: VolumeUses::default(),
+            stale: StaleChecksums::default(),
         }
     }
 
@@ -121,9 +121,16 @@ impl OldDisk {
         self.disk.corrupt(offset, &page);
     }
 
+    pub fn extents(&mut self) -> ExtentDisk {
+        ExtentDisk {
+            replicas: self.replicas.clone(),
+            ..ExtentDisk::read(&mut self.disk).unwrap()
+        }
+    }
+
     pub fn convert(&mut self, id: u64) -> storage::Result<()> {
         let plan = Plan::new(&self.table, self.partition).unwrap();
-        plan.execute(&mut self.disk, &self.replicas, self.uses, id, &mut |_| {})
+        plan.execute(&mut self.disk, &self.replicas, self.stale, id, &mut |_| {})
     }
 }
 

@@ -4,7 +4,6 @@ use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 
 use hearth_common::report::Failure;
-use hearth_convert::manifest::open_package;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use hearth_pack::{Conversion, Size};
 
@@ -113,26 +112,27 @@ fn reserved_bytes(cluster: &Path) -> u64 {
 ///
 /// # Errors
 /// Only the operator can convert it, or the copy has failed. The disk is unchanged then.
-pub fn convert_extents(
-    board: &str,
-    path: &Path,
-    package: Option<&Path>,
-) -> Result<Option<String>, Failure> {
+pub fn convert_extents(board: &str, path: &Path) -> Result<Option<String>, Failure> {
     // A disk that another lab uses cannot be opened for writing.
     let disk = Disk::open(path, Access::Write, VolumeRegion::Found).ok();
-    let Some(mut conversion) = disk.and_then(Conversion::of) else {
+    let Some(conversion) = disk.and_then(Conversion::of) else {
         return Ok(None);
     };
-    let package = package
-        .and_then(|it| std::fs::read(it).ok())
-        .unwrap_or_default();
-    conversion.use_package(open_package(&package, &mut Vec::new()).ok().as_ref());
-    let shown = path.display();
-    match conversion.obstacle() {
-        None => Ok(Some(format!("the disk of {board} has extents, which the board converts to a pool when it boots"))),
-        Some(why) if conversion.may_be_outdated() || !path.is_file() => Err(Failure::Trouble(format!(
+    let (shown, obstacle) = (path.display(), conversion.obstacle());
+    let needs_operator = conversion.may_be_outdated() || !path.is_file();
+    let refusal = (obstacle.clone().filter(|_| needs_operator)).or_else(|| {
+        conversion
+            .find_mismatches()
+            .first()
+            .map(ToString::to_string)
+    });
+    if let Some(why) = refusal {
+        return Err(Failure::Trouble(format!(
             "the disk of {board} has extents that the board cannot convert: {why}. Run `hearth volume convert {shown}`"
-        ))),
+        )));
+    }
+    match obstacle {
+        None => Ok(Some(format!("the disk of {board} has extents, which the board converts to a pool when it boots"))),
         Some(_) => conversion.replace_file().map(|()| {
             Some(format!("the disk of {board} had extents: {shown} is now a larger copy, with its volumes in a pool"))
         }),

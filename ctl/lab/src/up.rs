@@ -287,12 +287,10 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
     // This comes last, so that a lab which is refused has changed no disk's format.
     for board in &boards {
         if let BoardKind::Emulated(Emulated {
-            disk: Some(disk),
-            initrd,
-            ..
+            disk: Some(disk), ..
         }) = &board.what
         {
-            pack::print_notes(convert_extents(&board.name, disk, initrd.as_deref())?);
+            pack::print_notes(convert_extents(&board.name, disk)?);
         }
     }
     let subnet = address.unwrap_or(subnet::of_board(named.network));

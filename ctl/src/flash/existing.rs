@@ -88,11 +88,18 @@ pub fn at_next_boot(path: &Path) -> Result<Option<String>, Error> {
         return Ok(None);
     };
     let shown = path.display();
-    match conversion.obstacle() {
+    let obstacle = conversion.obstacle().map(|why| (Code::NoSpace, why));
+    let mismatch = || {
+        Some((
+            Code::Damaged,
+            conversion.find_mismatches().first()?.to_string(),
+        ))
+    };
+    match obstacle.or_else(mismatch) {
         None => Ok(Some(format!(
             "note: {shown} has extents, which its board converts to a pool when it boots. That cannot be undone"
         ))),
-        Some(why) => Err(Code::NoSpace.error(format!(
+        Some((code, why)) => Err(code.error(format!(
             "{shown} has extents that its board cannot convert: {why}. Nothing was written. Run `hearth volume convert \
              {shown}` first"
         ))),

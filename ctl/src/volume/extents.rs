@@ -2,14 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error, Result};
 use hearth_common::progress::Bar;
 use hearth_convert::extents::ExtentDisk;
 use hearth_convert::extents::table::{Condition, TableError};
 use hearth_pack::disk::{Access, Disk};
 use hearth_pack::{Conversion, Size, print_notes};
-use storage::{BLOCK_BYTES, VolumeName};
+use storage::VolumeName;
 
 use super::answer::{Done, VolumeList, VolumeReport};
 use super::bytes::{self, ExportFile, length};
@@ -17,6 +16,11 @@ use super::inputs::{ExportOptions, no_volume, open_disk};
 use super::prepare;
 
 const OUTDATED: &str = "one copy of the table is damaged, and the other may lack the last change";
+const INTACT: &str = "its data is accepted as it is. If other boards have copies, these differ: export it first \
+                      with --salvage, stop its guest as soon as the cluster is back, and run `hearth volume force \
+                      GUEST --board BOARD` with this board";
+const DAMAGED: &str =
+    "they read as I/O errors until they are overwritten, or repaired from another copy";
 
 /// Reads a disk that has no pool.
 fn read(disk: &Disk) -> Result<ExtentDisk> {
@@ -99,16 +103,68 @@ enum Destination {
     Disk(Disk),
 }
 
+/// What the owner says about the volumes that fail their checksums, by their names.
+pub struct Verdicts<'a> {
+    /// Their data is right.
+    pub intact: &'a [String],
+    /// Their checksums are right.
+    pub damaged: &'a [String],
+}
+
+impl Verdicts<'_> {
+    /// Checks the volumes, and tells the `conversion` which data to accept. Returns a step for each that fails.
+    ///
+    /// # Errors
+    /// Such a volume has no verdict or both, or a verdict is for another volume.
+    fn apply(&self, conversion: &mut Conversion) -> Result<Vec<String>> {
+        let mismatches = conversion.find_mismatches();
+        let fails = |name: &str| mismatches.iter().any(|it| it.volume.as_str() == name);
+        if let Some(name) = self.intact.iter().chain(self.damaged).find(|it| !fails(it)) {
+            return Err(Code::InvalidRequest.error(format!(
+                "no volume named {name} fails its checksums; leave it out of --intact and --damaged"
+            )));
+        }
+        let (mut steps, mut undecided) = (Vec::new(), Vec::new());
+        for mismatch in &mismatches {
+            let is_in = |names: &[String]| names.iter().any(|it| it == mismatch.volume.as_str());
+            match (is_in(self.intact), is_in(self.damaged)) {
+                (true, false) => {
+                    conversion.accept_data(mismatch);
+                    steps.push(format!("{mismatch}: {INTACT}"));
+                }
+                (false, true) => steps.push(format!("{mismatch}: {DAMAGED}")),
+                _ => undecided.push(mismatch.to_string()),
+            }
+        }
+        if undecided.is_empty() {
+            return Ok(steps);
+        }
+        Err(Code::Damaged.error(format!(
+            "{}. Nothing was changed. For each such volume, add either `--intact VOLUME` if a standalone board wrote \
+             to it or it had just become local, or `--damaged VOLUME` if not. `hearth volume export --salvage` lets \
+             you inspect it first",
+            undecided.join("; ")
+        )))
+    }
+}
+
 /// A conversion that has passed all checks. It keeps its disks locked.
 pub struct ConversionPlan {
     conversion: Conversion,
     destination: Destination,
+    /// What becomes of each volume that fails its checksums.
+    mismatch_steps: Vec<String>,
 }
 
 impl ConversionPlan {
     /// Plans to convert the disk at `path`, by a copy on the disk `to` if that is given. `force` lets that one hold
     /// anything. Returns `None` if the first has a pool already.
-    pub fn new(path: &Path, to: Option<&Path>, force: bool) -> Result<Option<Self>> {
+    pub fn new(
+        path: &Path,
+        to: Option<&Path>,
+        force: bool,
+        verdicts: &Verdicts<'_>,
+    ) -> Result<Option<Self>> {
         // This has to be known first, since closing a second descriptor of the disk would give up its lock.
         if to.is_some_and(|it| is_same_disk(path, it)) {
             return Err(Code::InvalidRequest
@@ -119,7 +175,7 @@ impl ConversionPlan {
             return Ok(None);
         }
         let extents = read(&disk)?;
-        let conversion = Conversion::new(disk, extents);
+        let mut conversion = Conversion::new(disk, extents);
         let destination = match (to, conversion.obstacle()) {
             (Some(to), _) if !to.exists() => Destination::NewFile(to.into()),
             (Some(to), _) => Destination::Disk(open_target(&conversion, to, force)?),
@@ -133,9 +189,11 @@ impl ConversionPlan {
                 )));
             }
         };
+        let mismatch_steps = verdicts.apply(&mut conversion)?;
         Ok(Some(Self {
             conversion,
             destination,
+            mismatch_steps,
         }))
     }
 
@@ -165,7 +223,7 @@ impl ConversionPlan {
                  Replicated volumes are resynced from another copy"
             ));
         }
-        steps.extend(self.mismatches());
+        steps.extend_from_slice(&self.mismatch_steps);
         if matches!(
             self.destination,
             Destination::InPlace | Destination::Replacement
@@ -173,29 +231,6 @@ impl ConversionPlan {
             steps.push("this cannot be undone".into());
         }
         Ok(steps)
-    }
-
-    /// Reads the volumes: a standalone board writes without updating checksums, and a pool withholds such blocks.
-    fn mismatches(&self) -> Vec<String> {
-        let (disk, extents) = (self.conversion.disk(), self.conversion.extents());
-        let (bar, mut lines) = (Bar::new("checking"), Vec::new());
-        for (entry, volume) in extents.table.volumes().iter().enumerate() {
-            let mut blocks = 0;
-            let Ok(()) = extents.read_volume(&mut disk.device(), entry, &mut |segment| {
-                blocks += segment.mismatches.len();
-                bar.show_part(segment.offset, volume.extent().sectors() * SECTOR_BYTES);
-                Ok::<_, std::convert::Infallible>(())
-            });
-            if blocks > 0 {
-                lines.push(format!(
-                    "{} of volume {} fail their checksums, and will read as I/O errors. If a standalone board wrote \
-                     them, they are sound: `export --salvage` the volume, and `import` it after the conversion",
-                    Size((blocks * BLOCK_BYTES) as u64),
-                    volume.name()
-                ));
-            }
-        }
-        lines
     }
 
     pub fn execute(self) -> Result<Done> {

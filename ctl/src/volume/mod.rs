@@ -22,7 +22,7 @@ use storage::VolumeName;
 use storage::label::PoolLabel;
 
 pub use answer::Done;
-pub use extents::ConversionPlan;
+pub use extents::{ConversionPlan, Verdicts};
 pub use growth::PoolGrowth;
 use inputs::open_disk;
 pub use inputs::{ExportOptions, NewVolume};

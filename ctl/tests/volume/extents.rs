@@ -147,6 +147,37 @@ fn a_copy_to_another_disk_changes_no_source_and_overwrites_nothing_unasked() {
 }
 
 #[test]
+fn a_volume_that_fails_its_checksums_is_converted_only_as_its_owner_says() {
+    // The first page of checksums gets the stamp of `web-data`, and a wrong checksum for that volume's first block.
+    let (mut disk, mut stamp) = (
+        stored::small_disk(),
+        [0; 8 + storage::VolumeName::MAX_BYTES],
+    );
+    stamp[..8].copy_from_slice(&2048_u64.to_le_bytes());
+    stamp[8..16].copy_from_slice(b"web-data");
+    let page = &mut disk[2045 * 4096..][..4096];
+    page[4..8].copy_from_slice(b"HCS1");
+    page[16..20].copy_from_slice(&checksum(&stamp).to_le_bytes());
+    page[16 + 4 * 256] = 7;
+    let sum = checksum(&page[4..]);
+    page[..4].copy_from_slice(&sum.to_le_bytes());
+    for (option, is_readable) in [("--intact", true), ("--damaged", false)] {
+        let folder = folder_with(&disk);
+        let folder = folder.path();
+        let convert = ["convert", "disk.img", "--yes", option, "web-data"];
+        let text = refused(folder, &convert[..3], 3);
+        assert!(
+            text.contains("web-data fails") && text.contains(option),
+            "{text}"
+        );
+        assert!(fs::read(folder.join("disk.img")).unwrap() == disk);
+        done(folder, &convert);
+        let export = hearth(folder, &["export", "disk.img", "web-data", "out"]);
+        assert_eq!(export.status.success(), is_readable);
+    }
+}
+
+#[test]
 fn an_interrupted_copy_is_simply_repeated() {
     let (old, folder) = (
         folder_with(&stored::small_disk()),

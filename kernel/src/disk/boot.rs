@@ -8,7 +8,6 @@ mod growth;
 use alloc::boxed::Box;
 use core::fmt;
 
-use cluster_proto::package::Package;
 use cluster_proto::service::damage::Subject;
 use cluster_proto::service::datasets::PoolGrowth;
 use disk_layout::checksum;
@@ -84,28 +83,24 @@ pub enum DiskState {
 
 /// What opening a disk needs to know about this boot.
 #[derive(Default)]
-pub struct BootContext<'a> {
-    /// The boot package.
-    pub package: Option<&'a Package<'static>>,
+pub struct BootContext {
     /// A restart would bring back the previous image, which must find the disk as it has left it.
     pub is_on_trial: bool,
     /// The pool is to take all of the disk, without a request for that.
     pub must_grow: bool,
 }
 
-impl<'a> BootContext<'a> {
+impl BootContext {
     /// Finds out from the disk's boot partitions whether the `loader` has started a trial.
     #[inline(never)]
     pub(crate) fn new(
         driver: &mut impl DiskDriver,
         hooks: DiskHooks,
-        package: Option<&'a Package<'static>>,
         loader: Option<Loader>,
     ) -> Self {
         let mut io = BlockingIo::new(driver, hooks);
         let is_on_trial = loader.and_then(|it| io.is_on_trial(it)) == Some(true);
         Self {
-            package,
             is_on_trial,
             must_grow: false,
         }
@@ -145,7 +140,7 @@ impl DiskContents {
     /// outcome.
     // Not inlined, so that its buffers have left the stack when the `BoardDisk` is built.
     #[inline(never)]
-    pub fn load(driver: &mut impl DiskDriver, hooks: DiskHooks, boot: &BootContext<'_>) -> Self {
+    pub fn load(driver: &mut impl DiskDriver, hooks: DiskHooks, boot: &BootContext) -> Self {
         let (mut io, mut contents) = (BlockingIo::new(driver, hooks), Self::none(false));
         match io.open_volumes(boot) {
             Ok(found) => contents.keep_pool(&mut io, found),
@@ -214,7 +209,7 @@ impl DiskContents {
 }
 
 impl<D: DiskDriver> BlockingIo<'_, D> {
-    fn open_volumes(&mut self, boot: &BootContext<'_>) -> Result<FoundPool, Unopened> {
+    fn open_volumes(&mut self, boot: &BootContext) -> Result<FoundPool, Unopened> {
         let mut first = [0; SECTOR_BYTES as usize];
         // Without partitions this sector belongs to the first copy of the label, and another may be good.
         let _ = self.read_or_zero(Sector(0), &mut first)?;
@@ -248,7 +243,7 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
     fn convert_or_classify(
         &mut self,
         partition: Extent,
-        boot: &BootContext<'_>,
+        boot: &BootContext,
     ) -> Result<PoolLabel, Unopened> {
         let converted = self.with_device(partition, |device| {
             if has_unknown_format(device, checksum) {

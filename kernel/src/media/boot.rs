@@ -174,7 +174,7 @@ impl<D: DiskDriver> Media<D> {
                     Some(_) => true,
                     None => redirect.is_some(),
                 };
-                let context = BootContext::new(&mut *driver, hooks, package, loader);
+                let context = BootContext::new(&mut *driver, hooks, loader);
                 install(driver, mark, context, hooks, slot, pool);
                 is_missing = expects_volumes && slot.get().and_then(BoardDisk::partition).is_none();
                 // The other states have said what helps.
@@ -249,7 +249,7 @@ impl<D: DiskDriver> Media<D> {
 fn install<D: DiskDriver>(
     mut driver: Box<D>,
     mark: Option<DiskMark>,
-    mut context: BootContext<'_>,
+    mut context: BootContext,
     hooks: DiskHooks,
     slot: &Once<BoardDisk<D>>,
     pool: &BoardPool,

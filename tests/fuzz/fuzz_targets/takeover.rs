@@ -15,7 +15,7 @@ use disk_layout::checksum;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_convert::extents::metadata::PAYLOAD_BYTES;
 use hearth_convert::extents::table::UNIT_SECTORS;
-use hearth_convert::extents::{Plan, VolumeUses};
+use hearth_convert::extents::{Plan, StaleChecksums};
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
@@ -72,7 +72,7 @@ fuzz_target!(|input: Input| {
         return;
     };
     let disk = &mut disk::Disk::new(sectors * SECTOR_BYTES, false);
-    plan.execute(disk, &replicas, VolumeUses::default(), 1, &mut |_| {})
+    plan.execute(disk, &replicas, StaleChecksums::default(), 1, &mut |_| {})
         .unwrap();
     for extent in table.volumes().iter().map(|it| it.extent()) {
         let mut written = disk

@@ -4,12 +4,13 @@ use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use cluster_proto::package::Package;
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
 use hearth_convert::extents::table::{Condition, TableError};
-use hearth_convert::extents::{CopyError, CopyPlan, ExtentDisk, Plan, VolumeUses, needed_bytes};
+use hearth_convert::extents::{
+    CopyError, CopyPlan, ExtentDisk, Mismatch, Plan, StaleChecksums, needed_bytes,
+};
 use storage::ERASE_BYTES;
 
 use super::disk::{Disk, random_id};
@@ -55,8 +56,7 @@ impl Disk {
 pub struct Conversion {
     disk: Disk,
     extents: ExtentDisk,
-    /// It decides which checksums the pool inherits.
-    uses: VolumeUses,
+    stale: StaleChecksums,
 }
 
 impl Conversion {
@@ -65,19 +65,21 @@ impl Conversion {
         Self {
             disk,
             extents,
-            uses: VolumeUses::default(),
+            stale: StaleChecksums::default(),
         }
     }
 
-    /// Learns from the board's boot package which volumes were written without checksums, as a booting board does.
-    /// Without a package nothing says that the board was in a cluster.
-    pub fn use_package(&mut self, package: Option<&Package<'_>>) {
-        self.uses = match package.map(Package::manifest) {
-            Some(manifest) => self
-                .extents
-                .uses(&mut manifest.guests(), manifest.is_standalone()),
-            None => self.extents.uses(&mut std::iter::empty(), true),
-        };
+    /// Reads the volumes, and returns those that fail their checksums. No board converts a disk that has any.
+    pub fn find_mismatches(&self) -> Vec<Mismatch> {
+        let (bar, total) = (Bar::new("checking"), self.volume_bytes());
+        let mut progress = |done| bar.show_part(done, total);
+        self.extents
+            .find_mismatches(&mut self.disk.device(), &mut progress)
+    }
+
+    /// Accepts a volume's data as it is, and drops its checksums. Otherwise the blocks that fail become I/O errors.
+    pub fn accept_data(&mut self, mismatch: &Mismatch) {
+        self.stale.insert(mismatch.entry);
     }
 
     /// Returns `None` unless the disk has extents.
@@ -172,7 +174,7 @@ impl Conversion {
         );
         let mut progress = |done| bar.show_part(done, total);
         self.extents
-            .convert(&mut device, &plan, self.uses, random_id()?, &mut progress)
+            .convert(&mut device, &plan, self.stale, random_id()?, &mut progress)
             .map_err(|error| device.failure(error))
     }
 
@@ -189,7 +191,7 @@ impl Conversion {
         };
         let (mut from, mut to) = (self.disk.device(), target.device());
         let (bar, total) = (Bar::new("copying"), self.volume_bytes());
-        let copied = plan.execute(&mut from, &mut to, self.uses, random_id()?, &mut |done| {
+        let copied = plan.execute(&mut from, &mut to, self.stale, random_id()?, &mut |done| {
             bar.show_part(done, total)
         });
         copied.map_err(|error| match error {

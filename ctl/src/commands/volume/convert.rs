@@ -10,7 +10,7 @@ use crate::always_waits::AlwaysWaits;
 use crate::commands::confirm::{Prompt, confirmed, show};
 use crate::commands::execute::declined;
 use crate::commands::{Output, Target};
-use crate::volume::ConversionPlan;
+use crate::volume::{ConversionPlan, Verdicts};
 
 const PROMPT: Prompt = Prompt {
     question: "Convert?",
@@ -33,6 +33,12 @@ pub struct Convert {
     /// Continue even though the disk of --to is not empty. Its volumes, or whatever begins there, are lost.
     #[arg(long, requires = "to")]
     force: bool,
+    /// This volume fails its checksums, but its data is right: drop the checksums. May be given several times.
+    #[arg(long, value_name = "VOLUME", value_delimiter = ',', requires = "disk")]
+    intact: Vec<String>,
+    /// This volume fails its checksums and is damaged: those blocks become I/O errors. May be given several times.
+    #[arg(long, value_name = "VOLUME", value_delimiter = ',', requires = "disk")]
+    damaged: Vec<String>,
     /// Only this board; may be given several times.
     #[arg(
         long = "board",
@@ -66,7 +72,12 @@ impl Convert {
     }
 
     fn run_offline(&self, disk: &Path) -> Result<Output> {
-        let Some(plan) = ConversionPlan::new(disk, self.to.as_deref(), self.force)? else {
+        let verdicts = Verdicts {
+            intact: &self.intact,
+            damaged: &self.damaged,
+        };
+        let Some(plan) = ConversionPlan::new(disk, self.to.as_deref(), self.force, &verdicts)?
+        else {
             return Ok(Output::message(format!(
                 "{} has a pool already",
                 disk.display()

@@ -90,7 +90,7 @@ fn a_trial_boot_writes_nothing() {
             can_try: true,
         };
         let (mut driver, hooks) = (card.clone(), FakeDisk::hooks());
-        let boot = BootContext::new(&mut driver, hooks, None, Some(loader));
+        let boot = BootContext::new(&mut driver, hooks, Some(loader));
         DiskContents::load(&mut driver, hooks, &boot).state()
     };
     assert_eq!(boot_from(1), DiskState::Extents);
@@ -102,6 +102,31 @@ fn a_trial_boot_writes_nothing() {
 fn extents_that_do_not_fit_in_place_are_left_alone() {
     let small = FakeDisk::with_extents(SMALL_SECTORS / 4);
     assert_left_alone(&small, DiskState::Extents, "hearth volume convert");
+}
+
+#[test]
+fn extents_are_left_alone_while_a_volume_fails_its_checksums() {
+    let with_checksum_of = |byte: u8| {
+        // The first page of checksums: the volume's stamp, and the checksum of its second block.
+        let (mut page, mut stamp) = ([0; 4096], [0; 8 + storage::VolumeName::MAX_BYTES]);
+        stamp[..8].copy_from_slice(&DATA.to_le_bytes());
+        stamp[8..12].copy_from_slice(b"data");
+        page[4..8].copy_from_slice(b"HCS1");
+        for (block, sum) in [
+            (0, checksum(&stamp)),
+            (DATA / 8 + 1, checksum(&[byte; 4096])),
+        ] {
+            page[16 + 4 * block as usize..][..4].copy_from_slice(&sum.to_le_bytes());
+        }
+        let sum = checksum(&page[4..]);
+        page[..4].copy_from_slice(&sum.to_le_bytes());
+        let (disk, blocks) = (old_disk(), SMALL_SECTORS / 8);
+        disk.write((blocks - blocks.div_ceil(1020)) * 8, &page);
+        disk
+    };
+    assert_eq!(with_checksum_of(5).boot().state(), DiskState::Pool);
+    let advice = "volume data fails its checksums in 1 of its blocks";
+    assert_left_alone(&with_checksum_of(6), DiskState::Extents, advice);
 }
 
 #[test]
