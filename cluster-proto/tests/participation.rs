@@ -134,7 +134,7 @@ fn converted_boards_wait_for_a_missing_voter_and_are_reformed_only_from_the_newe
 }
 
 #[test]
-fn a_board_that_stands_aside_counts_as_missing() {
+fn a_board_that_stands_aside_counts_as_missing_and_cannot_be_called_lost() {
     let mut site = Site::new();
     site.convert(3, 2, |node| {
         if node.board() == GAMMA {
@@ -142,7 +142,11 @@ fn a_board_that_stands_aside_counts_as_missing() {
         }
     });
     site.assert_waits_and_writes_nothing();
-    assert_eq!(site.rack.reform(BoardSet(0)), Err(Denied::Unaccounted));
+    assert_eq!(
+        site.rack.reform(BoardSet::of(GAMMA)),
+        Err(Denied::Unaccounted)
+    );
+    assert_eq!(site.rack.machines[0].node.other_version(GAMMA), None);
 }
 
 #[test]
@@ -163,6 +167,22 @@ fn a_voter_that_runs_another_version_is_not_lost() {
     );
     site.rack.run_for(LONG);
     assert_eq!(site.rack.reform(BoardSet::of(GAMMA)), Ok(NO_NUMBER));
+}
+
+#[test]
+fn blank_voters_found_no_cluster_beside_a_board_that_stands_aside() {
+    let mut rack = Rack::new(&[POOL; 4]);
+    for machine in std::mem::take(&mut rack.machines) {
+        rack.bring_back_with(machine, |node| {
+            if node.board() == BoardId(3) {
+                node.stand_aside();
+            }
+        });
+    }
+    rack.run_for(LONG);
+    assert!(rack.machines.iter().all(|it| it.node.era().is_blank()));
+    rack.machines.pop();
+    rack.run_until(|state| state.index.0 > 0);
 }
 
 #[test]

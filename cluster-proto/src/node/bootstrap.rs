@@ -90,7 +90,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// have an older one.
     fn blank_membership(&self) -> Option<Membership> {
         let listens = self.listens_for_others(self.live_boards());
-        if self.hears_existing_cluster() || listens || self.awaits_return() {
+        if self.hears_existing_cluster()
+            || listens
+            || self.awaits_return()
+            || self.may_miss_a_cluster()
+        {
             return None;
         }
         let mut membership = self.cluster_state.seats;
@@ -113,6 +117,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             membership = membership.with(board, status.memory);
         }
         Some(membership)
+    }
+
+    /// Whether a board that takes no part may have a cluster state. One that runs apart may have any. So may one that is
+    /// off, if a voter has joined a reformed era and received nothing: the board that reformed it need not be a voter.
+    fn may_miss_a_cluster(&self) -> bool {
+        let mut boards = (0..).map(BoardId).take(B);
+        let is_reformed = |era: Era, last: Index| era.generation > 1 && last == Index(0);
+        let has_joined = is_reformed(self.era, self.log.last())
+            || self.live_statuses().any(|it| is_reformed(it.era, it.last));
+        let mut others = self.configured_boards.without(self.board).iter();
+        boards.any(|it| self.runs_apart(it).is_some())
+            || has_joined && others.any(|it| self.live_status(it).is_none())
     }
 
     /// Whether somebody is heard who remembers a cluster and votes there, or is about to go on with one, whatever this

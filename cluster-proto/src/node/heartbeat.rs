@@ -29,6 +29,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         } else {
             planned
         };
+        if self.stands_aside() {
+            self.send_presence(out);
+        }
         self.retire_former_key();
         self.poll_recovery(out);
         self.poll_outage();

@@ -109,7 +109,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     log
                 };
                 let other = (status.votes, log, has_voter_slot(board));
-                let knows = status.era == self.era && status.last.0 > 0;
+                // A board without a storage ID cannot be the one, and has never acknowledged anything.
+                let knows = status.era == self.era && status.last.0 > 0 && status.memory.0 != 0;
                 knows && (other > own || other == own && board < self.board)
             })
         })
@@ -244,6 +245,15 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if others.is_some() {
             return others;
         }
+        // With voters lost, a board that this one does not know may be the only one with their entries.
+        let is_ahead = |it: &Status| self.objection_from(it, member) == Some(Denied::Behind);
+        if !lost.is_empty()
+            && self
+                .live_statuses()
+                .any(|it| it.era == self.era && is_ahead(it))
+        {
+            return Some(Denied::Behind);
+        }
         let mut remember = usize::from(member);
         for board in self.required_boards().iter() {
             let status = match self.voter_state(board, lost, since) {
@@ -271,8 +281,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let peer = self.peers.get(board.at());
         let heard = peer.filter(|peer| peer.incarnation.0 != 0 && peer.detector.is_alive(self.now));
         let Some(peer) = heard else {
-            // A board of another version is not off, whatever the operator says.
-            return if lost.has(board) && self.other_version(board).is_none() {
+            // A board that runs apart from this one is not off, whatever the operator says.
+            return if lost.has(board) && self.runs_apart(board).is_none() {
                 VoterState::Lost
             } else {
                 VoterState::Missing
@@ -303,7 +313,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             (true, false) => true,
             (false, true) => false,
             // After a conversion nobody has a vote, and the logs alone decide.
-            (true, true) | (false, false) => more,
+            (true, true) | (false, false) => more && status.memory.0 != 0,
         };
         (status.era == self.era && is_better).then_some(Denied::Behind)
     }

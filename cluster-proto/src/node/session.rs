@@ -2,7 +2,7 @@
 
 use super::keys::{KeyAge, KeyContext};
 use super::operators::{Freshness, Tool};
-use super::participation::Participation;
+use super::other_version::PRESENCE;
 use super::paths::{Path, PathHistories};
 use super::state::Peer;
 use super::{Effect, Node, Sink};
@@ -73,7 +73,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         }
         match view.sender {
-            Party::Board(_) if self.participation == Participation::ToolsOnly => false,
+            Party::Board(_) if self.stands_aside() => false,
             Party::Board(board) => self.on_board_frame(board, path, &view, age, out),
             // Tools speak on the network.
             Party::Operator(_) if path == Path::Link => {
@@ -145,6 +145,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return false;
         };
         if let Message::Hello(hello) = message {
+            if hello == PRESENCE {
+                self.note_apart(board, frame::VERSION);
+                return false;
+            }
             return self.on_hello(board, view, life, age, &hello, out);
         }
         self.counters.accepted += 1;
@@ -339,7 +343,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Seals a message and sends it. One that does not fit a frame is not sent; none does not, by the limits.
     pub(super) fn send(&mut self, to: Recipient, message: &Message<'_>, out: &mut dyn Sink) {
         let is_for_tool = matches!(to, Recipient::One(Party::Operator(_)));
-        if self.participation == Participation::ToolsOnly && !is_for_tool {
+        if self.stands_aside() && !is_for_tool && *message != Message::Hello(PRESENCE) {
             return;
         }
         let mut buffer = [0; MAX_FRAME];

@@ -116,8 +116,8 @@ pub(super) struct Peer {
     pub is_on_trial: bool,
     /// True if it leads from an old journal, by its newest heartbeat.
     pub is_outdated_leader: bool,
-    /// The other protocol version that it was last heard to speak, and when.
-    pub other_version: Option<(u8, Micros)>,
+    /// Its protocol version and the time, when it was last heard to stand aside or to speak another version.
+    pub apart: Option<(u8, Micros)>,
 }
 
 impl Peer {
@@ -147,7 +147,7 @@ impl Peer {
         unsteady: BoardSet(0),
         is_on_trial: false,
         is_outdated_leader: false,
-        other_version: None,
+        apart: None,
     };
 
     /// A peer that has not been heard yet.

@@ -4,8 +4,8 @@
 //! changes such a record, it has to be mapped field by field here.
 
 use cluster_proto::ids::GuestId;
-use cluster_proto::limits::{IMAGES, IMAGES_PER_GUEST};
-use cluster_proto::state::types::Event;
+use cluster_proto::limits::{EVENTS, IMAGES, IMAGES_PER_GUEST};
+use cluster_proto::state::types::{Event, EventKind};
 use cluster_proto::state::{ClusterState, Ring};
 use cluster_proto::wire::codec::{Malformed, Wire, Writer, whole};
 
@@ -20,19 +20,33 @@ pub(super) fn convert<const B: usize, const G: usize, const D: usize>(
     old: &mut old::ClusterState,
     state: &mut ClusterState<B, G, D>,
 ) -> Result<(), Malformed> {
-    fill_in_lives(old);
+    old.require_version(VERSION_9);
     // There is no room for a second state, so a dry run finds any failure before the first change.
     Pass { writes: false }.map_state(old, state)?;
     state.clear();
-    Pass { writes: true }.map_state(old, state)
+    Pass { writes: true }.map_state(old, state)?;
+    fill_in_runs(state);
+    Ok(())
 }
 
-/// Records what states below version 9 did not. A guest that is older than that version may have run, so its volumes
-/// may have data.
-fn fill_in_lives(old: &mut old::ClusterState) {
-    old.require_version(VERSION_9);
-    for (slot, additions) in old.guests.iter().zip(&mut old.additions) {
-        additions.life.has_run |= slot.guest.is_some() && additions.life.created_at.0 == 0;
+/// Records whether the guests from before version 9 have run, as 0.3.0 judged that by the events. In doubt one has, so
+/// that its volumes are not created again.
+fn fill_in_runs<const B: usize, const G: usize, const D: usize>(state: &mut ClusterState<B, G, D>) {
+    for id in (0..).map(GuestId).take(state.guest_slots()) {
+        if state.creation_id(id).is_none_or(|it| it.0 != 0) {
+            continue;
+        }
+        let kinds = state
+            .events
+            .iter()
+            .filter(|it| it.guest == Some(id))
+            .map(|it| it.what);
+        let last = kinds
+            .filter(|it| matches!(it, EventKind::Ran | EventKind::Created))
+            .last();
+        let may_be_forgotten = state.run_epoch(id).0 != 0 && state.events.len() == EVENTS;
+        state.additions[id.at()].life.has_run |=
+            last.map_or(may_be_forgotten, |it| it == EventKind::Ran);
     }
 }
 

@@ -324,9 +324,12 @@ fn site_of_0_3_0_matches_its_answers() {
 #[test]
 fn state_version_5_matches_its_answers() {
     let state = check_site("384702d/state-5", WITH_WITNESS);
-    // This guest never ran, but version 5 did not record that.
-    let late = guest_named(&state, &json!("late"));
-    assert!(state.additions[late.at()].life.has_run);
+    // Only its events tell that `late` never ran.
+    let has_run = |name| state.has_run(guest_named(&state, &json!(name)));
+    assert_eq!(
+        [has_run("late"), has_run("local")],
+        [Some(false), Some(true)]
+    );
 }
 
 #[test]

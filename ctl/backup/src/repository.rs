@@ -90,9 +90,10 @@ impl Repository {
         let previous = recorded
             .or(base.filter(|it| it.guest.as_deref() == Some(name)))
             .or_else(|| all().rfind(is_own));
-        // A guest that was created in a cluster with backups of its own is known to be a new one.
-        let is_known_new =
-            before.view.state.creation_id(before.guest).is_some() && has_made_backups(&before.view);
+        // A guest that was created in a cluster with backups of its own is known to be a new one. Those of the
+        // boot package have the creation ID zero.
+        let created_at = before.view.state.creation_id(before.guest);
+        let is_known_new = created_at.is_some_and(|it| it.0 != 0) && has_made_backups(&before.view);
         if occasion == Occasion::Scheduled
             && previous.is_none()
             && !is_known_new

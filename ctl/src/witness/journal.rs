@@ -32,6 +32,8 @@ const NEW: &str = "journal.new";
 pub enum RecoveredState {
     /// Nothing.
     Nothing,
+    /// Nothing, since a damaged journal was put aside.
+    Lost,
     /// These records, in this format.
     Records(u32, Vec<Vec<u8>>),
     /// A journal of a later release.
@@ -127,7 +129,10 @@ pub fn read(folder: &Path) -> io::Result<RecoveredState> {
     match File::open(folder.join(CURRENT)) {
         Ok(file) => file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok(RecoveredState::Nothing);
+            return Ok(match aside_path(folder, 1).exists() {
+                true => RecoveredState::Lost,
+                false => RecoveredState::Nothing,
+            });
         }
         Err(error) => return Err(error),
     };
@@ -174,11 +179,15 @@ pub fn read(folder: &Path) -> io::Result<RecoveredState> {
 /// # Errors
 /// What the system says.
 pub fn put_aside(folder: &Path) -> io::Result<PathBuf> {
-    let mut names = (1..).map(|number| folder.join(format!("{CURRENT}.unreadable-{number}")));
+    let mut names = (1..).map(|number| aside_path(folder, number));
     let aside = names.find(|it| !it.exists()).expect("numbers do not end");
     fs::rename(folder.join(CURRENT), &aside)?;
     File::open(folder)?.sync_all()?;
     Ok(aside)
+}
+
+fn aside_path(folder: &Path, number: u32) -> PathBuf {
+    folder.join(format!("{CURRENT}.unreadable-{number}"))
 }
 
 #[cfg(test)]
@@ -263,7 +272,7 @@ mod tests {
         }
         let aside = put_aside(folder.path()).unwrap();
         assert!(aside.exists() && !path.exists());
-        assert_eq!(read(folder.path()).unwrap(), RecoveredState::Nothing);
+        assert_eq!(read(folder.path()).unwrap(), RecoveredState::Lost);
     }
 
     #[test]

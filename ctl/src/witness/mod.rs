@@ -196,7 +196,13 @@ fn begin(
             "this release cannot read its journal. Run the witness of the release that has written it",
         )
     };
+    let newcomer = || {
+        let mut agent = boot(identity, keyring)?;
+        agent.node_mut().report_lost_journal();
+        Ok(agent)
+    };
     let damage = match journal::read(folder)? {
+        RecoveredState::Lost => return newcomer(),
         RecoveredState::Nothing => return boot(identity, keyring),
         RecoveredState::LaterFormat => return Err(unknown()),
         RecoveredState::Records(format, records) => {
@@ -221,9 +227,7 @@ fn begin(
         "its memory cannot be read ({damage}) and is now {}; it begins as a newcomer",
         aside.display()
     ));
-    let mut agent = boot(identity, keyring)?;
-    agent.node_mut().report_lost_journal();
-    Ok(agent)
+    newcomer()
 }
 
 /// Gives the agent the state in a journal's `records`. Those of an earlier `format` are converted.

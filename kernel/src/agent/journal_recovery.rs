@@ -52,16 +52,17 @@ pub(super) fn recover(
     (state, opened.is_ok())
 }
 
-/// What a disk without an open pool means for the journal that it may hold.
+/// What a disk on which no journal can be kept means for the one that it may hold.
 fn state_without_journal(host: &impl MemberHost) -> JournalState {
     let Some(media) = host.media() else {
         return JournalState::Blank;
     };
     match media.disk_state() {
         DiskState::Extents | DiskState::UnknownFormat => JournalState::Preserved,
-        DiskState::Damaged => JournalState::Lost,
+        // This pool is on a disk that is write-protected.
+        DiskState::Damaged | DiskState::Pool => JournalState::Lost,
 
-        DiskState::Blank | DiskState::Pool => JournalState::Blank,
+        DiskState::Blank => JournalState::Blank,
     }
 }
 

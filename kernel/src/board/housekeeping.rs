@@ -142,7 +142,7 @@ impl<P: Platform> Core<P> {
         if board.pool.is_recovery_due() {
             self.watch_disk(disk);
         }
-        board.pool.note_trial(board.upgrade.is_on_trial());
+
         if board.pool.poll(self, disk) {
             board.volumes.poll_job();
             board.replication.resume();

@@ -62,7 +62,6 @@ pub struct BoardPool {
     open: Once<Box<Mutex<OpenPool>>>,
     due: Deadline,
     wants_restart: AtomicBool,
-    is_on_trial: AtomicBool,
     recovery: Recovery,
     /// Batches the small writes to its volumes.
     pub plugs: Plugs,
@@ -101,7 +100,7 @@ impl BoardPool {
             open: Once::new(),
             due: Deadline::never(),
             wants_restart: AtomicBool::new(false),
-            is_on_trial: AtomicBool::new(true),
+
             recovery: Recovery::new(),
             plugs: Plugs::new(),
         }
@@ -140,6 +139,7 @@ impl BoardPool {
             .evicting(eviction::evict)
             .caching_in(Box::new(memory::SpareFrames)),
         }));
+        open.lock().queue.allow_inline_syncs(true);
         self.open.call_once(|| open);
         self.due.reset(AT_ONCE);
         Ok(())
@@ -193,17 +193,6 @@ impl BoardPool {
     #[inline(always)]
     pub fn batch(&self, clients: impl FnOnce()) {
         self.due.batch(clients);
-    }
-
-    /// Notes whether a restart would bring back the previous image, which may not know inline syncs.
-    #[inline]
-    pub(crate) fn note_trial(&self, is_on_trial: bool) {
-        if self.is_on_trial.load(Ordering::Relaxed) != is_on_trial
-            && let Some(mut open) = self.open()
-        {
-            self.is_on_trial.store(is_on_trial, Ordering::Relaxed);
-            open.queue.allow_inline_syncs(!is_on_trial);
-        }
     }
 
     /// Asks the housekeeping core to [sync](Self::sync_before_shutdown) and then to restart the board.

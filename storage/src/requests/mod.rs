@@ -168,8 +168,7 @@ impl Requests {
         call(&mut self.pool, &mut self.io)
     }
 
-    /// Lets a disk without a cache commit a small write with two commands. The first release with pools opens such a
-    /// pool, but finds only one copy of its newest syncs after a power cut.
+    /// Lets a disk without a cache commit a small write with two commands. Boards always do.
     #[inline]
     pub fn allow_inline_syncs(&mut self, is_allowed: bool) {
         self.allows_inline_syncs = is_allowed;

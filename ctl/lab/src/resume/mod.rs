@@ -49,12 +49,16 @@ impl AppliedConfiguration {
     }
 
     /// Replaces a digest that another release has recorded, and that says nothing here, by that of `package`. This is
-    /// right only if none of the package's source files has been written since the record.
-    fn convert(&self, package: &PackageInfo) -> Result<(), Failure> {
+    /// right only if it equals the `previous` package, and none of its source files has been written since the record.
+    fn convert(
+        &self,
+        package: &PackageInfo,
+        previous: Option<&PackageInfo>,
+    ) -> Result<(), Failure> {
         let is_incomparable = fs::read_to_string(&self.0)
             .is_ok_and(|it| hearth_pack::comparable_digest(&it).is_none());
-        let is_unchanged =
-            package.date <= hearth_common::source::newest(std::iter::once(self.0.as_path()));
+        let is_unchanged = previous.is_some_and(|it| it.state == package.state)
+            && package.date <= hearth_common::source::newest(std::iter::once(self.0.as_path()));
         match is_incomparable && is_unchanged && !self.is_outdated() {
             true => self.set(&hearth_pack::configuration_digest(&package.state)),
             false => Ok(()),
@@ -182,7 +186,7 @@ pub fn choose_packages(
         return install().map(|()| Start::Current);
     };
     let digest = hearth_pack::configuration_digest(&first.new.state);
-    applied.convert(&first.new)?;
+    applied.convert(&first.new, first.old.as_ref())?;
 
     if boards.iter().any(|it| it.resumes_with(&it.new)) {
         if let Some(old) = first

@@ -135,9 +135,14 @@ fn a_changed_file_resumes_from_new_packages() {
 
 #[test]
 fn a_record_of_another_release_counts_until_the_file_is_written() {
-    for (age_s, expected) in [(0, Start::Current), (60, Start::Outdated)] {
+    let cases = [
+        ("web", 0, Start::Current),
+        ("web", 60, Start::Outdated),
+        ("db", 0, Start::Outdated),
+    ];
+    for (guest, age_s, expected) in cases {
         let lab = Lab::used();
-        lab.pack("db", BOARDS);
+        lab.pack(guest, BOARDS);
         let applied = AppliedConfiguration::in_folder(lab.folder.path());
         applied.set("d626c6d80a66ceb7").unwrap();
         let record = fs::File::options().write(true).open(&applied.0).unwrap();

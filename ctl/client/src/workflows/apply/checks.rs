@@ -175,6 +175,7 @@ pub(crate) fn can_take_copy(view: &ClusterView, guest: GuestId, board: BoardId) 
     let disk = view.report(board).and_then(|it| it.disk());
     view.state.tenure(board).0 != 0
         && allowed.is_some_and(|it| it.is_empty() || it.has(board))
-        && disk.is_some_and(|it| it.has_pool)
+        // A board that has only missed a query must not cost the guest a copy.
+&& disk.map_or(!view.answers(board), |it| it.has_pool)
         && view.state.board(board).is_some_and(|it| !it.witness)
 }
