@@ -359,8 +359,8 @@ mod tests {
             guest_definition(&cluster_state(&odd, &[]), GuestId(0)),
             Err(DefinitionError::Range(OutOfRange::Memory))
         );
-        let many: std::vec::Vec<_> = (0..5)
-            .map(|at| volume(["a", "b", "c", "d", "e"][at], VolumeKind::Local, 2))
+        let many: std::vec::Vec<_> = (0..=MAX_GUEST_VOLUMES)
+            .map(|at| volume(&std::format!("v{at}"), VolumeKind::Local, 2))
             .collect();
         assert_eq!(
             guest_definition(&cluster_state(&spec(), &many), GuestId(0)),

@@ -206,11 +206,8 @@ fn a_copy_is_taken_over_once_and_only_while_it_is_lost() {
     assert_eq!(scene.last(), (EventKind::Rebuilding, Reason::None, THIRD));
     assert_eq!(scene.order(volunteer(1)), refused(Denied::Outdated));
     let set = scene.0.replicas(GUEST).expect("it has some");
-    assert_eq!(set.boards, [SOURCE, THIRD].into_iter().collect());
-    assert_eq!(
-        (set.former, set.declined.len()),
-        (BoardSet(DESTINATION.bit()), 0)
-    );
+    assert_eq!(set.staying(), [SOURCE, THIRD].into_iter().collect());
+    assert_eq!(set.leaving(), Some(DESTINATION));
 }
 
 #[test]

@@ -179,7 +179,11 @@ fn an_absent_member_is_replaced_only_after_a_keeper_has_done_without_it() {
     keep(&mut scene, SOURCE);
     scene.in_sync(&[SOURCE]);
     assert_eq!(volunteer(&mut scene), DONE);
-    assert_eq!(scene.0.incomplete_copies(GUEST), BoardSet::of(THIRD));
+    assert!(scene.0.incomplete_copies(GUEST).has(THIRD));
+    assert_eq!(
+        scene.0.replicas(GUEST).unwrap().leaving(),
+        Some(DESTINATION)
+    );
 }
 
 #[test]

@@ -237,10 +237,8 @@ fn a_board_with_cores_enough_is_better_and_any_is_better_than_none() {
     assert_eq!(choose(&state, guest), Choice::Displace(BoardId(1), least));
 }
 
-/// Every board decides about a move when it applies the order: while boards of the last release may be in, all decide
-/// as those do.
 #[test]
-fn a_guest_that_runs_shares_cores_once_no_older_board_is_in() {
+fn a_running_guest_may_migrate_to_a_board_with_fewer_cores_than_it_has_vcpus() {
     let mut state = boards(&[1_000, 1_000]);
     state.boards[1].as_mut().unwrap().capacity.cores = 1;
     let vcpus = 2;
@@ -277,17 +275,10 @@ fn a_guest_that_runs_shares_cores_once_no_older_board_is_in() {
     };
     let seen = Observation::Running {};
     let epoch = Epoch(1);
-    apply(Command::Observe { guest, epoch, seen });
-    let refused = Outcome::Refused {
-        why: Denied::NoBoard,
-    };
-    let before = apply(order(1, migrate.clone()));
-    assert_eq!(before, (Some(refused), None));
-    // The first order that boards of that release do not know.
-    let (_, best) = apply(order(2, Operation::Follow { edition: 0 }));
+    let (_, best) = apply(Command::Observe { guest, epoch, seen });
     assert_eq!(best, Some(BoardId(1)));
     let done = Outcome::Done { number: guest.0 };
-    assert_eq!(apply(order(3, migrate)).0, Some(done));
+    assert_eq!(apply(order(1, migrate)).0, Some(done));
 }
 
 #[test]

@@ -144,7 +144,7 @@ fn who_cannot_take_it_is_not_asked() {
 }
 
 #[test]
-fn a_guest_that_is_to_run_or_has_a_volume_of_a_boards_is_not_restored() {
+fn a_guest_that_is_to_run_is_not_restored_and_one_with_a_volume_only_on_its_board() {
     let mut scene = Scene::new();
     let (guest, wanted) = (GUEST, Wanted::Running);
     scene
@@ -166,7 +166,9 @@ fn a_guest_that_is_to_run_or_has_a_volume_of_a_boards_is_not_restored() {
     scene
         .order(Operation::CreateVolume { volume })
         .expect("room");
-    assert_eq!(scene.restore(CLASS, None), Err(Denied::LocalVolume));
+    assert_eq!(scene.restore(CLASS, Some(BoardId(1))), Err(Denied::NoBoard));
+    assert_eq!(scene.restore(CLASS, None), Ok(0));
+    assert_eq!(scene.guest().owner, BoardId(0));
 }
 
 #[test]

@@ -278,11 +278,7 @@ fn a_guest_that_has_not_booted_stops_at_once_and_a_restart_starts_it() {
 }
 
 #[test]
-fn a_stored_drain_of_a_kernel_guest_replays_as_a_pulled_plug() {
-    let mut scene = Scene::new();
-    scene.retire_for_drain();
-    assert_eq!(scene.guest().phase, Phase::Leaving);
-
+fn a_drain_asks_a_kernel_guest_to_shut_down() {
     let mut scene = Scene::new();
     scene.evict(Reason::Drained);
     assert_eq!(scene.lifecycle(), RUNNING);

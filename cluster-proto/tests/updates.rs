@@ -197,7 +197,7 @@ fn a_guest_is_replaced_when_it_ends_and_keeps_its_name_and_place() {
     assert_eq!(scene.order(start), Err(Denied::Invalid));
 
     assert!(scene.order(replace(true)).is_ok());
-    assert_eq!(scene.0.guest(WEB).unwrap().phase, Phase::Leaving);
+    assert!(scene.0.forced_shutdown(WEB).is_some());
     scene.gone(WEB);
     let guest = scene.0.guest(WEB).unwrap();
     assert_eq!(

@@ -127,7 +127,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// How long this board leaves a guest's vacant copy to boards with more free space.
     fn volunteer_delay(&self, guest: GuestId) -> Span {
         let state = self.node.cluster_state();
-
         let merit = |board| {
             let is_steady = !self.node.unsteady_boards().has(board);
             self.node

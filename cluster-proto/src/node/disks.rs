@@ -33,8 +33,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.footprints = footprints;
     }
 
-    /// The footprint of a guest if its `owner` names it now.
+    /// The footprint of a guest if its `owner` names it now. This board needs no space for a copy that it has.
     pub(crate) fn footprint(&self, owner: BoardId, guest: GuestId) -> Option<u32> {
+        if owner == self.board {
+            return Some(0);
+        }
         let peer = self.peers.get(owner.at())?;
         let named = peer.footprints.iter().find(|it| it.0 == guest);
         named.map(|it| it.1)

@@ -217,6 +217,10 @@ impl Cluster {
                 self.run(id, board)
             }
             (Phase::Leaving, _) => self.end(id),
+            _ if self.0.forced_shutdown(id).is_some() => {
+                let reason = Reason::PoweredOff;
+                self.observe(id, Observation::Gone { reason });
+            }
             _ if www.is_some_and(|it| it.draining.has(id)) => {
                 self.report(id, BackendChange::Drained)
             }

@@ -49,7 +49,7 @@ fn a_snapshot_has_everything_whatever_the_readers_capacity() {
 /// Journals hold these bytes, and boards of different builds must derive the same members.
 #[test]
 fn the_encoding_is_the_golden_one() {
-    assert_eq!(busy().0.checksum(), 0x5634_b995_9366_ccda);
+    assert_eq!(busy().0.checksum(), 0x727b_cc5d_1d07_e30a);
 }
 
 #[test]

@@ -126,6 +126,7 @@ fn a_guest_with_such_a_volume_is_made_while_the_cluster_runs() {
 
     // By the description, from a volume on one board.
     let one = configuration().replace("copies = 2\n", "copies = 1\n");
+    let one = one.replace("[[guest.disk]]", "board = 'alpha'\n[[guest.disk]]");
     fs::write(boards.path("cluster.toml"), format!("{one}{table}")).unwrap();
     let refused = boards.says(3, &["apply", "--yes", "--restart"]);
     let why = "has no disk with volumes. Nothing was changed";

@@ -79,7 +79,7 @@ fn an_export_comes_back_unchanged_whatever_its_guest_wrote() {
         let script = format!(
             "({data}) >data; hearth volume create disk.img data --from data --raw
              hearth volume export disk.img data first; truncate -s 1M data; cmp data first
-             hearth volume import disk.img data first; hearth volume export disk.img data second; cmp first second"
+             hearth volume import disk.img data first --yes; hearth volume export disk.img data second; cmp first second"
         );
         shell(&["sh"], ready().path(), &script).expect(data);
     }

@@ -521,17 +521,20 @@ fn a_trial_is_skipped_while_the_cluster_shuts_down() {
 fn the_schedule_does_not_hide_a_guests_backups_behind_a_namesakes() {
     let old = &mut Site::new();
     old.back_up("db");
+    old.back_up("files");
     let new = &mut Site::attach(Rig::real(GUESTS), old.home.clone(), "");
-    let scheduled = |site: &mut Site| {
-        let plan = hearth_backup::plan_scheduled_backups(&mut site.client, vec!["db".into()]);
+    let scheduled = |site: &mut Site, guest: &str| {
+        let plan = hearth_backup::plan_scheduled_backups(&mut site.client, vec![guest.into()]);
         plan.unwrap().execute(&mut site.client).unwrap()
     };
-    let refused = format!("{:?}", scheduled(new).failed);
+    let refused = format!("{:?}", scheduled(new, "db").failed);
     assert!(refused.contains("`hearth backup run db`"), "{refused}");
     assert_eq!(new.backups("db").len(), 1);
     new.back_up("db");
-    assert!(scheduled(new).failed.is_empty());
+    assert!(scheduled(new, "db").failed.is_empty());
     assert_eq!(new.backups("db").len(), 3);
+    // That the cluster has made backups of its own says nothing about a guest of its boot package.
+    assert_eq!(scheduled(new, "files").failed.len(), 1);
 }
 
 #[test]

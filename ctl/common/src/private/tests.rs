@@ -195,7 +195,8 @@ fn the_tool_creates_files_only_through_this_module() {
     files.retain(|path| {
         let text = fs::read_to_string(path)
             .unwrap()
-            .replace("PartialFile::", "");
+            .replace("PartialFile::", "")
+            .replace("ExportFile::", "");
         let code = text.split("\nmod tests {").next().unwrap();
         let statements = code
             .split(';')

@@ -158,7 +158,7 @@ impl Disk {
             let shown = self.path.display();
             Failure::Trouble(format!(
                 "the partition for volumes of {shown} cannot be enlarged, since another one follows it. Prepare a second \
-                 disk, and name it in `hearth volume convert {shown} --to`"
+                 disk, and name it in `hearth volume convert {shown} --to OTHER`"
             ))
         })?;
         let whole = Self::make(path, end)?;

@@ -240,13 +240,12 @@ fn a_created_guest_gets_an_address_and_a_name_that_nobody_has() {
 }
 
 #[test]
-fn the_first_service_is_refused_while_a_boards_release_is_unknown() {
-    // An `apply` that all boards answer would have shown their release.
+fn the_first_service_needs_no_answer_from_a_board_that_is_off() {
     let boards = Boards::start(THREE, &NAMES, &[]);
     boards.well();
     boards.off("gamma");
     configure(&boards, &[GROUP, SERVICE]);
-    expect(&boards, "apply --dry-run", 3, "no answer from gamma");
+    expect(&boards, "apply --dry-run", 0, "service www is new");
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::boards::command;
 pub const CLUSTER: &str = "\
 [cluster]
 name = 'home'
-patience = 1500
+failover_timeout = '1500ms'
 [[board]]
 name = 'alpha'
 address = '10.7.0.1/24'

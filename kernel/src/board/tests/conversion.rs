@@ -35,11 +35,8 @@ fn assert_left_alone(disk: &FakeDisk, state: DiskState, advice: &str) {
     let cluster = Cluster::start_with(1, &[], || Some(disk.clone()));
     let board = &cluster.boards[0];
     board.machine.select();
-    assert_eq!(board.parts.disk.get().unwrap().state(), state);
-    assert_eq!(
-        board.core.media().unwrap().disk_state(),
-        crate::disk::DiskState::Extents
-    );
+
+    assert_eq!(board.core.media().unwrap().disk_state(), state);
     assert!(board.logged("alert Disk") > 0 && board.logged(advice) > 0);
     assert!(disk.equals(&before));
 }

@@ -209,7 +209,7 @@ mod tests {
             (
                 CheckReport::Restart {},
                 "restarted it once",
-                Some(TroubleId::Stopping),
+                Some(TroubleId::CheckFailing),
             ),
         ] {
             let state = &scene.0.state;

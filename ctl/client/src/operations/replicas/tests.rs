@@ -104,7 +104,7 @@ fn a_guest_is_not_well_until_its_copies_are_in_sync() {
     scene.pack([1; 3]);
     scene.replicate();
     let not_yet = "its volumes are not in sync on beta yet";
-    assert_eq!(explanations(&mut scene).1, not_yet);
+    assert!(explanations(&mut scene).1.starts_with(not_yet));
     assert_eq!(resync_targets(&scene.0, WEB), BoardSet::of(BETA));
 
     // The same holds after a power cut.

@@ -14,6 +14,20 @@ pub struct ConvertRequest {
     pub boards: Vec<String>,
 }
 
+/// A board with extents. None runs any more, but the API's schema names this.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct ExtentDisk {
+    /// The board's name.
+    pub name: String,
+    /// The free space in one piece that its conversion needs.
+    pub needs_bytes: u64,
+    /// Why it stays as it is.
+    pub not_convertible: Option<String>,
+    /// How its restart interrupts guests.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub downtime: Vec<crate::upgrade::Downtime>,
+}
+
 /// What was found.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Converted {
@@ -22,7 +36,7 @@ pub struct Converted {
     /// True, since no running board uses extents.
     pub complete: bool,
     /// Always empty.
-    pub boards: Vec<String>,
+    pub boards: Vec<ExtentDisk>,
     /// Always empty.
     pub converted: Vec<String>,
 }

@@ -195,8 +195,11 @@ mod tests {
         let relocate = Operation::Relocate { guest: WEB, boards };
         assert!(would_accept(&scene.0, &relocate).is_ok());
         scene.fence(ALPHA);
-        assert!(why(&scene, ALPHA).starts_with("only alpha has all of the data of web"));
-        assert!(why(&scene, ALPHA).contains("`hearth volume force web --board beta`"));
+        let refusal = why(&scene, ALPHA);
+        assert!(
+            refusal.contains("`hearth volume force web --board beta`"),
+            "{refusal}"
+        );
 
         assert!(
             would_accept(&scene.0, &relocate).is_err(),

@@ -353,6 +353,7 @@ fn a_new_cluster_pulls_its_images_and_a_group_rolls_to_another() {
 fn mistakes_are_refused() {
     let rig = Rig::start();
     let client = &mut rig.connect();
+    publish(&rig, "app.tar", "v1");
     fs::write(rig.path("bad.env"), format!("export A={SECRET}")).unwrap();
     let cluster = fs::read_to_string(rig.path("cluster.toml")).unwrap();
     let guest = format!("[[guest]]\nname = 'app'\n{RUNTIME}container.image = 'app.tar'\n");

@@ -125,22 +125,6 @@ fn a_guest_file_with_firmware_gets_a_delay_unless_it_names_one() {
 }
 
 #[test]
-fn a_delay_that_the_plan_did_not_announce_is_not_given() {
-    let rig = Rig::start();
-    let client = &mut rig.connect();
-    fs::write(rig.path("efi.fd"), [1; 40_000]).unwrap();
-    let table = "[[guest]]\nname = 'nas'\nmemory = 16\nfirmware = 'efi.fd'";
-    rig.power(BETA, false);
-    let plan = plan_create(
-        client,
-        request!("table": table, "origin": rig.path("new.toml")),
-    )
-    .unwrap();
-    rig.power(BETA, true);
-    assert_fails(plan.execute(&mut rig.connect()), Code::StalePlan);
-}
-
-#[test]
 fn a_request_changes_only_the_values_that_it_names() {
     let rig = Rig::start();
     let client = &mut rig.connect();

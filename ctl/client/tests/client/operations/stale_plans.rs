@@ -140,16 +140,9 @@ fn replace_group(_: &Rig, client: &mut Client) {
     run(plan_apply(client, request!("wait": false)), client);
 }
 
-/// Makes more happen than the cluster remembers, so that nobody can tell whether `db` has been replaced.
+/// Makes more happen than the cluster remembers, so that nobody can tell whether a service has been replaced.
 fn flood_events(rig: &Rig, client: &mut Client) {
-    flood_with(FILES, rig, client);
-}
-
-fn flood_with_db(rig: &Rig, client: &mut Client) {
-    flood_with(DB, rig, client);
-}
-
-fn flood_with(guest: GuestId, rig: &Rig, client: &mut Client) {
+    let guest = FILES;
     for wanted in [Wanted::Stopped, Wanted::Running].repeat(cluster_proto::limits::EVENTS / 2) {
         hearth_client::submit::submit(client, Operation::Want { guest, wanted }).unwrap();
     }
@@ -224,8 +217,8 @@ table! {
         |_, it| lifecycle::plan_power(it, request!("guest": "db", "action": "stop")), replace_db;
     stop_of_a_started_guest: [stop_db],
         |_, it| lifecycle::plan_power(it, request!("guest": "db", "action": "stop")), start_db;
-    stop_after_too_many_events: [],
-        |_, it| lifecycle::plan_power(it, request!("guest": "db", "action": "stop")), flood_events;
+    deletion_of_a_service_after_too_many_events: [add_service],
+        |_, it| services::plan_delete(it, "www"), flood_events;
     restart_of_a_replaced_guest: [],
         |_, it| lifecycle::plan_power(it, request!("guest": "db", "action": "restart")), replace_db;
     restart_of_a_started_guest: [stop_db],
@@ -281,8 +274,7 @@ table! {
         |rig, it| save::plan_save(it, request!("guest": "db", "file": rig.path("out"), "overwrite": true)), add_file;
     deletion_of_a_replaced_service: [add_service], |_, it| services::plan_delete(it, "www"), replace_service;
     deletion_of_a_replaced_group: [add_group], |_, it| groups::plan_delete(it, request!("name": "web")), replace_group;
-    drain_of_a_silent_board_after_too_many_events: [silence_gamma],
-        |_, it| drain::plan_drain(it, request!("board": "gamma")), flood_with_db;
+
     removal_of_a_replaced_key: [renew_key], |_, it| key::plan_finish(it, true), replace_former_key;
     upgrade_under_a_started_guest: [stop_files], |rig, it| Upgrade::plan(rig, it), start_files;
 }

@@ -18,7 +18,7 @@ pub const ROWS: &[Row] = &[
             Copy("cluster.key", "moved.key"),
             Lose("cluster.key"),
             Refused("apply --yes --restart", 3, "is missing"),
-            Edit("patience", "key = 'moved.key'\npatience"),
+            Edit("failover_timeout", "key = 'moved.key'\nfailover_timeout"),
             SAME,
         ],
         changes: &[],
@@ -26,7 +26,7 @@ pub const ROWS: &[Row] = &[
     Row {
         title: "the setting for a single board changes",
         covers: "cluster.standalone",
-        steps: &[Edit("patience", "standalone = false\npatience"), SAME],
+        steps: &[Edit("failover_timeout", "standalone = false\nfailover_timeout"), SAME],
         changes: &[],
     },
     Row {
@@ -115,10 +115,10 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         title: "settings change that only packages hold",
-        covers: "lab, cluster.console, cluster.ntp, cluster.escape, cluster.encrypt, cluster.patience, board.address, \
+        covers: "lab, cluster.console, cluster.ntp, cluster.escape, cluster.encrypt, cluster.failover_timeout, board.address, \
                  board.gateway, board.mac, board.memory, board.link, cluster.spectre_mitigations",
         steps: &[
-            Edit("patience = 1500", "patience = 2000\nconsole = 'all'\nntp = '10.7.0.254'\nescape = '^o'\nencrypt = false"),
+            Edit("failover_timeout = '1500ms'", "failover_timeout = '2000ms'\nconsole = 'all'\nntp = '10.7.0.254'\nescape = '^o'\nencrypt = false"),
             Edit("encrypt = false", "encrypt = false\nspectre_mitigations = false"),
             Edit("address = '10.7.0.1/24'", "address = '10.7.0.9/24'\ngateway = '10.7.0.254'"),
             Edit("gateway", "mac = '02:00:00:00:00:01'\nmemory = 1024\ngateway"),

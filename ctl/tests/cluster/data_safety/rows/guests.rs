@@ -152,7 +152,7 @@ pub const ROWS: &[Row] = &[
         title: "a guest gets an IPv4 address, which then passes to another",
         covers: "guest.nic.address, guest.nic.gateway, guest.nic.dns, cluster.gateway, cluster.dns, guest.prefer_apart",
         steps: &[
-            Edit("patience", "gateway = '10.7.0.254'\ndns = '10.7.0.253'\npatience"),
+            Edit("failover_timeout", "gateway = '10.7.0.254'\ndns = '10.7.0.253'\nfailover_timeout"),
             SAME,
             Edit("'gamma'\n[[guest.nic]]", "'gamma'\nprefer_apart = 1\n[[guest.nic]]\naddress = '10.7.0.11/24'"),
             Asks("apply --restart", 0, "address none -> 10.7.0.11/24, gateway 10.7.0.254, DNS 10.7.0.253"),
