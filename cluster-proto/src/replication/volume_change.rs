@@ -13,6 +13,7 @@ use super::pool_messages::PoolRecord;
 use super::tombstones::Tombstones;
 use super::{Board, PEERS, Position};
 use crate::bulk::Chunk;
+use crate::ids::BoardSet;
 
 /// A change to a running guest's replicated volumes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,11 +84,15 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             return Err(ChangeError::Busy);
         }
         let step = match *change {
-            VolumeChange::DeleteSnapshot { id } => ChangeStep::Deleting {
-                id,
-                volume: 0,
-                result: Ok(()),
-            },
+            VolumeChange::DeleteSnapshot { id } => {
+                // A member that does not answer has to leave the set, even if the guest has not used its volumes yet.
+                self.membership.is_wanted = true;
+                ChangeStep::Deleting {
+                    id,
+                    volume: 0,
+                    result: Ok(()),
+                }
+            }
             VolumeChange::Snapshot(ref info) => {
                 let snapshot = Some(info.id);
                 let (info, sizes) = (info.clone(), self.sizes.clone());
@@ -218,16 +223,20 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                 }
                 ChangeStep::Pruning(result)
             }
-            Some(ChangeStep::Pruning(result))
-                if self
-                    .streams()
-                    .all(|it| it.progress == Progress::None || it.is_pruned()) =>
-            {
+            Some(ChangeStep::Pruning(result)) if self.have_followers_pruned() => {
                 ChangeStep::Ended(result)
             }
             _ => return,
         };
         (self.change, self.poll_again) = (Some(step), true);
+    }
+
+    /// Whether every follower that has this board's data has applied its tombstones. That includes a member without a
+    /// stream, since the guest can fail over to it until it has left the set.
+    fn have_followers_pruned(&self) -> bool {
+        let pruned = self.streams().filter(|it| it.is_pruned());
+        let pruned: BoardSet = pruned.map(|it| it.board).collect();
+        pruned.covers(self.membership.required | self.peers_where(|it| it != Progress::None))
     }
 
     pub(super) fn disconnect_where(&mut self, predicate: fn(&Stream<R>) -> bool) {

@@ -153,6 +153,30 @@ fn a_deletion_on_a_failing_disk_is_not_reported_as_done() {
         .expect("no deleted snapshot returns");
 }
 
+/// A member that misses a deletion could take the guest over with the snapshot, so it has to leave the set first.
+#[test]
+fn a_deletion_waits_for_a_lost_member_to_leave_the_set() {
+    for (seed, is_stalled) in (1..=8).zip([true, false].into_iter().cycle()) {
+        let plan = Plan {
+            copies: 2,
+            idle_ratio: 16,
+            strikes: vec![
+                (100_000, Strike::Snapshot),
+                (200_000, Strike::Idle(true)),
+                (200_000, Strike::Stall(is_stalled)),
+                (1, Strike::Kill(1)),
+                (1, Strike::DeleteSnapshot),
+                (2_000_000, Strike::Replace(0)),
+            ],
+        };
+        let (stats, result) = run(seed, &plan, None);
+        result.expect("no deleted snapshot returns");
+        let [is_deleted, is_replaced] =
+            ["snapshot_deleted", "disk_replaced"].map(|it| stats.seen.contains_key(it));
+        assert_eq!((is_deleted, is_replaced), (!is_stalled, is_stalled));
+    }
+}
+
 #[test]
 fn a_read_of_old_zeros_does_not_complete_a_pending_discard() {
     const SEED: u64 = 273_569;
