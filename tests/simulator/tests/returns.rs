@@ -1,7 +1,7 @@
 //! Power fails: whoever remembers, forgets or is away, the cluster is whole soon after its last voter is back, and
 //! nobody helps it.
 
-use cluster_proto::ids::BoardId;
+use cluster_proto::ids::{BoardId, StorageId};
 use cluster_proto::state::types::Operation;
 use cluster_proto::timing::Timing;
 use simulator::campaign::{design, until_healthy};
@@ -190,39 +190,43 @@ fn a_board_without_random_numbers_runs_guests_and_does_not_vote() {
 /// and then forget it but for one.
 #[test]
 fn a_newer_configuration_in_an_older_log_keeps_nobody_waiting() {
-    let mut met = 0;
     for seed in 1..=100 {
-        let mut world = World::new(cast(5, 0), seed);
-        (0..5).for_each(|board| world.boot(board));
-        until_healthy(&mut world, WITHIN).unwrap();
-        let first = leader(&world).expect("it is whole");
-        let others: Vec<_> = (0..5).filter(|board| *board != first).collect();
+        let reboot_a_follower = || {
+            let mut world = World::new(cast(5, 0), seed);
+            (0..5).for_each(|board| world.boot(board));
+            until_healthy(&mut world, WITHIN).unwrap();
+            let first = leader(&world).expect("it is whole");
+            let others: Vec<_> = (0..5).filter(|board| *board != first).collect();
+            world.crash(others[3]);
+            world.run_to(world.now + 1_000_000).unwrap();
+            world.boot(others[3]);
+            (world, first, others)
+        };
+        let (mut dry, first, others) = reboot_a_follower();
         let newcomer = others[3];
-        world.crash(newcomer);
-        world.run_to(world.now + 1_000_000).unwrap();
-        world.boot(newcomer);
-        let commit = world.machines[first].node.commit();
-        while world.machines[newcomer].node.commit() < commit {
-            world.next_event().unwrap();
+        let has_vacated = |world: &World, board: usize| {
+            let membership = world.machines[board].node.config();
+            membership.storage_id(BoardId(newcomer as u8)) == Some(StorageId(0))
+        };
+        let (until, mut events) = (dry.now + WITHIN, 0);
+        while !has_vacated(&dry, first) {
+            assert!(dry.now < until, "seed {seed}: the voter slot stays taken");
+            dry.next_event().unwrap();
+            events += 1;
         }
+
+        // The cut comes just before the event in which the leader vacates the newcomer's voter slot.
+        let (mut world, ..) = reboot_a_follower();
+        (1..events).for_each(|_| world.next_event().unwrap());
         cut(&mut world, first, &others, true);
         world.run_to(world.now + 5_000).unwrap();
-        let membership = world.machines[first].node.config();
-        if membership
-            .storage_id(BoardId(newcomer as u8))
-            .is_some_and(|it| it.0 != 0)
-        {
-            continue;
-        }
+        assert!((0..5).filter(|it| has_vacated(&world, *it)).eq([first]));
         world.crash(newcomer);
         others
             .iter()
             .for_each(|other| world.cut[*other][first] = true);
         world.run_to(world.now + 3_000_000).unwrap();
-        let Some(second) = leader(&world) else {
-            continue;
-        };
-        met += 1;
+        let second = leader(&world).expect("three of five voters elect one");
         let forget = others.iter().filter(|other| **other != second);
         forget.for_each(|other| world.crash(*other));
         world.run_to(world.now + 1_000_000).unwrap();
@@ -230,7 +234,6 @@ fn a_newer_configuration_in_an_older_log_keeps_nobody_waiting() {
         (0..5).for_each(|board| world.boot(board));
         assert_eq!(until_healthy(&mut world, WITHIN), Ok(()), "seed {seed}");
     }
-    assert!(met > 10, "it was met {met} times");
 }
 
 /// A witness was said to be lost, and comes back with a history of a higher generation while the leader of the living
