@@ -286,7 +286,8 @@ impl Oracle {
         }
         self.moves.check(board, machine, now)?;
         self.one_copy(board, now, machines)?;
-        self.outputs.check(board, now, machines, self.newest_era)
+        self.outputs
+            .check(board, now, machines, self.newest_era, stats)
     }
 
     fn one_leader(&mut self, board: usize, machine: &Machine) -> Result<(), Violation> {

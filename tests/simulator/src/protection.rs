@@ -11,6 +11,7 @@ use cluster_proto::state::types::{Command, Origin, Phase, Protection, Standby};
 
 use crate::handover::EFFECTS;
 use crate::machine::{GUESTS, Machine, SimNode, StandbyCopy, effective};
+use crate::stats::Stats;
 use crate::violation::{Violation, violation};
 
 /// A standby that is agreed to be ready, and the owner whose fence it waits for.
@@ -38,12 +39,13 @@ impl Outputs {
         now: u64,
         machines: &[Machine],
         era: Era,
+        stats: &mut Stats,
     ) -> Result<(), Violation> {
         let machine = &machines[board];
         let node = &*machine.node;
         if node.era() == era && (self.newest.0 != era || node.cluster_state().index > self.newest.1)
         {
-            self.follow(node)?;
+            self.follow(node, stats)?;
         }
         for guest in 0..GUESTS {
             let Some(copy) = &machine.copies[guest] else {
@@ -95,7 +97,7 @@ impl Outputs {
 
     /// A node has a newer cluster state than any had. Where the owner's fence is the only news, a ready standby has the
     /// guest now.
-    fn follow(&mut self, node: &SimNode) -> Result<(), Violation> {
+    fn follow(&mut self, node: &SimNode, stats: &mut Stats) -> Result<(), Violation> {
         let state = node.cluster_state();
         let (era, before) = std::mem::replace(&mut self.newest, (node.era(), state.index));
         let is_only_fenced = |ready: &Ready| {
@@ -111,24 +113,7 @@ impl Outputs {
         for (id, ready) in (0..).map(GuestId).zip(&mut self.ready) {
             let guest = state.guest(id);
             if let Some(Ready { standby, .. }) = ready.filter(is_only_fenced) {
-                // The same entry may let a roll take its next step, and stop the member that has just failed over.
-                let is_stopped = state.groups().any(|it| it.1.retiring.has(id))
-                    && !state.services().any(|it| it.1.draining.has(id));
-                let goes_on = (
-                    if is_stopped {
-                        Phase::Leaving
-                    } else {
-                        Phase::Starting
-                    },
-                    standby.board,
-                    &Origin::Arrived { id: standby.id },
-                );
-                if guest.map(|it| (it.phase, it.owner, &it.origin)) != Some(goes_on) {
-                    return violation(
-                        "takeover",
-                        format!("guest {id} does not go on at {standby:?}"),
-                    );
-                }
+                check_takeover(node, id, standby, stats)?;
             }
             let standby = state.protection_state(id).backup.filter(|it| it.ready);
             *ready = standby.zip(guest).map(|(standby, it)| Ready {
@@ -138,6 +123,38 @@ impl Outputs {
         }
         Ok(())
     }
+}
+
+/// Checks that a guest whose owner has just been fenced is starting on its standby.
+fn check_takeover(
+    node: &SimNode,
+    id: GuestId,
+    standby: Standby,
+    stats: &mut Stats,
+) -> Result<(), Violation> {
+    let state = node.cluster_state();
+    let expected = (
+        Phase::Starting,
+        standby.board,
+        &Origin::Arrived { id: standby.id },
+    );
+    if state.guest(id).map(|it| (it.phase, it.owner, &it.origin)) != Some(expected) {
+        return violation(
+            "takeover",
+            format!("guest {id} does not go on at {standby:?}"),
+        );
+    }
+    // The same entry may let a roll retire the member that has just failed over. It drains, or shuts down there.
+    if state.groups().any(|it| it.1.retiring.has(id)) {
+        if state.services().any(|it| it.1.draining.has(id)) {
+            stats.see("draining_at_takeover");
+        } else if state.forced_shutdown(id).is_some() {
+            stats.see("stopping_at_takeover");
+        } else {
+            return violation("takeover", format!("retired guest {id} is not stopped"));
+        }
+    }
+    Ok(())
 }
 
 /// What is amiss with standbys in a cluster whose guests are all in their places, if anything is.

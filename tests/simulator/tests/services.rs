@@ -53,10 +53,10 @@ fn a_corrected_template_lets_a_roll_finish() {
 
 #[test]
 fn a_protected_member_fails_over_during_a_roll() {
-    // In the first run it is stopped at once, in the second it drains.
-    for seed in [8291, 8412] {
-        let (_, failure) = run_seed(seed);
+    for (seed, case) in [(7, "stopping_at_takeover"), (21, "draining_at_takeover")] {
+        let (stats, failure) = run_seed(seed);
         assert!(failure.is_none(), "{failure:#?}");
+        assert!(stats.seen.contains_key(case), "seed {seed} misses {case}");
     }
 }
 

@@ -286,7 +286,7 @@ impl World {
         let era = self.oracle.era();
         self.oracle
             .outputs
-            .check(from, self.now, &self.machines, era)
+            .check(from, self.now, &self.machines, era, &mut self.stats)
     }
 
     fn carries(&mut self, from: usize, to: usize) -> bool {
