@@ -5,8 +5,7 @@
 //! then, so that it is carried out once. The tool and the board prove to each other that they live now, each by
 //! returning the other's challenge, before either believes the other.
 //!
-//! By itself a client encrypts nothing, like a tool of an earlier release. [`Channel`](crate::encryption::Channel) adds
-//! that.
+//! By itself a client encrypts nothing. [`Channel`](crate::encryption::Channel) adds that.
 
 use crate::encryption::Peer;
 use crate::ids::{BoardId, BoardSet, Incarnation, Micros, Span};

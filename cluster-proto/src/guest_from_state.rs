@@ -72,7 +72,7 @@ pub fn guest_definition<const B: usize, const G: usize, const D: usize>(
     let (mut disks, mut images, mut overlays) = (Vec::new(), Vec::new(), 0_u32);
     for (at, volume) in state.volumes_of(id).enumerate() {
         let told = device_spec.and_then(|device_spec| device_spec.disks.get(at));
-        let (disk, image) = disk(volume, told, state.outfits[id.at()].replicas.rules)?;
+        let (disk, image) = disk(volume, told, state.extensions[id.at()].replicas.rules)?;
         if let Backing::Ephemeral { overlay, .. } = &disk.backing {
             overlays = overlays.saturating_add(overlay.map_or(0, MemoryMib::get));
         }

@@ -79,7 +79,7 @@ pub fn initial_state<const B: usize, const G: usize, const D: usize>(
         let slot = state.boards.get_mut(at).ok_or(InitialStateError::Boards)?;
         let name = Name::try_from(board.name.as_str()).unwrap_or_default();
         *slot = Some(Board::new(name, votes, board.witness));
-        if votes && !state.seats.add(id) {
+        if votes && !state.membership.add(id) {
             return Err(InitialStateError::Boards);
         }
     }
@@ -207,10 +207,10 @@ fn add_guest<const B: usize, const G: usize, const D: usize>(
     // Whoever has another package learns it from the cluster state.
     let device_spec = device_spec_of(guest);
     if device_spec != default_device_spec(state.volumes_of(id)) {
-        state.outfits[id.at()].gear = Some(device_spec);
+        state.extensions[id.at()].devices = Some(device_spec);
     }
-    state.outfits[id.at()].stay = guest.stay;
-    state.outfits[id.at()].shelter.wanted = guest.protect;
+    state.extensions[id.at()].stay = guest.stay;
+    state.extensions[id.at()].protection.wanted = guest.protect;
     let refused = |denied| InitialStateError::Guest(at, denied);
     let addresses = manifest::addresses_of(&guest.nics);
     if !addresses.is_empty() {

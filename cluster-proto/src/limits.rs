@@ -32,7 +32,7 @@ pub const IMAGES_PER_GUEST: usize = 2 + MAX_DISKS;
 pub const IMAGES: usize = IMAGES_PER_GUEST * FIRST_GUEST_SLOTS;
 /// Boards that are to hold each image that a guest needs.
 pub const IMAGE_COPIES: usize = 2;
-/// The largest image that boards of protocol version 7 keep in their pools, and only for a guest with firmware.
+/// The largest image that a board keeps in its pool even if that is nearly full.
 pub const ARCHIVED_IMAGE_BYTES: u32 = 4 << 20;
 /// The largest image that holds the configuration's text, in bytes.
 pub const CONFIGURATION_BYTES: u32 = 1 << 20;
@@ -276,11 +276,11 @@ const _: () = {
     );
     assert!(
         MAX_LOG_COMMAND + 16 <= PAYLOAD,
-        "every decree fits a frame and a journal's record, and every guest a snapshot's page"
+        "every command fits a frame and a journal's record, and every guest a snapshot's page"
     );
     assert!(
         MAX_LOG_COMMAND + 16 + FRAME_HEADS <= PATH_FRAME && PATH_FRAME <= MAX_FRAME,
-        "every decree, and every guest of a snapshot, passes a tunnel"
+        "every command, and every guest of a snapshot, passes a tunnel"
     );
     assert!(
         HALT_DELAY.0 >= 4 * QUORUM_TIMEOUT.0,

@@ -146,10 +146,8 @@ impl<const L: usize> Log<L> {
     pub fn newest_membership(&self, after: Index) -> Option<(Index, Membership)> {
         self.iter()
             .filter(|(index, _)| *index > after)
-            .filter_map(|(index, entry)| match &entry.decree {
-                Command::Configure {
-                    seats: membership, ..
-                } => Some((index, *membership)),
+            .filter_map(|(index, entry)| match &entry.command {
+                Command::Configure { membership, .. } => Some((index, *membership)),
                 _ => None,
             })
             .last()

@@ -61,7 +61,7 @@ fn first(state: &mut ClusterState<4, 8, 8>) {
         });
         membership.add(BoardId(at as u8));
     }
-    state.seats = membership;
+    state.membership = membership;
 }
 
 fn guest(name: &str) -> Operation {

@@ -175,9 +175,9 @@ fn log_command() -> impl Strategy<Value = Command> {
         .prop_map(|(operator, request)| RequestId { operator, request });
     prop_oneof![
         Just(Command::Begin {}),
-        (membership(), any::<u64>(), board()).prop_map(|(seats, previous, board)| {
+        (membership(), any::<u64>(), board()).prop_map(|(membership, previous, board)| {
             Command::Configure {
-                seats,
+                membership,
                 previous: Index(previous),
                 board,
             }
@@ -373,7 +373,7 @@ proptest! {
         let mut index = Index(0);
         for command in log_commands {
             index = index.next();
-            state.apply(index, &Entry { term: Term(1), decree: command });
+            state.apply(index, &Entry { term: Term(1), command });
         }
         let mut copy = ClusterState::<16, 8, 8>::new();
         let mut at = Cursor::START;

@@ -32,7 +32,7 @@ fn order(state: &mut Small, operation: Operation) -> Outcome {
     };
     let entry = Entry {
         term: Term(1),
-        decree: Command::Operate { id, operation },
+        command: Command::Operate { id, operation },
     };
     state.apply(index, &entry).expect("an outcome").1
 }

@@ -151,8 +151,8 @@ fn a_guest_comes_with_all_that_places_it() {
 fn an_odd_number_votes_and_no_seat_is_taken() {
     for (boards, voters) in [(1, 1), (2, 1), (3, 3), (4, 3), (7, 7), (8, 7), (16, 7)] {
         let (_, state) = made(&packed(0, boards, 0, &[])).unwrap();
-        assert_eq!(state.seats.iter().count(), voters);
-        assert_eq!(state.seats.taken(), 0);
+        assert_eq!(state.membership.iter().count(), voters);
+        assert_eq!(state.membership.taken(), 0);
         assert_eq!(state.boards().count(), boards);
         assert_eq!(
             state.boards().filter(|(_, board)| board.votes).count(),
@@ -190,7 +190,7 @@ fn a_witness_votes_and_holds_nothing() {
                 those.filter(|(_, board)| board.witness == witness).count()
             };
             assert_eq!((voting_as(false), voting_as(true)), voting);
-            assert_eq!(state.seats.iter().count(), voting.0 + voting.1);
+            assert_eq!(state.membership.iter().count(), voting.0 + voting.1);
             let hosts = state.boards().filter(|(_, board)| !board.witness);
             let holding: u64 = hosts.map(|(id, _)| id.bit()).sum();
             assert!(state.images.iter().all(|image| image.held.0 == holding));

@@ -72,13 +72,7 @@ fn own(state: &mut Small, guest: GuestId, board: BoardId) {
     };
     let term = Term(1);
     let index = state.index.next();
-    state.apply(
-        index,
-        &Entry {
-            term,
-            decree: command,
-        },
-    );
+    state.apply(index, &Entry { term, command });
 }
 
 #[test]
@@ -178,13 +172,7 @@ fn after_a_board_without_room_for_an_image_another_has_its_turn() {
     };
     let term = Term(1);
     let index = state.index.next();
-    state.apply(
-        index,
-        &Entry {
-            term,
-            decree: command,
-        },
-    );
+    state.apply(index, &Entry { term, command });
     assert_eq!(choose(&state, web), Choice::Board(B));
     // What failed was another description's, or an operator has mended it.
     let place = state.guests[web.at()].guest.as_mut();

@@ -58,13 +58,7 @@ fn own(state: &mut TestClusterState, guest: GuestId, to: u8) {
     };
     let term = Term(1);
     let index = state.index.next();
-    state.apply(
-        index,
-        &Entry {
-            term,
-            decree: command,
-        },
-    );
+    state.apply(index, &Entry { term, command });
     assert_eq!(state.guest(guest).unwrap().phase, Phase::Starting);
 }
 
@@ -143,13 +137,7 @@ fn after_a_board_that_could_not_start_it_each_other_has_its_turn() {
             },
         };
         let term = Term(1);
-        state.apply(
-            state.index.next(),
-            &Entry {
-                term,
-                decree: command,
-            },
-        );
+        state.apply(state.index.next(), &Entry { term, command });
     }
 }
 
@@ -252,13 +240,7 @@ fn a_running_guest_may_migrate_to_a_board_with_fewer_cores_than_it_has_vcpus() {
     );
     let mut apply = |command| {
         let term = Term(1);
-        let outcome = state.apply(
-            state.index.next(),
-            &Entry {
-                term,
-                decree: command,
-            },
-        );
+        let outcome = state.apply(state.index.next(), &Entry { term, command });
         (outcome.map(|it| it.1), choose_live(&state, guest))
     };
     let order = |request, operation| {
@@ -432,7 +414,7 @@ fn a_guest_that_has_not_used_its_replicated_volumes_fits_nowhere_else() {
         name: 1,
     };
     let in_sync = [BoardId(0), BoardId(1)].map(replica).into_iter().collect();
-    state.outfits[guest.at()].replicas.in_sync = in_sync;
+    state.extensions[guest.at()].replicas.in_sync = in_sync;
     assert!(fits_elsewhere(&state, guest, BoardId(0)));
 }
 

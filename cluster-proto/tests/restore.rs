@@ -51,7 +51,7 @@ impl Scene {
     fn apply(&mut self, command: Command) -> Option<Outcome> {
         let entry = Entry {
             term: Term(1),
-            decree: command,
+            command,
         };
         let outcome = self.0.apply(self.0.index.next(), &entry);
         outcome.map(|outcome| outcome.1)

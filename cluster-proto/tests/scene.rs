@@ -77,13 +77,7 @@ impl<const G: usize, const D: usize> Scene<G, D> {
     pub fn apply(&mut self, command: Command) -> Option<Outcome> {
         let index = self.0.index.next();
         let term = Term(1);
-        let outcome = self.0.apply(
-            index,
-            &Entry {
-                term,
-                decree: command,
-            },
-        );
+        let outcome = self.0.apply(index, &Entry { term, command });
         outcome.map(|outcome| outcome.1)
     }
 

@@ -32,13 +32,7 @@ impl Scene {
 
     fn apply(&mut self, command: Command) -> Option<Outcome> {
         let (index, term) = (self.0.index.next(), Term(1));
-        let outcome = self.0.apply(
-            index,
-            &Entry {
-                term,
-                decree: command,
-            },
-        );
+        let outcome = self.0.apply(index, &Entry { term, command });
         outcome.map(|outcome| outcome.1)
     }
 
@@ -165,7 +159,7 @@ fn a_removed_board_comes_back_by_a_newer_description_alone() {
     assert_eq!(scene.admit(2, "board2", false, 5), Ok(()));
     let older = Operation::Follow { edition: 3 };
     assert_eq!(scene.order(older), Err(Denied::Outdated));
-    assert_eq!(scene.0.terms.edition, 4);
+    assert_eq!(scene.0.settings.edition, 4);
 }
 
 #[test]
@@ -294,7 +288,7 @@ fn what_a_guest_has_besides_is_described_and_travels() {
     };
     let equip = |guest| Operation::Equip {
         guest,
-        gear: device_spec.clone(),
+        devices: device_spec.clone(),
     };
     assert_eq!(scene.order(equip(WEB)), Err(Denied::Running));
     assert!(scene.order(equip(db)).is_ok());

@@ -133,15 +133,15 @@ fn entries() -> Vec<u8> {
     [
         bytes(&Entry {
             term: Term(7),
-            decree: hand,
+            command: hand,
         }),
         bytes(&Entry {
             term: Term(7),
-            decree: fence,
+            command: fence,
         }),
         bytes(&Entry {
             term: Term(7),
-            decree: place,
+            command: place,
         }),
     ]
     .concat()
@@ -238,7 +238,7 @@ fn frames() -> Vec<(&'static str, Vec<u8>)> {
             one,
             Message::Found(Bootstrap {
                 era: ERA,
-                seats: membership,
+                membership,
                 manifest: 0xfeed,
                 edition: 2,
             }),

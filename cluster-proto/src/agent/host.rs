@@ -178,7 +178,7 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
     }
 
     /// The device spec with which this board would start a guest; `None` if it could not start it.
-    fn gear(&self, _: GuestId, _: &ClusterState<B, G, D>) -> Option<DeviceSpec> {
+    fn devices(&self, _: GuestId, _: &ClusterState<B, G, D>) -> Option<DeviceSpec> {
         None
     }
 

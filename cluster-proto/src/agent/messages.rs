@@ -69,14 +69,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             Ok(ServiceMessage::AskGear { guest }) => {
                 let mut buffer = [0; MAX_DEVICE_SPEC];
                 let device_spec = encode_optional(
-                    host.gear(guest, self.node.cluster_state()).as_ref(),
+                    host.devices(guest, self.node.cluster_state()).as_ref(),
                     &mut buffer,
                 );
                 self.send_message(
                     from,
                     &ServiceMessage::Geared {
                         guest,
-                        gear: device_spec,
+                        devices: device_spec,
                     },
                     host,
                 );

@@ -197,7 +197,7 @@ impl<const B: usize, const G: usize> Controller<B, G> {
         state: &ClusterState<B, G, D>,
         all_vote: bool,
     ) -> Option<Command> {
-        let is_on = state.terms.balances || !self.balancer.obeys(Rule::Off);
+        let is_on = state.settings.balances || !self.balancer.obeys(Rule::Off);
         let may_move = is_on && (all_vote || !self.balancer.obeys(Rule::Calm));
         // What nobody has said anew may have been carried out, or be no more.
         let follows = |id: GuestId, guest: &Guest| {

@@ -164,13 +164,13 @@ fn who_was_moved_rests_and_is_moved_four_times_a_day_at_most() {
 #[test]
 fn who_is_to_stay_is_left_alone_and_others_go() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    scene.cluster_state.outfits[0].stay = true;
+    scene.cluster_state.extensions[0].stay = true;
     let (_, relief) = scene.run(600).unwrap();
     assert_eq!(relief.guest, GuestId(1));
     let mut scene = Scene::new(&[1_500, 1_500]);
     scene
         .cluster_state
-        .outfits
+        .extensions
         .iter_mut()
         .for_each(|it| it.stay = true);
     assert_eq!(scene.run(24 * 3_600), None);
@@ -179,7 +179,7 @@ fn who_is_to_stay_is_left_alone_and_others_go() {
 #[test]
 fn a_protected_guest_is_left_alone_and_keeps_its_backup() {
     let mut scene = Scene::new(&[1_500, 1_500]);
-    let protection = &mut scene.cluster_state.outfits[0].shelter;
+    let protection = &mut scene.cluster_state.extensions[0].protection;
     protection.wanted = Protection::Memory;
     protection.backup = Some(Standby {
         id: MigrationId(1),
@@ -214,8 +214,8 @@ fn scaling(wants: &[u32], placed: &[usize]) -> (Scene, Controller<4, 8>) {
     {
         guest.spec.vcpus = 1;
     }
-    scene.cluster_state.terms.balances = true;
-    scene.cluster_state.outfits[0].limits = Some(CapLimits {
+    scene.cluster_state.settings.balances = true;
+    scene.cluster_state.extensions[0].limits = Some(CapLimits {
         least: 50,
         most: 100,
     });

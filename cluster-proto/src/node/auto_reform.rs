@@ -56,7 +56,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return BoardSet(0);
         }
         // An older package may name boards that were removed since.
-        let named = match self.edition > self.cluster_state.terms.edition {
+        let named = match self.edition > self.cluster_state.settings.edition {
             true => self.configured_boards,
             false => BoardSet(0),
         };
@@ -75,7 +75,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return BoardSet(0);
         }
         // The cluster state has an edition only once one was applied; until then it is that of the founders' packages.
-        let known = self.cluster_state.terms.edition.max(self.edition);
+        let known = self.cluster_state.settings.edition.max(self.edition);
         let is_newer = |board: &BoardId| {
             let is_blank = self
                 .live_status(*board)

@@ -21,7 +21,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn begins_cluster(&self) -> bool {
         let is_first = |index: u64| {
             let entry = self.log.get(Index(index));
-            entry.is_some_and(|entry| entry.decree == Command::Begin {})
+            entry.is_some_and(|entry| entry.command == Command::Begin {})
         };
         // The cluster state of a cluster that was founded from its description begins with log entry 1.
         let founded = Index(1);
@@ -43,7 +43,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// do than to balance itself.
     #[must_use]
     pub fn is_fully_connected(&self) -> bool {
-        let mut membership = self.cluster_state.seats.iter();
+        let mut membership = self.cluster_state.membership.iter();
         let all_vote = membership.all(|(_, board, storage_id)| {
             storage_id.0 != 0 && (board == self.board || self.live_status(board).is_some())
         });

@@ -185,14 +185,14 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.newest_generation = 0;
         self.lacks_entropy = !setup.is_random;
         self.reset_replicated_state(self.storage_id_from(setup.incarnation.0));
-        self.cluster_state.terms = ClusterSettings::first(setup.pace);
+        self.cluster_state.settings = ClusterSettings::first(setup.pace);
         first(&mut self.cluster_state);
         self.manifest = self.cluster_state.checksum();
-        self.config = self.cluster_state.seats;
+        self.config = self.cluster_state.membership;
         let own = self.cluster_state.board(self.board);
         self.identity = own.map_or_else(Default::default, |own| (own.name.clone(), own.witness));
         self.introduced_at = now;
-        self.configured_membership = self.cluster_state.seats;
+        self.configured_membership = self.cluster_state.membership;
         self.configured_boards = self.cluster_state.board_set();
         self.package = OwnPackage::NEW;
         self.participation = Participation::Full;

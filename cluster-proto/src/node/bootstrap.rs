@@ -22,7 +22,11 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             && self.has_initial_state
             && self.storage_id != StorageId(0)
             && self.now >= self.old_promises_end
-            && self.cluster_state.seats.storage_id(self.board).is_some()
+            && self
+                .cluster_state
+                .membership
+                .storage_id(self.board)
+                .is_some()
     }
 
     /// Whether this voter has no entry of any history, and every promise that it may have given has run out.
@@ -75,7 +79,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         };
         let found = Bootstrap {
             era,
-            seats: membership,
+            membership,
             manifest: self.manifest,
             edition: self.edition,
         };
@@ -97,8 +101,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         {
             return None;
         }
-        let mut membership = self.cluster_state.seats;
-        for (_, board, _) in self.cluster_state.seats.iter() {
+        let mut membership = self.cluster_state.membership;
+        for (_, board, _) in self.cluster_state.membership.iter() {
             if board == self.board {
                 membership = membership.with(board, self.storage_id);
                 continue;
@@ -181,7 +185,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let comes_first = (found.edition, Reverse(board)) > (self.edition, Reverse(self.board))
             || !self.has_initial_state;
         if is_own_cluster_state
-            || follows && found.seats.boards() == self.configured_membership.boards()
+            || follows && found.membership.boards() == self.configured_membership.boards()
         {
             self.accept_bootstrap(board, found, (is_own_cluster_state, comes_first), out);
         }
@@ -196,7 +200,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         (is_own_cluster_state, comes_first): (bool, bool),
         out: &mut dyn Sink,
     ) {
-        let names_us = found.seats.storage_id(self.board) == Some(self.storage_id);
+        let names_us = found.membership.storage_id(self.board) == Some(self.storage_id);
         // One that has joined a history, and has a leader there, is about to receive it.
         let is_led = !self.era.is_blank() && self.hears_leader();
         let proposes = self.bootstrap.acks.has(self.board);
@@ -211,7 +215,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         {
             return;
         }
-        let noted = Some((found.era, found.seats));
+        let noted = Some((found.era, found.membership));
         if self.bootstrap.accepted != noted {
             self.bootstrap = BootstrapState {
                 accepted: noted,
@@ -283,8 +287,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.has_initial_state = false;
         self.cluster_state.index = self.cluster_state.index.next();
         self.cluster_state.term = Term(1);
-        self.cluster_state.seats = membership;
-        self.cluster_state.seats_at = self.cluster_state.index;
+        self.cluster_state.membership = membership;
+        self.cluster_state.membership_at = self.cluster_state.index;
         // Epochs grow from one history to the next, so that nobody obeys what an older one left behind.
         let slots = self.cluster_state.guest_slots();
         for place in &mut self.cluster_state.guests[..slots] {

@@ -163,7 +163,10 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// of the old membership, and a slow disk can delay the commit for longer than a lease lasts.
     fn is_outgoing_voter(&self) -> bool {
         !self.era.is_blank()
-            && self.cluster_state.seats.votes(self.board, self.storage_id)
+            && self
+                .cluster_state
+                .membership
+                .votes(self.board, self.storage_id)
             && self.hears_leader()
     }
 
@@ -190,7 +193,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         // same term, one is a prefix of the other, and equal indexes mean equal memberships.
         let logs_match = self.log.term_at(status.last) == Some(status.last_term)
             || (self.log.last() < status.last && self.log.last_term() == status.last_term);
-        let under = if status.config_at <= self.cluster_state.seats_at {
+        let under = if status.config_at <= self.cluster_state.membership_at {
             PromiseBasis::Applied
         } else if status.config_at == self.config_at && logs_match {
             PromiseBasis::Logged
@@ -202,7 +205,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             stamp,
             under,
         };
-        let membership = (&self.cluster_state.seats, &self.config);
+        let membership = (&self.cluster_state.membership, &self.config);
         self.lease
             .on_promise(&promise, membership, self.now, self.timing.lease())
     }
@@ -357,7 +360,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         if echo.promised && status.era == self.era {
             #[cfg(feature = "mutations")]
             let storage_id =
-                self.counted_storage_id(&self.cluster_state.seats, board, status.memory);
+                self.counted_storage_id(&self.cluster_state.membership, board, status.memory);
             #[cfg(not(feature = "mutations"))]
             let storage_id = status.memory;
             let longer = self.count_promise(board, storage_id, status, echo.stamp);

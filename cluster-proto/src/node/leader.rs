@@ -181,7 +181,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             if self
                 .log
                 .get(index)
-                .is_some_and(|entry| entry.decree == *command)
+                .is_some_and(|entry| entry.command == *command)
             {
                 return true;
             }

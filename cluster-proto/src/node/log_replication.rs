@@ -22,7 +22,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let reserved = !matches!(command, Command::Begin {}) && waiting >= (L - L / 4) as u64;
         let entry = Entry {
             term: self.term,
-            decree: command,
+            command,
         };
         if reserved || self.append_entry(entry, out).is_err() {
             self.counters.log_full += 1;
@@ -46,18 +46,18 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             // Replaying the journal must never yield more uncommitted entries than the log can hold.
             self.persist_commit(out);
         }
-        if let Command::Fence { board, .. } = &entry.decree {
+        if let Command::Fence { board, .. } = &entry.command {
             self.pending_fences.set(*board, true);
         }
-        let configured = match &entry.decree {
+        let configured = match &entry.command {
             Command::Configure {
-                seats: membership,
+                membership,
                 previous,
                 board,
             } => Some((*membership, *previous, *board)),
             _ => None,
         };
-        let is_timing = matches!(&entry.decree, Command::Pace { .. });
+        let is_timing = matches!(&entry.command, Command::Pace { .. });
         let index = self.log.push(entry)?;
         if is_timing {
             self.adopt_timing();
@@ -265,7 +265,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                 self.truncate_from(index, out);
             }
             // A fence that has committed without this voter breaks none of its promises.
-            if let Command::Fence { board, tenure, .. } = &entry.decree
+            if let Command::Fence { board, tenure, .. } = &entry.command
                 && index > head.commit
                 && let Some(hold) = self.fence_delay(*board, *tenure)
             {
@@ -302,14 +302,16 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Recomputes the membership in force: the newest in the log, or else the applied one.
     pub(super) fn find_config(&mut self) {
-        let newest = self.log.newest_membership(self.cluster_state.seats_at);
-        let (at, membership) =
-            newest.unwrap_or((self.cluster_state.seats_at, self.cluster_state.seats));
+        let newest = self.log.newest_membership(self.cluster_state.membership_at);
+        let (at, membership) = newest.unwrap_or((
+            self.cluster_state.membership_at,
+            self.cluster_state.membership,
+        ));
         if at != self.config_at {
             self.hold_fences();
         }
         (self.config_at, self.config) = (at, membership);
-        self.newcomer = match self.log.get(at).map(|entry| &entry.decree) {
+        self.newcomer = match self.log.get(at).map(|entry| &entry.command) {
             Some(Command::Configure { board, .. }) => Some(*board),
             _ => None,
         };
@@ -322,7 +324,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             .iter()
             .filter(|(index, _)| *index > self.cluster_state.index)
         {
-            if let Command::Fence { board, .. } = &entry.decree {
+            if let Command::Fence { board, .. } = &entry.command {
                 fences.set(*board, true);
             }
         }
@@ -502,7 +504,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             return;
         }
         self.commit = index;
-        let membership_at = self.cluster_state.seats_at;
+        let membership_at = self.cluster_state.membership_at;
         while self.cluster_state.index < self.commit {
             let next = self.cluster_state.index.next();
             let Some(entry) = self.log.get(next).cloned() else {
@@ -526,7 +528,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
                     .min(Index(self.log.last().0 - kept as u64)),
             );
         }
-        if self.cluster_state.seats_at > membership_at {
+        if self.cluster_state.membership_at > membership_at {
             // After a reboot, recovery must know which voters to wait for.
             self.persist_commit(out);
         }

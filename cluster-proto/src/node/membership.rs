@@ -31,7 +31,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         }
         self.propose(
             Command::Configure {
-                seats: membership,
+                membership,
                 previous: self.config_at,
                 board,
             },
@@ -49,7 +49,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             matches!(operation, Operation::Dismiss { .. })
         };
         let mut waiting = self.log.iter().filter(|it| it.0 > self.cluster_state.index);
-        waiting.any(|(_, entry)| dismisses(&entry.decree))
+        waiting.any(|(_, entry)| dismisses(&entry.command))
     }
 
     /// The next configuration, and whose voter slot is another in it. Whoever is gone loses its voter slot first, since
@@ -164,7 +164,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     pub(super) fn introduce(&mut self, out: &mut dyn Sink) {
         let unknown =
             self.cluster_state.index.0 > 0 && self.cluster_state.board(self.board).is_none();
-        let is_outdated = self.edition < self.cluster_state.terms.edition;
+        let is_outdated = self.edition < self.cluster_state.settings.edition;
         let is_time = self.now >= self.introduced_at.after(INTRODUCTION_GAP);
         if !unknown || is_outdated || !is_time {
             return;

@@ -94,7 +94,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// Whether another board of this history is the one to go on from: it votes, or remembers more, or as much and has
     /// a voter slot, or comes first.
     fn is_outranked(&self) -> bool {
-        let has_voter_slot = |board: BoardId| self.cluster_state.seats.storage_id(board).is_some();
+        let has_voter_slot =
+            |board: BoardId| self.cluster_state.membership.storage_id(board).is_some();
         let log = (self.log.last_term(), self.log.last());
         let own = (self.may_vote(), log, has_voter_slot(self.board));
         self.known_boards().iter().any(|board| {
@@ -143,12 +144,13 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// The boards with a voter slot in the cluster state, or in the newest configuration: that may have been agreed
     /// without this board's learning of it.
     pub(super) fn voter_boards(&self) -> BoardSet {
-        self.cluster_state.seats.boards() | self.config.boards()
+        self.cluster_state.membership.boards() | self.config.boards()
     }
 
     /// Whether `storage_id` of `board` votes by either of these.
     fn is_voter(&self, board: BoardId, storage_id: StorageId) -> bool {
-        self.cluster_state.seats.votes(board, storage_id) || self.config.votes(board, storage_id)
+        self.cluster_state.membership.votes(board, storage_id)
+            || self.config.votes(board, storage_id)
     }
 
     /// Who has to be heard before the cluster goes on around this board: every voter. If this one has no voter slot,
@@ -156,7 +158,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     /// not all of them were replaced.
     fn required_boards(&self) -> BoardSet {
         let boards =
-            match (self.cluster_state.seats.boards() & self.config.boards()).has(self.board) {
+            match (self.cluster_state.membership.boards() & self.config.boards()).has(self.board) {
                 true => self.voter_boards(),
                 false => self.known_boards(),
             };
@@ -321,8 +323,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
     fn complete_reform(&mut self, reform: &Reform, out: &mut dyn Sink) {
         // What stands in the log may have been agreed by those who are gone: it is kept.
         self.commit_to(self.log.last(), out);
-        let mut membership = self.cluster_state.seats;
-        let others = self.cluster_state.seats;
+        let mut membership = self.cluster_state.membership;
+        let others = self.cluster_state.membership;
         for (_, board, _) in others.iter() {
             let storage_id = if board == self.board {
                 self.storage_id

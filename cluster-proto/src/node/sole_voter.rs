@@ -104,7 +104,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let state = &self.cluster_state;
         status.era == self.era
             && status.votes
-            && status.config_at < state.seats_at
+            && status.config_at < state.membership_at
             && term >= self.term
             && term > state.term
     }

@@ -43,7 +43,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         let is_busy = state
             .guests()
             .any(|it| it.2.phase != Phase::Unowned && !it.2.is_settled());
-        if !state.terms.balances
+        if !state.settings.balances
             || is_busy
             || state.is_shutting_down()
             || !self.is_settled_leader()

@@ -21,18 +21,20 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// Takes up what the cluster state says; before it says anything, what the package says.
     pub(super) fn adopt_timing(&mut self) {
-        let terms = &self.cluster_state.terms;
+        let settings = &self.cluster_state.settings;
         let is_agreed = self.cluster_state.index.0 > 0;
         let timing = if is_agreed {
-            terms.timing()
+            settings.timing()
         } else {
             self.configured_timing
         };
-        let mut promise_ms = terms.promise_ms.max(self.configured_timing.milliseconds());
+        let mut promise_ms = settings
+            .promise_ms
+            .max(self.configured_timing.milliseconds());
         // Others may have agreed to what stands in the log, and take leases by it.
         let mut index = self.log.last();
         while index > self.cluster_state.index {
-            let command = self.log.get(index).map(|entry| &entry.decree);
+            let command = self.log.get(index).map(|entry| &entry.command);
             if let Some(Command::Pace { promise_ms: ms, .. }) = command {
                 promise_ms = promise_ms.max(*ms);
             }
@@ -67,8 +69,8 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
 
     /// As leader, has the cluster be as patient as the packages say, once all voters have the same.
     pub(super) fn propose_timing(&mut self, out: &mut dyn Sink) {
-        let terms = &self.cluster_state.terms;
-        let (lease_ms, promise_ms) = (terms.lease_ms, terms.promise_ms);
+        let settings = &self.cluster_state.settings;
+        let (lease_ms, promise_ms) = (settings.lease_ms, settings.promise_ms);
         let wanted = self.configured_timing.milliseconds();
         let (is_time, promise_ms) = if wanted == lease_ms {
             let is_longer = promise_ms != lease_ms;

@@ -33,7 +33,7 @@ impl PackageOutline {
             digest: initial.checksum(),
             edition,
             boards: initial.board_set(),
-            voters: initial.seats.boards(),
+            voters: initial.membership.boards(),
         }
     }
 }

@@ -242,7 +242,7 @@ tagged! {
             /// Which guest.
             guest: GuestId,
             /// Its [`DeviceSpec`](crate::state::types::DeviceSpec), encoded; nothing if the board could not start it.
-            gear: &'a [u8],
+            devices: &'a [u8],
         },
         /// From a tool: what has passed a guest's network cards?
         18 => AskCards {

@@ -30,7 +30,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.reconcile_keepers();
         self.finish_replica_moves();
         // These two are frequent, and affect no standby, service or group.
-        if !matches!(entry.decree, Command::Clock { .. } | Command::Cap { .. }) {
+        if !matches!(entry.command, Command::Clock { .. } | Command::Cap { .. }) {
             self.reconcile();
             self.drop_unusable_standbys();
         }
@@ -38,14 +38,14 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     }
 
     fn apply_command(&mut self, index: Index, entry: &Entry) -> Option<(RequestId, Outcome)> {
-        match &entry.decree {
+        match &entry.command {
             Command::Begin {} => {}
             Command::Clock { at } => self.record_timestamp(*at),
             Command::Pace {
                 lease_ms,
                 promise_ms,
             } => self.set_timing(*lease_ms, *promise_ms),
-            Command::Balance {} => self.terms.balances = true,
+            Command::Balance {} => self.settings.balances = true,
             Command::Relieve {
                 guest,
                 epoch,
@@ -71,18 +71,16 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 reason,
             } => self.evict(*guest, *epoch, *reason),
             Command::Configure {
-                seats: membership,
-                board,
-                ..
+                membership, board, ..
             } => {
                 let is_filled = membership
                     .storage_id(*board)
                     .is_some_and(|memory| memory.0 != 0);
                 // If the number of slots changes, an operator added or removed a voter. Otherwise a voter lost its
                 // state.
-                let kept = membership.iter().count() == self.seats.iter().count();
-                self.seats = *membership;
-                self.seats_at = index;
+                let kept = membership.iter().count() == self.membership.iter().count();
+                self.membership = *membership;
+                self.membership_at = index;
                 for (at, board) in (0..).map(BoardId).zip(&mut self.boards) {
                     if let Some(board) = board {
                         board.votes = membership.storage_id(at).is_some();

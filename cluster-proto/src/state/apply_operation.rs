@@ -138,12 +138,12 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             Operation::Equip {
                 guest,
-                gear: device_spec,
+                devices: device_spec,
             } => self.set_device_spec(*guest, device_spec),
             Operation::Replace { guest, by, now } => self.replace(*guest, *by, *now),
             Operation::Follow { edition } => self.set_edition(*edition),
             Operation::Balance { on } => {
-                self.terms.balances = *on;
+                self.settings.balances = *on;
                 self.record_operator_event(EventKind::balance(*on), None, None);
                 Ok(NO_NUMBER)
             }
@@ -277,7 +277,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         guest.share = share;
         if cap.is_some() {
-            self.outfits[id.at()].limits = None;
+            self.extensions[id.at()].limits = None;
         }
         self.record_operator_event(EventKind::Scaled, None, Some(id));
         Ok(id.0)

@@ -20,7 +20,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let was_free = self.guest(id).is_some_and(is_free);
         self.begin_migration(id, epoch, to, reason);
         if was_free && !self.guest(id).is_some_and(is_free) {
-            self.outfits[id.at()].strain = Some(strain.clone());
+            self.extensions[id.at()].strain = Some(strain.clone());
         }
     }
 
@@ -62,7 +62,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             guest.share.cap = guest.share.cap.clamp(least, most);
         }
-        self.outfits[id.at()].limits = limits;
+        self.extensions[id.at()].limits = limits;
         self.record_operator_event(EventKind::Scaled, None, Some(id));
         Ok(id.0)
     }

@@ -29,7 +29,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Some(known) if known.witness != witness => return Err(Denied::Taken),
             Some(known) if known.name == *name => return Ok(NO_NUMBER),
             Some(known) => known.name = name.clone(),
-            None if edition < self.terms.edition => return Err(Denied::Outdated),
+            None if edition < self.settings.edition => return Err(Denied::Outdated),
             None => {
                 self.boards[board.at()] = Some(Board::new(name.clone(), false, witness));
             }

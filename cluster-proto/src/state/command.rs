@@ -64,7 +64,7 @@ tagged! {
         /// A membership change.
         1 => Configure {
             /// The new membership.
-            seats: Membership,
+            membership: Membership,
             /// The index of the previous membership, which is committed.
             previous: Index,
             /// The board whose voter slot is vacated or filled.
@@ -244,6 +244,6 @@ record! {
         /// The term of the leader who proposed it.
         term: Term,
         /// The log command.
-        decree: Command,
+        command: Command,
     }
 }

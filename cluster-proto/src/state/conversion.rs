@@ -12,7 +12,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Where the local volumes are that a description of this guest has on `board`: they may have moved with it since.
     #[must_use]
     pub fn current_home(&self, id: GuestId, board: BoardId) -> BoardId {
-        let described = self.outfits.get(id.at()).and_then(|it| it.described_home);
+        let described = self
+            .extensions
+            .get(id.at())
+            .and_then(|it| it.described_home);
         let moved = pinned_by_volume(self, id).filter(|_| described == Some(board));
         moved.unwrap_or(board)
     }
@@ -29,7 +32,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             // It was made for the former description, and has to stay with the volumes too.
             self.inherit_home(id, by);
         }
-        self.outfits[id.at()].described_home = Some(board).filter(|it| *it != home);
+        self.extensions[id.at()].described_home = Some(board).filter(|it| *it != home);
         Ok(id.0)
     }
 
@@ -125,7 +128,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !self.has_replica_slot(owner) || !self.has_replica_slot(to) {
             return Err(Denied::Capacity);
         }
-        let extensions = &mut self.outfits[id.at()];
+        let extensions = &mut self.extensions[id.at()];
         extensions.replicas = Replicas {
             boards: [owner, to].into_iter().collect(),
             first: owner,
@@ -177,7 +180,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .replicas(id)
             .map_or(BoardSet(0), |it| it.boards | it.former);
         self.note_vacated(id, former, BoardSet::of(owner));
-        let extensions = &mut self.outfits[id.at()];
+        let extensions = &mut self.extensions[id.at()];
         extensions.replicas = Replicas::NONE;
         extensions.described_home = Some(described).filter(|it| *it != owner);
         self.convert(id, (VolumeKind::Replicated, VolumeKind::Local), owner);

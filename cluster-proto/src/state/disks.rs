@@ -34,7 +34,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// For how many guests `board` has replicas, or is to have them.
     #[must_use]
     pub fn replica_count(&self, board: BoardId) -> usize {
-        let extensions = self.outfits[..self.guest_slots()].iter();
+        let extensions = self.extensions[..self.guest_slots()].iter();
         extensions
             .filter(|it| it.replicas.boards.has(board))
             .count()

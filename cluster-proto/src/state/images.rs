@@ -149,7 +149,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .filter(|digest| **digest != NO_IMAGE)
     }
 
-    /// The images of a guest that even boards of version 7 keep in their pools: the small ones, if it has firmware.
+    /// The images of a guest that boards keep even in a pool that is nearly full: the small ones, if it has firmware.
     pub fn archived_images(&self, guest: GuestId) -> impl Iterator<Item = &Digest> {
         let has_firmware = self.machine_options(guest).has_firmware();
         let images = self.images_of(guest).take_while(move |_| has_firmware);

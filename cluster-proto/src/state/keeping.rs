@@ -69,11 +69,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Whether the boards look after this guest's replicas although it has no owner.
     #[must_use]
     pub fn is_kept_by_boards(&self, id: GuestId) -> bool {
-        self.has_idle_replicas(id)
-    }
-
-    /// Whether a guest without an owner has replicas of its own.
-    pub(crate) fn has_idle_replicas(&self, id: GuestId) -> bool {
         self.guest(id).is_some_and(|it| it.phase == Phase::Unowned)
             && self.replicas(id).is_some()
             && self.has_own_volumes(id)
@@ -183,7 +178,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Lets all copies be tried again wherever `board` has one, since it may have come back with another disk.
     pub(super) fn forget_refusals(&mut self, board: BoardId) {
-        for (additions, extensions) in self.additions.iter_mut().zip(&self.outfits) {
+        for (additions, extensions) in self.additions.iter_mut().zip(&self.extensions) {
             if extensions.replicas.boards.has(board) {
                 additions.keeping.refused = BoardSet(0);
             }

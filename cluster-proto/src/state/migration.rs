@@ -106,7 +106,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         };
         place.epoch = Epoch(epoch.0 + 1);
         // A standby may have been named since the move ended. Its board keeps a copy for one epoch only.
-        self.outfits[id.at()].shelter.reset(None);
+        self.extensions[id.at()].protection.reset(None);
         match order {
             Some(order) => self.transfer_ownership(id, &order),
             None => self.keep_with_source(id, reason),

@@ -105,9 +105,9 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     /// That entry's term.
     pub term: Term,
     /// The applied membership: the voters.
-    pub seats: Membership,
+    pub membership: Membership,
     /// The log index of that membership.
-    pub seats_at: Index,
+    pub membership_at: Index,
     /// Whether failover is off everywhere.
     pub disarmed: bool,
     /// The boards, by number; numbers may be unused.
@@ -123,11 +123,11 @@ pub struct ClusterState<const B: usize, const G: usize, const D: usize> {
     /// The outcomes of recent operations, so that a retried one is not applied twice.
     pub answers: Ring<CompletedRequest, ANSWERS>,
     /// The timestamps of events.
-    pub marks: Ring<LogTimestamp, EVENTS>,
+    pub timestamps: Ring<LogTimestamp, EVENTS>,
     /// The cluster's settings.
-    pub terms: ClusterSettings,
+    pub settings: ClusterSettings,
     /// The guests' extensions (devices, replicas, protection), by slot.
-    pub outfits: [GuestExtensions; G],
+    pub extensions: [GuestExtensions; G],
     /// Guests' addresses, managers, machine options, shutdowns and backup records, by slot.
     pub options: [GuestOptions; G],
     /// Guests' failover delays and checks, by slot.
@@ -241,8 +241,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Self {
                 index: Index(0),
                 term: Term(0),
-                seats: Membership::NONE,
-                seats_at: Index(0),
+                membership: Membership::NONE,
+                membership_at: Index(0),
                 disarmed: false,
                 boards: [Self::NO_BOARD; B],
                 guests: [Self::NO_GUEST; G],
@@ -250,9 +250,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 images: Images::new(),
                 events: Ring::new(),
                 answers: Ring::new(),
-                marks: Ring::new(),
-                terms: ClusterSettings::FIRST,
-                outfits: [const { GuestExtensions::NONE }; G],
+                timestamps: Ring::new(),
+                settings: ClusterSettings::FIRST,
+                extensions: [const { GuestExtensions::NONE }; G],
                 options: [const { GuestOptions::NONE }; G],
                 policies: [const { GuestPolicy::NONE }; G],
                 checks: [CheckStatus::NONE; G],
@@ -280,8 +280,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub fn clear(&mut self) {
         self.index = Index(0);
         self.term = Term(0);
-        self.seats = Membership::NONE;
-        self.seats_at = Index(0);
+        self.membership = Membership::NONE;
+        self.membership_at = Index(0);
         self.disarmed = false;
         self.boards.fill(None);
         for slot in &mut self.guests {
@@ -292,9 +292,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.images.clear();
         self.events.clear();
         self.answers.clear();
-        self.marks.clear();
-        self.terms = ClusterSettings::FIRST;
-        self.outfits.fill(GuestExtensions::NONE);
+        self.timestamps.clear();
+        self.settings = ClusterSettings::FIRST;
+        self.extensions.fill(GuestExtensions::NONE);
         self.options.fill(GuestOptions::NONE);
         self.policies.fill(GuestPolicy::NONE);
         self.checks.fill(CheckStatus::NONE);
@@ -410,8 +410,8 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         let Self {
             index,
             term,
-            seats,
-            seats_at,
+            membership,
+            membership_at,
             disarmed,
             boards,
             guests,
@@ -419,9 +419,9 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             images,
             events,
             answers,
-            marks,
-            terms,
-            outfits,
+            timestamps,
+            settings,
+            extensions,
             options,
             policies,
             checks,
@@ -443,14 +443,14 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
             fault,
         } = source;
         (self.index, self.term, self.disarmed) = (*index, *term, *disarmed);
-        (self.seats, self.seats_at, self.fault) = (*seats, *seats_at, *fault);
+        (self.membership, self.membership_at, self.fault) = (*membership, *membership_at, *fault);
         (self.unreachable, self.disks) = (*unreachable, *disks);
         self.extra_guest_slots = *extra_guest_slots;
         self.configuration = *configuration;
         self.cluster_shutdown = *cluster_shutdown;
         self.boards.clone_from_slice(boards);
         self.guests.clone_from_slice(guests);
-        self.outfits.clone_from_slice(outfits);
+        self.extensions.clone_from_slice(extensions);
         self.options.clone_from_slice(options);
         self.policies.clone_from_slice(policies);
         self.checks.copy_from_slice(checks);
@@ -466,8 +466,8 @@ impl<const B: usize, const G: usize, const D: usize> Clone for ClusterState<B, G
         self.images.clone_from(images);
         self.events.clone_from(events);
         self.answers.clone_from(answers);
-        self.marks.clone_from(marks);
-        self.terms.clone_from(terms);
+        self.timestamps.clone_from(timestamps);
+        self.settings.clone_from(settings);
         self.announcements.clone_from(announcements);
         self.discarded.clone_from(discarded);
         self.placements.records.clone_from(&placements.records);

@@ -159,7 +159,7 @@ tagged! {
             /// The guest.
             guest: GuestId,
             /// The device spec.
-            gear: DeviceSpec,
+            devices: DeviceSpec,
         },
         /// Names a stopped guest as the successor that replaces this one when it next stops.
         18 => Replace {

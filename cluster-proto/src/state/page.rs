@@ -155,7 +155,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Section::Discarded => self.discarded.len().div_ceil(RUN),
             Section::Placements | Section::Moves => self.placements.records.len().div_ceil(RUN),
             Section::Events => self.events.len(),
-            Section::Timestamps => self.marks.len(),
+            Section::Timestamps => self.timestamps.len(),
             Section::Answers => self.answers.len(),
             Section::End => 0,
         }
@@ -183,7 +183,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Section::Head => self.put_head(to),
             Section::Boards => put_some(self.boards[item].as_ref(), to),
             Section::Guests => put_unless(&self.guests[item], &Self::NO_GUEST, to),
-            Section::Extensions => put_unless(&self.outfits[item], &GuestExtensions::NONE, to),
+            Section::Extensions => put_unless(&self.extensions[item], &GuestExtensions::NONE, to),
             Section::Options => put_unless(&self.options[item], &GuestOptions::NONE, to),
             Section::Policies => put_unless(&self.policies[item], &GuestPolicy::NONE, to),
             Section::Checks => put_unless(&self.checks[item], &CheckStatus::NONE, to),
@@ -197,7 +197,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Section::Placements => put_run(self.placements.records.iter(), item, to),
             Section::Moves => put_run(self.placements.moves.iter(), item, to),
             Section::Events => put_some(self.events.iter().nth(item), to),
-            Section::Timestamps => put_some(self.marks.iter().nth(item), to),
+            Section::Timestamps => put_some(self.timestamps.iter().nth(item), to),
             Section::Answers => put_some(self.answers.iter().nth(item), to),
             Section::End => Ok(()),
         }
@@ -206,10 +206,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn put_head(&self, to: &mut Writer<'_>) -> Result<(), Full> {
         self.index.put(to)?;
         self.term.put(to)?;
-        self.seats.put(to)?;
-        self.seats_at.put(to)?;
+        self.membership.put(to)?;
+        self.membership_at.put(to)?;
         self.disarmed.put(to)?;
-        self.terms.put(to)?;
+        self.settings.put(to)?;
         self.rejoin_grace_ms.put(to)?;
         self.backup_damage_at.put(to)?;
         self.verification.put(to)?;
@@ -248,7 +248,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 *slot(&mut self.guests, item)? = Wire::get(from)?;
                 self.use_guest_slot(GuestId(at.item));
             }
-            Section::Extensions => *slot(&mut self.outfits, item)? = Wire::get(from)?,
+            Section::Extensions => *slot(&mut self.extensions, item)? = Wire::get(from)?,
             Section::Options => {
                 *slot(&mut self.options, item)? = get_valid(from, Self::are_valid_options)?;
             }
@@ -294,7 +294,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 }
             }
             Section::Events => self.events.push(Wire::get(from)?),
-            Section::Timestamps => self.marks.push(Wire::get(from)?),
+            Section::Timestamps => self.timestamps.push(Wire::get(from)?),
             Section::Answers => self.answers.push(Wire::get(from)?),
             Section::End => return Err(Malformed::Range),
         }
@@ -304,10 +304,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn read_head(&mut self, from: &mut Reader<'_>) -> Result<(), Malformed> {
         self.index = Wire::get(from)?;
         self.term = Wire::get(from)?;
-        self.seats = Wire::get(from)?;
-        self.seats_at = Wire::get(from)?;
+        self.membership = Wire::get(from)?;
+        self.membership_at = Wire::get(from)?;
         self.disarmed = Wire::get(from)?;
-        self.terms = Wire::get(from)?;
+        self.settings = Wire::get(from)?;
         self.rejoin_grace_ms = get_valid(from, |ms| *ms <= REJOIN_GRACE_MAX_MS)?;
         self.backup_damage_at = Wire::get(from)?;
         self.verification = get_valid(from, |it: &Verification| it.parts <= Verification::PARTS)?;

@@ -107,9 +107,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The state of a guest's protection.
     #[must_use]
     pub fn protection_state(&self, id: GuestId) -> &ProtectionState {
-        self.outfits
+        self.extensions
             .get(id.at())
-            .map_or(&ProtectionState::NONE, |it| &it.shelter)
+            .map_or(&ProtectionState::NONE, |it| &it.protection)
     }
 
     /// The guests whose standby is on `board`.
@@ -139,9 +139,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// True if a volume of this kind suits the guest's protection mode, and the mode that it will inherit as a
     /// successor.
     pub(super) fn protection_allows(&self, id: GuestId, kind: VolumeKind) -> bool {
-        let mut former = self.outfits.iter().filter(|it| it.successor == Some(id));
+        let mut former = self.extensions.iter().filter(|it| it.successor == Some(id));
         self.protection_state(id).wanted.allows(kind)
-            && former.all(|it| it.shelter.wanted.allows(kind))
+            && former.all(|it| it.protection.wanted.allows(kind))
     }
 
     /// Sets a guest's protection mode.
@@ -154,7 +154,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !allows(id) || !self.successor(id).is_none_or(allows) {
             return Err(Denied::LocalVolume);
         }
-        let protection = &mut self.outfits[id.at()].shelter;
+        let protection = &mut self.extensions[id.at()].protection;
         let standby = protection.backup.filter(|_| protection.wanted == wanted);
         *protection = ProtectionState {
             wanted,
@@ -186,7 +186,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if free_mib_as_standby(self, id, board).is_none() {
             return;
         }
-        self.outfits[id.at()].shelter.backup = Some(Standby {
+        self.extensions[id.at()].protection.backup = Some(Standby {
             id: MigrationId(self.index.0),
             board,
             tenure,
@@ -196,7 +196,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Records that a standby can take over from now on.
     pub(super) fn mark_standby_ready(&mut self, id: GuestId, standby_id: MigrationId) {
-        let protection = &mut self.outfits[id.at()].shelter;
+        let protection = &mut self.extensions[id.at()].protection;
         if let Some(standby) = protection
             .backup
             .filter(|it| it.id == standby_id && !it.ready)
@@ -211,10 +211,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Drops a guest's standby, unless it has been replaced already.
     pub(super) fn drop_standby(&mut self, id: GuestId, standby_id: MigrationId, reason: Reason) {
-        let Some(extensions) = self.outfits.get_mut(id.at()) else {
+        let Some(extensions) = self.extensions.get_mut(id.at()) else {
             return;
         };
-        let protection = &mut extensions.shelter;
+        let protection = &mut extensions.protection;
         let Some(standby) = protection.backup.take_if(|it| it.id == standby_id) else {
             return;
         };
@@ -233,7 +233,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         {
             self.drop_standby(id, standby.id, Reason::DestinationLost);
         }
-        let protection = &mut self.outfits[id.at()].shelter;
+        let protection = &mut self.extensions[id.at()].protection;
         if protection.lapsed_on.take_if(|it| *it == board).is_some() {
             protection.lapses = 0;
         }
@@ -276,7 +276,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 .guest(id)
                 .filter(|it| it.is_settled() && !self.is_shutting_down() && !self.awaits_board(id))
             else {
-                self.outfits[at].shelter.reset(None);
+                self.extensions[at].protection.reset(None);
                 continue;
             };
             let Some(standby) = self.protection_state(id).backup else {

@@ -73,7 +73,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         board: BoardId,
     ) -> Result<u16, Denied> {
         let lost = self.vacancy_for(id, generation, board)?;
-        if self.outfits[id.at()].replicas.boards.len() == REPLICAS {
+        if self.extensions[id.at()].replicas.boards.len() == REPLICAS {
             return self.volunteer(id, generation, board);
         }
         self.begin_replica_move(id, lost, board)?;
@@ -117,13 +117,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if self.guest(id).ok_or(Denied::Unknown)?.phase != Phase::Unowned {
             return Err(Denied::Running);
         }
-        let set = &self.outfits[id.at()].replicas;
+        let set = &self.extensions[id.at()].replicas;
         if !self.may_force_former(id, board) || !set.staying().has(instead_of) {
             return Err(Denied::NoBoard);
         }
         self.interrupt_keeping(id);
         self.note_vacated(id, BoardSet::of(instead_of), BoardSet::of(board));
-        let set = &mut self.outfits[id.at()].replicas;
+        let set = &mut self.extensions[id.at()].replicas;
         set.boards = set.boards.without(instead_of) | BoardSet::of(board);
         set.former.set(board, false);
         set.declined.retain(|it| it.board != instead_of);
@@ -137,7 +137,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         from: BoardId,
         to: BoardId,
     ) -> Result<(), Denied> {
-        let boards = self.outfits[id.at()].replicas.boards | BoardSet::of(to);
+        let boards = self.extensions[id.at()].replicas.boards | BoardSet::of(to);
         self.set_replica_boards(id, boards, Some(from))
     }
 
@@ -148,7 +148,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         from: BoardId,
         to: BoardId,
     ) -> Result<(), Denied> {
-        let set = &self.outfits[id.at()].replicas;
+        let set = &self.extensions[id.at()].replicas;
         let boards = set.boards.without(from) | BoardSet::of(to);
         let leaving = set.leaving().filter(|it| *it != to);
         self.set_replica_boards(id, boards, leaving)
@@ -161,9 +161,9 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         boards: BoardSet,
         leaving: Option<BoardId>,
     ) -> Result<(), Denied> {
-        let rules = self.outfits[id.at()].replicas.rules;
+        let rules = self.extensions[id.at()].replicas.rules;
         self.relocate_replicas(id, boards)?;
-        let set = &mut self.outfits[id.at()].replicas;
+        let set = &mut self.extensions[id.at()].replicas;
         set.rules = rules;
         set.former = set.former | leaving.into_iter().collect();
         Ok(())
@@ -172,7 +172,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Drops each leaving replica that its guest can do without.
     pub(super) fn finish_replica_moves(&mut self) {
         for id in (0..).map(GuestId).take(self.guest_slots()) {
-            let set = &self.outfits[id.at()].replicas;
+            let set = &self.extensions[id.at()].replicas;
             let (Some(leaving), staying) = (set.leaving(), set.staying()) else {
                 continue;
             };
@@ -185,7 +185,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             }
             // A board removes what is left of a rebuilt copy, but what an operator has moved away stays.
             let is_rebuilt = !self.additions[id.at()].vacated.has(leaving);
-            self.outfits[id.at()]
+            self.extensions[id.at()]
                 .replicas
                 .former
                 .set(leaving, is_rebuilt);

@@ -39,7 +39,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 return Err(Denied::Running);
             }
         }
-        let set = &mut self.outfits[id.at()].replicas;
+        let set = &mut self.extensions[id.at()].replicas;
         (set.rules, set.boards) = (rules, boards);
         Ok(id.0)
     }
@@ -169,7 +169,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if !lagging.has(board) {
             return Err(Denied::NoBoard);
         }
-        let declined = &mut self.outfits[id.at()].replicas.declined;
+        let declined = &mut self.extensions[id.at()].replicas.declined;
         declined.retain(|it| it.board != board && lagging.has(it.board));
         declined.extend(why.map(|why| Declined { board, why }));
         Ok(id.0)
@@ -187,7 +187,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     ) -> Result<u16, Denied> {
         let lost = self.vacancy_for(id, generation, board)?;
         self.replace_replica(id, lost, board)?;
-        self.outfits[id.at()].replicas.former.set(lost, true);
+        self.extensions[id.at()].replicas.former.set(lost, true);
         self.record_event(EventKind::Rebuilding, Reason::None, board, Some(id));
         Ok(id.0)
     }

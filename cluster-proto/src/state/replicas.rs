@@ -110,7 +110,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     #[must_use]
     pub fn replicas(&self, id: GuestId) -> Option<&Replicas> {
         self.replicated(id).next()?;
-        self.outfits.get(id.at()).map(|it| &it.replicas)
+        self.extensions.get(id.at()).map(|it| &it.replicas)
     }
 
     /// Whether a board runs guests, and may run this one; its `home` may always.
@@ -135,10 +135,10 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             && !known.is_empty()
         {
             // What is in step now lacks the new one.
-            self.outfits[id.at()].replicas.in_sync.clear();
+            self.extensions[id.at()].replicas.in_sync.clear();
             return Ok(());
         }
-        self.outfits[id.at()].replicas = Replicas {
+        self.extensions[id.at()].replicas = Replicas {
             boards: self.choose_boards(id, (home, BoardSet(0)), MIN_REPLICAS)?,
             first: home,
             ..Replicas::NONE
@@ -172,7 +172,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 return Err(Denied::Capacity);
             }
         }
-        self.outfits[id.at()].replicas.boards = boards;
+        self.extensions[id.at()].replicas.boards = boards;
         Ok(id.0)
     }
 
@@ -301,7 +301,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         let before = known.members();
         let stays = |board| members.has(board);
-        let set = &mut self.outfits[id.at()].replicas;
+        let set = &mut self.extensions[id.at()].replicas;
         (set.generation, set.forced) = (change.to, false);
         (set.in_sync, set.sizes) = (in_sync, change.sizes.clone());
         set.declined.retain(|it| !stays(it.board));
@@ -331,7 +331,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             return Err(Denied::NoData);
         }
         self.interrupt_keeping(id);
-        let replicas = &mut self.outfits[id.at()].replicas;
+        let replicas = &mut self.extensions[id.at()].replicas;
         replicas.in_sync.clear();
         (replicas.first, replicas.forced) = (board, true);
         self.record_operator_event(EventKind::Forced, Some(board), Some(id));
@@ -403,7 +403,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         }
         let first = in_sync.first().map_or(known.first, |it| it.board);
         let before = known.boards;
-        let set = &mut self.outfits[id.at()].replicas;
+        let set = &mut self.extensions[id.at()].replicas;
         if !stays(set.first) {
             set.first = first;
         }
@@ -420,7 +420,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// After a reform what is known of the sets may be old: what stands on the disks has to say which replicas are the
     /// newest. An operator's choice may be just as old, and would overwrite all that was written since.
     pub(super) fn clear_in_sync_sets(&mut self) {
-        for extensions in &mut self.outfits {
+        for extensions in &mut self.extensions {
             extensions.replicas.in_sync.clear();
             extensions.replicas.forced = false;
         }
@@ -438,7 +438,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         let names = |guest| self.replicated(guest).map(|volume| &volume.name);
         let is_kept = names(id).any(|name| names(by).any(|it| it == name));
         let heir = if is_kept { id } else { by };
-        let mut set = self.outfits[heir.at()].replicas.clone();
+        let mut set = self.extensions[heir.at()].replicas.clone();
         let was_local =
             |it: &Volume| it.kind == VolumeKind::Local && names(by).any(|name| *name == it.name);
         if !is_kept

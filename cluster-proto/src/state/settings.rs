@@ -124,7 +124,7 @@ record! {
     /// A guest's devices, replicas, protection and migrations.
     GuestExtensions {
         /// Its device spec; `None` means that of its package, or the default.
-        gear: Option<DeviceSpec>,
+        devices: Option<DeviceSpec>,
         /// The guest that replaces it when it next stops.
         successor: Option<GuestId>,
         /// The range of its automatic CPU cap; `None` if the cap is fixed.
@@ -138,7 +138,7 @@ record! {
         /// The log indexes of its last migrations, oldest first.
         moves: Vec<Index, MIGRATIONS_PER_DAY>,
         /// Its protection state.
-        shelter: ProtectionState,
+        protection: ProtectionState,
         /// The board that its description names for its local volumes, if they have moved to another one.
         described_home: Option<BoardId>,
     }
@@ -147,14 +147,14 @@ record! {
 impl GuestExtensions {
     /// No extensions.
     pub const NONE: Self = Self {
-        gear: None,
+        devices: None,
         successor: None,
         limits: None,
         strain: None,
         stay: false,
         replicas: Replicas::NONE,
         moves: Vec::new(),
-        shelter: ProtectionState::NONE,
+        protection: ProtectionState::NONE,
         described_home: None,
     };
 }
@@ -163,30 +163,30 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// A guest's device spec, if the cluster state has one.
     #[must_use]
     pub fn device_spec(&self, id: GuestId) -> Option<&DeviceSpec> {
-        self.outfits.get(id.at())?.gear.as_ref()
+        self.extensions.get(id.at())?.devices.as_ref()
     }
 
     /// The range of a guest's automatic CPU cap.
     #[must_use]
     pub fn limits(&self, id: GuestId) -> Option<CapLimits> {
-        self.outfits.get(id.at())?.limits
+        self.extensions.get(id.at())?.limits
     }
 
     /// True if a guest is exempt from automatic balancing.
     #[must_use]
     pub fn is_to_stay(&self, id: GuestId) -> bool {
-        self.outfits.get(id.at()).is_some_and(|it| it.stay)
+        self.extensions.get(id.at()).is_some_and(|it| it.stay)
     }
 
     /// The log indexes of a guest's last migrations, oldest first.
     pub fn migrations_of(&self, id: GuestId) -> impl Iterator<Item = Index> {
-        let extensions = self.outfits.get(id.at());
+        let extensions = self.extensions.get(id.at());
         extensions.into_iter().flat_map(|it| &it.moves).copied()
     }
 
     /// Remembers that a guest is to be moved.
     pub(crate) fn remember_migration(&mut self, id: GuestId) {
-        let migrations = &mut self.outfits[id.at()].moves;
+        let migrations = &mut self.extensions[id.at()].moves;
         if migrations.is_full() {
             migrations.remove(0);
         }
@@ -197,13 +197,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// The guest that takes the place of `id` when that has ended next.
     #[must_use]
     pub fn successor(&self, id: GuestId) -> Option<GuestId> {
-        self.outfits.get(id.at())?.successor
+        self.extensions.get(id.at())?.successor
     }
 
     /// Whether `id` only waits to take another guest's place.
     #[must_use]
     pub fn is_successor(&self, id: GuestId) -> bool {
-        self.outfits[..self.guest_slots()]
+        self.extensions[..self.guest_slots()]
             .iter()
             .any(|it| it.successor == Some(id))
     }
@@ -213,17 +213,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     pub(super) fn set_timing(&mut self, lease_ms: u16, promise_ms: u16) {
         let are_paces = Timing::new(lease_ms).is_some() && Timing::new(promise_ms).is_some();
         if are_paces && lease_ms <= promise_ms {
-            (self.terms.lease_ms, self.terms.promise_ms) = (lease_ms, promise_ms);
+            (self.settings.lease_ms, self.settings.promise_ms) = (lease_ms, promise_ms);
         }
     }
 
     /// Takes note of the edition of the description that is carried out from here on.
     pub(super) fn set_edition(&mut self, edition: u32) -> Result<u16, Denied> {
-        if edition < self.terms.edition {
+        if edition < self.settings.edition {
             return Err(Denied::Outdated);
         }
-        if edition > self.terms.edition {
-            self.terms.edition = edition;
+        if edition > self.settings.edition {
+            self.settings.edition = edition;
             self.record_operator_event(EventKind::Described, None, None);
         }
         Ok(NO_NUMBER)

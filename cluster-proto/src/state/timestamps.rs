@@ -32,24 +32,33 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Agrees that it is `at`, or, by what is no time, that nobody knows. Time never goes back here, whatever a
     /// leader's clock says.
     pub(crate) fn record_timestamp(&mut self, at: u64) {
-        let last = self.marks.iter().map(|mark| mark.at).max().unwrap_or(0);
+        let last = self
+            .timestamps
+            .iter()
+            .map(|mark| mark.at)
+            .max()
+            .unwrap_or(0);
         let index = self.index;
         let at = if is_time(at) { at.max(last) } else { 0 };
-        self.marks.push(LogTimestamp { index, at });
+        self.timestamps.push(LogTimestamp { index, at });
     }
 
     /// When the log entry `index` was carried out, milliseconds since 1970 (UTC), if that is known: no later than this,
     /// and later than what stands before the mark before.
     #[must_use]
     pub fn happened_at(&self, index: Index) -> Option<u64> {
-        let mut marks = self.marks.iter();
-        let mark = marks.find(|mark| mark.index >= index)?;
+        let mut timestamps = self.timestamps.iter();
+        let mark = timestamps.find(|mark| mark.index >= index)?;
         is_time(mark.at).then_some(mark.at)
     }
 
     /// The newest event of which no moment is known yet.
     pub(crate) fn newest_undated_event(&self) -> Option<Index> {
-        let dated = self.marks.iter().last().map_or(Index(0), |mark| mark.index);
+        let dated = self
+            .timestamps
+            .iter()
+            .last()
+            .map_or(Index(0), |mark| mark.index);
         let newest = self.events.iter().last()?.index;
         (newest > dated).then_some(newest)
     }

@@ -57,7 +57,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         (spec.priority, spec.apart, spec.allowed) = (priority, apart, allowed);
         let is_renamed = core::mem::replace(&mut spec.name, name.clone()) != *name;
         let before = core::mem::replace(&mut spec.wanted, wanted);
-        self.outfits[id.at()].stay = stay;
+        self.extensions[id.at()].stay = stay;
         if is_renamed {
             self.record_life(id, |life, now| life.named_at = now);
         }
@@ -78,7 +78,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if guest.phase != Phase::Unowned {
             return Err(Denied::Running);
         }
-        self.outfits[id.at()].gear = Some(device_spec.clone());
+        self.extensions[id.at()].devices = Some(device_spec.clone());
         Ok(id.0)
     }
 
@@ -106,7 +106,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         if let Some(former) = self.successor(id).filter(|former| *former != by) {
             self.remove_guest(former);
         }
-        self.outfits[id.at()].successor = Some(by);
+        self.extensions[id.at()].successor = Some(by);
         self.record_operator_event(EventKind::Revised, None, Some(id));
         if now {
             self.stop_to_restart(id, Reason::Operator, self.stop_timeout_s(id));
@@ -139,7 +139,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     fn promote_successor(&mut self, id: GuestId, by: GuestId) {
         let replicas = self.inherited_set(id, by);
         self.protect_released_volumes(id);
-        let before = &self.outfits[id.at()].replicas;
+        let before = &self.extensions[id.at()].replicas;
         self.note_vacated(id, before.boards | before.former, replicas.boards);
         // What former boards have under the name of a volume that they never had may be another guest's.
         let is_replicated = |it: &Volume| it.kind == VolumeKind::Replicated;
@@ -168,13 +168,13 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.revoke_access(by);
         self.leave_services(by);
         self.leave_start_order(by);
-        let extensions = core::mem::replace(&mut self.outfits[by.at()], GuestExtensions::NONE);
-        self.outfits[id.at()] = GuestExtensions {
+        let extensions = core::mem::replace(&mut self.extensions[by.at()], GuestExtensions::NONE);
+        self.extensions[id.at()] = GuestExtensions {
             successor: None,
-            limits: self.outfits[id.at()].limits,
-            stay: self.outfits[id.at()].stay,
-            moves: self.outfits[id.at()].moves.clone(),
-            shelter: self.outfits[id.at()].shelter.clone(),
+            limits: self.extensions[id.at()].limits,
+            stay: self.extensions[id.at()].stay,
+            moves: self.extensions[id.at()].moves.clone(),
+            protection: self.extensions[id.at()].protection.clone(),
             replicas,
             described_home,
             ..extensions
@@ -204,7 +204,8 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.protect_released_volumes(id);
         let mut next = Some(id);
         while let Some(id) = next {
-            next = core::mem::replace(&mut self.outfits[id.at()], GuestExtensions::NONE).successor;
+            next =
+                core::mem::replace(&mut self.extensions[id.at()], GuestExtensions::NONE).successor;
             self.guests[id.at()].guest = None;
             self.options[id.at()] = GuestOptions::NONE;
             self.policies[id.at()] = GuestPolicy::NONE;
@@ -214,7 +215,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             self.leave_services(id);
             self.leave_group(id);
             self.leave_start_order(id);
-            for extensions in &mut self.outfits {
+            for extensions in &mut self.extensions {
                 extensions.successor = extensions.successor.filter(|it| *it != id);
             }
             for volume in &mut self.volumes {

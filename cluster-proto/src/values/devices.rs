@@ -12,7 +12,7 @@ use super::network::Ipv4Net;
 
 /// The most NICs that a guest can have.
 pub const MAX_NICS: usize = 4;
-/// The most disks that an operator can configure for a guest. Earlier releases know no guest with more.
+/// The most disks that an operator can configure for a guest.
 pub const MAX_DISKS: usize = 4;
 /// The most disks that a guest can have: the configured ones, cloud-init's seed and the UEFI variables.
 pub const MAX_GUEST_DISKS: usize = MAX_DISKS + 2;

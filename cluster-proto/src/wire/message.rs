@@ -257,7 +257,7 @@ record! {
         /// The new era.
         era: Era,
         /// Its first membership.
-        seats: Membership,
+        membership: Membership,
         /// The digest of the manifest that its first cluster state is made from.
         manifest: u64,
         /// The edition of the configuration in the sender's package.

@@ -105,7 +105,7 @@ impl Scene {
 fn a_new_cluster_has_a_guest_leave_a_busy_board_and_says_why() {
     let mut scene = scene();
     scene.run(50, BUSY);
-    assert!(scene.cluster.state().terms.balances);
+    assert!(scene.cluster.state().settings.balances);
     assert_eq!(
         scene.cluster.state().guest(WEB).expect("there").moving,
         None
@@ -116,7 +116,7 @@ fn a_new_cluster_has_a_guest_leave_a_busy_board_and_says_why() {
     let order = order.expect("it has been busy for more than a minute");
     assert_eq!(order.reason, Reason::Balanced);
     assert_ne!(order.to.at(), scene.board);
-    let strain = state.outfits[WEB.at()].strain.clone();
+    let strain = state.extensions[WEB.at()].strain.clone();
     let Some(Overload {
         board,
         busy,
@@ -168,7 +168,11 @@ fn a_new_cluster_balances_itself_whoever_leads_it() {
         });
         cluster.run(Span::millis(1_000));
         let next = leader(&cluster).expect("just seen");
-        let balances = cluster.agents[next].node().cluster_state().terms.balances;
+        let balances = cluster.agents[next]
+            .node()
+            .cluster_state()
+            .settings
+            .balances;
         assert!(balances, "its first leader led for {said_for} us");
     }
 }

@@ -181,7 +181,7 @@ fn longest_extensions() -> GuestExtensions {
         ..Default::default()
     };
     let mut extensions = GuestExtensions {
-        gear: Some(DeviceSpec {
+        devices: Some(DeviceSpec {
             cards: filled([2; 6]),
             disks: filled(disk),
             rules: filled(rules),
@@ -211,13 +211,13 @@ fn longest_extensions() -> GuestExtensions {
         described_home: Some(board),
         ..GuestExtensions::NONE
     };
-    extensions.shelter.backup = Some(Standby {
+    extensions.protection.backup = Some(Standby {
         id,
         board,
         tenure: Tenure(1),
         ready: true,
     });
-    extensions.shelter.lapsed_on = Some(board);
+    extensions.protection.lapsed_on = Some(board);
     extensions
 }
 
@@ -252,7 +252,7 @@ fn the_longest_guests_and_volumes_are_within_the_bound_and_are_read_back() {
             reason: Reason::None,
             downtime: Some(9),
         });
-        state.outfits[at] = longest_extensions();
+        state.extensions[at] = longest_extensions();
         let path = "/".repeat(CHECK_PATH_BYTES).as_str().try_into().unwrap();
         state.policies[at].check = Some(GuestCheck::new(CheckProbe::Http { port: 80, path }));
         let failure = CheckFailure::Status { code: 503 };

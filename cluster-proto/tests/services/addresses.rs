@@ -26,7 +26,7 @@ fn guests_services_and_ranges_clash_only_within_a_vlan() {
     };
     cluster.done(Operation::Equip {
         guest: tagged,
-        gear: device_spec,
+        devices: device_spec,
     });
     cluster.done(set(db, 30, None));
     for host in [21, 25, 50, 30] {

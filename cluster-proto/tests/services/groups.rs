@@ -24,7 +24,7 @@ fn members_are_copies_with_their_own_names_and_addresses() {
     let guest = cluster.stopped("web-2", 64);
     cluster.done(Operation::Equip {
         guest,
-        gear: DeviceSpec {
+        devices: DeviceSpec {
             cards: [[2, 0, 0, 0, 0, 2]].into(),
             ..DeviceSpec::PLAIN
         },

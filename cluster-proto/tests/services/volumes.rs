@@ -188,9 +188,9 @@ fn replicas_can_be_placed_until_a_copy_counts() {
         (set.boards, set.generation, set.in_sync.len()),
         (BoardSet(0b101), 0, 0)
     );
-    cluster.0.outfits[guest.at()].replicas.generation = 1;
+    cluster.0.extensions[guest.at()].replicas.generation = 1;
     cluster.refuses(place(0b011), Denied::InUse);
-    cluster.0.outfits[guest.at()].replicas.generation = 0;
+    cluster.0.extensions[guest.at()].replicas.generation = 0;
     cluster.done(Operation::Force {
         guest,
         board: BOARDS[2],
@@ -208,9 +208,9 @@ fn members_with_firmware_get_their_own_uuids_and_variables() {
         ..cluster.0.volumes_of(guest).next().unwrap().clone()
     };
     cluster.done(Operation::CreateVolume { volume });
-    let mut gear = default_device_spec(cluster.0.volumes_of(guest));
-    gear.disks[1].serial = VARIABLES_SERIAL.try_into().unwrap();
-    cluster.done(Operation::Equip { guest, gear });
+    let mut devices = default_device_spec(cluster.0.volumes_of(guest));
+    devices.disks[1].serial = VARIABLES_SERIAL.try_into().unwrap();
+    cluster.done(Operation::Equip { guest, devices });
     cluster.done(Operation::CreateGroup {
         spec: group(3, 9),
         template: Template::Adopt { guest },
@@ -245,10 +245,10 @@ fn a_local_iso_is_replicated_with_its_guest_unless_another_guest_reads_it() {
         guest: other,
         ..cluster.0.volumes_of(guest).next().unwrap().clone()
     };
-    let mut gear = default_device_spec([&volume]);
-    gear.disks[0].read_only = true;
+    let mut devices = default_device_spec([&volume]);
+    devices.disks[0].read_only = true;
     cluster.done(Operation::CreateVolume { volume });
-    cluster.done(Operation::Equip { guest, gear });
+    cluster.done(Operation::Equip { guest, devices });
     cluster.done(Operation::Want {
         guest,
         wanted: Wanted::Running,

@@ -130,13 +130,13 @@ impl Pass {
         } = old;
         self.set(&mut state.index, index)?;
         self.set(&mut state.term, term)?;
-        self.set(&mut state.seats, seats)?;
-        self.set(&mut state.seats_at, seats_at)?;
+        self.set(&mut state.membership, seats)?;
+        self.set(&mut state.membership_at, seats_at)?;
         self.set(&mut state.disarmed, disarmed)?;
         self.set_slots(&mut state.boards, boards)?;
         self.push_all(&mut state.events, events.iter().map(map_event))?;
         self.push_all(&mut state.answers, answers.iter().map(transcode))?;
-        self.push_all(&mut state.marks, marks.iter().map(transcode))?;
+        self.push_all(&mut state.timestamps, marks.iter().map(transcode))?;
         self.set(&mut state.rejoin_grace_ms, rejoin_grace_ms)?;
         self.set(&mut state.backup_damage_at, backup_damage_at)?;
         self.set(&mut state.verification, verification)?;
@@ -166,7 +166,7 @@ impl Pass {
             }
             self.set(&mut state.guests[at].epoch, &old.guests[at].epoch)?;
             self.set(&mut state.guests[at].guest, &old.guests[at].guest)?;
-            self.set(&mut state.outfits[at], &old.outfits[at])?;
+            self.set(&mut state.extensions[at], &old.outfits[at])?;
             self.set(&mut state.options[at], &old.options[at])?;
             self.set(&mut state.policies[at], &old.policies[at])?;
             self.set(&mut state.checks[at], &old.checks[at])?;
@@ -200,7 +200,7 @@ impl Pass {
         old: &old::ClusterState,
         state: &mut ClusterState<B, G, D>,
     ) -> Result<(), Malformed> {
-        let (to, from) = (&mut state.terms, &old.terms);
+        let (to, from) = (&mut state.settings, &old.terms);
         self.set(&mut to.edition, &from.edition)?;
         self.set(&mut to.lease_ms, &from.lease_ms)?;
         self.set(&mut to.promise_ms, &from.promise_ms)?;

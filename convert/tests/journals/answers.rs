@@ -54,7 +54,7 @@ fn compare_boards(state: &State, status: &Value) {
         let converted = json!({
             "name": *board.name,
             "witness": board.witness,
-            "votes": state.seats.storage_id(id).is_some(),
+            "votes": state.membership.storage_id(id).is_some(),
             "drained": board.drained,
             "disarmed": board.disarmed,
         });
@@ -316,7 +316,10 @@ fn site_of_0_2_0_matches_its_answers() {
 #[test]
 fn site_of_0_3_0_matches_its_answers() {
     let state = check_site("384702d", BOARDS);
-    assert_eq!((state.rejoin_grace_ms, state.terms.lease_ms), (20_000, 500));
+    assert_eq!(
+        (state.rejoin_grace_ms, state.settings.lease_ms),
+        (20_000, 500)
+    );
     let [count, local] = ["count", "local"].map(|it| guest_named(&state, &json!(it)));
     assert!(state.dependencies(local).has(count));
 }

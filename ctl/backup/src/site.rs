@@ -63,7 +63,7 @@ impl Site {
         for &id in &ids {
             // Only the boards know the devices of a guest that came with their packages.
             if state.device_spec(id).is_none() {
-                state.outfits[id.at()].gear = packaged_devices(client, view, id)?;
+                state.extensions[id.at()].devices = packaged_devices(client, view, id)?;
             }
             site.add_guest(&state, id)?;
         }

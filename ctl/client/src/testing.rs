@@ -92,7 +92,7 @@ impl Scene {
         let state = &mut self.0.state;
         let entry = Entry {
             term: Term(1),
-            decree: command,
+            command,
         };
         let outcome = state.apply(state.index.next(), &entry);
         outcome.map(|outcome| outcome.1)

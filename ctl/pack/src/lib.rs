@@ -31,7 +31,7 @@ pub use config::address_map::{AddressMap, Claim};
 pub use config::backup;
 pub use config::disk_pins::{DiskPin, DiskPins, ephemeral_disks};
 pub use config::full_state::{
-    FullClusterState, comparable_digest, configuration_digest, is_standalone,
+    FullClusterState, comparable_digest, configuration_digest, is_independent,
 };
 pub use config::group::{DEFAULT_BUSY_PERCENT, PlannedGroup, is_member_name};
 pub use config::guest::cloud;

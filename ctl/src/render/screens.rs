@@ -62,7 +62,7 @@ fn healthy() -> Scene {
     scene.in_sync(&[ALPHA, BETA]);
     let (guest, wanted) = (scene.create("mail", 320), Wanted::Stopped);
     scene.submit(Operation::Want { guest, wanted });
-    let membership = &mut scene.0.state.seats;
+    let membership = &mut scene.0.state.membership;
     for board in BOARDS {
         assert!(membership.add(board));
         *membership = membership.with(board, StorageId(1));

@@ -61,7 +61,7 @@ pub fn drop_if(rows: &mut [Vec<String>], heading: &str, is_needless: impl Fn(&st
     }
 }
 
-/// A row of cells. It is public only because release d9584c5 exported it.
+/// A row of cells.
 #[macro_export]
 macro_rules! row {
     ($($cell:expr),* $(,)?) => { vec![$($cell.to_string()),*] };

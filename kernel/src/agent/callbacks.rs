@@ -382,7 +382,7 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
 
     // Reports.
 
-    fn gear(&self, guest: GuestId, cluster: &BoardClusterState) -> Option<DeviceSpec> {
+    fn devices(&self, guest: GuestId, cluster: &BoardClusterState) -> Option<DeviceSpec> {
         let source = self.state.source_of(cluster, guest)?;
         Some(device_spec_of(&source.guest))
     }

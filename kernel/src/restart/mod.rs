@@ -90,7 +90,7 @@ impl LastRestart {
             remains.map_or((Vec::new(), 0, None), |it| (it.text, it.dropped, it.mark));
         let has_report = matches!(ending, Some(Ending::Panic | Ending::Fault));
         let report = Headline(mark.filter(|_| has_report).map_or(&[], |at| &text[at..]));
-        // An alert that has ended is an event, and no trouble, also to the tools of earlier releases.
+        // An alert that has ended is an event, and no trouble.
         let now = now_micros();
         let mut alert = Alert::new(Kind::Hardware, now, format_args!("{sentence}{report}"));
         alert.cleared_at = Some(now);

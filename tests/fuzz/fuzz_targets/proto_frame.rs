@@ -38,7 +38,7 @@ fn boot(node: &mut Board0) {
             state.boards[usize::from(at)] = Some(Board::new(Default::default(), true, false));
             membership.add(BoardId(at));
         }
-        state.seats = membership;
+        state.membership = membership;
     });
 }
 

@@ -178,7 +178,7 @@ impl Rack {
         node.boot(&setup, self.now, |state: &mut FullState| {
             for at in 0..self.disks.len() {
                 state.boards[at] = Some(Board::new(longest_name("board", at), at < VOTERS, false));
-                assert!(at >= VOTERS || state.seats.add(BoardId(at as u8)));
+                assert!(at >= VOTERS || state.membership.add(BoardId(at as u8)));
             }
         });
         let [mut first, mut second] = areas.clone();

@@ -87,7 +87,7 @@ impl BoardSpec {
         if let Some(configured) = package.board().address {
             spec.endpoint.address = configured.address().octets();
         }
-        spec.initial_state.terms = ClusterSettings::first(settings.pace);
+        spec.initial_state.settings = ClusterSettings::first(settings.pace);
         initial_state(package.manifest(), &mut spec.initial_state).expect("a valid manifest");
         for guest in package.guests() {
             for image in guest.expect("a valid guest").images() {
@@ -111,7 +111,7 @@ impl BoardSpec {
                 capacity: capacity.clone(),
                 ..Board::new(name.try_into().expect("a short name"), true, false)
             });
-            assert!(state.seats.add(board));
+            assert!(state.membership.add(board));
         }
         let size = kernel.len() as u64;
         state

@@ -139,7 +139,7 @@ impl Facts {
                     groups: Vec::from_iter(state.groups().map(|it| it.1.spec.name.to_string())),
                     services: Vec::from_iter(state.services().map(|it| it.1.spec.name.to_string())),
                     boards: numbers(state.board_set()),
-                    voters: numbers(state.seats.boards()),
+                    voters: numbers(state.membership.boards()),
                 }
             })
         })

@@ -161,7 +161,7 @@ fn check_healthy(world: &mut World) -> Result<Option<String>, Violation> {
             return Ok(Some(format!("board {board} is behind")));
         }
         if state
-            .seats
+            .membership
             .storage_id(id)
             .is_some_and(|memory| memory != machine.node.storage_id())
         {

@@ -270,7 +270,7 @@ fn booted<const B: usize>(board: u8, boards: u8) -> Box<RealNode<B>> {
                 membership.add(BoardId(at));
             }
         }
-        state.seats = membership;
+        state.membership = membership;
     });
     node
 }

@@ -335,7 +335,7 @@ impl Oracle {
             };
             let sum = hash(entry);
             let agreed = *history.agreed.entry(index).or_insert_with(|| {
-                note(&entry.decree, stats);
+                note(&entry.command, stats);
                 sum
             });
             if agreed != sum {
@@ -365,7 +365,7 @@ impl Oracle {
         }
         if state.index >= history.newest {
             history.newest = state.index;
-            history.membership = state.seats;
+            history.membership = state.membership;
             let remember = history.membership.members();
             let remember =
                 remember.filter(|voter_slot| self.alive.get(&voter_slot.2) == Some(&era));
@@ -481,9 +481,7 @@ impl Oracle {
 fn note(command: &Command, stats: &mut Stats) {
     match command {
         Command::Configure {
-            seats: membership,
-            board,
-            ..
+            membership, board, ..
         } => {
             let given = membership
                 .storage_id(*board)

@@ -483,7 +483,7 @@ pub fn reform_well(world: &mut World) -> Result<(), Violation> {
         machine.on && machine.paused_until <= world.now
     };
     let seated = |world: &World, board: usize| {
-        let membership = &world.machines[board].node.cluster_state().seats;
+        let membership = &world.machines[board].node.cluster_state().membership;
         membership.storage_id(BoardId(board as u8)).is_some()
     };
     let best = (0..world.machines.len())

@@ -104,7 +104,7 @@ impl Outputs {
             let mut news = (before.0 + 1..=state.index.0).map(|at| node.entry(Index(at)));
             era == node.era()
                 && state.tenure(ready.owner.0) != ready.owner.1
-                && news.all(|entry| match entry.map(|it| &it.decree) {
+                && news.all(|entry| match entry.map(|it| &it.command) {
                     Some(Command::Fence { board, .. }) => *board == ready.owner.0,
                     Some(Command::Begin {} | Command::Configure { .. }) => true,
                     _ => false,

@@ -123,7 +123,7 @@ fn a_board_that_is_removed_has_no_vote_when_all_are_packed_so() {
         };
         let steps = (|| {
             order(&mut world, &follow, |world, leads| {
-                world.machines[leads].node.cluster_state().terms.edition == edition
+                world.machines[leads].node.cluster_state().settings.edition == edition
             })?;
             let drain = Operation::Drain {
                 board,

@@ -155,7 +155,7 @@ impl World {
         self.agents[board].boot(&setup, self.now, |state| {
             for (board, name) in (0..).map(BoardId).zip(["a", "b", "c"]) {
                 state.boards[board.at()] = Some(Board::new(name.try_into().unwrap(), true, false));
-                assert!(state.seats.add(board));
+                assert!(state.membership.add(board));
             }
         });
         let seed = random_bytes(&mut self.dice);

@@ -67,7 +67,7 @@ fn remove(world: &mut World, board: usize) -> Result<(), Violation> {
     let board = BoardId(board as u8);
     let follow = Operation::Follow { edition: NEWER };
     order(world, &follow, |world, leads| {
-        world.machines[leads].node.cluster_state().terms.edition == NEWER
+        world.machines[leads].node.cluster_state().settings.edition == NEWER
     })?;
     let drain = Operation::Drain {
         board,
@@ -103,7 +103,7 @@ fn a_removed_board_founds_nothing_beside_the_one_that_remembers() {
         }
         assert_eq!(world.run_to(world.now + 5_000_000), Ok(()), "seed {seed}");
         let leads = leader(&world).expect("it has returned");
-        let edition = world.machines[leads].node.cluster_state().terms.edition;
+        let edition = world.machines[leads].node.cluster_state().settings.edition;
         assert_eq!(edition, NEWER, "seed {seed}: what was remembered counts");
     }
 }
@@ -284,7 +284,7 @@ fn who_remembers_forgets_nothing_for_a_founding_that_it_noted_once() {
         (0..6).for_each(|board| world.boot(board));
         world.run_to(world.now + 15_000_000).unwrap();
         let leads = leader(&world).expect("it has returned");
-        let edition = world.machines[leads].node.cluster_state().terms.edition;
+        let edition = world.machines[leads].node.cluster_state().settings.edition;
         assert_eq!(edition, NEWER, "seed {seed}: what was agreed is there");
     }
     assert!(met > 0, "it was never met");

@@ -75,7 +75,7 @@ fn shrink(world: &mut World, boards: u8) -> Played {
     let (package, board) = (package(world, boards), BoardId(boards));
     let edition = package.edition;
     order(world, &Operation::Follow { edition }, |world, leads| {
-        world.machines[leads].node.cluster_state().terms.edition == edition
+        world.machines[leads].node.cluster_state().settings.edition == edition
     })?;
     let (on, downtime) = (true, None);
     let drain = Operation::Drain {

@@ -102,13 +102,13 @@ impl Trio {
         let leads = leader(&self.world).expect("one leads");
         self.world
             .order(leads, Operation::Follow { edition: NEWER })?;
-        self.until(|world| world.machines[leads].node.cluster_state().terms.edition == NEWER)
+        self.until(|world| world.machines[leads].node.cluster_state().settings.edition == NEWER)
     }
 
     /// Ends all faults. The cluster becomes whole, and has the mark.
     fn finish(&mut self) -> Result<(), Violation> {
         heal(&mut self.world)?;
-        let edition = self.world.machines[0].node.cluster_state().terms.edition;
+        let edition = self.world.machines[0].node.cluster_state().settings.edition;
         demand(edition == NEWER, "the state does not go back")
     }
 }

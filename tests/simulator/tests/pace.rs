@@ -34,9 +34,9 @@ fn packed_again(seed: u64, leases: &[u16]) -> Result<Vec<u16>, Violation> {
         }
         world.run_to(world.now + SETTLED)?;
         let leader = leader(&world).expect("a whole cluster has a leader");
-        let terms = &world.machines[leader].node.cluster_state().terms;
-        assert_eq!(terms.lease_ms, terms.promise_ms, "seed {seed}");
-        had.push(terms.lease_ms);
+        let settings = &world.machines[leader].node.cluster_state().settings;
+        assert_eq!(settings.lease_ms, settings.promise_ms, "seed {seed}");
+        had.push(settings.lease_ms);
     }
     Ok(had)
 }

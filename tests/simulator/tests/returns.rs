@@ -309,13 +309,13 @@ fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
         if leader(&world) == Some(witness) {
             continue;
         }
-        let on = !world.machines[0].node.cluster_state().terms.balances;
+        let on = !world.machines[0].node.cluster_state().settings.balances;
         world.order(0, Operation::Balance { on }).unwrap();
         world.order(0, Operation::Dismiss { board }).unwrap();
         let memory = world.machines[witness].node.storage_id();
         let has_voter_slot = |world: &World| {
             let state = world.machines[witness].node.cluster_state();
-            state.seats.votes(board, memory)
+            state.membership.votes(board, memory)
         };
         let until = world.now + WITHIN;
         for seated in [false, true] {
@@ -335,7 +335,7 @@ fn a_witness_whose_seat_only_its_log_names_keeps_what_it_remembers() {
         world.run_to(world.now + AWAY).unwrap();
         (0..3).for_each(|board| world.boot(board));
         assert_eq!(until_healthy(&mut world, WITHIN), Ok(()), "seed {seed}");
-        let kept = world.machines[0].node.cluster_state().terms.balances;
+        let kept = world.machines[0].node.cluster_state().settings.balances;
         assert_eq!(kept, on, "seed {seed}: an order was forgotten");
     }
     assert!(met > 10, "it was met {met} times");

@@ -40,14 +40,14 @@ fn steps(seed: u64) -> Vec<usize> {
     for event in 1.. {
         world.next_event().expect("nothing has gone wrong");
         let (node, newcomer) = (&world.machines[leads].node, &world.machines[back].node);
-        let next = Some((*node.config(), node.cluster_state().seats));
+        let next = Some((*node.config(), node.cluster_state().membership));
         if next != stage {
             (stage, _) = (next, steps.push(event));
         }
         let board = newcomer.board();
         if newcomer
             .cluster_state()
-            .seats
+            .membership
             .votes(board, newcomer.storage_id())
         {
             return steps;

@@ -58,7 +58,7 @@ fn move_voter_slots(world: &mut World) -> Result<(), Violation> {
     world.run_to(world.now + 4_000_000)?;
     // The board that is cut off may still take itself for the leader until here.
     order(world, &Operation::Follow { edition: 2 }, |world, leads| {
-        world.machines[leads].node.cluster_state().terms.edition == 2
+        world.machines[leads].node.cluster_state().settings.edition == 2
     })?;
     for board in (0..3).map(BoardId) {
         let (on, downtime) = (true, None);

@@ -171,17 +171,17 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             .get_disjoint_mut([original.at(), id.at()])
             .ok()?;
         let [from_extensions, extensions] = self
-            .outfits
+            .extensions
             .get_disjoint_mut([original.at(), id.at()])
             .ok()?;
         let from = from.guest.as_ref()?;
         let guest = to.guest.insert(Guest::new(&from.spec));
         (guest.wanted, guest.spec.wanted, guest.share) = (wanted, wanted, from.share);
-        extensions.gear.clone_from(&from_extensions.gear);
+        extensions.devices.clone_from(&from_extensions.devices);
         (extensions.limits, extensions.stay) = (from_extensions.limits, from_extensions.stay);
-        extensions.shelter.wanted = from_extensions.shelter.wanted;
+        extensions.protection.wanted = from_extensions.protection.wanted;
         let further = extensions
-            .gear
+            .devices
             .iter_mut()
             .flat_map(|device_spec| &mut device_spec.cards);
         for mac in further

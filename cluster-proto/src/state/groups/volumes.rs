@@ -57,7 +57,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// How members that are copies of guest `id` keep their volumes, if they get any. One copy means local volumes.
     #[must_use]
     pub fn member_rules(&self, id: GuestId) -> Option<ReplicaRules> {
-        let rules = self.outfits.get(id.at())?.replicas.rules;
+        let rules = self.extensions.get(id.at())?.replicas.rules;
         if self.replicas(id).is_some() || self.volumes_of(id).any(|it| self.is_placeholder(it)) {
             return Some(rules);
         }
@@ -76,7 +76,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
 
     /// Turns the volumes of the guest that a group copies into placeholders.
     pub(super) fn make_placeholders(&mut self, id: GuestId, rules: ReplicaRules) {
-        self.outfits[id.at()].replicas = Replicas {
+        self.extensions[id.at()].replicas = Replicas {
             rules,
             ..Replicas::NONE
         };
@@ -191,7 +191,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             VolumeKind::Replicated
         };
         if kind == VolumeKind::Replicated {
-            self.outfits[member.at()].replicas = Replicas {
+            self.extensions[member.at()].replicas = Replicas {
                 boards: boards.all,
                 first: boards.first,
                 rules,
@@ -206,7 +206,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             {
                 let template = self.volume_template(volume).unwrap_or(&volume.name);
                 // A cluster that is founded again repeats log positions, but not the time of day.
-                let time = self.marks.iter().last().map_or(0, |it| it.at);
+                let time = self.timestamps.iter().last().map_or(0, |it| it.at);
                 let [of_guest, of_volume, of_template] =
                     [&guest.spec.name, &volume.name, template].map(|it| fnv1a(it.as_bytes()));
                 let seeds = [

@@ -50,7 +50,7 @@ impl NewGuest {
         let view = capacity.view.clone();
         if let Some(guest) = replaces {
             blueprint.manager = view.state.manager(guest);
-            let described = view.state.outfits[guest.at()].described_home;
+            let described = view.state.extensions[guest.at()].described_home;
             blueprint.described_home = described.or(pinned_by_volume(&view.state, guest));
             let state = &mut capacity.view.state;
             if let Some(present) = &mut state.guests[guest.at()].guest {

@@ -28,7 +28,7 @@ pub fn view_with_devices(client: &mut Client, name: &str) -> Result<(ClusterView
         if view.state.device_spec(id).is_none() {
             // A converted state may lack those of a guest from a package, which the boards then know.
             let reported = client.device_spec(view.source, id)?;
-            view.state.outfits[id.at()].gear =
+            view.state.extensions[id.at()].devices =
                 Some(reported.unwrap_or_else(|| devices_of(&view.state, id)));
         }
     }

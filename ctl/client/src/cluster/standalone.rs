@@ -4,11 +4,11 @@ use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::Guest;
 use hearth_pack::FullClusterState;
 
-pub use hearth_pack::is_standalone;
+pub use hearth_pack::is_independent;
 
-/// The [standalone](is_standalone) guest of that name.
+/// The [independent](is_independent) guest of that name.
 pub fn find_guest<'a>(state: &'a FullClusterState, name: &str) -> Option<(GuestId, &'a Guest)> {
-    let mut guests = state.guests().filter(|it| is_standalone(state, it.0));
+    let mut guests = state.guests().filter(|it| is_independent(state, it.0));
     let found = guests.find(|it| it.2.spec.name == name)?;
     Some((found.0, found.2))
 }

@@ -74,7 +74,7 @@ pub fn rehearse(state: &mut FullClusterState, operation: Operation) -> Result<u1
     };
     let entry = Entry {
         term: Term(0),
-        decree: Command::Operate { id, operation },
+        command: Command::Operate { id, operation },
     };
     match state.apply(state.index.next(), &entry) {
         Some((_, outcome)) => accepted(outcome),

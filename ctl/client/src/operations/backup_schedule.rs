@@ -12,7 +12,7 @@ use jiff::tz::TimeZone;
 
 use crate::ClusterView;
 use crate::cluster::key_guard::holds_key;
-use crate::cluster::standalone::is_standalone;
+use crate::cluster::standalone::is_independent;
 
 /// What follows every error about a damaged repository.
 pub const REPAIR_ADVICE: &str = "`hearth backup repair` repairs the repository, and backs up again";
@@ -38,7 +38,7 @@ pub struct Due {
 
 /// True for the guests that get backups of their own. A group recreates its members, and the server is installed again.
 pub fn is_backed_up(state: &FullClusterState, id: GuestId) -> bool {
-    is_standalone(state, id) && state.manager(id) != Manager::Trial && !holds_key(state, id)
+    is_independent(state, id) && state.manager(id) != Manager::Trial && !holds_key(state, id)
 }
 
 /// True if a guest is backed up without being named. The copy that a move has left is not, since its old data would

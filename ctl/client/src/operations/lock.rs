@@ -74,7 +74,7 @@ pub fn read_or_rebuild(client: &Client, view: &ClusterView) -> Result<Lock> {
     let names = state.boards[..=last.unwrap_or(0)].iter();
     let names = names.map(|it| it.as_ref().map(|it| it.name.to_string()));
     let mut lock = Lock {
-        edition: state.terms.edition,
+        edition: state.settings.edition,
         boards: names.map(Option::unwrap_or_default).collect(),
         ..Lock::read(configuration)?.unwrap_or_default()
     };

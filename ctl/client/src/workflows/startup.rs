@@ -147,8 +147,9 @@ pub fn wait_until_resumed(client: &mut Client, timeout: Option<Duration>) -> Res
 pub fn plan_catch_up(client: &mut Client, removed: &[String]) -> Result<ApplyPlan> {
     let (view, path) = (client.view()?, client.config().path.clone());
     // The file may be an older one from version control, and counts all the same.
-    if let Some(mut lock) = lock::read(&path)?.filter(|it| it.edition < view.state.terms.edition) {
-        lock.edition = view.state.terms.edition + 1;
+    if let Some(mut lock) = lock::read(&path)?.filter(|it| it.edition < view.state.settings.edition)
+    {
+        lock.edition = view.state.settings.edition + 1;
         lock.write(&path)?;
     }
     let names = view

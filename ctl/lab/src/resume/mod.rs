@@ -254,7 +254,7 @@ fn founding(boards: &[Inspected], package: &PackageInfo, may_drop: bool) -> Resu
 fn guest_names(state: &FullClusterState) -> Vec<String> {
     let guests = state
         .guests()
-        .filter(|it| hearth_pack::is_standalone(state, it.0));
+        .filter(|it| hearth_pack::is_independent(state, it.0));
     guests.map(|it| it.2.spec.name.to_string()).collect()
 }
 

@@ -36,7 +36,7 @@ impl PackageInfo {
             .ok()
             .filter(|it| it.damage().is_none())?;
         let mut state = Box::new(FullClusterState::new());
-        state.terms = ClusterSettings::first(package.settings().pace);
+        state.settings = ClusterSettings::first(package.settings().pace);
         initial_state(package.manifest(), &mut state).ok()?;
         let owner = JournalOwner::of(&package, package.board().mac.map_or(nic, Mac::octets))?;
         Some(Self {

@@ -9,7 +9,7 @@ use cluster_proto::wire::frame::VERSION;
 pub type FullClusterState = ClusterState<BOARDS, GUESTS, VOLUMES>;
 
 /// True if a guest could be a `[[guest]]`: it is neither part of a group nor another guest's pending successor.
-pub fn is_standalone(state: &FullClusterState, id: GuestId) -> bool {
+pub fn is_independent(state: &FullClusterState, id: GuestId) -> bool {
     !state.is_successor(id) && !state.is_template(id) && state.group_of(id).is_none()
 }
 

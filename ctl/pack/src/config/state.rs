@@ -71,7 +71,7 @@ impl Plan {
         let manifest = self.manifest(None)?;
         let view = ManifestView::parse(&manifest).map_err(|error| error.to_string())?;
         let mut state = Box::new(FullClusterState::new());
-        state.terms = ClusterSettings::first(self.settings.pace);
+        state.settings = ClusterSettings::first(self.settings.pace);
         initial_state(&view, &mut state).map_err(|error| error.to_string())?;
         Ok(state)
     }

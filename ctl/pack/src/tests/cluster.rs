@@ -112,7 +112,7 @@ fn a_witness_is_packed_without_images() {
     assert!(package.board().witness && package.board_number().0 == 2);
     let mut state = Box::new(FullClusterState::new());
     let witness = initial_state(package.manifest(), &mut state).unwrap();
-    assert_eq!(state.seats.iter().count(), 3);
+    assert_eq!(state.membership.iter().count(), 3);
     assert!(state.board(BoardId(2)).unwrap().witness);
     // Boards and witness begin alike.
     pack(&folder, &two_boards(""), Some("beta")).unwrap();

@@ -85,7 +85,7 @@ fn a_cap_that_cannot_be_kept_is_told() {
 fn a_guest_that_is_to_stay_says_so_and_who_moves_it() {
     let mut scene = Scene::new();
     assert!(!explained(&scene).contains("stays on its board"));
-    scene.0.state.outfits[WEB.at()].stay = true;
+    scene.0.state.extensions[WEB.at()].stay = true;
     let text = explained(&scene);
     let note = "it stays on its board even if that is overloaded (`stay` in its configuration). `hearth migrate web` \
                 moves it";

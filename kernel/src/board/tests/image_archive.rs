@@ -138,7 +138,7 @@ fn create(lab: &mut Cluster, guest: &Guest) {
     }
     lab.execute(Operation::Equip {
         guest: WEB,
-        gear: device_spec_of(guest),
+        devices: device_spec_of(guest),
     });
 }
 
@@ -293,8 +293,11 @@ fn create_with_kernel(lab: &mut Cluster) -> Digest {
     let mut spec = guest_spec(&guest, &|_| Some(digest)).unwrap();
     (spec.wanted, spec.allowed) = (Wanted::Stopped, BoardSet(0b1));
     lab.execute(Operation::create_guest(spec, guest.machine));
-    let (gear, wanted) = (device_spec_of(&guest), Wanted::Running);
-    lab.execute(Operation::Equip { guest: WEB, gear });
+    let (devices, wanted) = (device_spec_of(&guest), Wanted::Running);
+    lab.execute(Operation::Equip {
+        guest: WEB,
+        devices,
+    });
     lab.execute(Operation::Want { guest: WEB, wanted });
     lab.run_until("the guest runs", |lab| lab.boards[0].runs("web"));
     digest

@@ -48,7 +48,7 @@ impl Faults {
             let place = &mut living.places.guests[guest.at()].guest;
             let place = place.as_mut().expect("a guest");
             let all = place.spec.vcpus * 100;
-            let extensions = &mut living.places.outfits[guest.at()];
+            let extensions = &mut living.places.extensions[guest.at()];
             match guest.at() % 8 {
                 0 => extensions.stay = true,
                 1 | 2 => place.share.cap = all / 2,

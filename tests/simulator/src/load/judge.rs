@@ -95,7 +95,7 @@ impl Judge {
                 format!("{guest:?} from {from:?} to {to:?} at {now:?}: {why}")
             })
         };
-        demand(places.terms.balances, Rule::Off, "balancing is off")?;
+        demand(places.settings.balances, Rule::Off, "balancing is off")?;
         demand(!places.is_to_stay(guest), Rule::Stay, "it is to stay")?;
         let drained = places.boards().any(|it| it.1.drained);
         demand(!drained, Rule::Calm, "a board is drained")?;

@@ -96,13 +96,7 @@ impl WeekRun<'_> {
     pub fn apply(&mut self, command: Command) {
         let term = Term(1);
         let index = self.places.index.next();
-        self.places.apply(
-            index,
-            &Entry {
-                term,
-                decree: command,
-            },
-        );
+        self.places.apply(index, &Entry { term, command });
         let newest = self.places.events.iter().last();
         if newest.is_some_and(|event| event.index == index) {
             let at = unix_ms(self.now);

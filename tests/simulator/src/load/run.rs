@@ -24,7 +24,7 @@ impl Week {
             outcome: Outcome::default(),
             now: Micros(0),
         };
-        living.places.terms.balances = way.balances;
+        living.places.settings.balances = way.balances;
         let mut troubles = way.troubles.then(|| Faults::new(self.seed, &mut living));
         let mut liar = way.lies.then(|| Liar::new(self.seed));
         living.lead(Micros(0));

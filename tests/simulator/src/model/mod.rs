@@ -187,7 +187,7 @@ impl Situation {
                 ));
                 membership.add(BoardId(at as u8));
             }
-            state.seats = membership;
+            state.membership = membership;
             for guest in 0..GUESTS as u8 {
                 let made = state.create_guest(&World::spec(guest));
                 assert!(made.is_ok(), "the model's guests fit");

@@ -57,7 +57,7 @@ impl Groups {
                 check_state(&self.state)?;
                 for id in GroupId::all() {
                     self.check_resize(&before, id, now, stats)?;
-                    check_retirements(&before, &self.state, &entry.decree, id, stats)?;
+                    check_retirements(&before, &self.state, &entry.command, id, stats)?;
                 }
             } else {
                 (*self.state).clone_from(node.cluster_state());

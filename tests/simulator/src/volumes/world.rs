@@ -241,13 +241,7 @@ impl World {
         if self.trace.is_some() {
             self.log(format!("{command:?}"));
         }
-        next.apply(
-            next.index.next(),
-            &Entry {
-                term,
-                decree: command,
-            },
-        );
+        next.apply(next.index.next(), &Entry { term, command });
         self.agree(next);
     }
 

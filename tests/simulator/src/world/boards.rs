@@ -45,7 +45,7 @@ impl World {
                 membership.add(BoardId(at));
             }
         }
-        state.seats = membership;
+        state.membership = membership;
         for at in 0..cast.guests {
             let spec = Self::spec(at);
             let made = state.create_guest(&spec);

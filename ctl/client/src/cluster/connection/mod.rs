@@ -361,7 +361,7 @@ impl Client {
             |message| match message {
                 ServiceMessage::Geared {
                     guest: of,
-                    gear: device_spec,
+                    devices: device_spec,
                 } if of == guest => Some(DeviceSpec::get(&mut Reader::new(device_spec)).ok()),
                 _ => None,
             },

@@ -283,7 +283,7 @@ pub(crate) fn remaining_guests(view: &ClusterView, board: BoardId) -> Vec<String
 /// could cost the quorum.
 fn returning_voters(view: &ClusterView, board: BoardId) -> Vec<String> {
     let storage_of = |voter: BoardId| Some(view.report(voter)?.status.memory);
-    let waits = waiting_for_votes(&view.state.seats, board, storage_of);
+    let waits = waiting_for_votes(&view.state.membership, board, storage_of);
     waits
         .map(|voter| format!("{} gets its vote back first", view.board_name(voter)))
         .collect()

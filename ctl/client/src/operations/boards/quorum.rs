@@ -23,7 +23,7 @@ pub struct Quorum {
 
 /// Counts the voters, and those that are present.
 pub(crate) fn quorum(view: &ClusterView) -> Quorum {
-    let membership = &view.state.seats;
+    let membership = &view.state.membership;
     let voters = membership.iter().count();
     let heard = |board: BoardId| match view.leader.and_then(|leader| view.report(leader)) {
         Some(reported) => {

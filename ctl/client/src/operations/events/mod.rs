@@ -140,7 +140,7 @@ impl EventStream {
 /// power cut only when it has been told the time, perhaps by this very command.
 fn awaits_date(view: &ClusterView) -> bool {
     let newest = view.state.events.iter().last().map(|event| event.index);
-    let dated = view.state.marks.iter().last().map(|mark| mark.index);
+    let dated = view.state.timestamps.iter().last().map(|mark| mark.index);
     view.leader.is_some() && newest > dated
 }
 

@@ -8,7 +8,7 @@ use hearth_pack::{FirmwareStore, FoundImage, FullClusterState, Lock, Pin, Uuid};
 
 use super::download::{fetch, fetch_available};
 use super::{digests, seed_of};
-use crate::cluster::standalone::{find_guest, is_standalone};
+use crate::cluster::standalone::{find_guest, is_independent};
 use crate::operations::containers;
 use crate::operations::guests::lost_images::is_held;
 use crate::operations::lock;
@@ -83,7 +83,7 @@ fn record_seeds(lock: &mut Lock, view: &ClusterView) {
 
 /// Whether a table of a configuration can describe this guest.
 fn is_configurable(state: &FullClusterState, id: GuestId) -> bool {
-    is_standalone(state, id) || state.is_template(id)
+    is_independent(state, id) || state.is_template(id)
 }
 
 /// The stored images that guests need and no board holds.

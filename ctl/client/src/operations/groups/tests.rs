@@ -58,7 +58,7 @@ fn a_roll_is_stuck_when_its_new_member_takes_too_long_or_keeps_failing() {
         all: true,
     });
     let (index, at) = (scene.0.state.index, 1_900_000_000_000);
-    scene.0.state.marks.push(LogTimestamp { index, at });
+    scene.0.state.timestamps.push(LogTimestamp { index, at });
     let after = |scene: &Scene, minutes| why_stuck(&scene.0, APP, None, at + minutes * MINUTE_MS);
     assert_eq!(after(&scene, 4), None);
     assert_eq!(

@@ -159,7 +159,7 @@ impl Request for ClusterShutdownRequest {
         let waves = order::shutdown_waves(&view.state).len() as u32;
         let longest = Duration::from_secs(force_after_s.into()) * waves
             + HALT_ALLOWANCE
-            + Duration::from_micros(view.state.terms.timing().scaled(HALT_DELAY).0);
+            + Duration::from_micros(view.state.settings.timing().scaled(HALT_DELAY).0);
         let timeout = self.wait.timeout().unwrap_or(longest);
         let waited = wait_for(client, Some(timeout), &mut |client| {
             watch.poll(client.view())

@@ -239,7 +239,7 @@ mod tests {
 
     fn protected() -> Scene {
         let mut scene = Scene::new();
-        scene.0.state.outfits[WEB.at()].shelter.wanted = Protection::Memory;
+        scene.0.state.extensions[WEB.at()].protection.wanted = Protection::Memory;
         scene
     }
 
@@ -293,7 +293,7 @@ mod tests {
         for at in 0..BOARD_STANDBYS {
             let guest = scene.create(&format!("small{at}"), 16);
             scene.place(guest, ALPHA);
-            scene.0.state.outfits[guest.at()].shelter.wanted = Protection::Memory;
+            scene.0.state.extensions[guest.at()].protection.wanted = Protection::Memory;
             let (epoch, tenure) = (scene.0.state.epoch(guest), scene.0.state.tenure(BETA));
             scene.apply(Command::Back {
                 guest,

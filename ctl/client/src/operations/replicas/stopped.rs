@@ -213,7 +213,7 @@ mod tests {
             image: [0; 32],
         };
         scene.0.state.create_volume(&volume).unwrap();
-        scene.0.state.outfits[WEB.at()].successor = Some(next);
+        scene.0.state.extensions[WEB.at()].successor = Some(next);
         assert_eq!(guest_trouble(&scene.0, WEB, scene.web()), None);
 
         let mut report = VolumeReport::READY;

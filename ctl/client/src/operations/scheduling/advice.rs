@@ -68,7 +68,7 @@ impl BalanceStatus {
     ) -> Self {
         let calm = is_settled(view);
         Self {
-            on: view.state.terms.balances,
+            on: view.state.settings.balances,
             would_move: advise(view, loads, unresponsive, SHORTAGE_DURATION).filter(|_| calm),
             held_back: (!calm).then(|| HELD_BACK.into()),
             held_back_id: (!calm).then_some(HoldReason::Unsettled),
@@ -154,7 +154,7 @@ pub(crate) fn why_not_moved(
     } else if view.state.is_protected(id) {
         "the balancer leaves it alone, since a migration would interrupt its protection: `hearth migrate` moves \
          it".into()
-    } else if !view.state.terms.balances {
+    } else if !view.state.settings.balances {
         "automatic balancing is off: `hearth balance --on` turns it on".into()
     } else if !is_settled(view) {
         format!("no guest is migrated now: {HELD_BACK}")
@@ -304,7 +304,7 @@ mod tests {
             why(&scene),
             "if that lasts for a minute, job migrates to beta"
         );
-        scene.0.state.outfits[JOB.at()].stay = true;
+        scene.0.state.extensions[JOB.at()].stay = true;
         assert_eq!(
             why(&scene),
             "if that lasts for a minute, web migrates to beta"

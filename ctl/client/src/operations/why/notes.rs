@@ -93,7 +93,7 @@ pub(super) fn notes(
     {
         let elsewhere = placement::fits_elsewhere(&view.state, id, owner);
         let name = view.board_name(owner);
-        let votes = view.state.seats.storage_id(owner).is_some();
+        let votes = view.state.membership.storage_id(owner).is_some();
         notes.push(if votes && !quorum(view).survives_one_more_loss {
             format!("if {name} is lost, too few voters are left for a failover. See `hearth status`")
         } else if let Some(outlook) = explanation.protection.outlook() {

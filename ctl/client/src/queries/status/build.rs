@@ -96,7 +96,7 @@ fn board_status(view: &ClusterView, id: BoardId, board: &Board) -> BoardStatus {
     let heard = echoes.filter(|echo| echo.board == id && echo.heard);
     let incarnation = heard.map(|echo| echo.incarnation).find(|it| it.0 != 0);
     let inside = board.tenure.0 != 0;
-    let memory = view.state.seats.storage_id(id).unwrap_or_default();
+    let memory = view.state.membership.storage_id(id).unwrap_or_default();
     let votes = memory != StorageId(0);
     BoardStatus {
         name: board.name.to_string(),

@@ -28,7 +28,7 @@ pub(crate) fn no_leader(view: &ClusterView, quorum: &Quorum) -> String {
         needed,
         ..
     } = quorum;
-    let membership = &view.state.seats;
+    let membership = &view.state.membership;
     let missing = membership.iter().filter(|it| view.report(it.1).is_none());
     let absent = Vec::from_iter(missing.map(|it| view.board_name(it.1)));
     let missing = listed(&absent, "and");
@@ -115,7 +115,7 @@ mod tests {
     fn a_majority_says_for_whom_it_waits() {
         let mut scene = Scene::new();
         scene.pack([1; 3]);
-        let membership = &mut scene.0.state.seats;
+        let membership = &mut scene.0.state.membership;
         for board in (0..3).map(BoardId) {
             assert!(membership.add(board));
             *membership = membership.with(board, cluster_proto::ids::StorageId(1));

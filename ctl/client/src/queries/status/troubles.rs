@@ -43,7 +43,7 @@ pub(super) fn troubles(
     } else if status.leader.is_none() {
         troubles.push(TroubleId::NoLeader.with(no_leader(view, &status.quorum)));
     } else if voters == 1 && status.boards.len() > 1 {
-        let voter = view.state.seats.iter().next();
+        let voter = view.state.membership.iter().next();
         let voter = voter.map(|it| view.board_name(it.1)).unwrap_or_default();
         troubles.push(TroubleId::QuorumAtRisk.with(format!(
             "{voter} is the only voter: if it is lost, all guests are paused. Add a third board (`hearth board add \
@@ -199,7 +199,12 @@ pub(crate) fn clock_note(status: &ClusterStatus, view: &ClusterView) -> Option<S
             words::time_source(source)
         ));
     }
-    let newest = view.state.marks.iter().last().map_or(0, |mark| mark.at);
+    let newest = view
+        .state
+        .timestamps
+        .iter()
+        .last()
+        .map_or(0, |mark| mark.at);
     let ahead = newest.saturating_sub(view.unix_ms);
     (ahead > MAX_CLOCK_SKEW_MS).then(|| {
         format!(

@@ -12,7 +12,7 @@ use super::policies::{grace_change, policy_change};
 use super::services::{self, KeptGuests};
 use super::step::{Change, Step};
 use crate::cluster::connection::SUCCESSOR_SUFFIX;
-use crate::cluster::standalone::{find_guest, is_standalone};
+use crate::cluster::standalone::{find_guest, is_independent};
 use crate::operations::power::order::start_order;
 use crate::operations::protection::volume_conflict;
 use crate::plan::difference;
@@ -112,7 +112,7 @@ pub fn changes(
     all.extend(gone);
     all.extend(left);
     all.extend(grace_change(now, goal.state));
-    let (old, new) = (now.terms.lease_ms, goal.state.terms.lease_ms);
+    let (old, new) = (now.settings.lease_ms, goal.state.settings.lease_ms);
     if let Some(timeout) = difference("failover_timeout", old, new) {
         let text = format!("{timeout} ms, once all boards are repacked");
         all.push(Step::Pack.on("cluster", text));
@@ -123,7 +123,7 @@ pub fn changes(
 /// Removes the guests that the file manages and no longer lists. `new` is the name of one that it adds.
 fn removed_guests(now: &FullClusterState, kept: &KeptGuests, new: Option<&str>) -> Vec<Change> {
     let is_gone =
-        |id| is_standalone(now, id) && now.manager(id) == Manager::File && !kept.contains_key(&id);
+        |id| is_independent(now, id) && now.manager(id) == Manager::File && !kept.contains_key(&id);
     let change = |guest, name: &str| {
         let mut text = format!("guest {name} is stopped and removed");
         // Renaming a guest without `was` would delete it, so the plan points that out.
@@ -295,7 +295,7 @@ mod tests {
         (wanted.priority, wanted.allowed) = (9, BoardSet(0b11));
         (wanted.memory_mib, wanted.vcpus) = (500, 2);
         wanted.command_line = "quiet".try_into().unwrap();
-        goal.0.state.outfits[WEB.at()].stay = true;
+        goal.0.state.extensions[WEB.at()].stay = true;
         assert_eq!(
             planned(&now, &goal, None),
             [

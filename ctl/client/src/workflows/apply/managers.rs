@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::step::ObjectKind;
 use crate::base::ids::ManagerId;
-use crate::cluster::standalone::is_standalone;
+use crate::cluster::standalone::is_independent;
 
 /// A guest, group or service that the file neither manages nor takes over.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -72,7 +72,7 @@ pub fn unmanaged(now: &FullClusterState, plan: &pack::Plan) -> Vec<Unmanaged> {
             });
         }
     };
-    for (id, _, guest) in now.guests().filter(|it| is_standalone(now, it.0)) {
+    for (id, _, guest) in now.guests().filter(|it| is_independent(now, it.0)) {
         let (name, guests) = (&guest.spec.name, plan.guests.iter());
         let mut names = guests.flat_map(|it| it.former.iter().chain([&it.guest.name]));
         let is_named = names.any(|it| it.as_str() == *name);

@@ -100,9 +100,9 @@ impl<'a> Prepared<'a> {
             managed::refuse_departed(&view, &guest.name)?;
         }
         // No board holds a longer lease than the cluster state promises.
-        lock.patience = Some(view.state.terms.promise_ms);
+        lock.patience = Some(view.state.settings.promise_ms);
         plan.count(&mut lock)?;
-        let (edition, applied) = (lock.edition, view.state.terms.edition);
+        let (edition, applied) = (lock.edition, view.state.settings.edition);
         if edition < applied {
             return Err(Code::Conflict.error(format!(
                 "this configuration is number {edition}, and number {applied} was applied \

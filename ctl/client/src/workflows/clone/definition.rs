@@ -112,7 +112,8 @@ fn definition_of(client: &mut Client, original: &GuestVolumes) -> Result<GuestDe
             original.name
         );
         let devices = client.device_spec(original.view.source, id)?;
-        state.outfits[id.at()].gear = Some(devices.ok_or_else(|| Code::Unreachable.error(why))?);
+        state.extensions[id.at()].devices =
+            Some(devices.ok_or_else(|| Code::Unreachable.error(why))?);
     }
     guest_definition(&state, id).map_err(|why| {
         Code::Conflict.error(format!(

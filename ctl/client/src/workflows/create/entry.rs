@@ -231,10 +231,7 @@ impl<'a> GuestEntry<'a> {
             })?;
         }
         if !has_usual_devices {
-            submit(Operation::Equip {
-                guest,
-                gear: devices,
-            })?;
+            submit(Operation::Equip { guest, devices })?;
         }
         if let Some(rules) = replica_rules(self.guest).filter(|it| *it != ReplicaRules::DEFAULT) {
             submit(Operation::SetRules { guest, rules })?;

@@ -453,7 +453,7 @@ fn home(view: &ClusterView, guest: GuestId, version: GuestId) -> Option<BoardId>
         let mut boards = [set.first].into_iter().chain(set.boards.iter());
         return boards.find(may_run).or(Some(set.first));
     }
-    let described = state.outfits[version.at()].described_home;
+    let described = state.extensions[version.at()].described_home;
     let home = pinned_by_volume(state, version)?;
     Some(described.filter(may_run).unwrap_or(home))
 }

@@ -122,7 +122,7 @@ fn fetch_newest(client: &mut Client, view: &ClusterView) -> Result<Kept> {
 /// Makes a pulled configuration usable although a later one was applied. The cluster has no copy of that one, so each
 /// command would otherwise ask for it in vain.
 fn take_applied_edition(client: &Client, view: &ClusterView) -> Result<()> {
-    let (path, applied) = (&client.config().path, view.state.terms.edition);
+    let (path, applied) = (&client.config().path, view.state.settings.edition);
     if let Some(mut lock) = lock::read(path)?.filter(|it| it.edition < applied) {
         lock.edition = applied.saturating_add(1);
         lock.write(path)?;

@@ -7,7 +7,7 @@ use super::claim::managed_guest;
 use super::report::VolumeCopies;
 use super::table::configuration;
 use super::template::GuestTemplate;
-use crate::cluster::standalone::is_standalone;
+use crate::cluster::standalone::is_independent;
 use crate::cluster::submit::submit;
 use crate::operations::firmware::pins;
 use crate::operations::guests::stopping::{Stop, plug_operation};
@@ -26,7 +26,7 @@ use crate::{Client, ClusterView, Code, Result};
 pub fn adopt(client: &mut Client, name: &str) -> Result<()> {
     let view = client.view()?;
     let guest = view.guest_named(name)?;
-    if !is_standalone(&view.state, guest) || view.state.manager(guest) == Manager::Trial {
+    if !is_independent(&view.state, guest) || view.state.manager(guest) == Manager::Trial {
         let why = format!("{name} is a group's member or a trial, and cannot be adopted");
         return Err(Code::Conflict.error(why));
     }

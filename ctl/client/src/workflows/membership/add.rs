@@ -237,7 +237,7 @@ impl AddBoard<'_> {
                 .try_for_each(|guest| add_copy(client, &guest))?;
         }
         let mut done = format!("{name} is in the cluster");
-        if wanted.seats.boards().len() == 1 {
+        if wanted.membership.boards().len() == 1 {
             done += ". One of two boards has the only vote, so add a third board or a witness to survive its loss";
         }
         Ok(Done::after(waited, done, unfinished + ":"))

@@ -198,7 +198,7 @@ impl RemoveBoard<'_> {
         submit(client, Operation::Follow { edition })?;
         if let Some((board, evacuation)) = found {
             for (id, _, guest) in view.state.guests() {
-                let was_at_home = view.state.outfits[id.at()].described_home == Some(*board);
+                let was_at_home = view.state.extensions[id.at()].described_home == Some(*board);
                 if was_at_home || evacuation.guests().any(|it| it == guest.spec.name.as_str()) {
                     record_present_home(client, &view, id)?;
                 }

@@ -58,12 +58,12 @@ pub fn check(
         }
     }
     require_leader(view)?;
-    if lock.edition < view.state.terms.edition {
+    if lock.edition < view.state.settings.edition {
         let why =
             "a newer configuration than this one has been applied. `hearth config pull` gets it";
         return Err(refusal(Code::Conflict, why));
     }
-    if wanted.terms.lease_ms != view.state.terms.lease_ms {
+    if wanted.settings.lease_ms != view.state.settings.lease_ms {
         let why =
             "the boards do not have the file's `failover_timeout` yet. Run `hearth upgrade` first";
         return Err(refusal(Code::Conflict, why));
@@ -157,9 +157,9 @@ fn announce(client: &mut Client, board: BoardId, package: PackageOutline) -> Res
 
 /// Waits until exactly the voters of the `wanted` state vote.
 pub fn wait_for_voters(client: &mut Client, wanted: &FullClusterState) -> Result<Waited> {
-    let wanted = wanted.seats.boards();
+    let wanted = wanted.membership.boards();
     wait_until(client, Some(VOTERS_TIMEOUT), &mut |view| {
-        let membership = &view.state.seats;
+        let membership = &view.state.membership;
         let voters: BoardSet = membership.members().map(|it| it.1).collect();
         let has_changed =
             view.leader.is_some() && voters == wanted && membership.boards() == wanted;

@@ -13,7 +13,7 @@ use cluster_proto::manifest::Ipv4Net;
 use cluster_proto::manifest::{MAX_NICS, NicAddress};
 use cluster_proto::state::types::{Manager, Operation};
 use hearth_common::source::Source;
-use hearth_pack::{FullClusterState, is_standalone};
+use hearth_pack::{FullClusterState, is_independent};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use toml_edit::visit_mut::{VisitMut, visit_table_like_kv_mut};
@@ -197,7 +197,7 @@ fn guest_changes(
 ) -> Result<Vec<UnmanagedChange>> {
     let mut all = Vec::new();
     let mut add = |text, manager, action| all.push(UnmanagedChange::new(text, manager, action));
-    for (id, _, guest) in state.guests().filter(|it| is_standalone(state, it.0)) {
+    for (id, _, guest) in state.guests().filter(|it| is_independent(state, it.0)) {
         if state.manager(id) == Manager::Trial || is_in_file(client, &guest.spec.name)? {
             continue;
         }

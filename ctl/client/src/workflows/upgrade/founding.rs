@@ -10,7 +10,7 @@ use hearth_pack::{self as pack, FullClusterState};
 use super::downtime::DowntimeKind;
 use super::outdated::OutdatedBoard;
 use super::readiness::silent_text;
-use crate::cluster::standalone::is_standalone;
+use crate::cluster::standalone::is_independent;
 use crate::plan::executor::refusal;
 use crate::workflows::apply::managers::unmanaged;
 use crate::{ClusterView, Code, Result};
@@ -95,7 +95,7 @@ fn has_sole_voter(state: &FullClusterState) -> bool {
 /// Names the guests that the configuration has removed or renamed since it was last applied.
 fn unapplied_removals(state: &FullClusterState, wanted: &FullClusterState) -> Vec<String> {
     let removed = state.guests().filter(|(id, _, guest)| {
-        is_standalone(state, *id)
+        is_independent(state, *id)
             && state.manager(*id) == Manager::File
             && wanted.guests().all(|it| it.2.spec.name != guest.spec.name)
     });

@@ -136,7 +136,7 @@ fn hears(view: &ClusterView, from: BoardId, other: BoardId) -> bool {
 
 /// The boards and witnesses that have a voter slot, vacant or not.
 fn configured_voters(view: &ClusterView) -> BoardSet {
-    let voters = view.state.seats.iter().map(|it| it.1);
+    let voters = view.state.membership.iter().map(|it| it.1);
     voters
         .filter(|it| view.state.board(*it).is_some())
         .collect()
@@ -144,7 +144,7 @@ fn configured_voters(view: &ClusterView) -> BoardSet {
 
 /// The voters that are heard, and still have the state with which they got their slot.
 fn active_voters(view: &ClusterView) -> BoardSet {
-    let active = view.state.seats.iter().filter(|&(_, voter, storage)| {
+    let active = view.state.membership.iter().filter(|&(_, voter, storage)| {
         storage != StorageId(0)
             && view.is_heard(voter)
             && view

@@ -76,7 +76,10 @@ impl Home {
     #[track_caller]
     fn assert_voters(&self, voters: usize) {
         let client = &mut self.rig.connect();
-        assert_eq!(client.view().unwrap().state.seats.boards().len(), voters);
+        assert_eq!(
+            client.view().unwrap().state.membership.boards().len(),
+            voters
+        );
         let plan = hearth_client::apply::plan_apply(client, request!()).unwrap();
         assert_eq!(plan.preview().steps, [""; 0]);
     }

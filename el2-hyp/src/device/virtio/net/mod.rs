@@ -84,8 +84,7 @@ pub mod feature {
     pub const CTRL_VQ: u64 = 1 << 17;
     /// The driver announces the guest when it is asked.
     pub const GUEST_ANNOUNCE: u64 = 1 << 21;
-    /// What a device offers of whose guest nothing else is said. Boards of older releases offer no more, and take only
-    /// guests that have seen no more.
+    /// What a device offers of whose guest nothing else is said.
     pub const OFFERED: u64 = CSUM
         | GUEST_CSUM
         | MTU

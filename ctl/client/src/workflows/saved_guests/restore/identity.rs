@@ -177,7 +177,7 @@ fn replace(
     let volumes = view.state.volumes.iter().flatten();
     for volume in volumes.filter(|it| it.guest == guest) {
         // A local volume that has moved is still configured with its first board.
-        let home = view.state.outfits[guest.at()].described_home;
+        let home = view.state.extensions[guest.at()].described_home;
         let home = home.filter(|_| volume.kind == VolumeKind::Local);
         let boot = wanted
             .boot
@@ -195,13 +195,7 @@ fn replace(
         || Code::Unreachable.error("no board reports which devices the guest has: try again");
     let mut devices = device_spec(client, view, guest)?.ok_or_else(unknown)?;
     devices.cards = wanted.addresses.iter().skip(1).copied().collect();
-    submit(
-        client,
-        Operation::Equip {
-            guest: by,
-            gear: devices,
-        },
-    )?;
+    submit(client, Operation::Equip { guest: by, devices })?;
     let options = view.state.options[guest.at()].volumes.clone();
     if !options.is_empty() {
         submit(client, Operation::SetVolumeOptions { guest: by, options })?;
