@@ -132,7 +132,11 @@ fn a_guest_with_such_a_volume_is_made_while_the_cluster_runs() {
     let why = "has no disk with volumes. Nothing was changed";
     assert!(refused.contains(why), "{refused}");
     boards.equip(&["data", "late"]);
+    for board in ["beta", "gamma"] {
+        boards.says(0, &["volume", "remove", "data", "--board", board, "--yes"]);
+    }
     boards.says(0, &["apply", "--yes", "--restart"]);
+    boards.equip(&["data", "late"]);
     fs::write(
         boards.path("cluster.toml"),
         format!("{}{table}", configuration()),

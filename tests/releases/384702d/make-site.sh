@@ -2,6 +2,8 @@
 # make-site.sh VERSION TOOL IMAGE: remakes the folder state-VERSION from its founding.toml, with the tool and the image
 # of 0.3.0 (`scripts/lib/release 384702d`). Each site avoids whatever would raise its state version further.
 set -euo pipefail
+# shellcheck source=scripts/lib/strict
+. "$(dirname "${BASH_SOURCE[0]}")/../../../scripts/lib/strict"
 version=$1 tool=$(realpath "$2") image=$(realpath "$3")
 site=$(realpath "$(dirname "$0")")/state-$version
 work=$(mktemp -d)

@@ -201,6 +201,9 @@ fn its_backups_are_restored() {
     }
 }
 
+/// Values of answers that only boards of earlier releases could cause.
+const RETIRED_VALUES: [&str; 2] = ["older_release", "too_few_cores"];
+
 /// The first place at which the schema `new` takes back something of `old`. Inputs must not get required keys either.
 fn breach(old: &Value, new: &Value, is_input: bool) -> Option<String> {
     match old {
@@ -212,6 +215,8 @@ fn breach(old: &Value, new: &Value, is_input: bool) -> Option<String> {
             }
             fields.iter().find_map(|(key, value)| match key.as_str() {
                 "description" | "summary" | "version" if value.is_string() => None,
+                // An answer may cease to be null.
+                "type" if !is_input && *value == json!([new[key], "null"]) => None,
                 _ => Some(format!(
                     "/{key}{}",
                     breach(value, &new[key], is_input || key == "spec")?
@@ -220,10 +225,11 @@ fn breach(old: &Value, new: &Value, is_input: bool) -> Option<String> {
         }
         Value::Array(items) => {
             let candidates = new.as_array().map_or(&[][..], Vec::as_slice);
-            let is_kept = |item| {
-                candidates
-                    .iter()
-                    .any(|it| breach(item, it, is_input).is_none())
+            let is_kept = |item: &Value| {
+                !is_input && RETIRED_VALUES.iter().any(|it| item["const"] == *it)
+                    || candidates
+                        .iter()
+                        .any(|it| breach(item, it, is_input).is_none())
             };
             let at = items.iter().position(|it| !is_kept(it))?;
             Some(format!(
@@ -248,6 +254,13 @@ fn a_schema_may_only_grow() {
     );
     assert!(breach(&old, &json!({ "enum": ["a"], "required": ["c"] }), true).is_some());
     assert!(breach(&old, &json!({ "enum": ["b"] }), false).is_some());
+    let (optional, present) = (
+        json!({ "type": ["integer", "null"] }),
+        json!({ "type": "integer" }),
+    );
+    assert_eq!(breach(&optional, &present, false), None);
+    assert!(breach(&optional, &present, true).is_some());
+    assert!(breach(&present, &optional, false).is_some());
 }
 
 #[test]
