@@ -409,7 +409,6 @@ impl<'a> JournalWriter<'a> {
             newest,
             clean: [false; 2],
             initial_sectors: 0,
-
             free: AREA_SECTORS,
             step: Step::None,
             in_flight: 0,

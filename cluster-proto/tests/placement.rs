@@ -9,8 +9,8 @@ use cluster_proto::placement::{
 use cluster_proto::shares::keeps_caps;
 use cluster_proto::state::ClusterState;
 use cluster_proto::state::types::{
-    Board, Capacity, Command, Denied, Entry, GuestSpec, Observation, Operation, Outcome, Phase,
-    Reason, RequestId, Volume, VolumeKind,
+    Board, Capacity, Command, Entry, GuestSpec, Observation, Operation, Outcome, Phase, Reason,
+    RequestId, Volume, VolumeKind,
 };
 use proptest::prelude::*;
 

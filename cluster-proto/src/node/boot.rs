@@ -42,7 +42,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             random: Random(0),
             capacity: Capacity::NONE,
             manifest: 0,
-
             edition: 0,
             identity: (Name::new(), false),
             configured_membership: Membership::NONE,

@@ -126,7 +126,6 @@ pub struct Node<A, const B: usize, const G: usize, const D: usize, const L: usiz
     capacity: Capacity,
     /// A digest of the initial cluster state. It is equal on boards that were packed from the same configuration.
     manifest: u64,
-
     /// The edition (revision number) of the configuration in this board's package.
     edition: u32,
     /// This board's name in its package, and whether it is a witness.

@@ -19,7 +19,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// It is short, unless its first item is not.
     pub(super) fn write_sent_page<'a>(
         &self,
-
         from: Cursor,
         buffer: &'a mut PageBuffer,
     ) -> (&'a [u8], Cursor) {

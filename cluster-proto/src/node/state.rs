@@ -260,7 +260,6 @@ pub struct Counters {
     pub noise: u64,
     /// This cluster's frames of another protocol version.
     pub version: u64,
-
     /// Frames of another cluster.
     pub stranger: u64,
     /// Frames for somebody else, or from nobody.
@@ -316,7 +315,6 @@ impl Counters {
         accepted: 0,
         noise: 0,
         version: 0,
-
         stranger: 0,
         address: 0,
         twin: 0,
@@ -348,7 +346,6 @@ pub struct PeerView {
     pub heard: bool,
     /// Whether it hears this board.
     pub hears_us: bool,
-
     /// The failure detector's current timeout for it.
     pub patience: Span,
 }
@@ -450,7 +447,6 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
             incarnation: peer.incarnation,
             heard: peer.detector.is_alive(self.now),
             hears_us: peer.hears.has(self.board),
-
             patience: peer.detector.timeout(),
         })
     }

@@ -57,7 +57,6 @@ pub enum Verdict {
     NoReplica(BoardSet),
     /// The board's hardware differs in this way from what the running guest has seen.
     Class(Incompatibility),
-
     /// Anti-affinity: this other guest is on the board.
     Apart(GuestId),
     /// The board already has [`BOARD_GUESTS`] guests.
@@ -409,7 +408,6 @@ fn best_board<const B: usize, const G: usize, const D: usize>(
 }
 
 /// Like [`verdict`], for a guest that resumes from a board of `class` and needs compatible hardware.
-
 #[must_use]
 pub fn verdict_in_class<const B: usize, const G: usize, const D: usize>(
     state: &ClusterState<B, G, D>,

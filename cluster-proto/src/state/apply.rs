@@ -64,7 +64,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Command::Unback { guest, id, reason } => self.drop_standby(*guest, *id, *reason),
             Command::Service { change } => self.apply_service_change(*change),
             Command::Disks { disks } => self.disks = *disks,
-
             Command::Stop {
                 guest,
                 epoch,
@@ -134,7 +133,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 tenure,
                 reason,
             } => self.assign_owner(*guest, *epoch, *board, *tenure, *reason),
-
             Command::Retire {
                 guest,
                 epoch,

@@ -38,7 +38,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 self.set_stop_timeout(*guest, *timeout_s)
             }
             Operation::RecordBackup { guest, record } => self.record_backup(*guest, record),
-
             Operation::KeepConfiguration { digest } => self.keep_configuration(digest),
             Operation::ReplaceConfiguration { digest, expected } => {
                 self.replace_configuration(digest, expected.as_ref())
@@ -49,7 +48,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
                 wake_after_s,
             } => self.shut_down_cluster(*force_after_s, *wake_after_s),
             Operation::CancelClusterShutdown {} => self.cancel_cluster_shutdown(),
-
             Operation::RecordMove { placement, moves } => {
                 self.placements.record_with_moves(placement, *moves)
             }
@@ -165,7 +163,6 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
             Operation::SetRules { guest, rules } => self.set_rules(*guest, *rules),
             Operation::Evacuate { guest, epoch, to } => self.evacuate(*guest, *epoch, *to),
             Operation::Decline { guest, board, why } => self.decline(*guest, *board, *why),
-
             Operation::Replicate { guest, to } => self.replicate(*guest, *to),
             Operation::Localize { guest } => self.localize(*guest),
             Operation::Keep {

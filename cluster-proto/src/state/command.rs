@@ -223,7 +223,6 @@ tagged! {
             /// What the boards have reported.
             disks: BoardDisks,
         },
-
         /// Stops a guest for a drain or for a guest of higher priority, so that it is placed again. It is asked to shut
         /// down before its plug is pulled.
         19 => Stop {
@@ -234,7 +233,6 @@ tagged! {
             /// The reason.
             reason: Reason,
         },
-
     }
 }
 

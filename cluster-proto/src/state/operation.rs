@@ -224,7 +224,6 @@ tagged! {
             /// Why not.
             why: Option<ReplicaObstacle>,
         },
-
         /// Converts a running guest's local volumes to replicated ones.
         28 => Replicate {
             /// The guest.
@@ -351,7 +350,6 @@ tagged! {
             /// The whole record.
             record: BackupRecord,
         },
-
         /// Names the image that holds the configuration's text. The previous one is no longer kept.
         46 => KeepConfiguration {
             /// An image that a board holds, of at most [`CONFIGURATION_BYTES`](crate::limits::CONFIGURATION_BYTES).
@@ -374,7 +372,6 @@ tagged! {
         },
         /// Cancels that while guests are still shutting down.
         49 => CancelClusterShutdown {},
-
         /// Sets a guest's failover delay and check, even while it runs.
         51 => SetPolicy {
             /// The guest, or a group's template for the whole group.
@@ -502,7 +499,6 @@ tagged! {
             instead_of: BoardId,
         },
         /// Asks a guest to shut down, and pulls its plug when the time has run out, or at once if it cannot react.
-
         65 => Stop {
             /// The guest.
             guest: GuestId,

@@ -403,7 +403,6 @@ choice! {
         Moving = 14,
         /// It is not being migrated.
         NotMoving = 15,
-
         /// A newer edition of the configuration has been applied.
         Outdated = 17,
         /// Nobody would be left that has all of its data.

@@ -17,7 +17,6 @@ use crate::wire::codec::record;
 record! {
     /// The settings of the whole cluster.
     ClusterSettings {
-
         /// The newest edition of the description that was carried out; zero: none that was counted.
         edition: u32,
         /// How long a lease is, milliseconds.

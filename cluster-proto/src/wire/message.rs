@@ -39,7 +39,6 @@ choice! {
 record! {
     /// A board's status, sent in every heartbeat.
     Status {
-
         /// Its era.
         era: Era,
         /// Its storage id.
@@ -428,7 +427,6 @@ pub enum Message<'a> {
     JoinMe(JoinRequest),
     Report(Report),
     HandOver(HandOver),
-
     ServiceProposal(ServiceProposal),
     Forward(Forward),
     Answer(Answer),
@@ -478,7 +476,6 @@ impl<'a> Message<'a> {
             Self::Peers(..) => 17,
             Self::Parcel(_) => KIND_SERVICE_MESSAGE,
             Self::HandOver(_) => 19,
-
             Self::ServiceProposal(_) => 20,
             Self::Handshake(_) => KIND_HANDSHAKE,
         }
@@ -512,7 +509,6 @@ impl<'a> Message<'a> {
             Self::JoinMe(message) => message.put(to),
             Self::Report(message) => message.put(to),
             Self::HandOver(message) => message.put(to),
-
             Self::ServiceProposal(message) => message.put(to),
             Self::Forward(message) => message.put(to),
             Self::Answer(message) => message.put(to),
@@ -549,7 +545,6 @@ impl<'a> Message<'a> {
             17 => Self::Peers(Wire::get(from)?, echoes(from)?),
             KIND_SERVICE_MESSAGE => Self::Parcel(from.rest()),
             19 => Self::HandOver(Wire::get(from)?),
-
             20 => Self::ServiceProposal(Wire::get(from)?),
             KIND_HANDSHAKE => Self::Handshake(Wire::get(from)?),
             _ => return Err(Malformed::Range),

@@ -54,7 +54,6 @@ tagged! {
         /// To operators: the sender and the boards that it hears, by [what they encrypt](crate::encryption::Support).
         /// Each set has a bit for the first 32 boards.
         6 => Encryption {
-
             /// Nothing, since they have no random numbers.
             lacks_entropy: u32,
             /// Commands, consoles and the log.

@@ -57,10 +57,7 @@ impl Cluster {
 
     fn record_pools(&mut self, pools: BoardSet) {
         self.apply(Command::Disks {
-            disks: BoardDisks {
-                pools,
-                ..BoardDisks::NONE
-            },
+            disks: BoardDisks { pools },
         });
     }
 }

@@ -173,7 +173,8 @@ fn write_sparse(
     data: &[u8],
 ) -> Result<(), storage::DiskError> {
     let mut present = vec![0; data.len()];
-    let is_there = data == present && target.read(offset, &mut present).is_ok() && data == present;
+    let is_zero = data.iter().all(|it| *it == 0);
+    let is_there = is_zero && target.read(offset, &mut present).is_ok() && data == present;
     match is_there {
         true => Ok(()),
         false => target.write(offset, data),

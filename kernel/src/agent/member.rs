@@ -42,7 +42,6 @@ const DATAGRAMS_PER_TURN: usize = 32;
 #[repr(C)]
 pub struct Member {
     has_joined: AtomicBool,
-
     /// The self-test is timing a request to the pool.
     awaits_pool: AtomicBool,
     due: AtomicTicks,
@@ -82,7 +81,6 @@ impl Member {
     pub const fn new() -> Self {
         Self {
             has_joined: AtomicBool::new(false),
-
             awaits_pool: AtomicBool::new(false),
             due: AtomicTicks::new(Ticks::NEVER),
             instructions: AtomicU64::new(0),

@@ -38,7 +38,6 @@ pub struct AgentState {
     pub arrived: [Option<(StreamId, Box<GuestState>)>; MAX_BOARD_GUESTS],
     /// The era in which the incoming streams were opened.
     pub era: Era,
-
     /// The capability to open output gates.
     pub authority: Authority,
     /// What the keys of streams are derived from.
@@ -69,7 +68,6 @@ impl AgentState {
             copies: [None; MAX_BOARD_GUESTS],
             arrived: [const { None }; MAX_BOARD_GUESTS],
             era: Era::BLANK,
-
             authority: Authority::new(),
             secret: None,
             keys: [None; 2],

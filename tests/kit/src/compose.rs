@@ -48,9 +48,11 @@ fn changes(old: &Bundle, new: &Bundle) -> FileChanges {
 
 impl FakeCompose {
     pub(crate) fn report(&self, guest: &str) -> EngineReport {
-        let mut engine = EngineReport::default();
-        engine.is_ready = true;
-        engine.keeps_data = !self.has_older_init;
+        let mut engine = EngineReport {
+            is_ready: true,
+            keeps_data: !self.has_older_init,
+            ..EngineReport::default()
+        };
         for (_, bundle) in self.projects.iter().filter(|it| it.0.0 == guest) {
             let mut project = ProjectReport::default();
             (project.name, project.version) = (bundle.name.clone(), bundle.version.clone());

@@ -172,7 +172,6 @@ identifiers! {
         VolumeOn = "local_volume",
         NoReplica = "no_replica",
         Class = "other_class",
-
         Apart = "anti_affinity",
         Full = "guest_limit",
         Memory = "no_memory",
@@ -229,7 +228,6 @@ identifiers! {
 identifiers! {
     /// What a board encrypts.
     EncryptionId from Support {
-
         /// Nothing, since it has no source of random numbers.
         LacksEntropy = "no_random_numbers",
         /// Commands, consoles, the log and uploads.

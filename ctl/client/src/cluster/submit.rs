@@ -46,7 +46,6 @@ pub(crate) fn refusal_code(why: Denied) -> Code {
         Denied::Busy => Code::Busy,
         Denied::NoLeader => Code::NoLeader,
         Denied::Invalid => Code::InvalidRequest,
-
         Denied::NotAlone
         | Denied::Behind
         | Denied::LocalVolume

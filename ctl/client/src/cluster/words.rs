@@ -338,7 +338,6 @@ pub fn verdict(
             format!("does not have all of the guest's data, which {boards} {have}")
         }
         Verdict::Class(other) => format!("is of another class: {}", difference(other)),
-
         Verdict::Apart(other) => {
             format!("runs {}, from which the guest is kept apart", guest(*other))
         }
@@ -388,7 +387,6 @@ pub fn denied(why: Denied) -> &'static str {
             "it is migrating to another board: wait, or cancel that first (`hearth migrate --cancel`)"
         }
         Denied::NotMoving => "it is not migrating",
-
         Denied::Outdated => {
             "a newer configuration has already been applied. Make your change in that one (`hearth config pull`)"
         }

@@ -2,10 +2,9 @@
 
 use std::fs;
 
-use cluster_proto::ids::GuestId;
 use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::apply::plan_apply;
-use hearth_client::boards::{drain, key};
+use hearth_client::boards::key;
 use hearth_client::edit::plan_edit;
 use hearth_client::guests::{lifecycle, shutdown};
 use hearth_client::upgrade::{UpgradePlan, Upgraded, plan_upgrade};
@@ -155,14 +154,6 @@ fn stop_files(rig: &Rig, _: &mut Client) {
 
 fn start_files(rig: &Rig, _: &mut Client) {
     rig.want(FILES, Wanted::Running);
-}
-
-/// Makes a drain of gamma cost the memory of `files`.
-fn silence_gamma(rig: &Rig, client: &mut Client) {
-    client
-        .propose(Operation::SetRejoinGrace { grace_ms: 600_000 })
-        .unwrap();
-    rig.lose_gamma_in_an_outage();
 }
 
 fn renew_key(rig: &Rig, client: &mut Client) {
