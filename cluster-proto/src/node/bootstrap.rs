@@ -123,8 +123,9 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         Some(membership)
     }
 
-    /// Whether a board that takes no part may have a cluster state. One that runs apart may have any. So may one that is
-    /// off, if a voter has joined a reformed era and received nothing: the board that reformed it need not be a voter.
+    /// Whether a board that takes no part may have a cluster state. One that runs apart may have any. So may one that
+    /// is off, if a voter has joined a reformed era and received nothing: the board that reformed it need not be a
+    /// voter.
     fn may_miss_a_cluster(&self) -> bool {
         let mut boards = (0..).map(BoardId).take(B);
         let is_reformed = |era: Era, last: Index| era.generation > 1 && last == Index(0);

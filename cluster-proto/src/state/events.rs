@@ -190,8 +190,8 @@ record! {
         name: Name,
         /// The guest's ownership epoch.
         epoch: Epoch,
-        /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much as
-        /// there is.
+        /// The cap that the guest has since then, if it was given another share, percent of one core; zero for as much
+        /// as there is.
         cap: Option<u16>,
         /// The service that it concerns; [`ClusterState::service_name_of`] gives its name.
         service: Option<ServiceId>,

@@ -15,7 +15,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
     /// Names the owner that is to take a guest in under the name `id`.
     ///
     /// # Errors
-    /// `Running` for a guest that has an owner or is to get one,  `NoBoard` if none of that class (or that one) can take
+    /// `Running` for a guest that has an owner or is to get one, `NoBoard` if none of that class (or that one) can take
     /// it, `Invalid` for a name that is none of a file's, and for a guest that waits to take another's place.
     pub(super) fn restore(
         &mut self,

@@ -8,8 +8,8 @@ use super::{ExtentDisk, Plan, StaleChecksums, erase_stale_label};
 
 impl ExtentDisk {
     /// Carries out a `plan` for this disk's table, which must not be [outdated](Condition::MaybeOutdated). See
-    /// [`Plan::execute`] for the other arguments. Each [mismatch](Self::find_mismatches) becomes an I/O error, unless its
-    /// volume is among the `stale`.
+    /// [`Plan::execute`] for the other arguments. Each [mismatch](Self::find_mismatches) becomes an I/O error, unless
+    /// its volume is among the `stale`.
     ///
     /// # Errors
     /// The disk has failed. It then has either its extents or the whole pool.

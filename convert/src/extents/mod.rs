@@ -1,8 +1,9 @@
 //! Extents, the disk format before pools: each volume is one run of sectors (`docs/reference/extents.md`).
 //!
 //! The [`table`] names the volumes. Replicated ones have [`metadata`] with write `intents`, and their blocks have
-//! `checksums`, of which `trust` picks those that count. An [`ExtentDisk`] is listed and exported `offline`. Once it has
-//! been searched for a [`Mismatch`], it becomes a pool `in_place` by a [`Plan`], or on another disk by a [`CopyPlan`].
+//! `checksums`, of which `trust` picks those that count. An [`ExtentDisk`] is listed and exported `offline`. Once it
+//! has been searched for a [`Mismatch`], it becomes a pool `in_place` by a [`Plan`], or on another disk by a
+//! [`CopyPlan`].
 
 pub mod metadata;
 pub mod table;

@@ -23,8 +23,8 @@ pub(super) enum JournalState {
     Preserved,
 }
 
-/// Opens the journal, and gives its state to `agent`. Unless that succeeds, the agent has to be booted again. The second
-/// result says whether a journal can be written.
+/// Opens the journal, and gives its state to `agent`. Unless that succeeds, the agent has to be booted again. The
+/// second result says whether a journal can be written.
 pub(super) fn recover(
     agent: &mut BoardAgent,
     host: &impl MemberHost,

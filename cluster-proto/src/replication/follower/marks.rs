@@ -1,7 +1,7 @@
 //! When a follower's disk records that its copy is incomplete.
 //!
-//! A resync begins with metadata that has no replica ID. The follower defers writing that until the resync first changes the
-//! copy. Until then the copy is what it was before, and may be the only one left if the owner's disk fails.
+//! A resync begins with metadata that has no replica ID. The follower defers writing that until the resync first
+//! changes the copy. Until then the copy is what it was before, and may be the only one left if the owner's disk fails.
 
 use super::state::{ReplicaState, RequestKind};
 use crate::replication::ReplicaMetadata;
