@@ -11,6 +11,7 @@ use platform::disk::{
     Disk, Failure, Fault, Flush, Interrupts, MAX_SEGMENTS, Operation, Sector, Segment, SubmitError,
     Tag,
 };
+use platform::tree::Loader;
 use storage::DiskError;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
 
@@ -70,6 +71,8 @@ pub struct DiskState {
     stalled_until: Option<Ticks>,
     /// Makes it an SD card, if it is set before the boot.
     pub card: Option<Card>,
+    /// The loader that starts a board from this disk.
+    pub loader: Option<Loader>,
     pub is_gone: bool,
     has_reported_absence: bool,
     /// The most segments of a request, if that is less than usual.

@@ -127,17 +127,21 @@ impl TestBoard {
         parts
             .network
             .call_once(|| Network::new(Some(nic.parts()), None, addresses, part()));
+        let loader = disk.as_ref().and_then(|it| it.state().loader);
         let setup = BootSetup {
             card: disk.clone().map(Box::new),
             usb: Box::new(usb.clone()),
             boot: BootDisk::of(usb.state().bootargs, None),
             package: package.as_ref(),
-            loader: None,
+            loader,
             hooks,
         };
         usb.reset();
         media.open(setup, parts.disk, parts.pool);
         parts.connect_disk();
+        if let Some((disk, loader)) = parts.disk.get().zip(loader) {
+            parts.upgrade.initialise(disk, loader);
+        }
         parts.guests.initialise(TestHost::HARDWARE);
         match &package {
             Some(package) if addresses.member => parts.member.join(&core, package, streams),
