@@ -28,6 +28,15 @@ start_released_site() {
     released up --image "$released_image" "${lab[@]}"
 }
 
+# Checks that today's tool recognises the running board, and says how to upgrade it.
+is_refused_by_todays_tool() {
+    local refusal
+    if refusal=$(hearth status 2>&1) || [[ $refusal != *'an earlier release'*'hearth flash --update'* ]]; then
+        echo "today's tool must name the upgrade, but says: $refusal"
+        exit 1
+    fi
+}
+
 cut_power() {
     released lab kill alpha
     released down
