@@ -13,5 +13,5 @@ pub(super) const OPENING_NUMBERS: core::ops::Range<u32> =
     LAP_START - 1..LAP_START + MAX_RING as u32;
 /// The shortest lap, in chunks. By its end the sender no longer sends any of the opening numbers.
 pub const MIN_LAP_CHUNKS: u32 = OPENING_NUMBERS.end + MAX_RING as u32 + 1;
-/// The lap of a board's streams, in chunks: up to 3 TB. Receivers of 0.2.0 and before know only the first.
+/// The lap of a board's streams, in chunks: up to 3 TB.
 pub const LAP_CHUNKS: u32 = 1 << 31;

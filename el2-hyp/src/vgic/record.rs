@@ -138,7 +138,7 @@ impl Vgic {
             owner == NO_OWNER || usize::from(owner) < self.vcpus(),
             "the owner of an interrupt",
         )?;
-        // Older boards had it that nobody gets the interrupts of a lone processor with a GICv2.
+        // A guest that an earlier release saved has no route for the interrupts of a lone processor with a GICv2.
         let (route, owner) = if self.is_lone_v2() {
             (ROUTE_LONE, 0)
         } else {

@@ -91,7 +91,7 @@ impl Precopy {
     }
 }
 
-/// Formats the figures of a migration that ends `now`. Tests and benchmarks parse this text, also from older boards.
+/// Formats the figures of a migration that ends `now`. Tests and benchmarks parse this text.
 pub(crate) fn summary(report: Report, now: Ticks) -> impl fmt::Display {
     let [started, pause_requested, paused, copied] = [
         report.begun,
