@@ -132,11 +132,11 @@ impl<'a> Role<'a> {
 #[cold]
 fn parse_digest(text: &str) -> Option<[u8; 32]> {
     let mut digest = [0; 32];
-    let mut digits = text.bytes().map(|it| char::from(it).to_digit(16));
-    for byte in &mut digest {
-        *byte = (digits.next()?? << 4 | digits.next()??) as u8;
-    }
-    digits.next().is_none().then_some(digest)
+    let is_valid = text.len() == 2 * digest.len()
+        && data_encoding::HEXLOWER_PERMISSIVE
+            .decode_mut(text.as_bytes(), &mut digest)
+            .is_ok();
+    is_valid.then_some(digest)
 }
 
 /// The contents of [`Properties::metadata`]: flags 1, time 7, ID 8, and replication's part.

@@ -53,14 +53,11 @@ impl EntryName {
 /// The digest of 64 lower-case hexadecimal digits.
 fn digest(digits: &[u8]) -> Option<Digest> {
     let mut digest = [0; 32];
-    if digits.len() != 2 * digest.len() || digits.iter().any(u8::is_ascii_uppercase) {
-        return None;
-    }
-    let value = |digit: u8| (digit as char).to_digit(16);
-    for (byte, pair) in digest.iter_mut().zip(digits.chunks_exact(2)) {
-        *byte = u8::try_from(value(pair[0])? << 4 | value(pair[1])?).ok()?;
-    }
-    Some(Digest(digest))
+    let is_valid = digits.len() == 2 * digest.len()
+        && data_encoding::HEXLOWER
+            .decode_mut(digits, &mut digest)
+            .is_ok();
+    is_valid.then_some(Digest(digest))
 }
 
 impl fmt::Display for EntryName {
