@@ -352,5 +352,6 @@ fn state_version_9_matches_its_answers() {
     // It was created as `late` and renamed, both after version 9 began.
     let later = life("later");
     assert_eq!((later.created_at, later.named_at), (Index(31), Index(32)));
-    assert!(!later.has_run && life("spare").has_run);
+    // The other two are older than version 9, and `spare` was never started.
+    assert!(!later.has_run && !life("spare").has_run && life("local").has_run);
 }
