@@ -28,10 +28,10 @@ start_released_site() {
     released up --image "$released_image" "${lab[@]}"
 }
 
-# Checks that today's tool recognises the running board, and says how to upgrade it.
+# is_refused_by_todays_tool WORD...: checks that this command recognises the running board, and names the upgrade.
 is_refused_by_todays_tool() {
     local refusal
-    if refusal=$(hearth status 2>&1) || [[ $refusal != *'an earlier release'*'hearth flash --update'* ]]; then
+    if refusal=$(hearth "$@" 2>&1) || [[ $refusal != *'an earlier release'*'hearth flash --update'* ]]; then
         echo "today's tool must name the upgrade, but says: $refusal"
         exit 1
     fi

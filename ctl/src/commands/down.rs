@@ -99,15 +99,17 @@ fn shut_down(target: &Target, name: &str) -> Result<Readiness> {
             "a standalone board answers no tool".into(),
         ));
     }
-    // A mistake in the file is soon mended, so it must not cost the guests their data.
-    let mut client = target.connect_despite_mistakes().inspect_err(|_| {
+    // A mistake in the file or the wrong tool is soon corrected, so it must not cost the guests their data.
+    let prepared = target.connect_despite_mistakes().and_then(|mut client| {
+        cancel_on_interrupt()?;
+        prepare_power_cut(&mut client)
+    });
+    prepared.inspect_err(|_| {
         eprintln!(
             "note: lab {name} stays up, since its guests cannot be asked to shut down. {}",
             force_advice(name)
         );
-    })?;
-    cancel_on_interrupt()?;
-    Ok(prepare_power_cut(&mut client))
+    })
 }
 
 fn force_advice(name: &str) -> String {

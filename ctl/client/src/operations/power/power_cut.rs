@@ -29,18 +29,22 @@ pub enum Readiness {
 
 /// Shuts the cluster down if that saves data. The same guests run again when the power returns.
 ///
-/// This never fails, and gives up soon on a cluster that cannot shut down.
-pub fn prepare_power_cut(client: &mut Client) -> Readiness {
-    match shut_down_if_needed(client) {
+/// It gives up soon on a cluster that cannot shut down.
+///
+/// # Errors
+/// The boards run another release, whose tool could shut them down.
+pub fn prepare_power_cut(client: &mut Client) -> Result<Readiness> {
+    Ok(match shut_down_if_needed(client) {
         Ok(readiness) => readiness,
         Err(_) if client.is_cancelled() => Readiness::Cancelled,
+        Err(error) if error.code == Code::Unsupported => return Err(error),
         // The usual advice is for boards that are to stay on.
         Err(error) => Readiness::NotShutDown(match error.code {
             Code::Unreachable => "no board answers".into(),
             Code::NoLeader => "the cluster has no leader".into(),
             _ => error.message,
         }),
-    }
+    })
 }
 
 fn shut_down_if_needed(client: &mut Client) -> Result<Readiness> {

@@ -132,14 +132,17 @@ fn a_cluster_that_loses_power_half_way_is_not_reported_as_shut_down() {
 fn a_power_cut_is_prepared_by_a_shutdown_that_leaves_the_guests_wanted() {
     let (rig, mut client) = start(PowerButton::Ignored);
     rig.cancel_at("db shuts down after web");
-    assert_eq!(prepare_power_cut(&mut client), Readiness::Cancelled);
+    assert_eq!(
+        prepare_power_cut(&mut client).unwrap(),
+        Readiness::Cancelled
+    );
     let mut client = rig.client();
     let state = client.view().unwrap().state;
     assert!(state.is_shutting_down() && state.guests().all(|it| it.2.wanted == Wanted::Running));
 
     rig.fake.cluster.lock().script.power_button = PowerButton::Obeyed;
     assert_eq!(
-        prepare_power_cut(&mut client),
+        prepare_power_cut(&mut client).unwrap(),
         Readiness::ShutDown(Vec::new())
     );
     assert_eq!(halted(&rig), 3);
@@ -156,7 +159,10 @@ fn a_power_cut_waits_for_no_guest_without_a_volume() {
     }
     rig.settle();
     let before = rig.fake.cluster.now();
-    assert_eq!(prepare_power_cut(&mut client), Readiness::NothingToLose);
+    assert_eq!(
+        prepare_power_cut(&mut client).unwrap(),
+        Readiness::NothingToLose
+    );
     assert!(rig.fake.cluster.now() < before + Duration::from_secs(1));
     let view = client.view().unwrap();
     assert!(view.is_owned(view.guest_named("web").unwrap()) && !view.state.is_shutting_down());
@@ -173,7 +179,7 @@ fn a_power_cut_does_not_wait_for_a_cluster_that_cannot_shut_down() {
         rig.fake.cluster.sleep(Duration::from_secs(10));
         let before = rig.fake.cluster.now();
         assert_eq!(
-            prepare_power_cut(&mut client),
+            prepare_power_cut(&mut client).unwrap(),
             Readiness::NotShutDown(why.into())
         );
         assert!(rig.fake.cluster.now() < before + Duration::from_secs(10));
