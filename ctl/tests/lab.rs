@@ -197,6 +197,10 @@ fn boards_are_started_stopped_and_killed() {
     fs::write(labs.folder.path().join("other.img"), "").unwrap();
     let missing = labs.bad("a", &["restart", "board-1", "--image", "no.img"]);
     assert!(missing.contains("cannot read no.img"), "{missing}");
+    let earlier = [&[0; 80][..], b"PROT\x09"].concat();
+    fs::write(labs.folder.path().join("earlier.img"), earlier).unwrap();
+    let refusal = labs.bad("a", &["restart", "board-1", "--image", "earlier.img"]);
+    assert!(refusal.contains("speaks protocol version 9"), "{refusal}");
     for more in [&["--image", "other.img"][..], &[]] {
         labs.good("a", &[&["restart", "board-1"], more].concat());
         let words = fs::read_to_string(format!("/proc/{}/cmdline", labs.processes("a")[0]));

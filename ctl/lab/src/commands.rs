@@ -228,6 +228,9 @@ struct Wait {
 /// # Errors
 /// Whatever the lab refuses, and why.
 pub fn run(arguments: &Arguments) -> Result<Answer, Failure> {
+    if let LabCommand::Restart(restart) = &arguments.verb {
+        restart.check_image()?;
+    }
     let name = arguments.name.as_deref();
     let answer = match &arguments.verb {
         LabCommand::Up(command) => return up::run(name, command),

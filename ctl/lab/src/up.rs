@@ -136,6 +136,14 @@ pub struct Restart {
 }
 
 impl Restart {
+    /// Checks the new image, if there is one.
+    ///
+    /// # Errors
+    /// It cannot be read, or is of another release.
+    pub fn check_image(&self) -> Result<(), Failure> {
+        self.image.as_deref().map_or(Ok(()), check_image)
+    }
+
     /// What the lab is asked for first, if the board gets a larger disk.
     pub fn enlargement(&self) -> Option<Request> {
         self.disk_size.map(|bytes| Request::EnlargeDisk {
@@ -160,6 +168,12 @@ impl Restart {
             package: self.package.as_ref().map(whole).transpose()?,
         })
     }
+}
+
+/// Refuses an image whose boards could not talk with this tool.
+fn check_image(path: &Path) -> Result<(), Failure> {
+    let image = fs::read(path).map_err(|error| Failure::file("read", path, error))?;
+    pack::check_protocol(&image, path.display())
 }
 
 /// Starts a lab.
@@ -486,8 +500,7 @@ impl Making<'_> {
     /// The boards' image, unless it could not talk with this tool.
     fn checked_image(&self) -> Result<PathBuf, Failure> {
         let path = self.image()?;
-        let image = fs::read(&path).map_err(|error| Failure::file("read", &path, error))?;
-        pack::check_protocol(&image, path.display()).map(|()| path)
+        check_image(&path).map(|()| path)
     }
 
     fn image(&self) -> Result<PathBuf, Failure> {
