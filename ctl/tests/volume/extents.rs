@@ -183,11 +183,16 @@ fn an_interrupted_copy_is_simply_repeated() {
         folder_with(&stored::small_disk()),
         folder_with(&stored::small_disk()),
     );
-    let left = folder.path().join("disk.img.converting");
-    fs::write(&left, pattern(MIB)).unwrap();
-    done(folder.path(), &["convert", "disk.img", "--yes"]);
-    assert_converted(old.path(), folder.path(), "disk.img");
-    assert!(!left.exists());
+    for (target, more) in [("new.img", &["--to", "new.img"][..]), ("disk.img", &[])] {
+        let left = folder.path().join(format!("{target}.converting"));
+        fs::write(&left, pattern(MIB)).unwrap();
+        done(
+            folder.path(),
+            &[&["convert", "disk.img", "--yes"], more].concat(),
+        );
+        assert_converted(old.path(), folder.path(), target);
+        assert!(!left.exists());
+    }
 }
 
 #[test]

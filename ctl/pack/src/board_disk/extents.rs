@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, chown};
-use std::path::{Path, PathBuf};
+use std::path::{self, Path};
 
 use el2_hyp::volume::SECTOR_BYTES;
+use hearth_common::private::git;
 use hearth_common::progress::Bar;
 use hearth_common::report::Failure;
 use hearth_convert::extents::table::{Condition, TableError};
@@ -12,6 +13,7 @@ use hearth_convert::extents::{
     CopyError, CopyPlan, ExtentDisk, Mismatch, Plan, StaleChecksums, needed_bytes,
 };
 use storage::ERASE_BYTES;
+use tempfile::TempPath;
 
 use super::disk::{Disk, random_id};
 use crate::Size;
@@ -206,12 +208,28 @@ impl Conversion {
     /// Copies an image file to a new, larger one at `path`, which gets the same partitions.
     ///
     /// # Errors
-    /// Those of [`Self::copy_to`]. No file is left then.
+    /// Those of [`Self::copy_to`], or the name has been taken meanwhile. No file is left then.
     pub fn copy_to_new_file(&self, path: &Path) -> Result<(), Failure> {
-        let target = self.disk.make_like(path, self.equivalent_bytes()?)?;
-        // If the removal fails too, the first error says more.
-        self.copy_to(&target)
-            .inspect_err(|_| _ = fs::remove_file(path))
+        let failed = |error| Failure::file("make", path, error);
+        git::ignore(path).map_err(failed)?;
+        let copy = self.copy_beside(path)?;
+        copy.persist_noclobber(path)
+            .map_err(|it| failed(it.error))?;
+        sync_folder_of(path).map_err(failed)
+    }
+
+    /// Makes the copy that is to take the name `path`, so that nobody finds half a disk under that name.
+    fn copy_beside(&self, path: &Path) -> Result<TempPath, Failure> {
+        let mut name = path.as_os_str().to_owned();
+        name.push(".converting");
+        // An interrupted conversion has left it. The disk's lock rules out one of it that still runs.
+        let _ = fs::remove_file(&name);
+        let target = self
+            .disk
+            .make_like(name.as_ref(), self.equivalent_bytes()?)?;
+        let copy =
+            TempPath::try_from_path(name).map_err(|error| Failure::file("make", path, error))?;
+        self.copy_to(&target).map(|()| copy)
     }
 
     /// Replaces an image file by such a copy, in one step.
@@ -222,21 +240,17 @@ impl Conversion {
         let failed = |error| Failure::file("replace", self.disk.path(), error);
         // A link must lead to the new file afterwards.
         let path = self.disk.path().canonicalize().map_err(failed)?;
-        let (old, temporary) = (path.metadata().map_err(failed)?, temporary_path(&path));
-        // An interrupted conversion has left it. The disk's lock rules out one that still runs.
-        let _ = fs::remove_file(&temporary);
-        self.copy_to_new_file(&temporary)?;
+        let old = path.metadata().map_err(failed)?;
+        let temporary = self.copy_beside(&path)?;
         // Only root can give the file away, and others have made it as their own.
         let _ = chown(&temporary, Some(old.uid()), Some(old.gid()));
         fs::set_permissions(&temporary, old.permissions())
-            .and_then(|()| fs::rename(&temporary, &path))
-            .and_then(|()| fs::File::open(path.with_file_name(""))?.sync_all())
+            .and_then(|()| temporary.persist(&path).map_err(|it| it.error))
+            .and_then(|()| sync_folder_of(&path))
             .map_err(failed)
     }
 }
 
-fn temporary_path(path: &Path) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".converting");
-    name.into()
+fn sync_folder_of(path: &Path) -> std::io::Result<()> {
+    fs::File::open(path::absolute(path)?.with_file_name(""))?.sync_all()
 }
