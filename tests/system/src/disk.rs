@@ -52,7 +52,7 @@ impl Disk {
     /// That of the board of this name, whose files lie in `folder`.
     pub fn of(folder: &Path, board: &str) -> Self {
         let file = |kind| folder.join(board).with_extension(kind);
-        let [image, before, log] = ["img", BASELINE_EXTENSION, "log"].map(file);
+        let [image, before, log] = ["img", BASELINE_EXTENSION, "writes"].map(file);
         Self { image, before, log }
     }
 
