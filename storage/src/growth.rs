@@ -82,6 +82,7 @@ impl Growth {
         }
 
         let mut superblock = Superblock::new(label.id, label.layout.clone());
+        superblock.version = pool.version();
         superblock.start.lsn = pool.applied().0;
         for page in 0..self.old.layout.pages() {
             let encode = |to: &mut Writer<'_>| pool.encode_table_page(page, to);

@@ -15,7 +15,10 @@ use crate::layout::{
 use crate::log::{FIRST_LSN, Mark};
 
 const MAGIC: [u8; 8] = *b"HEARTHPL";
-const VERSION: u32 = 1;
+/// The version of a new pool.
+pub const VERSION: u32 = 2;
+/// The oldest version that opens. It has the same layout; see [`Pool::raise_version`](crate::Pool::raise_version).
+const FIRST_VERSION: u32 = 1;
 const HEADER_BYTES: usize = 74;
 const PAGE_REF_BYTES: usize = 5;
 /// No real counter gets this far, and none that starts below it can overflow.
@@ -35,6 +38,7 @@ pub struct Expected<'a> {
 }
 
 pub struct Superblock {
+    pub version: u32,
     /// Random, so that nothing of an earlier pool on the same disk is taken for this one's.
     pub id: u64,
     pub generation: u64,
@@ -53,6 +57,7 @@ impl Superblock {
             ..Mark::default()
         };
         Self {
+            version: VERSION,
             id,
             generation: 0,
             start,
@@ -70,7 +75,7 @@ impl Superblock {
         buffer.fill(0);
         let mut to = Writer::body(buffer);
         to.bytes(&MAGIC)
-            .u32(VERSION)
+            .u32(self.version)
             .u64(self.id)
             .u64(self.generation);
         self.layout.geometry.encode(&mut to);
@@ -144,12 +149,16 @@ impl Superblock {
         let layout =
             Layout::new(geometry, expected.map(|it| it.layout.base)).map_err(|_| Error::Damaged)?;
         let mut superblock = Self {
+            version,
             generation,
             start,
             ..Self::new(id, layout)
         };
         verify(&slot[..superblock.bytes()], checksum).ok_or(Error::Damaged)?;
-        ensure(version == VERSION, Error::Unsupported)?;
+        ensure(
+            (FIRST_VERSION..=VERSION).contains(&version),
+            Error::Unsupported,
+        )?;
         ensure(
             start.lsn >= FIRST_LSN
                 && generation | start.lsn | start.staged | start.sector < MAX_COUNTER,

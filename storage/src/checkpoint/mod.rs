@@ -22,7 +22,7 @@ use crate::journal::Journal;
 use crate::layout::{BLOCK_BYTES, Copies, PAGE_SLOTS};
 use crate::log::{Log, Mark};
 use crate::store::Store;
-use crate::superblock::{PageRef, Superblock};
+use crate::superblock::{PageRef, Superblock, VERSION};
 use apply::{Applier, RECORD_WORK};
 use editor::Context;
 use mover::Mover;
@@ -66,6 +66,8 @@ pub enum Outcome {
 pub struct Checkpoint {
     phase: Phase,
     superblock: Superblock,
+    /// The version of the next superblock.
+    version: u32,
     pub catalog: Catalog,
     applier: Applier,
     pub sums: SumWriter,
@@ -88,6 +90,7 @@ impl Checkpoint {
             rewrites_tables: false,
             second_copy: None,
             released: superblock.start,
+            version: superblock.version,
             superblock,
             catalog,
         }
@@ -96,6 +99,17 @@ impl Checkpoint {
     /// The pool's ID.
     pub fn pool_id(&self) -> u64 {
         self.superblock.id
+    }
+
+    /// The version of the next superblock.
+    pub fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// Asks for a commit with the newest version, unless the pool has that.
+    pub fn raise_version(&mut self) {
+        self.rewrites_tables |= self.version < VERSION;
+        self.version = VERSION;
     }
 
     /// The generation of the newest superblock that has been flushed, and the next one if that is being written.
@@ -273,6 +287,7 @@ impl Checkpoint {
             Phase::Superblock => {
                 store.barrier()?;
                 self.superblock.generation += 1;
+                self.superblock.version = self.version;
                 let bytes = self
                     .superblock
                     .encode(&mut self.buffer, store.checksum)

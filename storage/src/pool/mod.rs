@@ -290,6 +290,17 @@ impl Pool {
         self.wanted_applied = self.wanted_applied.max(lsn.0);
     }
 
+    /// Gives a pool of an earlier release the newest version, with a checkpoint. That release then leaves the whole
+    /// disk alone. No other change raises the version.
+    #[cold]
+    pub fn raise_version(&mut self) {
+        self.checkpoint.raise_version();
+    }
+
+    pub(crate) fn version(&self) -> u32 {
+        self.checkpoint.version()
+    }
+
     /// Starts a checkpoint that nobody waits for, unless one runs or the log is empty.
     pub fn catch_up(&mut self) {
         if !self.is_applying() && self.applied() < self.visible() {

@@ -2,6 +2,7 @@
 
 use storage::*;
 
+use crate::damage::containing;
 use crate::disk::{Disk, Image};
 use crate::host::{Host, SMALL, properties};
 
@@ -23,6 +24,39 @@ fn rows(image: &Image) -> Vec<u8> {
     all.filter(|it| it.1 != [0; ROW_BYTES])
         .flat_map(|(offset, row)| [&offset.to_le_bytes(), row].concat())
         .collect()
+}
+
+/// Where a superblock has its version.
+const VERSION_OFFSET: usize = 12;
+
+fn golden_disk() -> Disk {
+    let mut disk = Disk::new(SMALL.bytes, true);
+    for row in GOLDEN.chunks(4 + ROW_BYTES) {
+        let (offset, bytes) = row.split_first_chunk().unwrap();
+        disk.corrupt(u32::from_le_bytes(*offset).into(), bytes);
+    }
+    disk
+}
+
+/// The highest version among the disk's superblocks. A release that does not know it refuses the pool.
+fn highest_version(disk: &Disk) -> u8 {
+    let superblocks = containing(disk, b"HEARTHPL").into_iter();
+    let versions = superblocks.map(|it| disk.current.0[&it][VERSION_OFFSET]);
+    versions.max().unwrap()
+}
+
+fn format_with_version_1() -> Disk {
+    let mut disk = Disk::new(SMALL.bytes, true);
+    Pool::format(&mut disk, SMALL, 0x0123_4567_89ab_cdef, crc32c).unwrap();
+    assert_eq!(highest_version(&disk), 2);
+    for offset in containing(&disk, b"HEARTHPL") {
+        let mut block = *disk.current.0[&offset];
+        block[VERSION_OFFSET] = 1;
+        let sum = crc32c(&block[4..]);
+        block[..4].copy_from_slice(&sum.to_le_bytes());
+        disk.corrupt(offset, &block);
+    }
+    disk
 }
 
 fn grown(name: &str) -> Properties {
@@ -56,9 +90,7 @@ fn history(host: &mut Host, name: &str) {
 
 #[test]
 fn the_same_history_writes_the_golden_bytes() {
-    let mut disk = Disk::new(SMALL.bytes, true);
-    Pool::format(&mut disk, SMALL, 0x0123_4567_89ab_cdef, crc32c).unwrap();
-    let mut host = Host::open(disk, 1, crc32c).unwrap();
+    let mut host = Host::open(format_with_version_1(), 1, crc32c).unwrap();
     history(&mut host, "applied");
     host.settle();
     let _holds_up_checkpoints = host.hold_read(host.id("applied"), 0);
@@ -78,12 +110,7 @@ fn the_same_history_writes_the_golden_bytes() {
 
 #[test]
 fn the_golden_bytes_open() {
-    let mut disk = Disk::new(SMALL.bytes, true);
-    for row in GOLDEN.chunks(4 + ROW_BYTES) {
-        let (offset, bytes) = row.split_first_chunk().unwrap();
-        disk.corrupt(u32::from_le_bytes(*offset).into(), bytes);
-    }
-    let mut host = Host::open(disk, 1, crc32c).unwrap();
+    let mut host = Host::open(golden_disk(), 1, crc32c).unwrap();
     assert_eq!(host.pool.datasets().count(), 4);
     assert_eq!(host.pool.pool_metadata(), &[1; _]);
     for name in ["logged", "applied"] {
@@ -97,5 +124,26 @@ fn the_golden_bytes_open() {
         assert_eq!(host.changes(name, 9), [Changed::ToData(736..752)]);
     }
     host.settle();
+    assert_eq!((host.audit(), host.pool.health()), Default::default());
+}
+
+#[test]
+fn the_version_rises_only_on_request_and_then_stays() {
+    let mut host = Host::open(golden_disk(), 1, crc32c).unwrap();
+    host.settle();
+    assert_eq!(highest_version(&host.io.disk), 1);
+
+    host.pool.raise_version();
+    while host.step() {}
+    host.restart();
+    assert_eq!(highest_version(&host.io.disk), 2);
+    assert_eq!(host.read(host.id("logged"), 750..752), [Some(0), None]);
+
+    // These checkpoints replace every superblock.
+    for value in 0..10 {
+        host.fill(host.id("logged"), 0..1, value).unwrap();
+        host.settle();
+    }
+    assert_eq!(highest_version(&host.io.disk), 2);
     assert_eq!((host.audit(), host.pool.health()), Default::default());
 }
