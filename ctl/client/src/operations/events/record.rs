@@ -245,7 +245,7 @@ pub(super) fn text(event: &Event, board: Option<&str>, guest: Option<&str>) -> S
         (EventKind::Founded, _, Some(board)) => match event.reason {
             Reason::Operator => format!("{what} again around {board}{because}"),
             Reason::Rebooted => format!("the cluster came back by itself around {board}{because}"),
-            // Boards of the previous release give this reason for both of the above.
+            // Events that an earlier release has stored give this reason for both of the above.
             Reason::Reformed => format!("{what} again around {board}"),
             _ => format!("{what} by {board}{because}"),
         },
