@@ -13,9 +13,9 @@ use hearth_convert::journal;
 use storage::Device;
 use storage::label::PoolLabel;
 
-use crate::disk::{BootContext, DiskState, fits_in_memory, grow_heap};
+use crate::disk::{BoardDisk, BootContext, DiskDriver, DiskState, fits_in_memory, grow_heap};
 use crate::limits::BoardAgent;
-use crate::pool::checksum;
+use crate::pool::{BoardPool, checksum};
 use crate::{alert, info, random};
 
 /// A disk's conversion logs its progress after so many GiB of volumes.
@@ -49,6 +49,30 @@ pub(crate) fn convert_journal(
     }
     let node = agent.node_mut();
     node.inherit_state(|state| Ok(journal::read_areas(areas, package, state)?.map(|it| it.era)))
+}
+
+/// Raises the version of an earlier release's pool. That release would take today's journal for blank and overwrite it,
+/// but writes nothing to a pool that it cannot open. Returns false, with an alert, if the disk has failed.
+#[cold]
+#[inline(never)]
+pub(crate) fn exclude_earlier_releases(
+    pool: &BoardPool,
+    disk: &BoardDisk<impl DiskDriver>,
+) -> bool {
+    info!("disk: converting its pool; earlier releases can no longer use it");
+    let raised = pool.lock().and_then(|mut queue| {
+        queue.with_pool(|pool, _| {
+            disk.blocking(|io| io.with_volumes(|device, _| pool.raise_version(device)))
+        })
+    });
+    if raised != Some(Ok(())) {
+        alert!(
+            DiskErrors,
+            "disk: its pool cannot be written, so this board takes no part in its cluster. Restart the board, and \
+             replace the disk if that does not help"
+        );
+    }
+    raised == Some(Ok(()))
 }
 
 /// Converts a disk with extents to a pool in place, with its journal. Returns the label, for which the heap has grown.

@@ -4,13 +4,9 @@
 //! they are, and the old metadata area becomes free space. Until the label is written the old pool is intact, so an
 //! interrupted growth can simply be repeated. The result has the format of any other pool.
 
-use alloc::collections::VecDeque;
-use alloc::vec;
-use alloc::vec::Vec;
-
 use crate::codec::Writer;
 use crate::error::{Error, ensure};
-use crate::io::{Device, DiskError, Queue, Tag};
+use crate::io::Device;
 use crate::label::PoolLabel;
 use crate::layout::{ERASE_BYTES, Layout};
 use crate::pool::Pool;
@@ -76,7 +72,8 @@ impl Growth {
         ensure(label.fits(device), Error::Invalid)?;
         // The third label may still lie where the new area goes.
         self.old.repair(device, checksum)?;
-        apply_log(pool, device)?;
+        // Afterwards nothing refers to the old journal or staging ring, and the tables say everything.
+        pool.settle(device)?;
         for (from, to) in (self.old.journal_offsets().into_iter()).zip(label.journal_offsets()) {
             copy_journal(device, from..from + journal_bytes, to)?;
         }
@@ -109,62 +106,5 @@ impl Growth {
         } else {
             page - old.space_pages() + new.space_pages()
         }
-    }
-}
-
-/// Empties the log, so that nothing refers to the old journal or staging ring, and the tables say everything.
-fn apply_log(pool: &mut Pool, device: &mut dyn Device) -> crate::Result<()> {
-    let mut io = BlockingQueue {
-        device,
-        completions: VecDeque::new(),
-    };
-    pool.apply(pool.end());
-    while pool.poll(&mut io) || !io.completions.is_empty() {
-        while let Some((tag, result)) = io.completions.pop_front() {
-            pool.complete(&mut io, tag, result.as_deref().map_err(|it| *it));
-        }
-    }
-    pool.health().failure.map_or(Ok(()), Err)?;
-    ensure(pool.is_settled(), Error::Busy)
-}
-
-/// Carries out each request at once. Unlike the [request queue](crate::requests), it needs no large buffers.
-struct BlockingQueue<'a> {
-    device: &'a mut dyn Device,
-    completions: VecDeque<(Tag, Result<Vec<u8>, DiskError>)>,
-}
-
-impl BlockingQueue<'_> {
-    fn read_now(&mut self, offset: u64, bytes: usize) -> Result<Vec<u8>, DiskError> {
-        let mut data = vec![0; bytes];
-        self.device.read(offset, &mut data).map(|()| data)
-    }
-
-    fn finish(&mut self, tag: Tag, result: Result<(), DiskError>) {
-        self.completions
-            .push_back((tag, result.map(|()| Vec::new())));
-    }
-}
-
-impl Queue for BlockingQueue<'_> {
-    fn read(&mut self, tag: Tag, offset: u64, bytes: usize) {
-        let result = self.read_now(offset, bytes);
-        self.completions.push_back((tag, result));
-    }
-
-    fn write(&mut self, tag: Tag, offset: u64, data: &[u8]) {
-        let result = self.device.write(offset, data);
-        self.finish(tag, result);
-    }
-
-    fn copy(&mut self, tag: Tag, from: u64, to: u64, bytes: usize) {
-        let data = self.read_now(from, bytes);
-        let result = data.and_then(|it| self.device.write(to, &it));
-        self.finish(tag, result);
-    }
-
-    fn flush(&mut self, tag: Tag) {
-        let result = self.device.flush();
-        self.finish(tag, result);
     }
 }

@@ -475,12 +475,6 @@ impl<H: MemberHost> agent::AgentHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
     }
 
     fn persist(&mut self, position: Journal, record: &[u8]) {
-        // Earlier releases take today's journal for blank and overwrite it, unless they cannot open the pool.
-        if position == Journal::Begin
-            && let Some(mut queue) = self.host.pool().lock()
-        {
-            queue.with_pool(|pool, _| pool.raise_version());
-        }
         self.host.journal().write(position, record);
     }
 

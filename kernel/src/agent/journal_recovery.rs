@@ -34,9 +34,10 @@ pub(super) fn recover(
     let Some(disk) = host.board_disk().filter(|it| it.can_hold_journal()) else {
         return (state_without_journal(host), false);
     };
+    let is_on_trial = host.upgrade().is_on_trial();
     let mut state = JournalState::Lost;
     let opened = host.journal().open(Some(disk), owner, |found, has_moved| {
-        state = read(agent, found, package, host.upgrade().is_on_trial());
+        state = read(agent, found, package, is_on_trial);
         if has_moved && state == JournalState::Recovered {
             info!("cluster: the journal on the disk was written on other hardware");
             agent.node_mut().disown_journal();
@@ -48,8 +49,22 @@ pub(super) fn recover(
             "cluster: this board keeps no journal on its disk: {error}"
         );
     }
-
+    let has_earlier_pool = (host.pool().lock()).is_some_and(|it| it.pool().has_earlier_version());
+    if has_earlier_pool && opened.is_ok() && state != JournalState::Preserved {
+        if is_on_trial {
+            state = preserve_during_trial();
+        } else if !conversion::exclude_earlier_releases(host.pool(), disk) {
+            state = JournalState::Preserved;
+        }
+    }
     (state, opened.is_ok())
+}
+
+fn preserve_during_trial() -> JournalState {
+    info!(
+        "cluster: its journal is of an earlier release, and is converted once this image is kept"
+    );
+    JournalState::Preserved
 }
 
 /// What a disk on which no journal can be kept means for the one that it may hold.
@@ -95,12 +110,7 @@ fn read(
             );
             JournalState::Preserved
         }
-        _ if is_converted && is_on_trial => {
-            info!(
-                "cluster: its journal is of an earlier release, and is converted once this image is kept"
-            );
-            JournalState::Preserved
-        }
+        _ if is_converted && is_on_trial => preserve_during_trial(),
         Ok(Recovered::Remembered) => {
             info!(
                 "cluster: its journal is of an earlier release; the cluster returns when all boards are here"

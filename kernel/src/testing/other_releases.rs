@@ -3,6 +3,7 @@
 use storage::label::PoolLabel;
 
 use super::FakeDisk;
+use crate::disk::BlockingIo;
 use crate::pool::checksum;
 
 /// The first sector of each copy of a label or a volume table.
@@ -50,13 +51,21 @@ impl FakeDisk {
     }
 
     /// Gives its pool's superblocks the version of a newer release.
-    pub fn with_newer_superblocks(mut self) -> Self {
-        let label = PoolLabel::find(&mut self, checksum).unwrap();
-        for first in label.superblock_slots().map(|it| it.start / 512) {
+    pub fn with_newer_superblocks(self) -> Self {
+        self.with_superblock_version(0, 3)
+    }
+
+    /// Sets the version of the pool whose partition begins at the sector `start`. That of 0.3.0 is 1.
+    pub fn with_superblock_version(self, start: u64, version: u8) -> Self {
+        let mut image = self.image();
+        let label = BlockingIo::new(&mut image, Self::hooks())
+            .with_volumes(|device, _| PoolLabel::find(device, checksum));
+        let label = label.flatten().unwrap();
+        for first in label.superblock_slots().map(|it| start + it.start / 512) {
             // The superblock of a small pool takes one block.
             let mut block = self.read(first, 8);
             if block[4..].starts_with(b"HEARTHPL") {
-                block[12] += 1;
+                block[12] = version;
                 let sum = checksum(&block[4..]);
                 block[..4].copy_from_slice(&sum.to_le_bytes());
                 self.write(first, &block);

@@ -22,7 +22,7 @@ use crate::journal::Journal;
 use crate::layout::{BLOCK_BYTES, Copies, PAGE_SLOTS};
 use crate::log::{Log, Mark};
 use crate::store::Store;
-use crate::superblock::{PageRef, Superblock, VERSION};
+use crate::superblock::{PageRef, Superblock};
 use apply::{Applier, RECORD_WORK};
 use editor::Context;
 use mover::Mover;
@@ -66,8 +66,6 @@ pub enum Outcome {
 pub struct Checkpoint {
     phase: Phase,
     superblock: Superblock,
-    /// The version of the next superblock.
-    version: u32,
     pub catalog: Catalog,
     applier: Applier,
     pub sums: SumWriter,
@@ -90,7 +88,6 @@ impl Checkpoint {
             rewrites_tables: false,
             second_copy: None,
             released: superblock.start,
-            version: superblock.version,
             superblock,
             catalog,
         }
@@ -103,13 +100,13 @@ impl Checkpoint {
 
     /// The version of the next superblock.
     pub fn version(&self) -> u32 {
-        self.version
+        self.superblock.version
     }
 
-    /// Asks for a commit with the newest version, unless the pool has that.
-    pub fn raise_version(&mut self) {
-        self.rewrites_tables |= self.version < VERSION;
-        self.version = VERSION;
+    /// Asks for a commit with this version, even if the log is empty. No checkpoint may be running.
+    pub fn commit_version(&mut self, version: u32) {
+        self.superblock.version = version;
+        self.rewrites_tables = true;
     }
 
     /// The generation of the newest superblock that has been flushed, and the next one if that is being written.
@@ -287,7 +284,6 @@ impl Checkpoint {
             Phase::Superblock => {
                 store.barrier()?;
                 self.superblock.generation += 1;
-                self.superblock.version = self.version;
                 let bytes = self
                     .superblock
                     .encode(&mut self.buffer, store.checksum)

@@ -13,6 +13,7 @@ mod reopen;
 mod repair;
 mod replay;
 mod scrub;
+mod settle;
 mod walks;
 mod write;
 
@@ -288,17 +289,6 @@ impl Pool {
     /// Lets [`Self::applied`] advance to `lsn`.
     pub fn apply(&mut self, lsn: Lsn) {
         self.wanted_applied = self.wanted_applied.max(lsn.0);
-    }
-
-    /// Gives a pool of an earlier release the newest version, with a checkpoint. That release then leaves the whole
-    /// disk alone. No other change raises the version.
-    #[cold]
-    pub fn raise_version(&mut self) {
-        self.checkpoint.raise_version();
-    }
-
-    pub(crate) fn version(&self) -> u32 {
-        self.checkpoint.version()
     }
 
     /// Starts a checkpoint that nobody waits for, unless one runs or the log is empty.

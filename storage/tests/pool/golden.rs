@@ -133,9 +133,11 @@ fn the_version_rises_only_on_request_and_then_stays() {
     host.settle();
     assert_eq!(highest_version(&host.io.disk), 1);
 
-    host.pool.raise_version();
-    while host.step() {}
     host.restart();
+    assert!(host.pool.has_earlier_version());
+    host.pool.raise_version(&mut host.io.disk).unwrap();
+    host.restart();
+    assert!(!host.pool.has_earlier_version());
     assert_eq!(highest_version(&host.io.disk), 2);
     assert_eq!(host.read(host.id("logged"), 750..752), [Some(0), None]);
 

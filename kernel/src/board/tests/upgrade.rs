@@ -1,12 +1,17 @@
 //! A board that boots a new image on trial, or finds the journal of another release.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use cluster_proto::service::sd_card::CardStep;
 use disk_layout::slots::{BootChoice, SLOTS};
 use platform::tree::Loader;
+use storage::label::PoolLabel;
 
 use super::cluster::Cluster;
 use super::growth::{SMALL_SECTORS, START, flashed_card};
 use super::hardware::TestBoard;
+use crate::pool::checksum;
 use crate::testing::package::{archive, disk_guest, replicated};
 use crate::testing::{FakeDisk, advance_us};
 use crate::upgrade::tests::{DIGEST, boot_card};
@@ -60,9 +65,10 @@ fn a_trial_image_leaves_an_earlier_releases_disk_alone_and_restarts_once_it_is_k
     extents.write(START, &FakeDisk::with_extents(SMALL_SECTORS).read(0, 2048));
     let pool = flashed_card(BootChoice::Trial(0), true, sectors);
     pool.boot();
+    let without_journal = pool.image().with_superblock_version(START, 1);
     pool.write(START + journal_start(&pool), &journal_header(1));
 
-    for card in [extents, pool].map(with_loader) {
+    for card in [extents, pool, without_journal].map(with_loader) {
         let before = card.image();
         let mut cluster = Cluster::boot(vec![archive(0, 3, &[])], || Some(card.clone()));
         for board in 1..3 {
@@ -79,10 +85,37 @@ fn a_trial_image_leaves_an_earlier_releases_disk_alone_and_restarts_once_it_is_k
     }
 }
 
+fn has_earlier_version(disk: &FakeDisk) -> bool {
+    let mut image = disk.image();
+    let label = PoolLabel::find(&mut image, checksum).unwrap();
+    let pool = label.open(&mut image, checksum).unwrap();
+    pool.has_earlier_version()
+}
+
+#[test]
+fn no_power_cut_leaves_todays_journal_beside_a_pool_that_an_earlier_release_opens() {
+    let disk = FakeDisk::with_pool().with_superblock_version(0, 1);
+    let start = journal_start(&disk);
+    let images = Rc::new(RefCell::new(Vec::new()));
+    let (same, taken) = (disk.clone(), images.clone());
+    disk.state().after_flush = Some(Rc::new(move || taken.borrow_mut().push(same.image())));
+    let mut cluster = Cluster::boot(vec![archive(0, 3, &[])], || Some(disk.clone()));
+    for board in 1..3 {
+        cluster.add(archive(board, 3, &[]), FakeDisk::with_pool());
+    }
+    cluster.run_ms(5000);
+
+    let describe = |it: &FakeDisk| (has_earlier_version(it), it.read(start, 1) != [0; 512]);
+    let mut stages: Vec<_> = images.take().iter().map(describe).collect();
+    stages.dedup();
+    assert_eq!(stages[..3], [(true, false), (false, false), (false, true)]);
+    assert!(!stages.contains(&(true, true)));
+}
+
 #[test]
 fn a_journal_of_an_unknown_format_is_neither_replaced_nor_taken_for_blank() {
     let guests = [disk_guest("db", &[replicated("data")])];
-    let disk = FakeDisk::with_pool();
+    let disk = FakeDisk::with_pool().with_superblock_version(0, 1);
     let start = journal_start(&disk);
     disk.write(start, &journal_header(3));
     let journal = disk.read(start, 4096);
@@ -95,6 +128,7 @@ fn a_journal_of_an_unknown_format_is_neither_replaced_nor_taken_for_blank() {
 
     assert!(cluster.boards[0].logged("hearth flash --update") > 0);
     assert_eq!(disk.read(start, 4096), journal);
+    assert!(has_earlier_version(&disk));
     for board in &cluster.boards {
         let leader = board.parts.member.inspect(|it| it.node().leader());
         assert_eq!(leader, None, "the blank boards have founded a cluster");
