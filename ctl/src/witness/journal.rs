@@ -23,7 +23,9 @@ const LENGTH: usize = 4;
 const MAX_BYTES: u64 = 64 << 20;
 
 /// The journal's file.
-const CURRENT: &str = "journal";
+const CURRENT: &str = "cluster.journal";
+/// The file of earlier releases. They would set today's format aside as damaged, so it has a name that they do not know.
+const EARLIER: &str = "journal";
 /// One that is not complete yet.
 const NEW: &str = "journal.new";
 
@@ -107,8 +109,16 @@ impl Journal {
         fs::rename(self.folder.join(NEW), self.folder.join(CURRENT))?;
         File::open(&self.folder)?.sync_all()?;
         self.current = Some(file);
+        // If it stays, the new one outranks it.
+        let _ = fs::remove_file(self.folder.join(EARLIER));
         Ok(())
     }
+}
+
+/// The file to read: today's, or else that of an earlier release.
+fn newest_path(folder: &Path) -> io::Result<PathBuf> {
+    let is_converted = folder.join(CURRENT).try_exists()?;
+    Ok(folder.join(if is_converted { CURRENT } else { EARLIER }))
 }
 
 fn put(file: &mut File, record: &[u8]) -> io::Result<()> {
@@ -126,7 +136,7 @@ fn put(file: &mut File, record: &[u8]) -> io::Result<()> {
 /// What the system says; that is no answer to what is in it.
 pub fn read(folder: &Path) -> io::Result<RecoveredState> {
     let mut bytes = Vec::new();
-    match File::open(folder.join(CURRENT)) {
+    match File::open(newest_path(folder)?) {
         Ok(file) => file.take(MAX_BYTES + 1).read_to_end(&mut bytes)?,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             return Ok(match aside_path(folder, 1).exists() {
@@ -181,13 +191,13 @@ pub fn read(folder: &Path) -> io::Result<RecoveredState> {
 pub fn put_aside(folder: &Path) -> io::Result<PathBuf> {
     let mut names = (1..).map(|number| aside_path(folder, number));
     let aside = names.find(|it| !it.exists()).expect("numbers do not end");
-    fs::rename(folder.join(CURRENT), &aside)?;
+    fs::rename(newest_path(folder)?, &aside)?;
     File::open(folder)?.sync_all()?;
     Ok(aside)
 }
 
 fn aside_path(folder: &Path, number: u32) -> PathBuf {
-    folder.join(format!("{CURRENT}.unreadable-{number}"))
+    folder.join(format!("journal.unreadable-{number}"))
 }
 
 #[cfg(test)]
@@ -233,6 +243,24 @@ mod tests {
         journal.write(Place::Complete, b"z").unwrap();
         journal.write(Place::Append, b"f").unwrap();
         assert_eq!(records(folder.path()), [b"x", b"z", b"f"]);
+    }
+
+    #[test]
+    fn a_journal_of_an_earlier_release_counts_only_until_it_is_converted() {
+        let folder = tempfile::tempdir().unwrap();
+        let earlier = folder.path().join(EARLIER);
+        let stored = b"HEARTHJL\x01\0\0\0\x01\0\0\0o";
+        fs::write(&earlier, stored).unwrap();
+        let found = read(folder.path()).unwrap();
+        assert_eq!(found, RecoveredState::Records(1, vec![b"o".to_vec()]));
+
+        let mut journal = Journal::open(folder.path()).unwrap();
+        journal.write(Place::Begin, b"a").unwrap();
+        journal.write(Place::Complete, b"b").unwrap();
+        assert!(!earlier.exists());
+        // That release is started again by mistake.
+        fs::write(&earlier, stored).unwrap();
+        assert_eq!(records(folder.path()), [b"a", b"b"]);
     }
 
     #[test]

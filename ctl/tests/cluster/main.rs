@@ -582,7 +582,7 @@ fn a_witness_keeps_its_vote() {
 
     // A memory that is damaged is put aside; the witness is let in as a newcomer.
     desk.kill();
-    let journal = boards.path("memory/journal");
+    let journal = boards.path("memory/cluster.journal");
     let mut bytes = fs::read(&journal).unwrap();
     bytes[40] ^= 1;
     fs::write(&journal, bytes).unwrap();
