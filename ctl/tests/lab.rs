@@ -591,6 +591,14 @@ fn disks_get_pools_whatever_their_size_and_follow_the_configuration() {
     assert!(fs::read(&disks[0]).unwrap() == stored::small_disk() && !disks[1].exists());
 
     fs::write(path("hearth.img"), "an image").unwrap();
+    // The newer copy of its table is damaged, so only the operator can convert it.
+    let mut outdated = stored::small_disk();
+    outdated[130] ^= 1;
+    fs::write(&disks[1], outdated).unwrap();
+    assert!(labs.bad("a", &words).contains("hearth volume convert"));
+    assert!(fs::read(&disks[0]).unwrap() == stored::small_disk());
+    fs::remove_file(&disks[1]).unwrap();
+
     let output = labs.command("a", &words).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     labs.good("a", &["down"]);

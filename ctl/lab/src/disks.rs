@@ -107,35 +107,53 @@ fn reserved_bytes(cluster: &Path) -> u64 {
     reserved.map(|it| it.bytes + OVERHEAD_PER_VOLUME).sum()
 }
 
-/// Converts the disk of `board` by copying, if it has extents that the board cannot convert when it boots. Returns a
-/// note if it has extents.
+/// Converts by copying those of the boards' disks whose extents a board cannot convert when it boots. Returns a note
+/// for each disk with extents.
 ///
 /// # Errors
-/// Only the operator can convert it, or the copy has failed. The disk is unchanged then.
-pub fn convert_extents(board: &str, path: &Path) -> Result<Option<String>, Failure> {
+/// Only the operator can convert one of them, in which case all are unchanged. Or a copy has failed.
+pub fn convert_extents<'a>(
+    disks: impl Iterator<Item = (&'a str, &'a Path)>,
+) -> Result<Vec<String>, Failure> {
+    let mut conversions = Vec::new();
+    for (board, path) in disks {
+        conversions.extend(checked_conversion(board, path)?.map(|it| (board, it)));
+    }
+    let convert = |(board, conversion): (&str, Conversion)| {
+        if conversion.obstacle().is_none() {
+            return Ok(format!(
+                "the disk of {board} has extents, which the board converts to a pool when it boots"
+            ));
+        }
+        conversion.replace_file()?;
+        let shown = conversion.disk().path().display();
+        Ok(format!(
+            "the disk of {board} had extents: {shown} is now a larger copy, with its volumes in a pool"
+        ))
+    };
+    conversions.into_iter().map(convert).collect()
+}
+
+/// The conversion of a disk, if it has extents. It is refused if it needs the operator.
+fn checked_conversion(board: &str, path: &Path) -> Result<Option<Conversion>, Failure> {
     // A disk that another lab uses cannot be opened for writing.
     let disk = Disk::open(path, Access::Write, VolumeRegion::Found).ok();
     let Some(conversion) = disk.and_then(Conversion::of) else {
         return Ok(None);
     };
-    let (shown, obstacle) = (path.display(), conversion.obstacle());
     let needs_operator = conversion.may_be_outdated() || !path.is_file();
-    let refusal = (obstacle.clone().filter(|_| needs_operator)).or_else(|| {
+    let refusal = (conversion.obstacle().filter(|_| needs_operator)).or_else(|| {
         conversion
             .find_mismatches()
             .first()
             .map(ToString::to_string)
     });
-    if let Some(why) = refusal {
-        return Err(Failure::Trouble(format!(
-            "the disk of {board} has extents that the board cannot convert: {why}. Run `hearth volume convert {shown}`"
-        )));
-    }
-    match obstacle {
-        None => Ok(Some(format!("the disk of {board} has extents, which the board converts to a pool when it boots"))),
-        Some(_) => conversion.replace_file().map(|()| {
-            Some(format!("the disk of {board} had extents: {shown} is now a larger copy, with its volumes in a pool"))
-        }),
+    match refusal {
+        Some(why) => Err(Failure::Trouble(format!(
+            "the disk of {board} has extents that the board cannot convert: {why}. Run `hearth volume convert {}`",
+            path.display()
+        ))),
+        None => Ok(Some(conversion)),
     }
 }
 

@@ -299,14 +299,11 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         Start::Outdated | Start::Current => None,
     });
     // This comes last, so that a lab which is refused has changed no disk's format.
-    for board in &boards {
-        if let BoardKind::Emulated(Emulated {
-            disk: Some(disk), ..
-        }) = &board.what
-        {
-            pack::print_notes(convert_extents(&board.name, disk)?);
-        }
-    }
+    let disks = boards.iter().filter_map(|board| match &board.what {
+        BoardKind::Emulated(Emulated { disk, .. }) => Some((board.name.as_str(), disk.as_deref()?)),
+        BoardKind::Witness(_) => None,
+    });
+    pack::print_notes(convert_extents(disks)?);
     let subnet = address.unwrap_or(subnet::of_board(named.network));
     Ok(Plan {
         subnet: subnet::with_router(subnet, named.router.filter(|_| lab.gateway)),
