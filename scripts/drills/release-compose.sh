@@ -1,6 +1,6 @@
 #!/bin/bash
 # 0.3.0 creates a Compose guest with a project, and the power fails. With today's tool and image the project starts by
-# itself, with its image, volume, files and variables, and takes a changed file.
+# itself, with its image, volume, files and variables, and takes a changed file once it has today's init.
 
 # shellcheck source-path=SCRIPTDIR source=release.bash
 . "$(dirname "${BASH_SOURCE[0]}")/release.bash"
@@ -66,8 +66,10 @@ continue_site
 expect apps 'volume mount first gold golden-secret' contents
 keeps_settings apps
 
-# Today's tool sends the project to the release's engine.
+# The release's init could delete a project's data when it gets new files, so the changelog says to update it first.
 echo second >notes/files/sent
+hearth guest update apps --init-only --yes --timeout 30m
+expect apps 'volume mount first gold golden-secret' contents
 hearth compose apps up notes --yes --timeout 30m
 expect apps 'volume mount second gold golden-secret' contents
 hearth drill judge --boots 1
