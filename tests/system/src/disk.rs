@@ -13,8 +13,9 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// How often an owner tries to read a guest's block before it turns to another copy.
-pub const FAILED_READS: usize = 3;
+/// How often a disk is asked for a guest's block before the owner turns to another copy: the owner reads it three
+/// times, and the pool makes three attempts at each read.
+const FAILED_READS: usize = 3 * 3;
 /// Marks the copy of a disk from when its board was started.
 pub(crate) const BASELINE_EXTENSION: &str = "before";
 const SECTOR: u64 = 512;
@@ -61,7 +62,7 @@ impl Disk {
         self.image.display().to_string()
     }
 
-    /// QEMU's arguments for it. After each start of its board the first [`FAILED_READS`] reads of the sector `bad`
+    /// QEMU's arguments for it. After each start of its board the first `FAILED_READS` reads of the sector `bad`
     /// fail.
     pub fn arguments(&self, serial: &str, bad: Option<u64>) -> Vec<String> {
         let file = |name: &str, path: &Path| {
