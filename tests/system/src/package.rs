@@ -346,9 +346,7 @@ impl Package {
         if let Some(ms) = self.timeout {
             text += &format!("patience = {ms}\n");
         }
-        if !self.encrypted {
-            text += "encrypt = false\n";
-        }
+        text += &format!("encrypt = {}\n", self.encrypted);
         if !self.mitigated {
             text += "spectre_mitigations = false\n";
         }
@@ -381,6 +379,10 @@ impl Package {
                 "\n[[guest]]\nname = {:?}\nvcpus = {}\nmemory = {}\n{kernel}{}",
                 guest.name, guest.vcpus, guest.memory, guest.devices,
             );
+        }
+        // Benchmarks compare with the tool of 0.3.0, to which every disk without a volume is ephemeral.
+        if std::env::var_os("HEARTH_TOOL").is_some() {
+            text = text.replace("ephemeral = true\n", "");
         }
         text + "\n[lab]\n" + &self.lab
     }
