@@ -78,6 +78,9 @@ jobs:
           curl --proto '=https' --silent --show-error --fail https://sh.rustup.rs |
             sh -s -- -y --default-toolchain "$version"
           echo "$HOME/.cargo/bin" >>"$GITHUB_PATH"
+      - uses: actions/setup-node@v6
+        with:
+          node-version-file: tests/page/package.json
       # Without it, the tests with Kubernetes, S3 and the newest restic would be skipped.
       - name: Install micromamba
         if: startsWith(matrix.name, 'long-')
