@@ -53,9 +53,9 @@ fn setup(board: usize) -> Setup {
 
 fn first(state: &mut ClusterState<4, 8, 8>) {
     let mut membership = Membership::NONE;
-    for at in 0..BOARDS {
+    for (at, board) in state.boards[..BOARDS].iter_mut().enumerate() {
         let capacity = Capacity::NONE;
-        state.boards[at] = Some(Board {
+        *board = Some(Board {
             capacity,
             ..Board::new(Default::default(), true, false)
         });

@@ -24,8 +24,8 @@ impl Scene {
 impl<const G: usize, const D: usize> Scene<G, D> {
     pub fn without_guests() -> Self {
         let mut state = ClusterState::new();
-        for at in 0..3 {
-            state.boards[at] = Some(Board {
+        for (at, board) in state.boards[..3].iter_mut().enumerate() {
+            *board = Some(Board {
                 incarnation: Incarnation(1),
                 tenure: Tenure(at as u64 + 1),
                 capacity: Capacity::new(1_024, 4),

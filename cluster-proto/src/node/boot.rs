@@ -197,9 +197,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.participation = Participation::Full;
         self.links = BoardSet(0);
         self.has_initial_state = true;
-        for copy in &mut self.copies {
-            *copy = GuestCopy::NONE;
-        }
+        self.copies.fill(GuestCopy::NONE);
         self.outage = Outage::new(now);
         self.cpu_demand.fill(None);
         self.set_requests.clear();

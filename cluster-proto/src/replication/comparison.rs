@@ -197,7 +197,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
             (Progress::Resyncing { volume, next }, _) => Some((volume, next)),
             // With a copy that lacks something nothing is compared, or even mended.
             (Progress::InSync, Some(it)) if it.is_at(stream.board) => {
-                Some(it.cursor).filter(|_| self.membership.error.is_none())
+                self.membership.error.is_none().then_some(it.cursor)
             }
             _ => None,
         }

@@ -176,7 +176,7 @@ impl<R: AsMut<[Chunk]>> Follower<R> {
         let ack = self.incoming.as_mut()?.ack(ReceiverStatus::Going);
         self.unacked_frames = 0;
         let is_status_due = core::mem::take(&mut self.replica.is_status_due);
-        Some((ack, Some(&self.replica.status).filter(|_| is_status_due)))
+        Some((ack, is_status_due.then_some(&self.replica.status)))
     }
 
     /// Sends the owner whatever is due: fetched data, an answer, a credit, an ack, and the status.

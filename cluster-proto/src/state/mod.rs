@@ -284,9 +284,7 @@ impl<const B: usize, const G: usize, const D: usize> ClusterState<B, G, D> {
         self.membership_at = Index(0);
         self.disarmed = false;
         self.boards.fill(None);
-        for slot in &mut self.guests {
-            *slot = Self::NO_GUEST;
-        }
+        self.guests.fill(Self::NO_GUEST);
         self.volumes.fill(None);
         self.volumes.reindex();
         self.images.clear();

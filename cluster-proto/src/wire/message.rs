@@ -565,7 +565,9 @@ fn echoes<'a>(from: &mut Reader<'a>) -> Result<&'a [u8], Malformed> {
 /// The echoes of a heartbeat, up to the first that is none.
 pub fn read_echoes(bytes: &[u8]) -> impl Iterator<Item = Echo> + '_ {
     bytes
-        .chunks_exact(ECHO)
+        .as_chunks::<ECHO>()
+        .0
+        .iter()
         .map_while(|echo| Echo::get(&mut Reader::new(echo)).ok())
 }
 

@@ -54,7 +54,7 @@ pub fn write(contents: &Contents) -> Option<Vec<u8>> {
 }
 
 fn put(record: &impl Serialize, to: &mut Writer<'_>) -> Option<()> {
-    let bytes = postcard::to_extend(record, Vec::new()).ok()?;
+    let bytes = postcard::to_vec(record).ok()?;
     to.put(&bytes).ok()
 }
 

@@ -51,7 +51,7 @@ fn a_copy_fits_its_smallest_target_and_inherits_the_trusted_checksums() {
     for volume in old.table.volumes() {
         let (name, last) = (volume.name().as_str(), volume.extent().sectors() / 8 - 1);
         for (block, byte) in [(0, 1), (200, 2), (last, 3)] {
-            let expected = Some(byte).filter(|_| !damaged_blocks(name).contains(&block));
+            let expected = (!damaged_blocks(name).contains(&block)).then_some(byte);
             assert_eq!(new.read(name, block), expected, "{name}");
         }
     }

@@ -312,7 +312,7 @@ impl Batch {
     }
 
     fn read(&mut self, socket: &OwnedFd) {
-        let mut slots = self.buffer.chunks_exact_mut(SLOT);
+        let mut slots = self.buffer.chunks_mut(SLOT);
         let mut slices: [[IoSliceMut<'_>; 1]; BATCH] =
             std::array::from_fn(|_| [IoSliceMut::new(slots.next().unwrap_or_default())]);
         let received = recvmmsg(
@@ -332,7 +332,7 @@ impl Batch {
 
     /// The frames.
     pub fn frames(&self) -> impl Iterator<Item = &[u8]> {
-        let slots = self.buffer.chunks_exact(SLOT);
+        let slots = self.buffer.chunks(SLOT);
         slots
             .zip(&self.lengths[..self.count])
             .map(|(slot, length)| &slot[..*length])

@@ -24,7 +24,7 @@ const MAX_BYTES: u64 = 64 << 20;
 
 /// The journal's file.
 const CURRENT: &str = "cluster.journal";
-/// The file of earlier releases. They would set today's format aside as damaged, so it has a name that they do not know.
+/// The file of earlier releases. Today's has another name, since they would set it aside as damaged.
 const EARLIER: &str = "journal";
 /// One that is not complete yet.
 const NEW: &str = "journal.new";

@@ -1,6 +1,6 @@
 //! What each core sets once, before its first guest (Arm ARM DDI 0487, D19).
 
-use aarch64_cpu::registers::{ID_AA64MMFR0_EL1, Readable};
+use aarch64_cpu::registers::{ID_AA64MMFR0_EL1, Read as _};
 
 use super::{config, maintenance, monitor, regs, vectors};
 use crate::errata::rules::owns_memory_partitions;

@@ -27,8 +27,8 @@ fn guest(gic: GuestGic) -> Description<'static> {
 /// The words of a property.
 fn words(node: &FdtNode<'_>, name: &str) -> Vec<u32> {
     let property = node.property(name).unwrap_or_else(|| panic!("no {name}"));
-    let word = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap());
-    property.value().chunks_exact(4).map(word).collect()
+    let (words, _) = property.value().as_chunks();
+    words.iter().copied().map(u32::from_be_bytes).collect()
 }
 
 fn text(node: &FdtNode<'_>, name: &str) -> String {

@@ -154,9 +154,10 @@ impl Vgic {
         changed: u32,
     ) -> VcpuMask {
         if bits == Bits::SetActive && self.version == Version::V2 {
-            for place in 0..16 {
+            let in_service = &mut self.cpus[vcpu.index()].in_service;
+            for (place, source) in in_service[..16].iter_mut().enumerate() {
                 if changed >> place & 1 != 0 {
-                    self.cpus[vcpu.index()].in_service[place] = writer;
+                    *source = writer;
                 }
             }
         }

@@ -5,6 +5,7 @@
 //! so EL2's translation is on before one is called with others.
 
 use core::arch::asm;
+use core::ffi::c_void;
 
 use el2_hyp::memory::copy::copy;
 
@@ -14,9 +15,9 @@ use el2_hyp::memory::copy::copy;
 /// `from` can be read and `to` written for `length` bytes, and they do not overlap.
 // SAFETY: it does what the compiler wants of the function of that name.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, length: usize) -> *mut u8 {
+unsafe extern "C" fn memcpy(to: *mut c_void, from: *const c_void, length: usize) -> *mut c_void {
     // SAFETY: the caller's promise.
-    unsafe { copy(to, from, length) };
+    unsafe { copy(to.cast(), from.cast(), length) };
     to
 }
 
@@ -26,7 +27,7 @@ unsafe extern "C" fn memcpy(to: *mut u8, from: *const u8, length: usize) -> *mut
 /// `to` can be written for `length` bytes.
 // SAFETY: it does what the compiler wants of the function of that name.
 #[unsafe(no_mangle)]
-unsafe extern "C" fn memset(to: *mut u8, byte: i32, length: usize) -> *mut u8 {
+unsafe extern "C" fn memset(to: *mut c_void, byte: i32, length: usize) -> *mut c_void {
     // The byte, eight times.
     let word = u64::from(byte as u8) * (u64::MAX / 0xff);
     // SAFETY: the loop writes 64 bytes while that many are left. What then is left is written by the bits of its

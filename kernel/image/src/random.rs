@@ -94,7 +94,7 @@ fn has_rndr() -> bool {
 /// none in time).
 fn hardware_seed() -> Option<[u8; RngSeed::BYTES]> {
     let mut seed = [0; RngSeed::BYTES];
-    for word in seed.chunks_exact_mut(size_of::<u64>()) {
+    for word in seed.as_chunks_mut::<{ size_of::<u64>() }>().0 {
         let (value, failed): (u64, u64);
         // SAFETY: the register is there, and reading it changes nothing but the flags.
         unsafe {

@@ -41,7 +41,9 @@ impl Model {
         let mut memory = self.memory.borrow_mut();
         assert_eq!((memory[0], memory[1]), (128, 0));
         for tag in memory[2..]
-            .chunks_exact_mut(6)
+            .as_chunks_mut::<6>()
+            .0
+            .iter_mut()
             .take_while(|tag| tag[0] != 0)
         {
             assert_eq!(tag[1], 12, "the size of its buffer");

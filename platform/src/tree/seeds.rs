@@ -27,7 +27,7 @@ const TOTAL_SIZE: Range<usize> = 4..8;
 pub fn erase_seeds(bytes: &mut [u8]) -> Result<&[u8], TreeError> {
     let [structure, strings] = Blob::new(bytes)?.blocks().map(|it| range_in(bytes, it));
     for property in find(bytes)? {
-        for token in bytes[property].chunks_exact_mut(TOKEN_BYTES) {
+        for token in bytes[property].as_chunks_mut::<TOKEN_BYTES>().0 {
             token.copy_from_slice(&TOKEN_NOP.to_be_bytes());
         }
     }

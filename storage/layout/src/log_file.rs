@@ -33,7 +33,7 @@ const FIRST_CLUSTER: u64 = 2;
 /// Makes the start of the file, or all of it, blank.
 pub fn blank(bytes: &mut [u8]) {
     bytes.fill(b' ');
-    for line in bytes.chunks_exact_mut(BLANK_LINE_BYTES) {
+    for line in bytes.as_chunks_mut::<BLANK_LINE_BYTES>().0 {
         line[BLANK_LINE_BYTES - 1] = b'\n';
     }
 }

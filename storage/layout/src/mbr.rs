@@ -70,7 +70,7 @@ fn put(bytes: &mut [u8], at: usize, field: &[u8]) {
 }
 
 fn raw_entries(first: &FirstSector) -> impl Iterator<Item = &[u8]> {
-    first[TABLE..].chunks_exact(ENTRY_BYTES).take(ENTRIES)
+    first[TABLE..].chunks(ENTRY_BYTES).take(ENTRIES)
 }
 
 /// True for a master boot record, but also for a file system's boot sector.

@@ -69,10 +69,9 @@ impl Victim {
                 }
             }
         }
-        for level in own.level..LEVELS {
-            if node::span(level, index).end == span.end && is_exclusive(&own.pointers[level], level)
-            {
-                report(&mut store.space, Exclusive::Node(own.pointers[level].node))?;
+        for (level, pointer) in own.pointers[..LEVELS].iter().enumerate().skip(own.level) {
+            if node::span(level, index).end == span.end && is_exclusive(pointer, level) {
+                report(&mut store.space, Exclusive::Node(pointer.node))?;
             }
         }
         Ok(span.end)

@@ -339,7 +339,7 @@ impl Pool {
         let (first, mut good) = ((cursor.block % CHUNK_BLOCKS) as usize, 0);
         (sums.index, sums.chunk, sums.blocks) =
             (cursor.block / CHUNK_BLOCKS, read.address / CHUNK_BLOCKS, 0);
-        for block in data.unwrap_or_default().chunks_exact(BLOCK_BYTES) {
+        for block in data.unwrap_or_default().as_chunks::<BLOCK_BYTES>().0 {
             let checksum = (self.store.checksum)(block);
             if !read.accepts(good, checksum) {
                 break;

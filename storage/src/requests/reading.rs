@@ -110,7 +110,12 @@ impl Requests {
                 .io
                 .buffers
                 .bytes(request.pages.part(request.read_page(first), count));
-            for (at, page) in pages.chunks_exact_mut(BLOCK_BYTES).enumerate() {
+            for (at, page) in pages
+                .as_chunks_mut::<BLOCK_BYTES>()
+                .0
+                .iter_mut()
+                .enumerate()
+            {
                 let is_good = result.is_ok()
                     && ((self.checksum)(page) == request.checksums[first + at]
                         || part.unverified & 1 << at != 0);

@@ -148,7 +148,12 @@ impl Requests {
             request.unread = request.unmerged;
         }
         let pages = self.io.buffers.bytes(request.pages.part(0, blocks));
-        for (index, page) in pages.chunks_exact_mut(BLOCK_BYTES).enumerate() {
+        for (index, page) in pages
+            .as_chunks_mut::<BLOCK_BYTES>()
+            .0
+            .iter_mut()
+            .enumerate()
+        {
             request.checksums[index] = source(if is_partial {
                 &mut page[request.covered(index)]
             } else {

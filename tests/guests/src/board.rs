@@ -43,7 +43,7 @@ unsafe impl GlobalAlloc for Heap {
         };
         let taken = self
             .next
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |next| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |next| {
                 let (_, after) = place(next);
                 (after <= end).then_some(after)
             });

@@ -267,12 +267,18 @@ fn pci_functions(tree: &Fdt<'static>) -> Option<impl Iterator<Item = Slot>> {
     let host = tree.find_compatible(&["pci-host-ecam-generic"])?;
     let ecam = host.reg()?.next()?.starting_address as usize;
     let (cells, _) = host.property("interrupt-map")?.value.as_chunks();
-    Some(cells.chunks_exact(ENTRY_CELLS).map(move |entry| Slot {
-        is_pci: true,
-        base: ecam + ((u32::from_be_bytes(entry[0]) as usize) << 4),
-        bytes: 0x1000,
-        interrupt: 32 + u32::from_be_bytes(entry[8]),
-    }))
+    Some(
+        cells
+            .as_chunks::<ENTRY_CELLS>()
+            .0
+            .iter()
+            .map(move |entry| Slot {
+                is_pci: true,
+                base: ecam + ((u32::from_be_bytes(entry[0]) as usize) << 4),
+                bytes: 0x1000,
+                interrupt: 32 + u32::from_be_bytes(entry[8]),
+            }),
+    )
 }
 
 fn gic(tree: &Fdt<'static>) -> Result<GicFrames, &'static str> {

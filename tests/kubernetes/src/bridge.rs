@@ -154,7 +154,7 @@ fn serve(site: &FakeSite, ports: &[(SocketAddrV4, UdpSocket)], shared: &Shared) 
         if std::mem::replace(&mut last, now) != last {
             let _ = shared
                 .budget
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
+                .try_update(Ordering::Relaxed, Ordering::Relaxed, |it| it.checked_sub(1));
         }
         for (to, client) in &clients {
             while let Some((from, bytes)) = client.receive(Duration::ZERO) {

@@ -223,8 +223,8 @@ pub mod memory {
         }
 
         pub fn read(&self, from: Ipa, to: &mut [u8]) -> Result<(), OutOfRange> {
-            for (bytes, at) in to.chunks_exact_mut(2).zip((from.0..).step_by(2)) {
-                bytes.copy_from_slice(&self.load_u16(Ipa(at))?.to_le_bytes());
+            for (bytes, at) in to.as_chunks_mut().0.iter_mut().zip((from.0..).step_by(2)) {
+                *bytes = self.load_u16(Ipa(at))?.to_le_bytes();
             }
             Ok(())
         }

@@ -31,9 +31,9 @@ fn loses(one_in: u64, seed: u64) -> Result<(), Violation> {
     let before = history(&world);
     let mut dice = Dice::new(seed);
     while world.now < SETTLED + LOSES {
-        for board in 0..3 {
+        for cut in &mut world.cut[..3] {
             let lost = dice.below(one_in) == 0;
-            world.cut[board].fill(lost);
+            cut.fill(lost);
         }
         world.run_to(world.now + HEARTBEAT)?;
     }

@@ -215,7 +215,7 @@ fn json(answer: &impl Serialize) -> Vec<u8> {
 }
 
 fn lines<'a>(all: impl IntoIterator<Item = &'a String>) -> Vec<u8> {
-    let ended = all.into_iter().flat_map(|it| it.bytes().chain([b'\n']));
+    let ended = all.into_iter().flat_map(|it| it.bytes().chain(*b"\n"));
     ended.collect()
 }
 

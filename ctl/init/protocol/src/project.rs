@@ -147,7 +147,7 @@ pub struct Source {
 impl Order {
     /// The bytes for standard input.
     pub fn encode(&self) -> Vec<u8> {
-        postcard::to_allocvec(self).expect("all lengths are known")
+        postcard::to_vec(self).expect("all lengths are known")
     }
 
     /// Reads what [`Self::encode`] wrote.

@@ -226,8 +226,7 @@ fn one_identity_at_a_time(answers: &[Answer], verdict: &mut Verdict) {
 fn counts_go_up(answers: &[Answer], verdict: &mut Verdict) {
     let mut lost = Vec::new();
     let mut twice = Vec::new();
-    for boot in 0..verdict.boots.len() {
-        let identity = &verdict.boots[boot].identity;
+    for (boot, identity) in verdict.boots.iter().map(|it| &it.identity).enumerate() {
         let mut own: Vec<_> = answers.iter().filter(|it| it.boot == boot).collect();
         let mut counts: HashMap<u64, u64> = HashMap::new();
         for answer in &own {

@@ -3,7 +3,7 @@
 use core::sync::atomic::{AtomicU32, Ordering};
 
 use tock_registers::fields::FieldValue;
-use tock_registers::interfaces::{ReadWriteable, Readable, Writeable};
+use tock_registers::{Read as _, Write as _};
 
 use super::phy::{MdioRequest, Mode, Phy, Speed};
 use super::registers::{
@@ -49,7 +49,7 @@ impl State {
     fn set(&self, to: u32) {
         let _ = self
             .0
-            .fetch_update(Ordering::AcqRel, Ordering::Relaxed, |from| {
+            .try_update(Ordering::AcqRel, Ordering::Relaxed, |from| {
                 (from != BROKEN).then_some(to)
             });
     }

@@ -26,7 +26,7 @@ mod transmit;
 use core::fmt;
 use core::sync::atomic::AtomicU32;
 
-use tock_registers::interfaces::{ReadWriteable, Readable, Writeable};
+use tock_registers::{Read as _, Write as _};
 
 use super::{FRAME_BYTES, MacAddress, Nic, TRANSMIT_SLOTS};
 use crate::cache::Lines;

@@ -4,7 +4,7 @@
 //! of one is dirty, so none can be written back over a frame, and each has only to be forgotten before a frame is read.
 
 use tock_registers::LocalRegisterCopy;
-use tock_registers::interfaces::{Readable, Writeable};
+use tock_registers::{Read as _, Write as _};
 
 use super::control::State;
 use super::registers::{

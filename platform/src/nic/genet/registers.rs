@@ -5,16 +5,15 @@
 
 use core::marker::PhantomData;
 
-use tock_registers::interfaces::{Readable, Writeable};
-use tock_registers::{RegisterLongName, register_bitfields};
+use tock_registers::{DataType, Read, Write, register_bitfields};
 
 use crate::device::Host;
 
 /// Where a register is, and which fields it has.
 #[derive(Clone, Copy)]
-pub struct At<R: RegisterLongName = ()>(pub usize, PhantomData<R>);
+pub struct At<R = u32>(pub usize, PhantomData<R>);
 
-impl<R: RegisterLongName> At<R> {
+impl<R> At<R> {
     pub const fn new(offset: usize) -> Self {
         Self(offset, PhantomData)
     }
@@ -29,22 +28,29 @@ impl<R: RegisterLongName> At<R> {
 /// A register of one controller.
 pub struct Register<'a, H, R>(&'a H, usize, PhantomData<R>);
 
-impl<H: Host, R: RegisterLongName> Readable for Register<'_, H, R> {
-    type T = u32;
-    type R = R;
+// A derived `Copy` would require that of the host.
+impl<H, R> Copy for Register<'_, H, R> {}
 
+impl<H, R> Clone for Register<'_, H, R> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<H, R: DataType> tock_registers::Register for Register<'_, H, R> {
+    type DataType = R;
+}
+
+impl<H: Host, R: DataType<Value = u32>> Read for Register<'_, H, R> {
     #[inline(always)]
-    fn get(&self) -> u32 {
+    fn get(self) -> u32 {
         self.0.read(self.1)
     }
 }
 
-impl<H: Host, R: RegisterLongName> Writeable for Register<'_, H, R> {
-    type T = u32;
-    type R = R;
-
+impl<H: Host, R: DataType<Value = u32>> Write for Register<'_, H, R> {
     #[inline(always)]
-    fn set(&self, value: u32) {
+    fn set(self, value: u32) {
         self.0.write(self.1, value);
     }
 }
@@ -162,11 +168,11 @@ pub const RECEIVE: Dma = Dma { base: 0x2000 };
 pub const TRANSMIT: Dma = Dma { base: 0x4000 };
 
 impl Dma {
-    const fn ring<R: RegisterLongName>(&self, offset: usize) -> At<R> {
+    const fn ring<R>(&self, offset: usize) -> At<R> {
         At::new(self.base + 0xc00 + 0x40 * RING as usize + offset)
     }
 
-    const fn common<R: RegisterLongName>(&self, offset: usize) -> At<R> {
+    const fn common<R>(&self, offset: usize) -> At<R> {
         At::new(self.base + 0x1040 + offset)
     }
 

@@ -3,7 +3,7 @@
 //! Descriptor `n` always has buffer `n` modulo [`TRANSMIT_SLOTS`], so a frame costs one register and its cache lines,
 //! and a batch one register and one barrier.
 
-use tock_registers::interfaces::{Readable, Writeable};
+use tock_registers::{Read as _, Write as _};
 
 use super::control::{RETURNED, State, UP};
 use super::registers::{

@@ -422,7 +422,7 @@ fn no_operations_are_skipped_wherever_they_stand() {
                 .position(|window| window == [0, 0, 0, 2, 0, 0, 0, 1])
                 .unwrap()
             + 4;
-        for token in bytes[start..end].chunks_exact_mut(4) {
+        for token in bytes[start..end].as_chunks_mut::<4>().0 {
             token.copy_from_slice(&[0, 0, 0, 4]);
         }
     }

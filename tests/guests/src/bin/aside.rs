@@ -241,7 +241,7 @@ impl Wire {
     fn take(&mut self, at: usize) {
         // Two addresses, the type, the kind, a zero, a number.
         let mut head = [0; 20];
-        for (n, word) in head.chunks_exact_mut(4).enumerate() {
+        for (n, word) in head.as_chunks_mut::<4>().0.iter_mut().enumerate() {
             word.copy_from_slice(&read(at + 4 * n).to_le_bytes());
         }
         if head[..6] != MAC || head[12..14] != TYPE {
@@ -275,7 +275,7 @@ impl Wire {
         bytes[2..8].copy_from_slice(&self.to);
         bytes[8..14].copy_from_slice(&MAC);
         bytes[14..22].copy_from_slice(&rest);
-        for (n, word) in bytes.chunks_exact(4).enumerate() {
+        for (n, word) in bytes.as_chunks::<4>().0.iter().enumerate() {
             let word = u32::from_le_bytes([word[0], word[1], word[2], word[3]]);
             write(at + RECEIVED_AT - 2 + 4 * n, word);
         }

@@ -219,7 +219,7 @@ impl Io {
             for block in 0..blocks {
                 let mark = [block.to_le_bytes(), (!block).to_le_bytes()];
                 if operation == Operation::Write {
-                    for piece in disk.data(0).chunks_exact_mut(16) {
+                    for piece in disk.data(0).as_chunks_mut::<16>().0 {
                         piece.copy_from_slice(mark.as_flattened());
                     }
                 }
@@ -239,7 +239,9 @@ impl Io {
                 let data = disk.data(0);
                 let same = data.len() == BLOCK
                     && data
-                        .chunks_exact(16)
+                        .as_chunks::<16>()
+                        .0
+                        .iter()
                         .all(|piece| piece == mark.as_flattened());
                 report::expect("disk", "a block is not what was written", same);
                 data.fill(0);

@@ -31,7 +31,7 @@ fn main(machine: &'static Machine) {
     let mut disk = disks.next().and_then(|(_, device)| Disk::open(device));
     let (mut page, mut is_writing) = ([0; BLOCK], false);
     println!("MARKS ready");
-    for round in 0.. {
+    for round in 0..=usize::MAX {
         plant(&mut page, "mark-in-memory ", round);
         if let Some(disk) = &mut disk {
             is_writing &= disk.complete().is_none();

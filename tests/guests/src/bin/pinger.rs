@@ -21,7 +21,7 @@ fn main(machine: &'static Machine) {
         return report::fail("pinger", format_args!("no card or no peer"));
     };
     let bell = Bell::hang(&mut card);
-    for number in 1.. {
+    for number in 1..=u32::MAX {
         let due = timer::now() + timer::micros(INTERVAL_US);
         wait_for_answer(&mut card, &bell, 0, due);
         traffic::tell(&mut card, peer, Kind::Credit, number);

@@ -47,7 +47,7 @@ impl Disk {
         let low: u32 = device.transport.read_config_space(0).ok()?;
         let high: u32 = device.transport.read_config_space(4).ok()?;
         let sectors = u64::from(low) | u64::from(high) << 32;
-        let mut queue = Queue::new(&mut device.transport, QUEUE, false, false).ok()?;
+        let mut queue = Queue::new(&mut device.transport, QUEUE, false, false, false).ok()?;
         queue.set_dev_notify(false);
         device
             .transport

@@ -61,12 +61,12 @@ pub struct Memory;
 
 // SAFETY: `pages` hands out each page once; addresses are physical.
 unsafe impl Hal for Memory {
-    fn dma_alloc(count: usize, _: BufferDirection) -> (PhysAddr, NonNull<u8>) {
+    fn dma_alloc(count: usize, _: BufferDirection, _: bool) -> (PhysAddr, NonNull<u8>) {
         let memory = pages(count).expect("memory for queues");
         (memory.as_ptr() as PhysAddr, memory)
     }
 
-    unsafe fn dma_dealloc(_: PhysAddr, _: NonNull<u8>, _: usize) -> i32 {
+    unsafe fn dma_dealloc(_: PhysAddr, _: NonNull<u8>, _: usize, _: bool) -> i32 {
         0
     }
 
@@ -74,11 +74,11 @@ unsafe impl Hal for Memory {
         NonNull::new(address as *mut u8).expect("an assigned BAR")
     }
 
-    unsafe fn share(buffer: NonNull<[u8]>, _: BufferDirection) -> PhysAddr {
+    unsafe fn share(buffer: NonNull<[u8]>, _: BufferDirection, _: bool) -> PhysAddr {
         buffer.cast::<u8>().as_ptr() as PhysAddr
     }
 
-    unsafe fn unshare(_: PhysAddr, _: NonNull<[u8]>, _: BufferDirection) {}
+    unsafe fn unshare(_: PhysAddr, _: NonNull<[u8]>, _: BufferDirection, _: bool) {}
 }
 
 /// A device on either bus.

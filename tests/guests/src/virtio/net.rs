@@ -83,8 +83,8 @@ impl Card {
     pub fn open(slot: Slot, mut device: Device) -> Option<Self> {
         negotiate(&mut device.transport, MAC)?;
         let mac = device.transport.read_config_space(0).ok()?;
-        let mut receive = Queue::new(&mut device.transport, RECEIVE, false, false).ok()?;
-        let mut transmit = Queue::new(&mut device.transport, TRANSMIT, false, false).ok()?;
+        let mut receive = Queue::new(&mut device.transport, RECEIVE, false, false, false).ok()?;
+        let mut transmit = Queue::new(&mut device.transport, TRANSMIT, false, false, false).ok()?;
         receive.set_dev_notify(false);
         transmit.set_dev_notify(false);
         device

@@ -83,8 +83,10 @@ pub(super) fn open(function: usize) -> Option<Device> {
         device: 0,
         function: 0,
     };
-    let transport =
-        PciTransport::new::<Memory, _>(&mut PciRoot::new(Function(function)), any).ok()?;
+    let mut root = PciRoot::new(Function(function));
+    // SAFETY: the transport holds only pointers to the device's registers. Tests also reach those directly, but by
+    // volatile accesses, and never during one of its calls.
+    let transport = unsafe { PciTransport::new::<Memory, _>(&mut root, any) }.ok()?;
     let multiplier = mmio::read32(capability(function, Structure::Notify) + 16);
     Some(Device {
         transport: transport.into(),

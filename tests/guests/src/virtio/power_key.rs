@@ -22,7 +22,8 @@ impl PowerKey {
     pub fn open(machine: &'static Machine) -> Option<Self> {
         let (_, mut device) = devices(machine, DeviceType::Input).next()?;
         negotiate(&mut device.transport, 0)?;
-        let mut events = Queue::new(&mut device.transport, EVENT_QUEUE, false, false).ok()?;
+        let mut events =
+            Queue::new(&mut device.transport, EVENT_QUEUE, false, false, false).ok()?;
         events.set_dev_notify(false);
         for _ in 0..EVENTS {
             let mut event = pages(1)?.cast::<[u8; EVENT_BYTES]>();

@@ -141,9 +141,7 @@ impl Week {
 
     fn places(&self) -> Places {
         let mut places = Places::new();
-        for at in 0..self.boards {
-            places.boards[at] = Some(board(self.cores));
-        }
+        places.boards[..self.boards].fill_with(|| Some(board(self.cores)));
         for (at, life) in self.guests.iter().enumerate() {
             let spec = spec(at, life);
             let id = GuestId(places.create_guest(&spec).expect("a place"));

@@ -179,8 +179,8 @@ impl Situation {
         let node = Arc::make_mut(&mut station.node);
         node.boot(&setup, local, |state| {
             let mut membership = Membership::NONE;
-            for at in 0..VOTERS {
-                state.boards[at] = Some(Board::new(
+            for (at, board) in state.boards[..VOTERS].iter_mut().enumerate() {
+                *board = Some(Board::new(
                     heapless::String::new(),
                     true,
                     scope.witness && at == VOTERS - 1,

@@ -183,7 +183,7 @@ impl LogReader {
                     LogStart::Offset(_) => 0,
                 };
                 let lines = end.last_lines[skipped..].iter();
-                update.output = lines.flat_map(|it| it.bytes().chain([b'\n'])).collect();
+                update.output = lines.flat_map(|it| it.bytes().chain(*b"\n")).collect();
                 update
                     .notices
                     .push(format!("the container of {name} {}", end.outcome()));

@@ -342,7 +342,7 @@ pub(crate) fn settings_keys(settings: &Settings, file_sources: &BTreeMap<String,
     set(
         &mut keys,
         "image",
-        Some(&settings.reference).filter(|_| !is_usual_engine),
+        (!is_usual_engine).then_some(&settings.reference),
     );
     set(&mut keys, "compose", settings.is_compose.then(Array::new));
     let source = |path: &String| file_sources.get(path).map_or(true.into(), Value::from);

@@ -78,7 +78,7 @@ pub struct Model(&'static RefCell<State>);
 type Value<R> = LocalRegisterCopy<u32, R>;
 
 impl State {
-    fn get<R: tock_registers::RegisterLongName>(&self, at: At<R>) -> Value<R> {
+    fn get<R: tock_registers::DataType>(&self, at: At<R>) -> Value<R::LongName> {
         Value::new(self.registers.get(&at.0).copied().unwrap_or(0))
     }
 
@@ -167,7 +167,7 @@ impl State {
 
     /// A flush, or the reset of what is before the MAC.
     fn flush(&mut self, at: usize, value: u32) {
-        let former = self.get(At::<()>::new(at)).get();
+        let former = self.get(At::<u32>::new(at)).get();
         let since = &mut self.flushed_us[usize::from(at == TRANSMIT_FLUSH.0)];
         if former & !value != 0 {
             assert!(self.now_us >= *since + 10, "it is too short");
@@ -268,7 +268,7 @@ impl Model {
         state.raise(Cause::LINK.val(if cable.is_some() { 1 } else { 2 }));
     }
 
-    pub fn register<R: tock_registers::RegisterLongName>(&self, at: At<R>) -> Value<R> {
+    pub fn register<R: tock_registers::DataType>(&self, at: At<R>) -> Value<R::LongName> {
         self.state().get(at)
     }
 
@@ -382,7 +382,7 @@ impl Host for Model {
                 let known =
                     PLAIN.contains(&at) || at == COMMAND.0 || (0x2000..0x6000).contains(&at);
                 assert!(known, "register {at:#x} is not for reading");
-                state.get(At::<()>::new(at)).get()
+                state.get(At::<u32>::new(at)).get()
             }
         }
     }

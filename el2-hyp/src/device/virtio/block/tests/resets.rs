@@ -51,7 +51,7 @@ fn old_requests_leave_no_trace_in_new_rings() {
     scene.ask(IN, 0, &[(data, 512)]);
     scene.ask(FLUSH, 0, &[]);
     scene.serve_all();
-    let old: std::vec::Vec<_> = scene.disk.pending.drain(..).collect();
+    let old = core::mem::take(&mut scene.disk.pending);
     scene.up(ALL_FEATURES);
     assert!(!scene.block.is_draining());
     let status = scene.ask(IN, 0, &[(data, 512)]);
