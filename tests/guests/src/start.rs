@@ -10,8 +10,8 @@ use crate::{console, exception, machine, psci, report, smp};
 /// vCPUs that a guest can use; each has a stack and a local record in the image.
 pub const MAX_CPUS: usize = 8;
 
-/// Bytes of stack for each vCPU.
-pub const STACK_BYTES: usize = 32 << 10;
+/// Bytes of stack for each vCPU. Opening a network card takes about 40 KiB, since its queues are returned by value.
+pub const STACK_BYTES: usize = 64 << 10;
 
 global_asm!(
     include_str!("start.S"),
