@@ -75,7 +75,8 @@ fn a_released_cluster_goes_on_with_its_witness_and_its_saved_guest() {
     }
     let [released, journal] =
         ["witness-journal", "lab/desk.state/journal"].map(|it| cluster.folder().join(it));
-    fs::remove_file(journal.with_file_name("cluster.journal")).expect("today's journal");
+    // The witness may have written one of its own by now, which would outrank it.
+    let _ = fs::remove_file(journal.with_file_name("cluster.journal"));
     fs::copy(released, journal).expect("a copy");
     for board in ["desk", "alpha", "beta"] {
         let package = format!("{board}.cpio");
