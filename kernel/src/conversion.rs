@@ -60,19 +60,20 @@ pub(crate) fn exclude_earlier_releases(
     disk: &BoardDisk<impl DiskDriver>,
 ) -> bool {
     info!("disk: converting its pool; earlier releases can no longer use it");
-    let raised = pool.lock().and_then(|mut queue| {
-        queue.with_pool(|pool, _| {
-            disk.blocking(|io| io.with_volumes(|device, _| pool.raise_version(device)))
-        })
+    let is_raised = (pool.lock().zip(disk.partition())).is_some_and(|(mut queue, partition)| {
+        let result = queue.with_pool(|pool, _| {
+            disk.blocking(|io| io.with_device(partition, |it| pool.raise_version(it)))
+        });
+        result == Ok(Ok(()))
     });
-    if raised != Some(Ok(())) {
+    if !is_raised {
         alert!(
             DiskErrors,
             "disk: its pool cannot be written, so this board takes no part in its cluster. Restart the board, and \
              replace the disk if that does not help"
         );
     }
-    raised == Some(Ok(()))
+    is_raised
 }
 
 /// Converts a disk with extents to a pool in place, with its journal. Returns the label, for which the heap has grown.

@@ -18,6 +18,7 @@ use platform::disk::{Flush, Operation};
 use platform::tree::Loader;
 use storage::dataset_info::Role;
 use storage::label::{MIN_DISK_BYTES, PoolLabel, has_signature, has_unknown_format};
+use storage::relocation::Redirect;
 use storage::{Device, DiskError, Pool};
 
 use super::buffer::DmaBuffer;
@@ -404,7 +405,7 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
         })
     }
 
-    /// Lends the volume partition to `body`; `None` if there is none, or the disk has stopped answering.
+    /// Lends the volume partition to `body`; `None` if it is missing or unknown, or the disk has stopped answering.
     pub(crate) fn with_volumes<T>(
         &mut self,
         body: impl FnOnce(&mut dyn Device, Extent) -> T,
@@ -416,13 +417,19 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
     #[inline(never)]
     fn find_volumes(&mut self) -> Option<Extent> {
         let mut first = [0; SECTOR_BYTES as usize];
-        // As when the pool is loaded, an unreadable first sector stands for a disk without partitions.
-        let _ = self.read_or_zero(Sector(0), &mut first).ok()?;
-        partition::find(&first, self.sectors()).ok()
+        let is_readable = self.read_or_zero(Sector(0), &mut first).ok()?.is_ok();
+        let extent = partition::find(&first, self.sectors()).ok()?;
+        // An unreadable first sector may be a partition table. Only a label or a redirect proves that it is not.
+        let starts_here = |device: &mut dyn Device| {
+            PoolLabel::find(device, checksum).is_some()
+                || Redirect::find(device, checksum).is_some()
+        };
+        let is_known = is_readable || self.with_device(extent, |it| starts_here(it)) == Ok(true);
+        is_known.then_some(extent)
     }
 
     /// Lends a partition to `body`, whose result is void if the disk has stopped answering.
-    fn with_device<T>(
+    pub(crate) fn with_device<T>(
         &mut self,
         extent: Extent,
         body: impl FnOnce(&mut dyn Device) -> T,

@@ -10,6 +10,7 @@ use storage::label::PoolLabel;
 use super::cluster::Cluster;
 use super::growth::{SMALL_SECTORS, START, flashed_card};
 use crate::agent::MemberHost as _;
+use crate::conversion;
 use crate::disk::{BootContext, DiskContents, DiskState};
 use crate::pool::{BoardPool, checksum};
 use crate::testing::disk_program::{Drive, Io};
@@ -93,6 +94,34 @@ fn a_trial_boot_writes_nothing() {
     assert_eq!(boot_from(1), DiskState::Extents);
     assert!(card.equals(&before));
     assert_eq!(boot_from(0), DiskState::Pool);
+}
+
+#[test]
+fn an_unreadable_partition_table_sends_no_write_to_the_boot_partitions() {
+    let card = flashed_card(BootChoice::Usual(0), false, SMALL_SECTORS);
+    card.boot();
+    let (card, pool) = (card.with_superblock_version(START, 1), BoardPool::new());
+    let disk = card.open(&pool);
+    let boot_partitions = card.read(0, START);
+
+    card.state().unreadable = Some(0);
+    assert_eq!(disk.blocking(|io| io.with_volumes(|_, it| it)), None);
+    assert!(conversion::exclude_earlier_releases(&pool, &disk));
+    card.state().unreadable = None;
+
+    assert!(card.read(0, START) == boot_partitions);
+    let reopened = BoardPool::new();
+    card.image().open(&reopened);
+    assert!(!reopened.lock().unwrap().pool().has_earlier_version());
+}
+
+#[test]
+fn a_pool_without_partitions_is_found_despite_an_unreadable_first_sector() {
+    let fake = FakeDisk::with_pool();
+    let disk = fake.boot();
+    fake.state().unreadable = Some(0);
+    let found = disk.blocking(|io| io.with_volumes(|_, it| it));
+    assert_eq!(found, Some(disk.partition().unwrap()));
 }
 
 #[test]
