@@ -191,7 +191,12 @@ pub fn read(folder: &Path) -> io::Result<RecoveredState> {
 pub fn put_aside(folder: &Path) -> io::Result<PathBuf> {
     let mut names = (1..).map(|number| aside_path(folder, number));
     let aside = names.find(|it| !it.exists()).expect("numbers do not end");
-    fs::rename(newest_path(folder)?, &aside)?;
+    let newest = newest_path(folder)?;
+    if newest.ends_with(CURRENT) {
+        // It was outranked, and must not count again.
+        let _ = fs::remove_file(folder.join(EARLIER));
+    }
+    fs::rename(newest, &aside)?;
     File::open(folder)?.sync_all()?;
     Ok(aside)
 }
@@ -261,6 +266,8 @@ mod tests {
         // That release is started again by mistake.
         fs::write(&earlier, stored).unwrap();
         assert_eq!(records(folder.path()), [b"a", b"b"]);
+        put_aside(folder.path()).unwrap();
+        assert_eq!(read(folder.path()).unwrap(), RecoveredState::Lost);
     }
 
     #[test]
