@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use hearth_common::report::Failure;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
-use hearth_pack::{Conversion, Size};
+use hearth_pack::{Conversion, Size, print_notes};
 
 /// A disk's size is a multiple of this.
 const SECTOR_BYTES: u64 = 512;
@@ -107,31 +107,33 @@ fn reserved_bytes(cluster: &Path) -> u64 {
     reserved.map(|it| it.bytes + OVERHEAD_PER_VOLUME).sum()
 }
 
-/// Converts by copying those of the boards' disks whose extents a board cannot convert when it boots. Returns a note
+/// Converts by copying those of the boards' disks whose extents a board cannot convert when it boots. Prints a note
 /// for each disk with extents.
 ///
 /// # Errors
 /// Only the operator can convert one of them, in which case all are unchanged. Or a copy has failed.
 pub fn convert_extents<'a>(
     disks: impl Iterator<Item = (&'a str, &'a Path)>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<(), Failure> {
     let mut conversions = Vec::new();
     for (board, path) in disks {
         conversions.extend(checked_conversion(board, path)?.map(|it| (board, it)));
     }
-    let convert = |(board, conversion): (&str, Conversion)| {
-        if conversion.obstacle().is_none() {
-            return Ok(format!(
+    for (board, conversion) in conversions {
+        let note = if conversion.obstacle().is_none() {
+            format!(
                 "the disk of {board} has extents, which the board converts to a pool when it boots"
-            ));
-        }
-        conversion.replace_file()?;
-        let shown = conversion.disk().path().display();
-        Ok(format!(
-            "the disk of {board} had extents: {shown} is now a larger copy, with its volumes in a pool"
-        ))
-    };
-    conversions.into_iter().map(convert).collect()
+            )
+        } else {
+            conversion.replace_file()?;
+            let shown = conversion.disk().path().display();
+            format!(
+                "the disk of {board} had extents: {shown} is now a larger copy, with its volumes in a pool"
+            )
+        };
+        print_notes([note]);
+    }
+    Ok(())
 }
 
 /// The conversion of a disk, if it has extents. It is refused if it needs the operator.

@@ -303,7 +303,7 @@ fn plan(name: Option<&str>, arguments: &Arguments) -> Result<Plan, Failure> {
         BoardKind::Emulated(Emulated { disk, .. }) => Some((board.name.as_str(), disk.as_deref()?)),
         BoardKind::Witness(_) => None,
     });
-    pack::print_notes(convert_extents(disks)?);
+    convert_extents(disks)?;
     let subnet = address.unwrap_or(subnet::of_board(named.network));
     Ok(Plan {
         subnet: subnet::with_router(subnet, named.router.filter(|_| lab.gateway)),
