@@ -88,7 +88,7 @@ pub(crate) fn convert_disk(
     boot: &BootContext,
 ) -> Result<PoolLabel, DiskState> {
     let old = ExtentDisk::read(device).map_err(|_| DiskState::Damaged)?;
-    if boot.is_on_trial {
+    if boot.source.may_be_trial() {
         info!("disk: it has extents, which are converted to a pool once this image is kept");
         return Err(DiskState::Extents);
     }

@@ -21,14 +21,13 @@ use cluster_proto::node::FrameKey;
 use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
 use cluster_proto::service::seal::Seal;
 use cluster_proto::state::types::Digest;
-use disk_layout::slots::{BootChoice, BootSlots, SLOTS};
+use disk_layout::slots::BootChoice;
 use el2_hyp::lock::Mutex;
 use el2_hyp::volume::pieces::PIECE_BYTES;
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, Operation};
-use platform::tree::Loader;
 
-use crate::disk::{BoardDisk, BoardIo, DiskDriver, DmaBuffer, IoResult};
+use crate::disk::{BoardDisk, BoardIo, BootPartition, BootSource, DiskDriver, DmaBuffer, IoResult};
 use crate::images::StoredImage;
 use crate::time::{self, AtomicTicks, Ticks};
 use crate::{info, warn};
@@ -125,7 +124,7 @@ enum Then {
 
 struct BootCard<D: 'static> {
     disk: &'static BoardDisk<D>,
-    /// The index in [`SLOTS`] of the running image's partition, or of the one that was installed in its place.
+    /// The index in `partitions` of the running image's partition, or of the one that was installed in its place.
     running: usize,
     /// Both boot partitions, in absolute sectors.
     partitions: [Extent; 2],
@@ -134,7 +133,7 @@ struct BootCard<D: 'static> {
     /// The image that was last installed, so that a repeated request succeeds too.
     installed: Option<Digest>,
     choice_sector: Sector,
-    loader: Loader,
+    can_try: bool,
     buffer: DmaBuffer,
     job: Option<Job>,
     is_in_flight: bool,
@@ -159,9 +158,11 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
         }
     }
 
-    /// Looks for the two boot partitions, and finds out whether this boot is a trial. It blocks, so call it at boot.
-    pub fn initialise(&self, disk: &'static BoardDisk<D>, loader: Loader) {
-        *self.card.lock() = BootCard::open(disk, loader).inspect(|card| self.publish(card));
+    /// Takes charge of the boot disk's two partitions, if the image came from one. It blocks, so call it at boot.
+    pub fn initialise(&self, disk: &'static BoardDisk<D>, source: BootSource) {
+        if let BootSource::Partition(partition) = source {
+            *self.card.lock() = BootCard::open(disk, partition).inspect(|card| self.publish(card));
+        }
     }
 
     fn submit(&self, card: &mut BootCard<D>) {
@@ -239,22 +240,23 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
 }
 
 impl<D: DiskDriver> BootCard<D> {
-    fn open(disk: &'static BoardDisk<D>, loader: Loader) -> Option<Self> {
-        let read = |at| disk.blocking(|io| io.read_sector(at));
-        let slots = BootSlots::find(&read(Sector(0))?, disk.blocking(|io| io.sectors()))?;
-        let running = SLOTS
-            .iter()
-            .position(|slot| u32::from(*slot) == loader.partition)?;
-        let choice_sector = slots.choice(&read(slots.start.first())?)?;
-        let choice = BootChoice::read(&read(choice_sector)?)?;
+    fn open(disk: &'static BoardDisk<D>, partition: BootPartition) -> Option<Self> {
+        let BootPartition {
+            slots,
+            running,
+            choice,
+            choice_sector,
+            can_try,
+        } = partition;
         let buffer = DmaBuffer::new(CHUNK_BYTES)?;
-        let is_on_trial = choice.usual() != running;
+        let is_on_trial = partition.is_on_trial();
         if is_on_trial {
             info!("this image is on trial: the board restarts from its old one unless it is kept");
         }
         // A failed trial leaves its section in the file. It must go, because older loaders would misread it.
         let has_stale_trial = choice != BootChoice::Usual(running);
-        let is_spare_blank = read(slots.boot[1 - running].first()).is_some_and(|it| it == [0; _]);
+        let spare_start = disk.blocking(|io| io.read_sector(slots.boot[1 - running].first()));
+        let is_spare_blank = spare_start.is_some_and(|it| it == [0; _]);
         let job = match (is_on_trial, has_stale_trial) {
             (true, _) => None,
             (false, true) => Some(Job::Choose(BootChoice::Usual(running))),
@@ -267,7 +269,7 @@ impl<D: DiskDriver> BootCard<D> {
             is_spare_blank,
             installed: None,
             choice_sector,
-            loader,
+            can_try,
             buffer,
             job,
             is_in_flight: false,
@@ -302,7 +304,7 @@ impl<D: DiskDriver> BootCard<D> {
             CardStep::Write if is_on_trial => self.error = Trouble::OnTrial,
             CardStep::Write if image.is_some() && self.error == Trouble::None => {}
             CardStep::Write => self.begin_write(find()),
-            CardStep::Try if !self.loader.can_try => self.error = Trouble::OldLoader,
+            CardStep::Try if !self.can_try => self.error = Trouble::OldLoader,
             CardStep::Try if is_verified => {
                 self.job = Some(Job::Flush(Then::Choose(BootChoice::Trial(self.running))))
             }
@@ -352,7 +354,7 @@ impl<D: DiskDriver> BootCard<D> {
         CardState {
             // An MBR partition has fewer than 2^32 sectors.
             sectors: self.spare().sectors() as u32,
-            can_try: self.loader.can_try,
+            can_try: self.can_try,
             on_trial: self.trial_ends_at.is_some(),
             busy: self.job.is_some(),
             checked: self.verified_bytes,

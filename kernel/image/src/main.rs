@@ -204,8 +204,8 @@ fn start_devices(tree: &Tree, boot_disk: BootDisk<'_>, package: Option<&Package<
         nic_interrupts,
         card_interrupt.filter(|_| !disk::MEDIA.boots_from_usb()),
     );
-    if let Some((disk, loader)) = disk::boot_disk().zip(tree.loader) {
-        disk::UPGRADE.initialise(disk, loader);
+    if let Some(disk) = disk::boot_disk() {
+        disk::UPGRADE.initialise(disk, disk::MEDIA.boot_source());
     }
     // Only a Raspberry Pi boots from such a card.
     if tree.mailbox.is_some() {

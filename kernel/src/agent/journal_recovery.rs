@@ -34,10 +34,17 @@ pub(super) fn recover(
     let Some(disk) = host.board_disk().filter(|it| it.can_hold_journal()) else {
         return (state_without_journal(host), false);
     };
-    let is_on_trial = host.upgrade().is_on_trial();
+    // Only the pool's version says whether an earlier release can still use the disk, whatever the journal's format.
+    let has_earlier_pool = (host.pool().lock()).is_some_and(|it| it.pool().has_earlier_version());
+    if has_earlier_pool && (host.media()).is_some_and(|it| it.boot_source().may_be_trial()) {
+        info!(
+            "cluster: its disk is of an earlier release, and is converted once this image is kept"
+        );
+        return (JournalState::Preserved, false);
+    }
     let mut state = JournalState::Lost;
     let opened = host.journal().open(Some(disk), owner, |found, has_moved| {
-        state = read(agent, found, package, is_on_trial);
+        state = read(agent, found, package);
         if has_moved && state == JournalState::Recovered {
             info!("cluster: the journal on the disk was written on other hardware");
             agent.node_mut().disown_journal();
@@ -49,22 +56,11 @@ pub(super) fn recover(
             "cluster: this board keeps no journal on its disk: {error}"
         );
     }
-    let has_earlier_pool = (host.pool().lock()).is_some_and(|it| it.pool().has_earlier_version());
-    if has_earlier_pool && opened.is_ok() && state != JournalState::Preserved {
-        if is_on_trial {
-            state = preserve_during_trial();
-        } else if !conversion::exclude_earlier_releases(host.pool(), disk) {
-            state = JournalState::Preserved;
-        }
+    let must_raise_version = has_earlier_pool && opened.is_ok() && state != JournalState::Preserved;
+    if must_raise_version && !conversion::exclude_earlier_releases(host.pool(), disk) {
+        state = JournalState::Preserved;
     }
     (state, opened.is_ok())
-}
-
-fn preserve_during_trial() -> JournalState {
-    info!(
-        "cluster: its journal is of an earlier release, and is converted once this image is kept"
-    );
-    JournalState::Preserved
 }
 
 /// What a disk on which no journal can be kept means for the one that it may hold.
@@ -76,17 +72,11 @@ fn state_without_journal(host: &impl MemberHost) -> JournalState {
         DiskState::Extents | DiskState::UnknownFormat => JournalState::Preserved,
         // This pool is on a disk that is write-protected.
         DiskState::Damaged | DiskState::Pool => JournalState::Lost,
-
         DiskState::Blank => JournalState::Blank,
     }
 }
 
-fn read(
-    agent: &mut BoardAgent,
-    found: Found<'_>,
-    package: &Package<'static>,
-    is_on_trial: bool,
-) -> JournalState {
+fn read(agent: &mut BoardAgent, found: Found<'_>, package: &Package<'static>) -> JournalState {
     let (outcome, is_converted) = match found {
         Found::Nothing => return JournalState::Blank,
         Found::Foreign => (Err(JournalError::Foreign), false),
@@ -110,7 +100,6 @@ fn read(
             );
             JournalState::Preserved
         }
-        _ if is_converted && is_on_trial => preserve_during_trial(),
         Ok(Recovered::Remembered) => {
             info!(
                 "cluster: its journal is of an earlier release; the cluster returns when all boards are here"

@@ -4,6 +4,7 @@
 //! a [`BootError`] it may still have the request, so the buffer is leaked and the caller gives up.
 
 mod growth;
+mod source;
 
 use alloc::boxed::Box;
 use core::fmt;
@@ -12,10 +13,8 @@ use cluster_proto::service::damage::Subject;
 use cluster_proto::service::datasets::PoolGrowth;
 use disk_layout::checksum;
 use disk_layout::partition::{self, FirstSector, PartitionError};
-use disk_layout::slots::{BootChoice, BootSlots, SLOTS};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use platform::disk::{Flush, Operation};
-use platform::tree::Loader;
 use storage::dataset_info::Role;
 use storage::label::{MIN_DISK_BYTES, PoolLabel, has_signature, has_unknown_format};
 use storage::relocation::Redirect;
@@ -28,6 +27,7 @@ use super::tags::BoardIo;
 use super::{DiskDriver, DiskHooks, HANG_TIMEOUT_US, IoResult};
 use crate::{alert, conversion, cores, info, time};
 use growth::FoundPool;
+pub use source::{BootPartition, BootSource};
 
 const SECTORS_PER_MIB: u64 = (1 << 20) / SECTOR_BYTES;
 
@@ -44,6 +44,8 @@ pub enum BootError {
     Broken,
     /// A request did not complete in time.
     Timeout,
+    /// The first sector, which may be a partition table, cannot be read.
+    FirstSector,
     /// There is no partition for volumes.
     Partition(PartitionError),
     /// The disk is missing, read-only or not initialised for volumes.
@@ -60,6 +62,7 @@ impl fmt::Display for BootError {
             Self::Flush => "it cannot be flushed",
             Self::Broken => "it is broken",
             Self::Timeout => "it does not answer",
+            Self::FirstSector => "its first sector cannot be read",
             Self::Partition(error) => error.text(),
             Self::Unwritable => "it cannot be written",
             Self::NoJournalArea => "the disk has no journal area",
@@ -85,27 +88,10 @@ pub enum DiskState {
 /// What opening a disk needs to know about this boot.
 #[derive(Default)]
 pub struct BootContext {
-    /// A restart would bring back the previous image, which must find the disk as it has left it.
-    pub is_on_trial: bool,
+    /// After a trial, the previous image must find the disk as it has left it.
+    pub source: BootSource,
     /// The pool is to take all of the disk, without a request for that.
     pub must_grow: bool,
-}
-
-impl BootContext {
-    /// Finds out from the disk's boot partitions whether the `loader` has started a trial.
-    #[inline(never)]
-    pub(crate) fn new(
-        driver: &mut impl DiskDriver,
-        hooks: DiskHooks,
-        loader: Option<Loader>,
-    ) -> Self {
-        let mut io = BlockingIo::new(driver, hooks);
-        let is_on_trial = loader.and_then(|it| io.is_on_trial(it)) == Some(true);
-        Self {
-            is_on_trial,
-            must_grow: false,
-        }
-    }
 }
 
 /// What a disk held at boot.
@@ -146,6 +132,14 @@ impl DiskContents {
         match io.open_volumes(boot) {
             Ok(found) => contents.keep_pool(&mut io, found),
             Err(Unopened::Holds(state)) => contents.state = state,
+            Err(Unopened::Failed(error @ BootError::FirstSector)) => {
+                alert!(
+                    DiskErrors,
+                    "disk: no volumes: {error} (hearth volume check DISK)"
+                );
+                hooks.damage.metadata_damaged(Subject::Table);
+                contents.state = DiskState::Damaged;
+            }
             Err(Unopened::Failed(error)) => {
                 info!("disk: {} MiB, no volumes: {error}", io.mib());
                 let has_no_partition = matches!(
@@ -211,11 +205,7 @@ impl DiskContents {
 
 impl<D: DiskDriver> BlockingIo<'_, D> {
     fn open_volumes(&mut self, boot: &BootContext) -> Result<FoundPool, Unopened> {
-        let mut first = [0; SECTOR_BYTES as usize];
-        // Without partitions this sector belongs to the first copy of the label, and another may be good.
-        let _ = self.read_or_zero(Sector(0), &mut first)?;
-        let mut partition =
-            partition::find(&first, self.sectors()).map_err(BootError::Partition)?;
+        let mut partition = self.find_volumes()?;
         let with_heap = |label: PoolLabel| {
             (Some(label).filter(pool_boot::grow_heap)).ok_or(Unopened::Holds(DiskState::Damaged))
         };
@@ -267,20 +257,6 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
             }
             _ => Unopened::Holds(state),
         })
-    }
-
-    /// Whether the `loader` has started another boot partition than the usual one; `None` if the disk has none.
-    fn is_on_trial(&mut self, loader: Loader) -> Option<bool> {
-        let slots = BootSlots::find(&self.read_sector(Sector(0))?, self.sectors())?;
-        let running = SLOTS
-            .iter()
-            .position(|it| u32::from(*it) == loader.partition)?;
-        Some(self.boot_choice(&slots)?.usual() != running)
-    }
-
-    fn boot_choice(&mut self, slots: &BootSlots) -> Option<BootChoice> {
-        let at = slots.choice(&self.read_sector(slots.start.first())?)?;
-        BootChoice::read(&self.read_sector(at)?)
     }
 }
 
@@ -410,22 +386,22 @@ impl<'a, D: DiskDriver> BlockingIo<'a, D> {
         &mut self,
         body: impl FnOnce(&mut dyn Device, Extent) -> T,
     ) -> Option<T> {
-        let extent = self.find_volumes()?;
+        let extent = self.find_volumes().ok()?;
         self.with_device(extent, |it| body(it, extent)).ok()
     }
 
     #[inline(never)]
-    fn find_volumes(&mut self) -> Option<Extent> {
+    fn find_volumes(&mut self) -> Result<Extent, BootError> {
         let mut first = [0; SECTOR_BYTES as usize];
-        let is_readable = self.read_or_zero(Sector(0), &mut first).ok()?.is_ok();
-        let extent = partition::find(&first, self.sectors()).ok()?;
+        let is_readable = self.read_or_zero(Sector(0), &mut first)?.is_ok();
+        let extent = partition::find(&first, self.sectors()).map_err(BootError::Partition)?;
         // An unreadable first sector may be a partition table. Only a label or a redirect proves that it is not.
         let starts_here = |device: &mut dyn Device| {
             PoolLabel::find(device, checksum).is_some()
                 || Redirect::find(device, checksum).is_some()
         };
-        let is_known = is_readable || self.with_device(extent, |it| starts_here(it)) == Ok(true);
-        is_known.then_some(extent)
+        let is_known = is_readable || self.with_device(extent, |it| starts_here(it))?;
+        is_known.then_some(extent).ok_or(BootError::FirstSector)
     }
 
     /// Lends a partition to `body`, whose result is void if the disk has stopped answering.

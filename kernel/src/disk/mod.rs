@@ -54,7 +54,7 @@ use crate::damage::DamageReports;
 use crate::time::{self, AtomicTicks, Ticks};
 use crate::{alert, cores};
 pub(crate) use boot::BlockingIo;
-pub use boot::{BootContext, BootError, DiskContents, DiskState};
+pub use boot::{BootContext, BootError, BootPartition, BootSource, DiskContents, DiskState};
 pub use buffer::DmaBuffer;
 pub use holders::{Holder, Holders};
 use latency::LatencySampler;

@@ -21,7 +21,7 @@ use super::late::LateDisk;
 use super::usb::connect;
 use super::{Disks, Fallible, Media, State, Task, UsbDevice, UsbPorts, sleep_us};
 use crate::disk::{
-    BlockingIo, BoardDisk, BootContext, DiskContents, DiskDriver, DiskHooks, DiskState,
+    BlockingIo, BoardDisk, BootContext, BootSource, DiskContents, DiskDriver, DiskHooks, DiskState,
 };
 use crate::pool::{BoardPool, checksum};
 use crate::{alert, cores, info, time};
@@ -127,9 +127,12 @@ impl<D: DiskDriver> Media<D> {
             }
             _ => None,
         };
-        let redirect = io
-            .filter(|_| boot_disk.is_none())
-            .and_then(|mut it| follow_redirect(&mut it));
+        let read_source = |io: &mut BlockingIo<'_, D>| {
+            loader.map_or(BootSource::Fixed, |it| BootSource::read(io, it))
+        };
+        let mut boot_card = io.filter(|_| boot_disk.is_none());
+        let mut source = boot_card.as_mut().map_or(BootSource::Fixed, read_source);
+        let redirect = boot_card.as_mut().and_then(follow_redirect);
         let wait_us = match self.is_patient.load(Ordering::Relaxed) {
             true => LATE_APPEAR_US,
             false => APPEAR_US,
@@ -174,8 +177,10 @@ impl<D: DiskDriver> Media<D> {
                     Some(_) => true,
                     None => redirect.is_some(),
                 };
-                let context = BootContext::new(&mut *driver, hooks, loader);
-                install(driver, mark, context, hooks, slot, pool);
+                if boot_disk.is_some() {
+                    source = read_source(&mut BlockingIo::new(&mut *driver, hooks));
+                }
+                install(driver, mark, source, hooks, slot, pool);
                 is_missing = expects_volumes && slot.get().and_then(BoardDisk::partition).is_none();
                 // The other states have said what helps.
                 let state = slot.get().map(BoardDisk::state);
@@ -202,6 +207,7 @@ impl<D: DiskDriver> Media<D> {
             is_missing,
             discard,
             boots_from_usb: boot_disk.is_some(),
+            source,
             redirect: redirect.map(|it| it.0),
             card: self
                 .boot_card()
@@ -217,9 +223,21 @@ impl<D: DiskDriver> Media<D> {
             late,
             wants_restart: false,
         }));
+        if source == BootSource::Unknown {
+            alert!(
+                DiskErrors,
+                "disk: its boot partitions cannot be read, so this board cannot be upgraded. Restart the board, and \
+                 replace the disk if that does not help"
+            );
+        }
         if is_missing {
             self.wake();
         }
+    }
+
+    /// Where the running image came from.
+    pub fn boot_source(&self) -> BootSource {
+        (self.state.lock().as_ref()).map_or(BootSource::Fixed, |it| it.disks.source)
     }
 
     /// Has [`open`](Self::open) wait longer for a USB disk. Call it after a restart that the board has ordered, or a
@@ -249,12 +267,13 @@ impl<D: DiskDriver> Media<D> {
 fn install<D: DiskDriver>(
     mut driver: Box<D>,
     mark: Option<DiskMark>,
-    mut context: BootContext,
+    source: BootSource,
     hooks: DiskHooks,
     slot: &Once<BoardDisk<D>>,
     pool: &BoardPool,
 ) {
-    context.must_grow = mark.as_ref().is_some_and(|it| it.is_new);
+    let must_grow = mark.as_ref().is_some_and(|it| it.is_new);
+    let context = BootContext { source, must_grow };
     let mut contents = DiskContents::load(&mut *driver, hooks, &context);
     if let Some(mark) = mark.filter(|_| contents.state() == DiskState::Pool) {
         let mark = DiskMark {

@@ -32,7 +32,9 @@ use platform::usb::poll_task;
 use spin::Once;
 use storage::relocation::Redirect;
 
-use crate::disk::{BoardDisk, BoardIo, DiskDriver, DiskHooks, DiskState, IoResult, Requester};
+use crate::disk::{
+    BoardDisk, BoardIo, BootSource, DiskDriver, DiskHooks, DiskState, IoResult, Requester,
+};
 use crate::pool::BoardPool;
 use crate::time::{self, AT_ONCE, AtomicTicks, Ticks};
 use crate::{cores, warn};
@@ -70,6 +72,7 @@ struct Disks<D: 'static> {
     /// The board and its cluster.
     owner: String,
     boots_from_usb: bool,
+    source: BootSource,
     /// The board has a USB disk, and has not found it or could not open its volumes.
     is_missing: bool,
     /// What the mark of `disk` asks for. Its driver stops discarding after a failure, but only until the next boot.

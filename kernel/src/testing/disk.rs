@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::task::Poll;
 
+use disk_layout::slots::SLOTS;
 use platform::disk::sd::SdError;
 use platform::disk::{
     Disk, Failure, Fault, Flush, Interrupts, MAX_SEGMENTS, Operation, Sector, Segment, SubmitError,
@@ -19,7 +20,8 @@ use super::card::Card;
 use super::heap;
 use super::machine::advance_us;
 use crate::disk::{
-    BoardDisk, BootContext, DiskContents, DiskDriver, DiskHooks, IoResult, Reconnection,
+    BlockingIo, BoardDisk, BootContext, BootSource, DiskContents, DiskDriver, DiskHooks, IoResult,
+    Reconnection,
 };
 use crate::pool::{BoardPool, checksum};
 use crate::time::{self, Ticks};
@@ -164,6 +166,18 @@ impl FakeDisk {
         let mut contents = DiskContents::load(&mut self.clone(), hooks, &BootContext::default());
         pool.install_from(&mut contents);
         BoardDisk::new(self.clone(), contents, hooks)
+    }
+
+    /// What a board finds that a loader has started from this disk's boot partition `slot`.
+    pub fn boot_source(&self, slot: usize) -> BootSource {
+        let loader = Loader {
+            partition: SLOTS[slot].into(),
+            can_try: true,
+        };
+        BootSource::read(
+            &mut BlockingIo::new(&mut self.clone(), Self::hooks()),
+            loader,
+        )
     }
 
     pub fn state(&self) -> RefMut<'_, DiskState> {

@@ -52,16 +52,17 @@ impl FakeDisk {
 
     /// Gives its pool's superblocks the version of a newer release.
     pub fn with_newer_superblocks(self) -> Self {
-        self.with_superblock_version(0, 3)
+        self.with_superblock_version(3)
     }
 
-    /// Sets the version of the pool whose partition begins at the sector `start`. That of 0.3.0 is 1.
-    pub fn with_superblock_version(self, start: u64, version: u8) -> Self {
+    /// Sets the version of its pool. That of 0.3.0 is 1.
+    pub fn with_superblock_version(self, version: u8) -> Self {
         let mut image = self.image();
-        let label = BlockingIo::new(&mut image, Self::hooks())
-            .with_volumes(|device, _| PoolLabel::find(device, checksum));
-        let label = label.flatten().unwrap();
-        for first in label.superblock_slots().map(|it| start + it.start / 512) {
+        let found = BlockingIo::new(&mut image, Self::hooks())
+            .with_volumes(|device, partition| (PoolLabel::find(device, checksum), partition));
+        let (label, partition) = found.unwrap();
+        let start = partition.first().0;
+        for first in (label.unwrap().superblock_slots()).map(|it| start + it.start / 512) {
             // The superblock of a small pool takes one block.
             let mut block = self.read(first, 8);
             if block[4..].starts_with(b"HEARTHPL") {

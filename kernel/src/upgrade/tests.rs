@@ -87,13 +87,7 @@ impl Board {
 
     fn boot_from(card: FakeDisk, running: usize) -> Self {
         let (disk, upgrade) = (card.boot(), Upgrade::new(Firmware::default()));
-        upgrade.initialise(
-            disk,
-            Loader {
-                partition: SLOTS[running].into(),
-                can_try: true,
-            },
-        );
+        upgrade.initialise(disk, card.boot_source(running));
         Self {
             card,
             disk,

@@ -139,8 +139,8 @@ impl TestBoard {
         usb.reset();
         media.open(setup, parts.disk, parts.pool);
         parts.connect_disk();
-        if let Some((disk, loader)) = parts.disk.get().zip(loader) {
-            parts.upgrade.initialise(disk, loader);
+        if let Some(disk) = media.boot_card().or(parts.disk.get()) {
+            parts.upgrade.initialise(disk, media.boot_source());
         }
         parts.guests.initialise(TestHost::HARDWARE);
         match &package {

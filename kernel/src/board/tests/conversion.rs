@@ -3,8 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use disk_layout::slots::{BootChoice, SLOTS};
-use platform::tree::Loader;
+use disk_layout::slots::BootChoice;
 use storage::label::PoolLabel;
 
 use super::cluster::Cluster;
@@ -83,13 +82,11 @@ fn a_trial_boot_writes_nothing() {
     card.write(START, &old_disk().read(0, DATA));
     let before = card.image();
     let boot_from = |slot: usize| {
-        let loader = Loader {
-            partition: SLOTS[slot].into(),
-            can_try: true,
+        let boot = BootContext {
+            source: card.boot_source(slot),
+            must_grow: false,
         };
-        let (mut driver, hooks) = (card.clone(), FakeDisk::hooks());
-        let boot = BootContext::new(&mut driver, hooks, Some(loader));
-        DiskContents::load(&mut driver, hooks, &boot).state()
+        DiskContents::load(&mut card.clone(), FakeDisk::hooks(), &boot).state()
     };
     assert_eq!(boot_from(1), DiskState::Extents);
     assert!(card.equals(&before));
@@ -100,7 +97,7 @@ fn a_trial_boot_writes_nothing() {
 fn an_unreadable_partition_table_sends_no_write_to_the_boot_partitions() {
     let card = flashed_card(BootChoice::Usual(0), false, SMALL_SECTORS);
     card.boot();
-    let (card, pool) = (card.with_superblock_version(START, 1), BoardPool::new());
+    let (card, pool) = (card.with_superblock_version(1), BoardPool::new());
     let disk = card.open(&pool);
     let boot_partitions = card.read(0, START);
 

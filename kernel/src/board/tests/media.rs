@@ -510,13 +510,7 @@ fn an_upgrade_goes_to_the_card_even_while_the_usb_disk_fails() {
         board.parts.upgrade,
         crate::board::Platform::media(&board.core.platform),
     );
-    upgrade.initialise(
-        media.unwrap().boot_card().unwrap(),
-        Loader {
-            partition: SLOTS[0].into(),
-            can_try: true,
-        },
-    );
+    upgrade.initialise(media.unwrap().boot_card().unwrap(), lab.card.boot_source(0));
     upgrade.step(CardStep::Write, &DIGEST, || sealed(70));
     lab.ssd.state().is_gone = true;
     lab.cluster.run_ms(10);

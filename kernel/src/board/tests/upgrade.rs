@@ -14,7 +14,7 @@ use super::hardware::TestBoard;
 use crate::pool::checksum;
 use crate::testing::package::{archive, disk_guest, replicated};
 use crate::testing::{FakeDisk, advance_us};
-use crate::upgrade::tests::{DIGEST, boot_card};
+use crate::upgrade::tests::{CHOICE_SECTOR, DIGEST, boot_card};
 
 const RESTART: &str = "the upgrade restarts the board";
 
@@ -58,17 +58,22 @@ fn a_trial_image_that_cannot_join_its_cluster_times_out() {
     assert!(board.logged(RESTART) > 0);
 }
 
-#[test]
-fn a_trial_image_leaves_an_earlier_releases_disk_alone_and_restarts_once_it_is_kept() {
+/// Cards of an earlier release during a trial: with extents, with a pool and a journal, and with only a pool.
+fn earlier_cards_on_trial() -> [FakeDisk; 3] {
     let sectors = 2 * SMALL_SECTORS;
     let extents = flashed_card(BootChoice::Trial(0), true, sectors);
     extents.write(START, &FakeDisk::with_extents(SMALL_SECTORS).read(0, 2048));
     let pool = flashed_card(BootChoice::Trial(0), true, sectors);
     pool.boot();
-    let without_journal = pool.image().with_superblock_version(START, 1);
+    let pool = pool.with_superblock_version(1);
+    let without_journal = pool.image();
     pool.write(START + journal_start(&pool), &journal_header(1));
+    [extents, pool, without_journal].map(with_loader)
+}
 
-    for card in [extents, pool, without_journal].map(with_loader) {
+#[test]
+fn a_trial_image_leaves_an_earlier_releases_disk_alone_and_restarts_once_it_is_kept() {
+    for card in earlier_cards_on_trial() {
         let before = card.image();
         let mut cluster = Cluster::boot(vec![archive(0, 3, &[])], || Some(card.clone()));
         for board in 1..3 {
@@ -85,6 +90,20 @@ fn a_trial_image_leaves_an_earlier_releases_disk_alone_and_restarts_once_it_is_k
     }
 }
 
+#[test]
+fn a_boot_that_cannot_read_whether_it_is_a_trial_converts_nothing() {
+    for sector in [0, CHOICE_SECTOR - 1, CHOICE_SECTOR] {
+        for card in earlier_cards_on_trial() {
+            let before = card.image();
+            card.state().unreadable = Some(sector);
+            let mut cluster = Cluster::boot(vec![archive(0, 3, &[])], || Some(card.clone()));
+            cluster.run_ms(2000);
+            assert!(card.equals(&before), "sector {sector}");
+            assert!(cluster.boards[0].logged("boot partitions cannot be read") > 0);
+        }
+    }
+}
+
 fn has_earlier_version(disk: &FakeDisk) -> bool {
     let mut image = disk.image();
     let label = PoolLabel::find(&mut image, checksum).unwrap();
@@ -94,7 +113,7 @@ fn has_earlier_version(disk: &FakeDisk) -> bool {
 
 #[test]
 fn no_power_cut_leaves_todays_journal_beside_a_pool_that_an_earlier_release_opens() {
-    let disk = FakeDisk::with_pool().with_superblock_version(0, 1);
+    let disk = FakeDisk::with_pool().with_superblock_version(1);
     let start = journal_start(&disk);
     let images = Rc::new(RefCell::new(Vec::new()));
     let (same, taken) = (disk.clone(), images.clone());
@@ -115,7 +134,7 @@ fn no_power_cut_leaves_todays_journal_beside_a_pool_that_an_earlier_release_open
 #[test]
 fn a_journal_of_an_unknown_format_is_neither_replaced_nor_taken_for_blank() {
     let guests = [disk_guest("db", &[replicated("data")])];
-    let disk = FakeDisk::with_pool().with_superblock_version(0, 1);
+    let disk = FakeDisk::with_pool().with_superblock_version(1);
     let start = journal_start(&disk);
     disk.write(start, &journal_header(3));
     let journal = disk.read(start, 4096);

@@ -95,8 +95,8 @@ impl<D: DiskDriver> BlockingIo<'_, D> {
         let growth = DiskGrowth::plan(&first, self.sectors(), label)?;
         // An image that may yet be rejected must leave the disk as the previous one knows it.
         let slots = BootSlots::find(&first, self.sectors());
-        let is_settled =
-            slots.is_none_or(|it| matches!(self.boot_choice(&it), Some(BootChoice::Usual(_))));
+        let is_settled = slots
+            .is_none_or(|it| matches!(self.boot_choice(&it), Ok(Some((_, BootChoice::Usual(_))))));
         is_settled.then_some(growth)
     }
 

@@ -7,8 +7,7 @@ use cluster_proto::service::alerts::Kind as AlertKind;
 use cluster_proto::service::jobs::{JobError, JobRequest, JobTask};
 use cluster_proto::service::sd_card::{CardStep, Trouble};
 use cluster_proto::state::types::Wanted;
-use disk_layout::slots::{BootChoice, SLOTS};
-use platform::tree::Loader;
+use disk_layout::slots::BootChoice;
 
 use super::*;
 use crate::board::tests::growth::{SMALL_SECTORS, flashed_card};
@@ -425,11 +424,7 @@ fn board_with_card() -> (Cluster, FakeDisk) {
 fn a_hung_disk_fails_a_volume_job_and_an_upgrade() {
     let (mut cluster, card) = board_with_card();
     let parts = cluster.boards[0].parts;
-    let loader = Loader {
-        partition: SLOTS[0].into(),
-        can_try: true,
-    };
-    parts.upgrade.initialise(parts.disk.get().unwrap(), loader);
+    (parts.upgrade).initialise(parts.disk.get().unwrap(), card.boot_source(0));
     let upgrade = |step| parts.upgrade.step(step, &DIGEST, || sealed(1));
     upgrade(CardStep::Write);
     cluster.run_ms(100);
