@@ -13,6 +13,7 @@ use hearth_convert::journal;
 use storage::Device;
 use storage::label::PoolLabel;
 
+use crate::agent::MemberHost;
 use crate::disk::{BoardDisk, BootContext, DiskDriver, DiskState, fits_in_memory, grow_heap};
 use crate::limits::BoardAgent;
 use crate::pool::{BoardPool, checksum};
@@ -51,14 +52,25 @@ pub(crate) fn convert_journal(
     node.inherit_state(|state| Ok(journal::read_areas(areas, package, state)?.map(|it| it.era)))
 }
 
-/// Raises the version of an earlier release's pool. That release would take today's journal for blank and overwrite it,
-/// but writes nothing to a pool that it cannot open. Returns false, with an alert, if the disk has failed.
+fn has_earlier_pool(host: &impl MemberHost) -> bool {
+    (host.pool().lock()).is_some_and(|it| it.pool().has_earlier_version())
+}
+
+/// Returns true if the pool is an earlier release's, and a restart may bring that release back.
+pub(crate) fn must_preserve_pool(host: &impl MemberHost) -> bool {
+    has_earlier_pool(host) && (host.media()).is_some_and(|it| it.boot_source().may_be_trial())
+}
+
+/// Raises the pool's version, if that is an earlier release's. That release would take today's journal for blank and
+/// overwrite it, but writes nothing to a pool that it cannot open. Returns false, with an alert, if the disk fails.
 #[cold]
 #[inline(never)]
-pub(crate) fn exclude_earlier_releases(
-    pool: &BoardPool,
-    disk: &BoardDisk<impl DiskDriver>,
-) -> bool {
+pub(crate) fn exclude_earlier_releases(host: &impl MemberHost) -> bool {
+    let disk = host.board_disk().filter(|_| has_earlier_pool(host));
+    disk.is_none_or(|it| raise_version(host.pool(), it))
+}
+
+pub(crate) fn raise_version(pool: &BoardPool, disk: &BoardDisk<impl DiskDriver>) -> bool {
     info!("disk: converting its pool; earlier releases can no longer use it");
     let is_raised = (pool.lock().zip(disk.partition())).is_some_and(|(mut queue, partition)| {
         let result = queue.with_pool(|pool, _| {
@@ -69,8 +81,8 @@ pub(crate) fn exclude_earlier_releases(
     if !is_raised {
         alert!(
             DiskErrors,
-            "disk: its pool cannot be written, so this board takes no part in its cluster. Restart the board, and \
-             replace the disk if that does not help"
+            "disk: its pool cannot be written, so this board cannot use it. Restart the board, and replace the \
+             disk if that does not help"
         );
     }
     is_raised

@@ -12,13 +12,14 @@ use el2_hyp::gate::Authority;
 use el2_hyp::guest::Stop;
 use el2_hyp::lock::Mutex;
 
+use crate::agent::MemberHost;
 use crate::guests::{CreateError, GuestEvent, GuestHost, GuestSlot, Guests};
 use crate::images::GuestSource;
 use crate::limits::MAX_BOARD_GUESTS;
 use crate::net::{NetHost, addresses};
 use crate::rehearsal::{self, RehearsalHost};
 use crate::time::Ticks;
-use crate::{info, random, warn};
+use crate::{conversion, info, random, warn};
 
 /// What decides over the guests in place of a cluster.
 pub struct Standalone {
@@ -46,7 +47,10 @@ impl Standalone {
     }
 
     /// Starts the package's guests. One that is damaged or does not fit is logged, and does not affect the others.
-    pub fn start_package(&self, host: &impl NetHost, package: &Package<'static>) {
+    pub fn start_package(&self, host: &impl MemberHost, package: &Package<'static>) {
+        if !conversion::must_preserve_pool(host) {
+            conversion::exclude_earlier_releases(host);
+        }
         host.net()
             .reserve_addresses(addresses::reserved_by_package(package));
         if package.settings().encrypt {

@@ -1,6 +1,6 @@
 //! Little-endian fields in fixed buffers, and buffers that start with their own checksum.
 
-/// Computes a CRC-32C. The host supplies it, since a board has instructions for that.
+/// One of a pool's [`Checksums`](crate::Checksums).
 pub type Checksum = fn(&[u8]) -> u32;
 
 const CHECKSUM_BYTES: usize = 4;

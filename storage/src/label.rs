@@ -11,6 +11,7 @@ use core::ops::Range;
 
 use crate::async_io::AsyncDevice;
 use crate::codec::{Reader, Writer, stamp, verify};
+use crate::checksums::Checksums;
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, Device};
 use crate::layout::{
@@ -305,8 +306,8 @@ impl PoolLabel {
     ///
     /// # Errors
     /// `Unsupported` or `Damaged`.
-    pub fn open(&self, device: &mut dyn Device, checksum: Checksum) -> Result<Pool> {
-        self.open_as(device, checksum, OpenMode::ReadWrite)
+    pub fn open(&self, device: &mut dyn Device, checksums: Checksums) -> Result<Pool> {
+        self.open_as(device, checksums, OpenMode::ReadWrite)
     }
 
     /// Opens the pool in any mode.
@@ -316,11 +317,11 @@ impl PoolLabel {
     pub fn open_as(
         &self,
         device: &mut dyn Device,
-        checksum: Checksum,
+        checksums: Checksums,
         mode: OpenMode,
     ) -> Result<Pool> {
-        let superblock = self.superblock(device, checksum)?;
-        Pool::load(device, superblock, checksum, mode)
+        let superblock = self.superblock(device, checksums.metadata)?;
+        Pool::load(device, superblock, checksums, mode)
     }
 
     pub(crate) fn superblock(

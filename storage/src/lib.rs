@@ -6,6 +6,7 @@
 //!
 //! In reading order:
 //! - `layout`, `io`, `async_io`: the disk, and how it is reached. `ring`: queues of a fixed size.
+//! - `checksums`: how metadata and data are verified.
 //! - `record`, `log`, `log_map`, `journal`: recent operations, in RAM and on disk.
 //! - `node`, `cache`, `space`, `unused`, `store`, `probe`: the trees, and the space that they occupy.
 //! - `catalog`, `superblock`: the datasets, and the root of everything.
@@ -24,6 +25,7 @@ mod async_io;
 mod cache;
 mod catalog;
 mod checkpoint;
+mod checksums;
 mod codec;
 pub mod dataset_info;
 mod error;
@@ -53,6 +55,7 @@ pub use async_io::{AsyncDevice, MAX_OPENING_BYTES};
 pub use catalog::{
     DatasetId, Kind, METADATA_BYTES, NAME_BYTES, Name, POOL_METADATA_BYTES, Properties,
 };
+pub use checksums::Checksums;
 pub use error::{Error, Result};
 pub use io::{Checksum, Device, DiskError, MAX_REQUESTS, Queue, Tag};
 pub use layout::{

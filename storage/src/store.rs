@@ -1,6 +1,8 @@
 //! Reads, repairs and writes tree nodes, and bounds the requests for that.
 
 use crate::cache::{Cache, LeafPlace, Slot, State, Step};
+use crate::checksums::Checksums;
+use crate::superblock::VERSION;
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, DEPTH, Purpose, Queue, Tag};
 use crate::layout::{BLOCK_BYTES, Copies, Layout};
@@ -44,7 +46,9 @@ pub enum Leaf {
 
 pub struct Store {
     pub layout: Layout,
-    pub checksum: Checksum,
+    pub checksums: Checksums,
+    /// The one of those that new data gets, which depends on the pool's version.
+    pub data_checksum: Checksum,
     pub space: Space,
     pub cache: Cache,
     pub pins: Pins,
@@ -64,12 +68,16 @@ pub struct Store {
 }
 
 impl Store {
-    pub fn new(layout: Layout, checksum: Checksum, has_write_cache: bool) -> Self {
+    pub fn new(layout: Layout, checksums: Checksums, version: u32, has_write_cache: bool) -> Self {
         Self {
             space: Space::new(&layout),
             cache: Cache::new(&layout),
             layout,
-            checksum,
+            checksums,
+            data_checksum: match version < VERSION {
+                true => checksums.metadata,
+                false => checksums.data,
+            },
             pins: Pins::default(),
             probe: Probe::default(),
             has_write_cache,
@@ -174,7 +182,7 @@ impl Store {
     }
 
     pub fn is_good(&self, node: &Node, pointer: &Pointer, level: usize) -> bool {
-        (self.checksum)(&node.0) == pointer.checksum && node.is_valid(level, &self.layout.data)
+        (self.checksums.metadata)(&node.0) == pointer.checksum && node.is_valid(level, &self.layout.data)
     }
 
     /// Takes the completion of a cache slot's request, which failed if there is no `data`.
@@ -223,7 +231,7 @@ impl Store {
                 State::Damaged { reports: 0 }
             }
             Step::Repair => State::Ready,
-            Step::Check { copy } if data.map(self.checksum) != Some(pointer.checksum) => {
+            Step::Check { copy } if data.map(self.checksums.metadata) != Some(pointer.checksum) => {
                 start(Step::Restore { copy }, copy)
             }
             Step::Check { copy: 0 } | Step::Restore { copy: 0 } => {
@@ -363,7 +371,7 @@ impl Store {
         }
         let pointer = Pointer {
             node: self.space.allocate_node()?,
-            checksum: (self.checksum)(&node.0),
+            checksum: (self.checksums.metadata)(&node.0),
             born,
             position,
         };

@@ -17,7 +17,7 @@ use crate::log::{FIRST_LSN, Mark};
 const MAGIC: [u8; 8] = *b"HEARTHPL";
 /// The version of a new pool.
 pub const VERSION: u32 = 2;
-/// The oldest version that opens. It has the same layout; see [`Pool::raise_version`](crate::Pool::raise_version).
+/// The oldest version that opens. It has the same layout, but sums its data as it does its metadata.
 const FIRST_VERSION: u32 = 1;
 const HEADER_BYTES: usize = 74;
 const PAGE_REF_BYTES: usize = 5;

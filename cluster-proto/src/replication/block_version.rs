@@ -1,8 +1,8 @@
 //! Proves that two copies hold the same version of a block, which a repair has to know.
 //!
-//! Equal checksums do not prove that. A block that ends in its own CRC-32C, as ext4's metadata does, has the same
-//! CRC-32C in all its versions. The proof is a point in a shared [history](super::lineage) that both copies have
-//! reached, and since which neither has changed the block.
+//! Equal checksums do not prove that. Blocks that a pool of version 1 has written have a CRC-32C, which is the same in
+//! all versions of a block that ends in its own, as ext4's metadata does. The proof is a point in a shared
+//! [history](super::lineage) that both copies have reached, and since which neither has changed the block.
 
 use super::lineage::{HISTORIES, History, Lineage};
 use crate::wire::codec::{Full, Malformed, Reader, Wire, Writer};

@@ -1,6 +1,6 @@
 //! How a disk with a pool is recognised.
 
-use disk_layout::checksum;
+use disk_layout::{CHECKSUMS, checksum};
 use hearth_convert::extents::table::TableError;
 use storage::dataset_info::{Metadata, Role};
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
@@ -104,7 +104,7 @@ fn the_third_label_follows_the_end_of_a_larger_disk_and_a_smaller_one_is_refused
     } = NewDisk::open(disk);
     disk.bytes = MIN_DISK_BYTES - MIB;
     assert_eq!(
-        label.open(&mut disk, checksum).err(),
+        label.open(&mut disk, CHECKSUMS).err(),
         Some(storage::Error::Damaged)
     );
     assert_eq!(

@@ -1,6 +1,6 @@
 //! Makes disks with extents, and reads what has become of them.
 
-use disk_layout::checksum;
+use disk_layout::{CHECKSUMS, checksum};
 use el2_hyp::volume::{Extent, Sector};
 use hearth_convert::extents::metadata::MetadataTable;
 use hearth_convert::extents::table::{Condition, Copies, Table, TableError, UNIT_SECTORS, Volume};
@@ -145,7 +145,7 @@ impl NewDisk {
     /// Opens the pool as a board does.
     pub fn open(mut disk: Disk) -> Self {
         let label = PoolLabel::find(&mut disk, checksum).expect("a label");
-        let mut requests = Requests::new(label.open(&mut disk, checksum).unwrap(), checksum);
+        let mut requests = Requests::new(label.open(&mut disk, CHECKSUMS).unwrap());
         label.repair(&mut disk, checksum).unwrap();
         assert_eq!(label.bad_copies(&mut disk, checksum), 0);
         Self {

@@ -3,7 +3,7 @@
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
 
-use disk_layout::{DiskGrowth, checksum};
+use disk_layout::{CHECKSUMS, DiskGrowth};
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::{Code, Error, Result, WithCode as _};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
@@ -99,7 +99,7 @@ impl PoolGrowth {
                 enlarged.device(),
             );
             label
-                .open(&mut device, checksum)
+                .open(&mut device, CHECKSUMS)
                 .and_then(|mut pool| growth.grow_pool(&mut device, &mut pool, id))
                 .map_err(|it| explain(path, &mut device, it))?;
         }

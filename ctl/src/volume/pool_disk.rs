@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::path::Path;
 
 use cluster_proto::replication::lineage::Lineage;
-use disk_layout::checksum;
+use disk_layout::{CHECKSUMS, checksum};
 use el2_hyp::volume::SECTOR_BYTES;
 use hearth_client::volumes::ContentId;
 use hearth_client::{Code, Error, Result};
@@ -50,7 +50,7 @@ impl<'a> PoolDisk<'a> {
     pub fn open(disk: &'a Disk, label: &PoolLabel, mode: OpenMode) -> Result<Self> {
         let (mut device, path) = (disk.device(), disk.path());
         let is_salvage = matches!(mode, OpenMode::Salvage);
-        let pool = label.open_as(&mut device, checksum, mode).map_err(|error| match error {
+        let pool = label.open_as(&mut device, CHECKSUMS, mode).map_err(|error| match error {
             _ if !label.fits(&device) => Code::Damaged.error(format!(
                 "{} is smaller than its pool; the file was cut short; copy it again, whole", path.display()
             )),
@@ -60,7 +60,7 @@ impl<'a> PoolDisk<'a> {
             _ => explain(path, &mut device, error),
         })?;
         print_notes(pool.health().dropped_sync.then_some(DROPPED_SYNC));
-        let mut requests = Requests::new(pool, checksum);
+        let mut requests = Requests::new(pool);
         let client = requests
             .open_client(OnFailure::Continue)
             .expect("it is the first client");
@@ -214,7 +214,7 @@ impl DatasetContents<'_, '_> {
         }
         let mut damaged = read_salvaging(self.open.disk, read.offset(), bytes);
         for (index, block) in bytes.chunks(BLOCK_BYTES).enumerate() {
-            if !damaged.contains(&index) && !read.accepts(index, checksum(block)) {
+            if !damaged.contains(&index) && !read.accepts(index, block, CHECKSUMS) {
                 damaged.push(index);
             }
         }

@@ -1,6 +1,6 @@
 //! The offline commands on the disks with extents that earlier releases have stored.
 
-use disk_layout::checksum;
+use disk_layout::{CHECKSUMS, checksum};
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 
 use super::*;
@@ -59,7 +59,7 @@ fn assert_converted(old: &Path, folder: &Path, disk: &str) {
     let pool = after
         .pool_label()
         .unwrap()
-        .open(&mut after.device(), checksum)
+        .open(&mut after.device(), CHECKSUMS)
         .unwrap();
     for volume in extents.table.volumes() {
         let metadata = pool.find(volume.name().as_str()).unwrap().metadata();

@@ -2,7 +2,7 @@
 
 use cluster_proto::replication::ReplicaMetadata;
 use cluster_proto::replication::lineage::Lineage;
-use disk_layout::checksum;
+use disk_layout::CHECKSUMS;
 use hearth_pack::disk::{Access, Disk, VolumeRegion};
 use serde_json::json;
 use storage::Snapshot;
@@ -90,7 +90,7 @@ impl Folder {
         let mut pool = disk
             .pool_label()
             .unwrap()
-            .open(&mut disk.device(), checksum)
+            .open(&mut disk.device(), CHECKSUMS)
             .unwrap();
         let snapshot = Snapshot {
             volume: pool.find(volume).unwrap().id,
@@ -108,7 +108,7 @@ impl Folder {
         };
         pool.snapshot(&[snapshot]).unwrap();
         pool.seal(pool.end());
-        Requests::new(pool, checksum).run(&mut disk.device());
+        Requests::new(pool).run(&mut disk.device());
     }
 }
 
@@ -189,7 +189,7 @@ fn volumes_with_the_same_image_share_a_lineage_so_that_a_resync_keeps_neither() 
         let path = folder.0.path().join("disk.img");
         let disk = Disk::open(&path, Access::Write, VolumeRegion::Found).unwrap();
         let label = disk.pool_label().unwrap();
-        let pool = label.open(&mut disk.device(), checksum).unwrap();
+        let pool = label.open(&mut disk.device(), CHECKSUMS).unwrap();
         let found = pool.find(volume).unwrap();
         Lineage::read(&found.metadata().replication[Lineage::OFFSET..]).version(found.position)
     };
@@ -279,7 +279,7 @@ fn an_import_ends_the_replica_of_its_volume_and_no_other() {
         let pool = disk
             .pool_label()
             .unwrap()
-            .open(&mut disk.device(), checksum)
+            .open(&mut disk.device(), CHECKSUMS)
             .unwrap();
         (disk, pool)
     };
@@ -295,7 +295,7 @@ fn an_import_ends_the_replica_of_its_volume_and_no_other() {
         pool.set_metadata(id, &metadata.encode()).unwrap();
     }
     pool.seal(pool.end());
-    Requests::new(pool, checksum).run(&mut disk.device());
+    Requests::new(pool).run(&mut disk.device());
     drop(disk);
     folder.done("import disk.img data data.raw --yes");
     let (_disk, pool) = open();

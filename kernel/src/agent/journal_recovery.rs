@@ -35,8 +35,7 @@ pub(super) fn recover(
         return (state_without_journal(host), false);
     };
     // Only the pool's version says whether an earlier release can still use the disk, whatever the journal's format.
-    let has_earlier_pool = (host.pool().lock()).is_some_and(|it| it.pool().has_earlier_version());
-    if has_earlier_pool && (host.media()).is_some_and(|it| it.boot_source().may_be_trial()) {
+    if conversion::must_preserve_pool(host) {
         info!(
             "cluster: its disk is of an earlier release, and is converted once this image is kept"
         );
@@ -56,8 +55,8 @@ pub(super) fn recover(
             "cluster: this board keeps no journal on its disk: {error}"
         );
     }
-    let must_raise_version = has_earlier_pool && opened.is_ok() && state != JournalState::Preserved;
-    if must_raise_version && !conversion::exclude_earlier_releases(host.pool(), disk) {
+    let may_convert = opened.is_ok() && state != JournalState::Preserved;
+    if may_convert && !conversion::exclude_earlier_releases(host) {
         state = JournalState::Preserved;
     }
     (state, opened.is_ok())

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use cluster_proto::service::damage::Subject;
-use disk_layout::checksum;
+use disk_layout::{CHECKSUMS, checksum};
 use el2_hyp::addr::PAGE_SIZE;
 use el2_hyp::volume::{Extent, SECTOR_BYTES};
 use storage::label::PoolLabel;
@@ -70,7 +70,7 @@ pub(super) fn open(
     device: &mut dyn Device,
     damage: &DamageReports,
 ) -> Result<Pool, DiskState> {
-    let pool = label.open(device, checksum).map_err(|error| {
+    let pool = label.open(device, CHECKSUMS).map_err(|error| {
         if error == Error::Unsupported {
             return DiskState::UnknownFormat;
         }
@@ -132,7 +132,7 @@ mod tests {
         assert!(fake.boot().can_hold_journal() && FakeDisk::read(&fake, 0, 2) == formatted);
         let label = PoolLabel::find(&mut fake, checksum).unwrap();
         assert_eq!(
-            label.open(&mut fake, checksum).unwrap().datasets().count(),
+            label.open(&mut fake, CHECKSUMS).unwrap().datasets().count(),
             0
         );
     }

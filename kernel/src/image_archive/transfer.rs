@@ -15,7 +15,7 @@ use storage::requests::{Change, Client, OnFailure, Requests, Sectors};
 use storage::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, DatasetId, DatasetInfo, Error, Kind, Pool};
 
 use crate::images::{ImageStore, StoredImage};
-use crate::pool::{BoardPool, checksum};
+use crate::pool::{BoardPool, block_checksum};
 use crate::time::now_micros;
 use crate::volumes::{delete_dataset, free_bytes};
 
@@ -201,7 +201,7 @@ impl Transfer {
                     assert!(data.is_empty() || image.bytes().read(offset, data));
                     padding.fill(0);
                     offset += data.len();
-                    checksum(block)
+                    block_checksum(block)
                 })
             }
             Some(0) => {

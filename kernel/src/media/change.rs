@@ -19,7 +19,7 @@ use crate::disk::{
     BlockingIo, BoardDisk, DiskDriver, DiskState, HANG_TIMEOUT_US, IoResult, format_pool,
     grow_heap_by,
 };
-use crate::pool::{SMALL_HEAP_BYTES, checksum};
+use crate::pool::{CHECKSUMS, SMALL_HEAP_BYTES, checksum};
 use crate::{info, random, time};
 
 pub(super) const SOURCE_FAILED: &str =
@@ -310,7 +310,7 @@ fn verify(device: &mut dyn Device, label: &PoolLabel, durable: Option<Lsn>) -> F
     )) {
         return Err(NO_MEMORY.into());
     }
-    match &label.open_as(device, checksum, OpenMode::ReadOnly) {
+    match &label.open_as(device, CHECKSUMS, OpenMode::ReadOnly) {
         Ok(copy) if Some(copy.end()) >= durable => Ok(()),
         Ok(_) => Err("the copy of the pool lacks writes".into()),
         Err(error) => Err(format!("the copy of the pool does not open: {error}")),

@@ -1,23 +1,17 @@
-//! Copies and sums blocks, and reaches the memory of guests' requests.
+//! The memory of the pool's buffers, and that of guests' requests.
 
 use core::ops::Range;
 use core::slice;
 
+use disk_layout::{block_checksum, copy_and_sum};
 use el2_hyp::addr::{PAGE_SIZE, Pa};
 use el2_hyp::device::virtio::block::IN_FLIGHT;
 use el2_hyp::device::virtio::block::disk::{DmaSegment, MAX_DMA_SEGMENTS};
-use el2_hyp::record::checksum as crc;
 use storage::requests::{Buffers, SpareMemory};
 
 use crate::disk::DmaBuffer;
 use crate::memory;
 use crate::system::hearth_frames;
-
-pub fn copy_and_sum(to: &mut [u8], from: &[u8]) -> u32 {
-    assert!(to.len() == from.len());
-    // SAFETY: both are as long, and a mutable slice overlaps no other.
-    !unsafe { crc::copy(to.as_mut_ptr(), from, u32::MAX) }
-}
 
 impl Buffers for DmaBuffer {
     fn bytes(&mut self, range: Range<usize>) -> &mut [u8] {
@@ -118,22 +112,28 @@ impl Cursor<'_> {
 
     /// Fills `to`, and returns the checksum of what it holds then, even if the guest is changing its memory.
     #[inline(always)]
-    pub fn read_and_sum(&mut self, mut to: &mut [u8]) -> u32 {
-        let mut sum = u32::MAX;
-        while !to.is_empty() {
-            let from = self.advance(to.len());
-            // SAFETY: `from` is a guest's memory and no longer than `to`, which is the board's. Each byte is loaded
-            // once.
-            sum = unsafe {
-                crc::copy(
-                    to.as_mut_ptr(),
-                    slice::from_raw_parts(from.cast(), from.len()),
-                    sum,
-                )
-            };
-            to = &mut to[from.len()..];
+    pub fn read_and_sum(&mut self, to: &mut [u8]) -> u32 {
+        let from = self.advance(to.len());
+        if from.len() < to.len() {
+            self.gather(from, to);
+            return block_checksum(to);
         }
-        !sum
+        // SAFETY: `from` is a guest's memory. Each byte is loaded once.
+        copy_and_sum(to, unsafe { slice::from_raw_parts(from.cast(), to.len()) })
+    }
+
+    /// Fills `to` from the segment `from`, and from those that follow.
+    #[inline(never)]
+    fn gather(&mut self, mut from: *mut [u8], mut to: &mut [u8]) {
+        loop {
+            // SAFETY: `from` is a guest's memory and no longer than `to`, which is the board's.
+            unsafe { (to.as_mut_ptr()).copy_from_nonoverlapping(from.cast(), from.len()) };
+            to = &mut to[from.len()..];
+            if to.is_empty() {
+                return;
+            }
+            from = self.advance(to.len());
+        }
     }
 
     pub fn write(&mut self, mut from: &[u8]) {
@@ -164,9 +164,26 @@ mod tests {
         let (mut buffers, mut copy) = (GuestBuffers::new().unwrap(), [0; 6]);
         // SAFETY: `ram` outlives `buffers`.
         assert_eq!(unsafe { buffers.remember(IN_FLIGHT - 1, &segments) }, 8);
-        let sum = buffers.cursor(IN_FLIGHT - 1, 1).read_and_sum(&mut copy);
-        assert_eq!((&copy, sum), (b"ijfabc", disk_layout::checksum(b"ijfabc")));
+        buffers.cursor(IN_FLIGHT - 1, 1).read_and_sum(&mut copy);
+        assert_eq!(&copy, b"ijfabc");
         buffers.cursor(IN_FLIGHT - 1, 3).write(b"XYZ");
         assert_eq!(&ram, b"YZcdeXghij");
+    }
+
+    #[test]
+    fn a_block_has_the_same_checksum_in_one_segment_as_in_two() {
+        let ram = Vec::from_iter((0..=250_u8).cycle().take(4096));
+        let segment = |(at, bytes): (u64, u32)| DmaSegment {
+            address: Pa(ram.as_ptr() as u64 + at),
+            bytes,
+        };
+        let (whole, split) = ([(0, 4096)], [(0, 513), (513, 3583)]);
+        for segments in [&whole.map(segment)[..], &split.map(segment)] {
+            let (mut buffers, mut copy) = (GuestBuffers::new().unwrap(), vec![0; 4096]);
+            // SAFETY: `ram` outlives `buffers`.
+            unsafe { buffers.remember(0, segments) };
+            let sum = buffers.cursor(0, 0).read_and_sum(&mut copy);
+            assert_eq!((&copy, sum), (&ram, block_checksum(&ram)));
+        }
     }
 }

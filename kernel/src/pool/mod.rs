@@ -44,7 +44,7 @@ use crate::disk::{DiskContents, DmaBuffer, VolumeError};
 use crate::time::{self, AT_ONCE, Ticks};
 use crate::wakeup::Deadline;
 pub use device::LocalDevice;
-pub use disk_layout::checksum;
+pub use disk_layout::{CHECKSUMS, block_checksum, checksum};
 pub(crate) use eviction::{SCRATCH, add_tombstone, backed_up_volume};
 use findings::BadRange;
 pub use findings::{Repair, ScrubHost};
@@ -106,7 +106,7 @@ impl BoardPool {
         }
     }
 
-    /// Takes over a pool that was opened with [`checksum`] and starts at the absolute sector `start`. Call it once.
+    /// Takes over a pool that was opened with [`CHECKSUMS`] and starts at the absolute sector `start`. Call it once.
     ///
     /// # Errors
     /// There is no memory for the buffers.
@@ -132,8 +132,7 @@ impl BoardPool {
             },
             queue: Requests::with_buffers(
                 pool,
-                checksum,
-                Some(memory::copy_and_sum),
+                Some(disk_layout::copy_and_sum),
                 Box::new(buffers),
             )
             .evicting(eviction::evict)

@@ -46,8 +46,6 @@ pub trait PoolAccess {
     fn acquire_ring(&mut self) -> bool;
     /// See [`Store::release_ring`].
     fn release_ring(&mut self);
-    /// The function that the pool was opened with.
-    fn checksum(bytes: &[u8]) -> u32;
     /// Seconds since 1970, or zero without a clock.
     fn date(&self) -> u32 {
         0
@@ -421,15 +419,18 @@ impl<A: PoolAccess> Board for PoolStore<A> {
     #[cold]
     fn verify(&mut self, range: SectorRange, at: usize) -> Option<Verified> {
         let mut verified = Verified::default();
+        let functions = self.access.lock().0.pool().checksums().of_blocks();
         for index in 0..range.bytes() / BLOCK {
             let first = range.first + index as u64 * BLOCK_SECTORS;
-            let found =
-                reads::protocol_checksum(A::checksum(self.memory(at + index * BLOCK, BLOCK)));
-            match self.checksum(SectorRange { first, ..range }) {
+            let expected = match self.checksum(SectorRange { first, ..range }) {
                 Poll::Pending => return None,
-                Poll::Ready(NO_CHECKSUM) => {}
-                Poll::Ready(expected) if expected == found => verified.right |= 1 << index,
-                Poll::Ready(_) => verified.wrong |= 1 << index,
+                Poll::Ready(NO_CHECKSUM) => continue,
+                Poll::Ready(expected) => expected,
+            };
+            let block = self.memory(at + index * BLOCK, BLOCK);
+            match (functions.iter()).any(|sum| reads::protocol_checksum(sum(block)) == expected) {
+                true => verified.right |= 1 << index,
+                false => verified.wrong |= 1 << index,
             }
         }
         Some(verified)

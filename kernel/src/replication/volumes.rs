@@ -102,10 +102,6 @@ impl<D: DiskDriver> PoolAccess for GroupDisk<D> {
         self.ring.release();
     }
 
-    fn checksum(bytes: &[u8]) -> u32 {
-        crate::pool::checksum(bytes)
-    }
-
     fn report_damage(&mut self, dataset: &str, block: u64, damage: Damage) {
         self.report_block(dataset, block, damage);
     }

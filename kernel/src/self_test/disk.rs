@@ -9,7 +9,7 @@ use storage::requests::{Client, OnFailure, Requests, Sectors};
 use storage::{BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, Error, Kind, Pool};
 
 use super::{cancelled, failed, nanoseconds, pattern, running, skipped};
-use crate::pool::{BoardPool, SCRATCH, checksum};
+use crate::pool::{BoardPool, SCRATCH, block_checksum};
 use crate::time::{self, Ticks};
 use crate::volumes::{delete_dataset, free_bytes};
 
@@ -255,7 +255,7 @@ impl DiskCheck {
                 let fill = &mut |block: &mut [u8]| {
                     let pairs = block.as_chunks_mut().0.iter_mut().zip(&mut words);
                     pairs.for_each(|(to, word)| *to = word);
-                    checksum(block)
+                    block_checksum(block)
                 };
                 queue.write_from(client, 0, sectors(transfer)?, IMPORT_POSITION, fill)
             }

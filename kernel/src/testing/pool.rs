@@ -6,13 +6,13 @@ use storage::requests::Requests;
 use storage::{BLOCK_BYTES, Kind};
 
 use super::FakeDisk;
-use crate::pool::checksum;
+use crate::pool::{CHECKSUMS, checksum};
 
 impl FakeDisk {
     /// Adds an empty volume to the pool, while no board uses the disk.
     pub fn with_volume(mut self, name: &str, kind: Kind, mib: u32) -> Self {
         let label = PoolLabel::find(&mut self, checksum).unwrap();
-        let mut pool = label.open(&mut self, checksum).unwrap();
+        let mut pool = label.open(&mut self, CHECKSUMS).unwrap();
         let blocks = mib * ((1 << 20) / BLOCK_BYTES as u32);
         pool.create(
             Role::Volume(name).properties(kind, blocks, &Metadata::NEW),
@@ -20,7 +20,7 @@ impl FakeDisk {
         )
         .unwrap();
         pool.apply(pool.end());
-        Requests::new(pool, checksum).run(&mut self);
+        Requests::new(pool).run(&mut self);
         self
     }
 

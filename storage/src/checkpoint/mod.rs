@@ -286,7 +286,7 @@ impl Checkpoint {
                 self.superblock.generation += 1;
                 let bytes = self
                     .superblock
-                    .encode(&mut self.buffer, store.checksum)
+                    .encode(&mut self.buffer, store.checksums.metadata)
                     .len();
                 let copies = store.layout.superblock(self.superblock.generation);
                 self.write_mirrored(io, store, copies, bytes);
@@ -324,7 +324,7 @@ impl Checkpoint {
         let slot = self.superblock.pages[page].map_or(0, |it| (it.slot + 1) % PAGE_SLOTS);
         self.superblock.pages[page] = Some(PageRef {
             slot,
-            checksum: (store.checksum)(bytes),
+            checksum: (store.checksums.metadata)(bytes),
         });
         let copies = store.layout.page(page, slot);
         self.write_mirrored(io, store, copies, BLOCK_BYTES);

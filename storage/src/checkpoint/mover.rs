@@ -149,7 +149,7 @@ impl Mover {
         lsns: &PerBlock<u64>,
     ) -> u16 {
         let chunk = self.buffer.as_chunks_mut().0;
-        self.cache.fetch(log, staged, lsns, store.checksum, chunk)
+        self.cache.fetch(log, staged, lsns, store.data_checksum, chunk)
     }
 
     /// Starts to move the blocks that have a bit in `blocks` into the chunk of `entry`. The `cached` ones are in the
@@ -166,7 +166,7 @@ impl Mover {
             self.move_through_buffer(io, store)?;
             for at in bits(self.to_sum) {
                 entry.checksums[at] =
-                    (store.checksum)(&self.buffer[at * BLOCK_BYTES..][..BLOCK_BYTES]);
+                    (store.data_checksum)(&self.buffer[at * BLOCK_BYTES..][..BLOCK_BYTES]);
             }
             entry.unverified &= !self.to_sum;
             entry.clear(self.to_sum & self.unreadable);

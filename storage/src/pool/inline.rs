@@ -93,7 +93,7 @@ impl Pool {
             sector,
             self.checkpoint.pool_id(),
             sequence,
-            self.store.checksum,
+            self.store.checksums.metadata,
         )
         .filter(|it| !it.is_receipt())
     }
@@ -131,7 +131,7 @@ impl Pool {
                 &sector,
                 self.checkpoint.pool_id(),
                 self.journal.durable.sector,
-                self.store.checksum,
+                self.store.checksums.metadata,
             ) {
                 repairs.erase([offset]);
                 (self.dropped_sync, end) = (true, staged + INLINE_WINDOW);

@@ -36,6 +36,7 @@ use crate::catalog::Catalog;
 use crate::checkpoint::staged_cache::SpareMemory;
 use crate::checkpoint::{Checkpoint, Outcome};
 use crate::codec::Writer;
+use crate::checksums::Checksums;
 use crate::error::Error;
 use crate::io::{Checksum, DiskError, Purpose, Queue, Tag};
 use crate::journal::Journal;
@@ -355,8 +356,20 @@ impl Pool {
         &self.store.space
     }
 
+    /// The functions that it was opened with.
+    #[must_use]
+    pub fn checksums(&self) -> Checksums {
+        self.store.checksums
+    }
+
+    /// The function whose results [`Self::begin_write`] takes.
+    #[must_use]
+    pub fn data_checksum(&self) -> Checksum {
+        self.store.data_checksum
+    }
+
     pub(crate) fn checksum(&self) -> Checksum {
-        self.store.checksum
+        self.store.checksums.metadata
     }
 
     /// What has gone wrong. After a failure no operation becomes durable any more.

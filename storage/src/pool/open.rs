@@ -12,6 +12,7 @@ use crate::async_io::{AsyncDevice, Blocking, run_blocking};
 use crate::cache::Cache;
 use crate::catalog::{Catalog, Dataset};
 use crate::checkpoint::Checkpoint;
+use crate::checksums::Checksums;
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, Device};
 use crate::journal::Journal;
@@ -67,17 +68,17 @@ impl Pool {
     ///
     /// # Errors
     /// `NoPool`, `Unsupported`, or `Damaged`, which includes a device that is smaller than its pool.
-    pub fn open(device: &mut dyn Device, checksum: Checksum) -> Result<Self> {
-        Self::open_as(device, checksum, OpenMode::ReadWrite)
+    pub fn open(device: &mut dyn Device, checksums: Checksums) -> Result<Self> {
+        Self::open_as(device, checksums, OpenMode::ReadWrite)
     }
 
     /// Opens a pool in any mode.
     ///
     /// # Errors
     /// As [`Self::open`].
-    pub fn open_as(device: &mut dyn Device, checksum: Checksum, mode: OpenMode) -> Result<Self> {
-        let superblock = Superblock::newest(device, None, checksum)?;
-        Self::load(device, superblock, checksum, mode)
+    pub fn open_as(device: &mut dyn Device, checksums: Checksums, mode: OpenMode) -> Result<Self> {
+        let superblock = Superblock::newest(device, None, checksums.metadata)?;
+        Self::load(device, superblock, checksums, mode)
     }
 
     /// The sizes of those allocations of [`Self::load`] that grow with the disk.
@@ -108,12 +109,12 @@ impl Pool {
     pub(crate) fn load(
         device: &mut dyn Device,
         superblock: Superblock,
-        checksum: Checksum,
+        checksums: Checksums,
         mode: OpenMode,
     ) -> Result<Self> {
         let device: &mut dyn AsyncDevice = &mut Blocking(device);
         let is_salvage = mode == OpenMode::Salvage;
-        let recovery = Self::recover(device, superblock, checksum, is_salvage);
+        let recovery = Self::recover(device, superblock, checksums, is_salvage);
         let (mut pool, repairs) = run_blocking(Box::pin(recovery).as_mut())?;
         if mode != OpenMode::ReadWrite {
             (pool.failure, pool.store.may_repair) = (Some(Error::DiskFailed), false);
@@ -131,11 +132,12 @@ impl Pool {
     pub(super) async fn recover(
         device: &mut dyn AsyncDevice,
         superblock: Superblock,
-        checksum: Checksum,
+        checksums: Checksums,
         is_salvage: bool,
     ) -> Result<(Box<Self>, Repairs)> {
-        let mut repairs = Repairs::default();
+        let (mut repairs, checksum) = (Repairs::default(), checksums.metadata);
         let Superblock {
+            version,
             id,
             generation,
             start,
@@ -160,7 +162,7 @@ impl Pool {
         // Only the superblock can have been in flight. Its table pages were flushed before it.
         let torn_copies = repairs.count();
 
-        let mut store = Store::new(layout.clone(), checksum, device.has_write_cache());
+        let mut store = Store::new(layout.clone(), checksums, version, device.has_write_cache());
         let (mut catalog, mut lost_pages) = (Catalog::new(layout), 0);
         let first_page = if is_salvage {
             store.space.own_all();

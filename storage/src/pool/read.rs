@@ -4,6 +4,7 @@ use core::ops::Range;
 
 use super::Pool;
 use crate::catalog::DatasetId;
+use crate::checksums::Checksums;
 use crate::error::{Error, Result, ensure};
 use crate::io::Queue;
 use crate::layout::{CHUNK_BLOCKS, PerBlock, offset_of};
@@ -49,11 +50,11 @@ impl Read {
         &self.checksums[..self.count]
     }
 
-    /// Returns false if block `index` of this read is damaged, given its checksum. It may hold another volume's data.
+    /// Returns false if `block`, the one at `index` in this read, is damaged. It may hold another volume's data.
     #[must_use]
     #[inline]
-    pub fn accepts(&self, index: usize, checksum: u32) -> bool {
-        self.checksums[index] == checksum || self.unverified & 1 << index != 0
+    pub fn accepts(&self, index: usize, block: &[u8], checksums: Checksums) -> bool {
+        self.unverified & 1 << index != 0 || checksums.matches(block, self.checksums[index])
     }
 }
 

@@ -7,7 +7,7 @@ use super::Pool;
 use crate::async_io::AsyncDevice;
 use crate::catalog::DatasetId;
 use crate::error::Error;
-use crate::io::Checksum;
+use crate::checksums::Checksums;
 use crate::label::PoolLabel;
 use crate::layout::Layout;
 use crate::record::{Lsn, Record};
@@ -41,7 +41,7 @@ impl fmt::Display for ReopenError {
 pub struct Reopening {
     id: u64,
     layout: Layout,
-    checksum: Checksum,
+    checksums: Checksums,
     durable: Lsn,
     end: Lsn,
 }
@@ -62,7 +62,7 @@ impl Pool {
         Reopening {
             id: self.checkpoint.pool_id(),
             layout: self.store.layout.clone(),
-            checksum: self.checksum(),
+            checksums: self.checksums(),
             durable: self.durable(),
             end: self.end(),
         }
@@ -104,16 +104,16 @@ impl Reopening {
         // This shows whether the disk has a write cache. If it fails, so will the flushes below.
         let _ = device.flush().await;
         // Flashing or growing a card changes its label, and leaves the old pool intact for a while.
-        if !PoolLabel::names_only(self.id, device, self.checksum).await {
+        if !PoolLabel::names_only(self.id, device, self.checksums.metadata).await {
             return Err(ReopenError::Missing);
         }
         let expected = Expected {
             id: self.id,
             layout: &self.layout,
         };
-        let superblock = Superblock::find(device, Some(expected), self.checksum).await;
+        let superblock = Superblock::find(device, Some(expected), self.checksums.metadata).await;
         let superblock = superblock.map_err(|_| ReopenError::Missing)?;
-        let recovered = Pool::recover(device, superblock, self.checksum, false).await;
+        let recovered = Pool::recover(device, superblock, self.checksums, false).await;
         let (mut pool, mut repairs) = recovered.map_err(ReopenError::Failed)?;
         // A sync that was reported as failed may have reached the disk all the same.
         if pool.end() < self.durable {

@@ -40,7 +40,7 @@ impl Pool {
             read.unverified == 0 && data.len() == BLOCK_BYTES,
             Error::Invalid,
         )
-        .and_then(|()| ensure(read.accepts(0, (self.store.checksum)(data)), Error::Damaged));
+        .and_then(|()| ensure(read.accepts(0, data, self.store.checksums), Error::Damaged));
         if checked.is_ok() {
             io.write(Tag(Purpose::Repair), read.offset(), data);
             self.repair = Repair::Writing(read);

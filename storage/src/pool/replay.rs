@@ -189,12 +189,12 @@ impl Pool {
             for copy in [0, 1] {
                 // If the newest superblock is lost, the space that an older one refers to may have been reused.
                 let is_outdated =
-                    |it| Header::proves_checkpoint(it, id, self.log.start.lsn, self.store.checksum);
+                    |it| Header::proves_checkpoint(it, id, self.log.start.lsn, self.store.checksums.metadata);
                 self.require(
                     !is_outdated(stored[copy]) && !is_outdated(sectors[copy]),
                     is_salvage,
                 )?;
-                let header = Header::decode(sectors[copy], id, sequence, self.store.checksum);
+                let header = Header::decode(sectors[copy], id, sequence, self.store.checksums.metadata);
                 if header.as_ref().is_some_and(|it| !it.is_receipt()) || is_unreadable[copy] {
                     current.repairs.erasures.push(copies[copy]);
                 }
@@ -260,7 +260,7 @@ impl Pool {
             let offset = offset_of(record.address);
             let is_readable = device.read_salvaging(offset, &mut block).await == 0;
             let is_torn = match is_readable {
-                true => (self.store.checksum)(&block) != record.checksum,
+                true => !self.store.checksums.matches(&block, record.checksum),
                 false => sync.is_unflushed,
             };
             if is_torn {

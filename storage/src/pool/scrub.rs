@@ -340,12 +340,12 @@ impl Pool {
         (sums.index, sums.chunk, sums.blocks) =
             (cursor.block / CHUNK_BLOCKS, read.address / CHUNK_BLOCKS, 0);
         for block in data.unwrap_or_default().as_chunks::<BLOCK_BYTES>().0 {
-            let checksum = (self.store.checksum)(block);
-            if !read.accepts(good, checksum) {
+            if read.unverified & 1 << good != 0 {
+                sums.checksums[first + good] = (self.store.data_checksum)(block);
+                sums.blocks |= 1 << (first + good);
+            } else if !read.accepts(good, block, self.store.checksums) {
                 break;
             }
-            sums.checksums[first + good] = checksum;
-            sums.blocks |= (read.unverified & 1 << good) << first;
             good += 1;
         }
         *finding = match good {

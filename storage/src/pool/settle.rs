@@ -12,21 +12,25 @@ use crate::superblock::VERSION;
 impl Pool {
     /// True if an earlier release can open the pool.
     #[must_use]
+    #[inline]
     pub fn has_earlier_version(&self) -> bool {
         self.version() < VERSION
     }
 
-    /// Durably gives the pool the newest version, after which earlier releases leave the whole disk alone. No other
-    /// change raises the version.
+    /// Durably gives the pool the newest version, after which earlier releases leave the whole disk alone, and new data
+    /// gets [its own checksum](crate::Checksums::data). No other change raises the version.
     ///
     /// # Errors
     /// The pool's failure. The disk then has either version.
     #[cold]
     pub fn raise_version(&mut self, device: &mut dyn Device) -> crate::Result<()> {
         self.checkpoint.commit_version(VERSION);
-        self.settle(device)
+        self.settle(device)?;
+        self.store.data_checksum = self.store.checksums.data;
+        Ok(())
     }
 
+    #[inline]
     pub(crate) fn version(&self) -> u32 {
         self.checkpoint.version()
     }

@@ -42,13 +42,14 @@ pub use submit::{Busy, Completion};
 use crate::catalog::DatasetId;
 pub use crate::checkpoint::staged_cache::SpareMemory;
 use crate::error::{Error, Result};
-use crate::io::{Checksum, Queue};
+use crate::checksums::BlockVerifier;
+use crate::io::Queue;
 use crate::pool::Pool;
 use crate::ring::{Ring, boxed_array};
 
 type SlotQueue = Ring<Slot, { MAX_OUTSTANDING.next_power_of_two() }>;
 
-/// Copies its second argument to its first, which is as long, and returns the bytes' [`Checksum`].
+/// Copies its second argument to its first, which is as long, and returns [its checksum](crate::Checksums::data).
 pub type CopyAndSum = fn(&mut [u8], &[u8]) -> u32;
 
 /// Deletes something that its owner can do without, because the pool is full. It gets the dataset whose write does not
@@ -62,7 +63,7 @@ pub type Evict = fn(&mut Pool, Option<DatasetId>, &[DatasetId]) -> Result<()>;
 pub struct Requests {
     pool: Pool,
     io: Io,
-    checksum: Checksum,
+    verifier: BlockVerifier,
     copy_and_sum: Option<CopyAndSum>,
     evict: Evict,
     expendable: Vec<DatasetId>,
@@ -89,10 +90,10 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// Creates a queue with its buffers on the heap. `checksum` is the one that the pool was opened with.
+    /// Creates a queue with its buffers on the heap.
     #[must_use]
-    pub fn new(pool: Pool, checksum: Checksum) -> Self {
-        Self::with_buffers(pool, checksum, None, Box::new(vec![0; BUFFER_BYTES]))
+    pub fn new(pool: Pool) -> Self {
+        Self::with_buffers(pool, None, Box::new(vec![0; BUFFER_BYTES]))
     }
 
     /// Creates a queue on memory that a disk can reach, optionally with a faster way to take in data.
@@ -100,16 +101,15 @@ impl Requests {
     #[cold]
     pub fn with_buffers(
         pool: Pool,
-        checksum: Checksum,
         copy_and_sum: Option<CopyAndSum>,
         buffers: Box<dyn Buffers>,
     ) -> Self {
         Self {
             scheduler: Scheduler::new(pool.has_write_cache()),
             background_requests: 0,
+            verifier: BlockVerifier::new(pool.checksums()),
             pool,
             io: Io::new(buffers),
-            checksum,
             copy_and_sum,
             evict: |_, _, _| Err(Error::Full),
             expendable: Vec::new(),

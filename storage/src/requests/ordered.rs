@@ -242,7 +242,7 @@ impl Requests {
             for kept in [0..covered.start, covered.end..BLOCK_BYTES] {
                 new[kept.clone()].copy_from_slice(&old[kept]);
             }
-            request.checksums[index] = (self.checksum)(new);
+            request.checksums[index] = self.pool.data_checksum()(new);
         }
         Ok(())
     }

@@ -117,8 +117,8 @@ impl Requests {
                 .enumerate()
             {
                 let is_good = result.is_ok()
-                    && ((self.checksum)(page) == request.checksums[first + at]
-                        || part.unverified & 1 << at != 0);
+                    && (part.unverified & 1 << at != 0
+                        || self.verifier.matches(page, request.checksums[first + at]));
                 if !is_good {
                     // It may hold another volume's data.
                     page.fill(0);

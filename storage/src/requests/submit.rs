@@ -105,7 +105,7 @@ impl Requests {
         if data.len() != at.bytes() {
             return self.reject(client, id);
         }
-        let (checksum, copy_and_sum) = (self.checksum, self.copy_and_sum);
+        let (checksum, copy_and_sum) = (self.pool.checksums().data, self.copy_and_sum);
         self.write_from(client, id, at, position, &mut |to| {
             let from;
             (from, data) = data.split_at(to.len());
@@ -120,7 +120,7 @@ impl Requests {
     }
 
     /// Like [`Self::write`], for scattered data. `source` fills its argument with the next bytes, at most a block, and
-    /// returns the checksum of what it has stored there.
+    /// returns the [checksum](crate::Checksums::data) of what it has stored there.
     #[inline(always)]
     pub fn write_from(
         &mut self,
@@ -160,7 +160,21 @@ impl Requests {
                 page
             });
         }
+        if self.pool.has_earlier_version() {
+            self.sum_for_earlier_version(slot);
+        }
         Ok(())
+    }
+
+    /// Gives a write the checksums that an earlier release expects, since that may still open the pool.
+    #[cold]
+    #[inline(never)]
+    fn sum_for_earlier_version(&mut self, slot: Slot) {
+        let request = &mut self.requests[slot];
+        let pages = (self.io.buffers).bytes(request.pages.part(0, request.span.blocks.len()));
+        for (sum, page) in request.checksums.iter_mut().zip(pages.chunks(BLOCK_BYTES)) {
+            *sum = self.pool.data_checksum()(page);
+        }
     }
 
     /// Lets any number of sectors read as zeros, and frees the whole chunks among them.

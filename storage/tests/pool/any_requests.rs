@@ -4,13 +4,13 @@
 use storage::requests::{MAX_TRANSFER_BYTES, OnFailure, Requests, Sectors};
 use storage::{DiskError, Error, Kind};
 
-use crate::host::{Host, SMALL, checksum};
+use crate::host::{Host, SMALL};
 
 /// Four bytes make one step. Returns how many requests have succeeded.
 pub fn exercise(steps: &[u8]) -> usize {
     let mut host = Host::new(SMALL, 1, true);
     let datasets = ["a", "b"].map(|name| host.create(name, Kind::Thin, 48).unwrap());
-    let (mut queue, mut disk) = (Requests::new(host.pool, checksum), host.io.disk);
+    let (mut queue, mut disk) = (Requests::new(host.pool), host.io.disk);
     let mut clients =
         [OnFailure::Continue, OnFailure::Stop].map(|it| queue.open_client(it).unwrap());
     let (mut in_flight, mut has_failed, mut succeeded) = (Vec::new(), false, 0);

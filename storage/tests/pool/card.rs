@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use storage::requests::*;
-use storage::{DatasetId, Geometry, Kind, Pool};
+use storage::{Checksums, DatasetId, Geometry, Kind, Pool};
 
 use crate::disk::Disk;
 use crate::host::{Host, block_of, checksum};
@@ -39,7 +39,7 @@ impl Card {
     }
 
     pub fn open(mut disk: Disk) -> Self {
-        let mut queue = Requests::new(Pool::open(&mut disk, checksum).unwrap(), checksum);
+        let mut queue = Requests::new(Pool::open(&mut disk, Checksums::uniform(checksum)).unwrap());
         queue.allow_inline_syncs(true);
         Self {
             queue,

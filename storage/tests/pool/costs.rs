@@ -158,7 +158,7 @@ fn memory_is_bounded() {
         let host = Host::new(Geometry::for_disk(bytes), 1, true);
         at_most(
             &format!("memory for a disk of {bytes} bytes"),
-            requests::Requests::new(host.pool, checksum).memory_bytes() as u64,
+            requests::Requests::new(host.pool).memory_bytes() as u64,
             limit,
         );
     }

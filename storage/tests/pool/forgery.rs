@@ -33,7 +33,7 @@ pub fn metadata(disk: &Disk) -> Vec<u64> {
 /// Uses and deletes every dataset. Returns false if the pool does not open.
 pub fn exercise(mut disk: Disk, seed: u64) -> bool {
     disk.may_be_truncated = true;
-    if let Ok(pool) = Pool::open_as(&mut disk, ACCEPT_ALL, OpenMode::Salvage) {
+    if let Ok(pool) = Pool::open_as(&mut disk, Checksums::uniform(ACCEPT_ALL), OpenMode::Salvage) {
         let mut host = Host::with_pool(pool, disk.clone(), seed, ACCEPT_ALL);
         for id in Vec::from_iter(host.pool.datasets().map(|it| it.id)) {
             host.read(id, 0..1);

@@ -3,7 +3,7 @@
 use fastrand::Rng;
 use storage::growth::Growth;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
-use storage::{
+use storage::{Checksums, 
     Audit, BLOCK_BYTES, DatasetId, Device, DiskError, Error, Kind, MAX_POOL_BYTES, ScrubScope,
 };
 
@@ -60,7 +60,7 @@ fn enlarged(host: &mut Host, bytes: u64) -> Disk {
 
 fn grow_on(device: &mut dyn Device, id: u64) -> storage::Result<()> {
     let label = PoolLabel::find(device, checksum).unwrap();
-    let mut pool = label.open(device, checksum)?;
+    let mut pool = label.open(device, Checksums::uniform(checksum))?;
     let growth = Growth::plan(&label, device.bytes()).unwrap();
     growth.execute(device, &mut pool, id, JOURNAL_BYTES)
 }

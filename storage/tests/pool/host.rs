@@ -171,8 +171,8 @@ impl Host {
 
     pub fn open(mut disk: Disk, seed: u64, checksum: Checksum) -> Result<Self> {
         let pool = match label::PoolLabel::find(&mut disk, checksum) {
-            Some(label) => label.open(&mut disk, checksum)?,
-            None => Pool::open(&mut disk, checksum)?,
+            Some(label) => label.open(&mut disk, Checksums::uniform(checksum))?,
+            None => Pool::open(&mut disk, Checksums::uniform(checksum))?,
         };
         Ok(Self::with_pool(pool, disk, seed, checksum))
     }
@@ -392,7 +392,7 @@ impl Host {
         let mut data = [0; BLOCK_BYTES];
         let value = |(offset, at)| {
             self.io.disk.read(offset, &mut data).ok()?;
-            read.accepts(at, (self.checksum)(&data))
+            read.accepts(at, &data, self.pool.checksums())
                 .then(|| u32::from_le_bytes(*data.first_chunk().unwrap()))
         };
         let values = (read.offset()..)

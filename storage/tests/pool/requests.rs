@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use storage::requests::*;
-use storage::{BLOCK_BYTES, CHUNK_BYTES, DatasetId, Error, Kind, Pool, Result, Snapshot};
+use storage::{Checksums, BLOCK_BYTES, CHUNK_BYTES, DatasetId, Error, Kind, Pool, Result, Snapshot};
 
 use crate::disk::{BLOCK, Disk, SECTOR};
 use crate::host::{Host, SMALL, checksum, properties};
@@ -43,7 +43,7 @@ impl Rig {
     fn new(seed: u64) -> Self {
         let Host { pool, io, rng, .. } = Host::new(SMALL, seed, true);
         Self {
-            queue: Requests::new(pool, checksum),
+            queue: Requests::new(pool),
             disk: io.disk,
             in_flight: Vec::new(),
             rng,
@@ -159,7 +159,7 @@ fn overlapping_requests_take_effect_in_order_and_a_flush_keeps_them() {
         }
         rig.disk = rig.disk.after_power_cut(std::iter::empty(), &mut rig.rng);
         rig.in_flight.clear();
-        rig.queue = Requests::new(Pool::open(&mut rig.disk, checksum).unwrap(), checksum);
+        rig.queue = Requests::new(Pool::open(&mut rig.disk, Checksums::uniform(checksum)).unwrap());
         user.client = rig.queue.open_client(OnFailure::Stop).unwrap();
         rig.assert_holds(user, &model);
         user.dataset = rig.queue.pool().find("s").unwrap().id;

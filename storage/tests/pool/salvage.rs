@@ -8,7 +8,7 @@ use crate::host::{Host, SMALL, checksum};
 
 fn open(mut disk: Disk, mode: OpenMode) -> Result<Host> {
     Ok(Host::with_pool(
-        Pool::open_as(&mut disk, checksum, mode)?,
+        Pool::open_as(&mut disk, Checksums::uniform(checksum), mode)?,
         disk,
         1,
         checksum,

@@ -218,7 +218,7 @@ fn a_huge_discard_is_spread_over_checkpoints_and_holds_up_no_write() {
 fn a_request_that_is_logged_in_part_does_not_reach_its_position() {
     let mut host = Host::new(SMALL, 1, true);
     let volume = host.create("data", Kind::Thin, 1 << 20).unwrap();
-    let mut queue = Requests::new(host.pool, checksum);
+    let mut queue = Requests::new(host.pool);
     let client = queue.open_client(OnFailure::Stop).unwrap();
     // Each write overwrites the end of one chunk and starts another, until there is no space for that.
     for chunk in 0.. {
@@ -242,7 +242,7 @@ fn a_request_that_is_logged_in_part_does_not_reach_its_position() {
             queue.flush(client, 0).unwrap();
             queue.run(&mut host.io.disk);
             queue.take_completion(client).unwrap();
-            let reopened = Pool::open(&mut host.io.disk.clone(), checksum).unwrap();
+            let reopened = Pool::open(&mut host.io.disk.clone(), Checksums::uniform(checksum)).unwrap();
             assert_eq!(reopened.get(volume).unwrap().position, position);
         }
     }
@@ -252,7 +252,7 @@ fn a_request_that_is_logged_in_part_does_not_reach_its_position() {
 fn a_failed_write_of_a_stream_counts_as_changed_after_all_others() {
     let mut host = Host::new(SMALL, 1, true);
     let volume = host.create("data", Kind::Thin, 1 << 20).unwrap();
-    let mut queue = Requests::new(host.pool, checksum);
+    let mut queue = Requests::new(host.pool);
     let client = queue.open_client(OnFailure::Stop).unwrap();
     for (blocks, position) in [(0..1, 2), (16..32, 4)] {
         let data = vec![1; blocks.len() * BLOCK_BYTES];

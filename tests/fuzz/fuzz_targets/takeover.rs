@@ -11,7 +11,7 @@ mod disk;
 #[path = "../../../convert/tests/disks/old_format.rs"]
 mod old_format;
 
-use disk_layout::checksum;
+use disk_layout::{CHECKSUMS, checksum};
 use el2_hyp::volume::{Extent, SECTOR_BYTES, Sector};
 use hearth_convert::extents::metadata::PAYLOAD_BYTES;
 use hearth_convert::extents::table::UNIT_SECTORS;
@@ -47,7 +47,7 @@ fn forge_label(flips: &[u8]) {
         .for_each(|(byte, flip)| *byte ^= flip);
     disk.corrupt(offset, &sector);
     if let Some(label) = PoolLabel::find(&mut disk, |_| 0) {
-        assert!(label.open(&mut disk, checksum).is_err() && label.capacity_bytes() > 0);
+        assert!(label.open(&mut disk, CHECKSUMS).is_err() && label.capacity_bytes() > 0);
     }
 }
 
@@ -83,7 +83,7 @@ fuzz_target!(|input: Input| {
     }
     let pool = PoolLabel::find(disk, checksum)
         .unwrap()
-        .open(disk, checksum)
+        .open(disk, CHECKSUMS)
         .unwrap();
     assert_eq!(pool.audit(disk), Ok(Default::default()));
     assert!(pool.usage().used <= pool.usage().capacity);

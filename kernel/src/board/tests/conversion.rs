@@ -4,14 +4,17 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use disk_layout::slots::BootChoice;
+use storage::{Kind, StoredChecksum};
+use storage::dataset_info::IMPORT_POSITION;
 use storage::label::PoolLabel;
+use storage::requests::{OnFailure, Requests, Sectors};
 
 use super::cluster::Cluster;
 use super::growth::{SMALL_SECTORS, START, flashed_card};
 use crate::agent::MemberHost as _;
 use crate::conversion;
 use crate::disk::{BootContext, DiskContents, DiskState};
-use crate::pool::{BoardPool, checksum};
+use crate::pool::{BoardPool, CHECKSUMS, block_checksum, checksum};
 use crate::testing::disk_program::{Drive, Io};
 use crate::testing::package::{disk_guest, local, replicated};
 use crate::testing::{FakeDisk, log};
@@ -52,6 +55,52 @@ fn guests_find_their_data_in_a_cluster_and_on_a_standalone_board() {
         cluster.reboot(0);
         assert_eq!(cluster.boards[0].logged("converting it to a pool"), 0);
         assert_eq!(cluster.io(drive, Io::Read(8, 4096)), Ok(vec![5; 4096]));
+    }
+}
+
+/// The checksum with which a block of the volume `data` is stored.
+fn stored_checksum(disk: &FakeDisk, block: u32) -> StoredChecksum {
+    let mut disk = disk.image();
+    let label = PoolLabel::find(&mut disk, checksum).unwrap();
+    let mut queue = Requests::new(label.open(&mut disk, CHECKSUMS).unwrap());
+    let volume = queue.pool().find("data").unwrap().id;
+    loop {
+        match queue.with_pool(|pool, io| pool.stored_checksum(io, volume, block)) {
+            Err(storage::Error::Busy) => queue.run(&mut disk),
+            result => return result.unwrap(),
+        }
+    }
+}
+
+#[test]
+fn a_converted_pool_reads_its_old_blocks_and_gives_new_ones_todays_checksum() {
+    let (old, new) = (vec![5; 4096], vec![6; 4096]);
+    for boards in [1, 3] {
+        let disks = Vec::from_iter((0..boards).map(|_| {
+            let mut disk = FakeDisk::with_pool().with_volume("data", Kind::Thin, 1).with_superblock_version(1);
+            let label = PoolLabel::find(&mut disk, checksum).unwrap();
+            let mut queue = Requests::new(label.open(&mut disk, CHECKSUMS).unwrap());
+            let client = queue.open_client(OnFailure::Continue).unwrap();
+            let block = Sectors::of_blocks(queue.pool().find("data").unwrap().id, 1..2);
+            queue.write(client, 0, block, IMPORT_POSITION, &old).unwrap();
+            queue.flush(client, 1).unwrap();
+            queue.run(&mut disk);
+            disk
+        }));
+        // An earlier release can still read what today's tool writes to its pool.
+        assert_eq!(stored_checksum(&disks[0], 1), StoredChecksum::Known(checksum(&old)));
+
+        let guest = disk_guest("db", &[local("data")]);
+        let (drive, unused) = (Drive::of(&guest, 0), RefCell::new(disks.iter()));
+        let mut cluster = Cluster::start_with(boards, &[guest], || unused.borrow_mut().next().cloned());
+        for request in [Io::Write(16, new.clone()), Io::Flush] {
+            cluster.io(drive, request).unwrap();
+        }
+        assert_eq!(stored_checksum(&disks[0], 2), StoredChecksum::Known(block_checksum(&new)));
+        cluster.reboot(0);
+        for _ in 0..2 {
+            assert!(cluster.io(drive, Io::Read(8, 8192)) == Ok([&old[..], &new].concat()));
+        }
     }
 }
 
@@ -103,7 +152,7 @@ fn an_unreadable_partition_table_sends_no_write_to_the_boot_partitions() {
 
     card.state().unreadable = Some(0);
     assert_eq!(disk.blocking(|io| io.with_volumes(|_, it| it)), None);
-    assert!(conversion::exclude_earlier_releases(&pool, &disk));
+    assert!(conversion::raise_version(&pool, &disk));
     card.state().unreadable = None;
 
     assert!(card.read(0, START) == boot_partitions);

@@ -9,7 +9,7 @@ use cluster_proto::service::media::{
 };
 use cluster_proto::service::sd_card::CardStep;
 use cluster_proto::state::types::{Operation, Wanted};
-use disk_layout::slots::{BootChoice, SLOTS};
+use disk_layout::slots::BootChoice;
 use platform::tree::Loader;
 use storage::Kind;
 use storage::label::PoolLabel;

@@ -11,7 +11,7 @@ use storage::label::PoolLabel;
 use super::cluster::Cluster;
 use super::growth::{SMALL_SECTORS, START, flashed_card};
 use super::hardware::TestBoard;
-use crate::pool::checksum;
+use crate::pool::{CHECKSUMS, checksum};
 use crate::testing::package::{archive, disk_guest, replicated};
 use crate::testing::{FakeDisk, advance_us};
 use crate::upgrade::tests::{CHOICE_SECTOR, DIGEST, boot_card};
@@ -107,7 +107,7 @@ fn a_boot_that_cannot_read_whether_it_is_a_trial_converts_nothing() {
 fn has_earlier_version(disk: &FakeDisk) -> bool {
     let mut image = disk.image();
     let label = PoolLabel::find(&mut image, checksum).unwrap();
-    let pool = label.open(&mut image, checksum).unwrap();
+    let pool = label.open(&mut image, CHECKSUMS).unwrap();
     pool.has_earlier_version()
 }
 

@@ -14,8 +14,8 @@ use crate::replication::bits::each_bit;
 
 const PART_SECTORS: u32 = (MAX_TRANSFER_BYTES / SECTOR) as u32;
 
-/// A pool's checksum as the protocol has it, which reserves the lowest and the highest value. A block that ends in its
-/// own CRC-32C can have the highest in all its versions.
+/// A pool's checksum as the protocol has it, which reserves the lowest and the highest value. In a converted pool, a
+/// block that ends in its own CRC-32C can have the highest in all its versions.
 pub fn protocol_checksum(checksum: u32) -> u32 {
     checksum.clamp(NO_CHECKSUM + 1, VOID_CHECKSUM - 1)
 }

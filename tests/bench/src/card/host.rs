@@ -6,7 +6,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use hearth_lab::{ModelSdCard, SdCardKind};
 use storage::requests::{Client, Command, CommandKind, OnFailure, Requests, Sectors};
-use storage::{
+use storage::{Checksums, 
     BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, Checksum, DatasetId, Device, DiskError, Geometry, Kind,
     Pool, Properties,
 };
@@ -190,9 +190,9 @@ impl Host {
         let mut medium = Medium::default();
         Pool::format(&mut medium, Geometry::for_disk(DISK_BYTES), 1, NO_CHECKSUM)
             .expect("the card is large enough");
-        let pool = Pool::open(&mut medium, NO_CHECKSUM).expect("it was just formatted");
+        let pool = Pool::open(&mut medium, Checksums::uniform(NO_CHECKSUM)).expect("it was just formatted");
         let spare_memory = vec![0; SPARE_BYTES].into_boxed_slice();
-        let mut queue = Requests::new(pool, NO_CHECKSUM).caching_in(Box::new(spare_memory));
+        let mut queue = Requests::new(pool).caching_in(Box::new(spare_memory));
         queue.allow_inline_syncs(true);
         Self {
             queue,

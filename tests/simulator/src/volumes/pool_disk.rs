@@ -11,7 +11,7 @@ use storage::dataset_info::{self, Metadata, Role};
 use storage::requests::{
     Client, Command, CommandKind, MAX_TRANSFER_BYTES, OnFailure, Requests, Sectors,
 };
-use storage::{DatasetId, Device, DiskError, Error, Extent, Geometry, Kind, Pool, Queue};
+use storage::{Checksums, DatasetId, Device, DiskError, Error, Extent, Geometry, Kind, Pool, Queue};
 
 use super::checksums::{BLOCK_SECTORS, BlockId, checksum_of_bytes};
 use super::disk::{Contents, Decay, Drive, GARBAGE, QUEUE_DEPTH, is_uniform, number};
@@ -53,8 +53,8 @@ pub struct PoolDisk {
 }
 
 fn open(medium: &mut Medium) -> (Requests, Client) {
-    let pool = Pool::open(medium, checksum_of_bytes).expect("a pool survives a power cut");
-    let mut queue = Requests::new(pool, checksum_of_bytes);
+    let pool = Pool::open(medium, Checksums::uniform(checksum_of_bytes)).expect("a pool survives a power cut");
+    let mut queue = Requests::new(pool);
     let observer = queue
         .open_client(OnFailure::Continue)
         .expect("it is the first");
@@ -385,10 +385,6 @@ impl PoolAccess for PoolDisk {
 
     fn release_ring(&mut self) {
         self.has_ring = false;
-    }
-
-    fn checksum(bytes: &[u8]) -> u32 {
-        checksum_of_bytes(bytes)
     }
 
     fn report_damage(&mut self, _: &str, _: u64, _: Damage) {}

@@ -122,7 +122,7 @@ impl State {
     fn boot(mut medium: Medium) -> Self {
         let pool = PoolLabel::find(&mut medium, checksum)
             .unwrap()
-            .open(&mut medium, checksum)
+            .open(&mut medium, storage::Checksums::uniform(checksum))
             .unwrap();
         Self {
             received: 0,
@@ -131,7 +131,7 @@ impl State {
             medium,
             host: Host {
                 now: Micros(0),
-                queue: Requests::new(pool, checksum),
+                queue: Requests::new(pool),
             },
             jobs: PoolJobs::default(),
             transfers: Transfers::default(),

@@ -7,7 +7,7 @@ use storage::requests::{OnFailure, Requests, Sectors};
 use storage::{BLOCK_BYTES, Kind};
 
 use super::{Lab, pool, replicated};
-use crate::pool::checksum;
+use crate::pool::{CHECKSUMS, checksum};
 use crate::testing::FakeDisk;
 
 const BLOCK: u32 = 64;
@@ -15,7 +15,7 @@ const BLOCK: u32 = 64;
 /// Writes `byte` to a volume on a disk whose board is off, outside any history.
 fn written(mut disk: FakeDisk, volume: &str, byte: u8) -> FakeDisk {
     let label = PoolLabel::find(&mut disk, checksum).unwrap();
-    let mut queue = Requests::new(label.open(&mut disk, checksum).unwrap(), checksum);
+    let mut queue = Requests::new(label.open(&mut disk, CHECKSUMS).unwrap());
     let found = queue.pool().find(volume).unwrap();
     let lineage = Lineage::read(&found.metadata().replication[Lineage::OFFSET..]);
     let stamp = lineage.outside_stamp(found.position);
@@ -33,14 +33,14 @@ fn written(mut disk: FakeDisk, volume: &str, byte: u8) -> FakeDisk {
 fn imported(byte: u8) -> FakeDisk {
     let mut disk = written(pool(), "data", byte);
     let label = PoolLabel::find(&mut disk, checksum).unwrap();
-    let mut pool = label.open(&mut disk, checksum).unwrap();
+    let mut pool = label.open(&mut disk, CHECKSUMS).unwrap();
     let mut metadata = Metadata::NEW;
     let lineage = Lineage::seeded(byte.into(), IMPORT_POSITION).to_bytes();
     metadata.replication[Lineage::OFFSET..][..Lineage::BYTES].copy_from_slice(&lineage);
     let id = pool.find("data").unwrap().id;
     pool.set_metadata(id, &metadata.encode()).unwrap();
     pool.apply(pool.end());
-    Requests::new(pool, checksum).run(&mut disk);
+    Requests::new(pool).run(&mut disk);
     disk
 }
 
@@ -88,11 +88,11 @@ fn a_volume_is_kept_although_another_one_of_its_board_is_an_ancestor() {
     lab.cluster.boards[1].kill();
     let mut disk = lab.disk(1).image();
     let label = PoolLabel::find(&mut disk, checksum).unwrap();
-    let mut pool = label.open(&mut disk, checksum).unwrap();
+    let mut pool = label.open(&mut disk, CHECKSUMS).unwrap();
     // As if the guest had gained this volume while the board was off.
     pool.delete(pool.find("two").unwrap().id).unwrap();
     pool.apply(pool.end());
-    Requests::new(pool, checksum).run(&mut disk);
+    Requests::new(pool).run(&mut disk);
     let disk = disk.with_volume("two", Kind::Thin, 1);
     lab.cluster.boards[1].disk = Some(written(disk, "two", 7));
     lab.rejoin(1, &[0, 1]);

@@ -1,11 +1,11 @@
-//! Repairs of a block that ends in its own CRC-32C, as ext4's metadata does. All its versions have the same checksum.
+//! The versions of a block: lost writes, and repairs where two versions have the same checksum.
 
 use cluster_proto::replication::pool::UNPROVEN_PREFIX;
 use cluster_proto::service::damage::Outcome;
-use storage::BLOCK_BYTES;
+use storage::{BLOCK_BYTES, CHUNK_BYTES};
 
 use super::{Io, Lab, pool};
-use crate::pool::checksum;
+use crate::pool::{block_checksum, checksum};
 
 /// The block's first sector, and that of a block in another chunk.
 const SECTOR: u64 = 1024;
@@ -13,7 +13,16 @@ const ELSEWHERE: u64 = 512;
 const OLD: u8 = 0x66;
 const NEW: u8 = 0x77;
 
+/// The two versions have the same checksum, as those of ext4's metadata do in a converted pool.
 fn version(byte: u8) -> Vec<u8> {
+    let colliding: u32 = if byte == OLD { 35_515 } else { 105_767 };
+    let mut block = vec![byte; BLOCK_BYTES];
+    block[BLOCK_BYTES - 8..][..4].copy_from_slice(&colliding.to_le_bytes());
+    block
+}
+
+/// A block that ends in its own CRC-32C, as ext4's metadata does.
+fn metadata(byte: u8) -> Vec<u8> {
     let mut block = vec![byte; BLOCK_BYTES - size_of::<u32>()];
     block.extend(checksum(&block).to_le_bytes());
     block
@@ -72,8 +81,36 @@ impl Lab {
 }
 
 #[test]
+fn a_lost_write_to_a_block_with_its_own_crc_is_noticed_wherever_the_older_version_lies() {
+    assert_eq!(checksum(&metadata(OLD)), checksum(&metadata(NEW)));
+    // A block lies in the log and then in place. A whole chunk goes to free space, which may have had the older one.
+    for (bytes, is_applied) in [(BLOCK_BYTES, false), (BLOCK_BYTES, true), (CHUNK_BYTES, true)] {
+        let mut lab = Lab::replicated(|_| pool());
+        for byte in [OLD, NEW] {
+            let mut data = metadata(byte);
+            data.resize(bytes, 1);
+            for request in [Io::Write(SECTOR, data), Io::Flush] {
+                lab.cluster.io(lab.drive, request).unwrap();
+            }
+            if is_applied {
+                lab.cluster.run_ms(35_000);
+            }
+        }
+        let sectors = lab.disk(0).find(&[NEW; 512]);
+        assert!(!sectors.is_empty());
+        for first in sectors.into_iter().filter(|it| it % 8 == 0) {
+            lab.disk(0).write(first, &metadata(OLD));
+        }
+
+        assert!(lab.read_version() == Some(metadata(NEW)));
+        let findings = lab.cluster.boards[0].parts.damage.page(0).findings;
+        assert_eq!(Vec::from_iter(findings.iter().map(|it| it.outcome)), [Outcome::Repaired]);
+    }
+}
+
+#[test]
 fn an_older_version_with_the_same_checksum_repairs_nothing() {
-    assert_eq!(checksum(&version(OLD)), checksum(&version(NEW)));
+    assert_eq!(block_checksum(&version(OLD)), block_checksum(&version(NEW)));
     for has_snapshot in [false, true] {
         let mut lab = Lab::without_follower();
         lab.write_version(NEW);
