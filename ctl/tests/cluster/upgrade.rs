@@ -52,6 +52,7 @@ fn boards_are_left_alone_until_it_is_safe_and_somebody_agrees() {
 
     boards.off(NAMES[2]);
     boards.eventually(&["status"], |status| status["well"] == false);
+    // These keep no journal either.
     let refused = upgrade(3, &["--yes"]);
     assert!(refused.contains("would cost the quorum"), "{refused}");
 }

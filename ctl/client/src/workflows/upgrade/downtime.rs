@@ -172,7 +172,7 @@ fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: B
     }
 }
 
-fn has_journal(view: &ClusterView, board: BoardId) -> bool {
+pub(super) fn has_journal(view: &ClusterView, board: BoardId) -> bool {
     let disk = view.report(board).and_then(|it| it.disk());
     disk.is_some_and(|it| it.has_pool) || view.state.board(board).is_some_and(|it| it.witness)
 }

@@ -60,7 +60,7 @@ pub struct GrowPoolPlan {
 ///
 /// # Errors
 /// The board is silent, has no pool, or lacks the memory; a board runs an image on trial; or
-/// the restart would cost the quorum because a voter is missing.
+/// the board cannot restart.
 pub fn plan_grow_pool(client: &mut Client, request: &GrowPoolRequest) -> Result<GrowPoolPlan> {
     Ok(GrowPoolPlan {
         request: request.clone(),

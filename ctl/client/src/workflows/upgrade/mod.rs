@@ -111,7 +111,7 @@ pub struct UpgradePlan {
 /// Plans an upgrade.
 ///
 /// # Errors
-/// There is no leader, a restart would cost the quorum because a voter is missing, only silent boards are left, or the
+/// There is no leader, a board would lose its votes while a voter is missing, only silent boards are left, or the
 /// boot package is too large.
 pub fn plan_upgrade(
     client: &mut Client,
@@ -321,8 +321,8 @@ impl Outdated {
             Some(why) if self.boards.is_empty() => Err(refusal(Code::Conflict, why)),
             _ => check_restartable(&self.view, &self.boards),
         };
-        // Another upgrade explains a missing board, so nobody should set out to repair it.
-        if restartable.is_err() && self.is_claimed {
+        // Another upgrade explains a missing board, so nobody should set out to repair it or plan around it.
+        if self.is_claimed && (restartable.is_err() || !self.silent.is_empty()) {
             return Err(already_claimed());
         }
         restartable?;

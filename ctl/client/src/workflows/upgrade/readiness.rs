@@ -7,7 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId, StorageId};
 use cluster_proto::state::types::{Phase, Wanted};
 use hearth_pack::FullClusterState;
 
-use super::downtime::is_stuck;
+use super::downtime::{has_journal, is_stuck};
 use crate::ClusterView;
 use crate::cluster::words;
 use crate::operations::power;
@@ -105,17 +105,14 @@ fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
     }
     let name = view.board_name(board);
     if active.len() <= needed {
-        // With no voter missing the pause cannot be avoided, and is the plan's downtime.
-        let missing = configured_voters(view) - active;
-        let names = Vec::from_iter(missing.iter().map(|it| view.board_name(it)));
-        let names = words::listed(&names, "and");
-        return (!missing.is_empty()).then(|| match missing.iter().any(|it| view.is_heard(it)) {
-            true => Blocker::Passing(format!("{name} is needed for the quorum until {names} can vote")),
-            false => Blocker::Lasting(format!(
-                "without {names}, restarting {name} would cost the quorum and pause all guests. Bring {names} back, \
-                 or remove what is gone for good from the configuration and run `hearth apply`"
-            )),
-        });
+        // Unless a voter is about to return, the pause cannot be avoided, and is the plan's downtime.
+        let returning = heard_voters(view) - active;
+        if !returning.is_empty() {
+            let names = listed(view, returning);
+            return Some(Blocker::Passing(format!("{name} is needed for the quorum until {names} can vote")));
+        }
+        let why = lasting_quorum_loss(view, board).filter(|_| !has_journal(view, board));
+        return why.map(Blocker::Lasting);
     }
     let cut_off = view.state.boards().map(|it| it.0).find(|&other| {
         let is_linked = |voter: &BoardId| hears(view, other, *voter) && hears(view, *voter, other);
@@ -126,6 +123,23 @@ fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
         "{} reaches too few voters to do without {name}: repair the links that `hearth status` names",
         view.board_name(cut_off)
     )))
+}
+
+/// Says why `board` must not restart without its votes, if the cluster could not get its quorum back by itself.
+pub(super) fn lasting_quorum_loss(view: &ClusterView, board: BoardId) -> Option<String> {
+    let silent = configured_voters(view) - heard_voters(view);
+    let (name, names) = (view.board_name(board), listed(view, silent));
+    (!silent.is_empty() && is_indispensable(view, board)).then(|| {
+        format!(
+            "{name} would lose its votes, and without {names} that would cost the quorum. Bring {names} \
+             back, or remove what is gone for good from the configuration and run `hearth apply`"
+        )
+    })
+}
+
+fn listed(view: &ClusterView, boards: BoardSet) -> String {
+    let names = Vec::from_iter(boards.iter().map(|it| view.board_name(it)));
+    words::listed(&names, "and")
 }
 
 /// False if `from` reports that it does not hear `other`.
@@ -142,6 +156,11 @@ fn configured_voters(view: &ClusterView) -> BoardSet {
         .collect()
 }
 
+fn heard_voters(view: &ClusterView) -> BoardSet {
+    let voters = configured_voters(view).iter();
+    voters.filter(|it| view.is_heard(*it)).collect()
+}
+
 /// The voters that are heard, and still have the state with which they got their slot.
 fn active_voters(view: &ClusterView) -> BoardSet {
     let active = view.state.membership.iter().filter(|&(_, voter, storage)| {
@@ -154,9 +173,9 @@ fn active_voters(view: &ClusterView) -> BoardSet {
     active.map(|it| it.1).collect()
 }
 
-/// True if there is no quorum without `board` even when all other voters are there.
+/// True if there is no quorum without `board` even when all other voters that answer can vote.
 pub(super) fn is_indispensable(view: &ClusterView, board: BoardId) -> bool {
-    active_voters(view).has(board) && configured_voters(view).len() <= quorum(view).needed
+    active_voters(view).has(board) && heard_voters(view).len() <= quorum(view).needed
 }
 
 /// The answering boards to which a guest's volumes are being copied.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster_proto::ids::{BoardId, GuestId, Incarnation};
 use cluster_proto::state::types::{Guest, Operation, Phase, PowerOffAction, Wanted};
 use hearth_common::private;
+use hearth_pack::FullClusterState;
 use tempfile::TempDir;
 
 use super::claim::{UpgradeClaim, running_image};
@@ -368,9 +369,12 @@ impl Rollout<'_> {
             }
             // A drain can take long, and another voter may have failed meanwhile.
             let obstacle = |view: &ClusterView| {
+                let state = reachable_state(view);
+                let concerns_all = |it: &Downtime| it.guest.is_none();
                 unaccepted(view)
                     .map(Blocker::Lasting)
-                    .or_else(|| blocker(view, &reachable_state(view), id))
+                    .or_else(|| blocker(view, &state, id))
+                    .or_else(|| unplanned_downtime(view, &state, board, accepted, concerns_all))
             };
             let failure = format!("{} cannot restart", board.name);
             if let End::Stopped(why) =
@@ -500,14 +504,8 @@ fn next(
         if board.holds_up_founding(view) {
             return None;
         }
-        if let Some(blocker) = blocker(view, &state, board.id()) {
-            return Some(blocker);
-        }
-        let (name, all) = (&board.name, downtime::predict(view, &state, board));
-        let text = &all.iter().find(|it| !it.is_among(accepted))?.text;
-        Some(Blocker::Lasting(format!(
-            "if {name} restarts now, {text}. {NEW_PLAN}"
-        )))
+        blocker(view, &state, board.id())
+            .or_else(|| unplanned_downtime(view, &state, board, accepted, |_| true))
     };
     let obstacles = remaining.iter().map(obstacle).enumerate();
     let ranked = obstacles.min_by_key(|(at, obstacle)| {
@@ -516,6 +514,21 @@ fn next(
         (obstacle.is_some(), view.leader == Some(id), !is_drained)
     });
     ranked.unwrap_or_default()
+}
+
+/// The first downtime that `counts`, that restarting `board` now would cause, and that the operator has not accepted.
+fn unplanned_downtime(
+    view: &ClusterView,
+    state: &FullClusterState,
+    board: &OutdatedBoard,
+    accepted: &[Downtime],
+    counts: fn(&Downtime) -> bool,
+) -> Option<Blocker> {
+    let (name, all) = (&board.name, downtime::predict(view, state, board));
+    let text = &all.iter().find(|it| counts(it) && !it.is_among(accepted))?.text;
+    Some(Blocker::Lasting(format!(
+        "if {name} restarts now, {text}. {NEW_PLAN}"
+    )))
 }
 
 /// The guests of a drained board once none of them can leave it, and until then none.

@@ -317,19 +317,49 @@ fn troubles_that_a_restart_does_not_make_worse_block_nothing() {
 }
 
 #[test]
-fn a_missing_voter_blocks_an_upgrade_until_it_is_back_or_removed() {
+fn a_missing_voter_costs_a_pause_that_the_plan_must_name() {
     let rig = Rig::start();
     let (client, host) = (&mut rig.connect(), Host::new(&rig, 0));
-    let request = request!("all": true);
-    rig.power(GAMMA, false);
-    let error = plan_upgrade(client, request, &host).unwrap_err();
-    assert!(
-        error.message.contains("Bring gamma back, or remove"),
-        "{error}"
-    );
-    rig.power(GAMMA, true);
-    stored(plan_upgrade(client, request, &host));
+    let request = request!("board": "gamma", "all": true);
+    let without_pause = stored(plan_upgrade(client, request, &host));
+    assert_eq!(cluster_downtime(&without_pause), []);
+    rig.power(BETA, false);
+    assert_fails(without_pause.execute(client, &host), Code::StalePlan);
 
+    let plan = stored(plan_upgrade(client, request!("all": true), &host));
+    assert_eq!(
+        cluster_downtime(&plan),
+        ["alpha", "gamma"].map(|it| (it, DowntimeKind::ClusterPause, None))
+    );
+
+    // Without a journal it would come back without its votes, and only a reform could bring the quorum back.
+    rig.fake.cluster.lock().boards[GAMMA].disk = None;
+    rig.settle();
+    let error = plan_upgrade(client, request, &host).unwrap_err();
+    assert!(error.message.contains("Bring beta back, or remove"), "{error}");
+}
+
+#[test]
+fn a_voter_that_fails_during_the_drain_stops_the_upgrade() {
+    let rig = Rig::start();
+    let (client, host) = (&mut rig.connect(), Host::new(&rig, 0));
+    rig.want(FILES, Wanted::Stopped);
+    let request = request!("board": "gamma", "all": true);
+    let plan = stored(plan_upgrade(client, request, &host));
+    let cluster = rig.fake.cluster.clone();
+    rig.at("its guests leave", move |_| {
+        cluster.lock().turn_off(BETA);
+        cluster.sleep(Duration::from_secs(5));
+    });
+    let report = stored(plan.execute(client, &host));
+    assert!(report.done.contains("all guests pause"), "{report:?}");
+    assert!(host.calls.take().is_empty());
+}
+
+#[test]
+fn two_boards_pause_for_an_upgrade_or_found_their_cluster_again() {
+    let rig = Rig::start();
+    let (host, request) = (Host::new(&rig, 0), request!("all": true));
     rig.power(GAMMA, false);
     rig.edit("  { name = 'gamma', address = '10.7.0.3/24' },\n", "");
     let text = fs::read_to_string(rig.path("cluster.toml")).unwrap();

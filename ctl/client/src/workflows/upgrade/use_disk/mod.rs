@@ -18,6 +18,7 @@ use super::disk_restart::{check_images, report_of};
 use super::downtime::Downtime;
 use super::grow::RESTART_TIMEOUT;
 use super::outdated::{OutdatedBoard, check_accepted, check_restartable, predict_downtime};
+use super::readiness::lasting_quorum_loss;
 use super::rollout::RollingRestart;
 use crate::operations::boards::media::{
     AttachedDisk, AttachedDisks, CARD, DiskUse, attached_disks,
@@ -163,6 +164,10 @@ fn survey(client: &mut Client, request: &UseDiskRequest) -> Result<Survey> {
     if !complete && !is_stranded {
         check_images(client, &view)?;
         check_restartable(&view, slice::from_ref(&board))?;
+        let keeps_journal = source == PoolSource::Copy || disk.role == DiskUse::InUse;
+        if let Some(why) = lasting_quorum_loss(&view, id).filter(|_| !keeps_journal) {
+            return Err(refusal(Code::Conflict, why));
+        }
         predict_downtime(&view, slice::from_mut(&mut board));
     }
     if source == PoolSource::Copy {
