@@ -10,8 +10,8 @@ use alloc::vec::Vec;
 use core::ops::Range;
 
 use crate::async_io::AsyncDevice;
-use crate::codec::{Reader, Writer, stamp, verify};
 use crate::checksums::Checksums;
+use crate::codec::{Reader, Writer, stamp, verify};
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, Device};
 use crate::layout::{

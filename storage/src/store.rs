@@ -2,7 +2,6 @@
 
 use crate::cache::{Cache, LeafPlace, Slot, State, Step};
 use crate::checksums::Checksums;
-use crate::superblock::VERSION;
 use crate::error::{Error, Result, ensure};
 use crate::io::{Checksum, DEPTH, Purpose, Queue, Tag};
 use crate::layout::{BLOCK_BYTES, Copies, Layout};
@@ -10,6 +9,7 @@ use crate::node::{self, Entry, LEVELS, Node, Pointer};
 use crate::pins::Pins;
 use crate::probe::Probe;
 use crate::space::Space;
+use crate::superblock::VERSION;
 
 /// Each copy is tried twice before a node counts as damaged.
 const READ_ATTEMPTS: u8 = 4;
@@ -182,7 +182,8 @@ impl Store {
     }
 
     pub fn is_good(&self, node: &Node, pointer: &Pointer, level: usize) -> bool {
-        (self.checksums.metadata)(&node.0) == pointer.checksum && node.is_valid(level, &self.layout.data)
+        (self.checksums.metadata)(&node.0) == pointer.checksum
+            && node.is_valid(level, &self.layout.data)
     }
 
     /// Takes the completion of a cache slot's request, which failed if there is no `data`.

@@ -130,13 +130,9 @@ impl BoardPool {
                 repaired: pool.health().repaired,
                 ..Health::default()
             },
-            queue: Requests::with_buffers(
-                pool,
-                Some(disk_layout::copy_and_sum),
-                Box::new(buffers),
-            )
-            .evicting(eviction::evict)
-            .caching_in(Box::new(memory::SpareFrames)),
+            queue: Requests::with_buffers(pool, Some(disk_layout::copy_and_sum), Box::new(buffers))
+                .evicting(eviction::evict)
+                .caching_in(Box::new(memory::SpareFrames)),
         }));
         open.lock().queue.allow_inline_syncs(true);
         self.open.call_once(|| open);

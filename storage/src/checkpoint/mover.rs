@@ -149,7 +149,8 @@ impl Mover {
         lsns: &PerBlock<u64>,
     ) -> u16 {
         let chunk = self.buffer.as_chunks_mut().0;
-        self.cache.fetch(log, staged, lsns, store.data_checksum, chunk)
+        self.cache
+            .fetch(log, staged, lsns, store.data_checksum, chunk)
     }
 
     /// Starts to move the blocks that have a bit in `blocks` into the chunk of `entry`. The `cached` ones are in the

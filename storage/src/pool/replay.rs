@@ -188,13 +188,20 @@ impl Pool {
             )?;
             for copy in [0, 1] {
                 // If the newest superblock is lost, the space that an older one refers to may have been reused.
-                let is_outdated =
-                    |it| Header::proves_checkpoint(it, id, self.log.start.lsn, self.store.checksums.metadata);
+                let is_outdated = |it| {
+                    Header::proves_checkpoint(
+                        it,
+                        id,
+                        self.log.start.lsn,
+                        self.store.checksums.metadata,
+                    )
+                };
                 self.require(
                     !is_outdated(stored[copy]) && !is_outdated(sectors[copy]),
                     is_salvage,
                 )?;
-                let header = Header::decode(sectors[copy], id, sequence, self.store.checksums.metadata);
+                let header =
+                    Header::decode(sectors[copy], id, sequence, self.store.checksums.metadata);
                 if header.as_ref().is_some_and(|it| !it.is_receipt()) || is_unreadable[copy] {
                     current.repairs.erasures.push(copies[copy]);
                 }

@@ -41,8 +41,8 @@ pub use submit::{Busy, Completion};
 
 use crate::catalog::DatasetId;
 pub use crate::checkpoint::staged_cache::SpareMemory;
-use crate::error::{Error, Result};
 use crate::checksums::BlockVerifier;
+use crate::error::{Error, Result};
 use crate::io::Queue;
 use crate::pool::Pool;
 use crate::ring::{Ring, boxed_array};

@@ -92,7 +92,13 @@ fn opening_restores_a_lost_copy_so_that_the_other_may_be_lost_next() {
     let (mut disk, model, end) = used_disk(1);
     for start in [0, ERASE_BYTES, 0] {
         disk.corrupt(start, &vec![0; ERASE_BYTES as usize]);
-        assert!(Pool::open(&mut disk, Checksums::uniform(checksum)).unwrap().health().repaired > 0);
+        assert!(
+            Pool::open(&mut disk, Checksums::uniform(checksum))
+                .unwrap()
+                .health()
+                .repaired
+                > 0
+        );
     }
     assert_eq!(survives(disk, model, end), 0);
 }
@@ -100,7 +106,11 @@ fn opening_restores_a_lost_copy_so_that_the_other_may_be_lost_next() {
 #[test]
 fn lost_copies_are_counted_once_and_never_for_a_power_cut() {
     let (mut disk, ..) = used_disk(1);
-    let lost = |disk: &mut Disk| Pool::open(disk, Checksums::uniform(checksum)).unwrap().lost_copies();
+    let lost = |disk: &mut Disk| {
+        Pool::open(disk, Checksums::uniform(checksum))
+            .unwrap()
+            .lost_copies()
+    };
     assert_eq!(lost(&mut disk), 0);
     disk.corrupt(0, &vec![0; ERASE_BYTES as usize]);
     assert!(lost(&mut disk) > 0);
@@ -194,14 +204,19 @@ fn a_gap_in_both_journals_is_refused_without_a_write() {
         disk.corrupt(block + SECTOR as u64, b"rot");
     }
     assert_eq!(
-        (Pool::open(&mut disk, Checksums::uniform(checksum)).err(), disk.counts.written),
+        (
+            Pool::open(&mut disk, Checksums::uniform(checksum)).err(),
+            disk.counts.written
+        ),
         (Some(Error::Damaged), 0)
     );
 }
 
 #[test]
 fn only_a_readable_disk_without_a_superblock_has_no_pool() {
-    let open = |mut disk: Disk| Pool::open(&mut disk, Checksums::uniform(checksum)).map(|it| it.datasets().count());
+    let open = |mut disk: Disk| {
+        Pool::open(&mut disk, Checksums::uniform(checksum)).map(|it| it.datasets().count())
+    };
     let mut blank = Disk::new(SMALL.bytes, true);
     assert_eq!(open(blank.clone()), Err(Error::NoPool));
     blank.unreadable.insert(0);
@@ -228,7 +243,10 @@ pub fn overwritten() -> (Host, DatasetId) {
 
 fn assert_refused(mut disk: Disk) {
     assert_eq!(
-        (Pool::open(&mut disk, Checksums::uniform(checksum)).err(), disk.counts.written),
+        (
+            Pool::open(&mut disk, Checksums::uniform(checksum)).err(),
+            disk.counts.written
+        ),
         (Some(Error::Damaged), 0)
     );
 }
@@ -292,7 +310,10 @@ fn a_write_that_formatting_loses_does_not_bring_back_the_old_pool() {
         Pool::format(&mut disk, SMALL, 2, checksum).unwrap();
         disk.corrupt(offset, &*old.current.0[&offset]);
         assert_eq!(
-            Pool::open(&mut disk, Checksums::uniform(checksum)).unwrap().datasets().count(),
+            Pool::open(&mut disk, Checksums::uniform(checksum))
+                .unwrap()
+                .datasets()
+                .count(),
             0
         );
     }

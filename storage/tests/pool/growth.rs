@@ -3,8 +3,9 @@
 use fastrand::Rng;
 use storage::growth::Growth;
 use storage::label::{MIN_DISK_BYTES, PoolLabel};
-use storage::{Checksums, 
-    Audit, BLOCK_BYTES, DatasetId, Device, DiskError, Error, Kind, MAX_POOL_BYTES, ScrubScope,
+use storage::{
+    Audit, BLOCK_BYTES, Checksums, DatasetId, Device, DiskError, Error, Kind, MAX_POOL_BYTES,
+    ScrubScope,
 };
 
 use crate::disk::{Disk, SECTOR};

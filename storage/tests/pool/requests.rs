@@ -2,7 +2,9 @@
 
 use fastrand::Rng;
 use storage::requests::*;
-use storage::{Checksums, BLOCK_BYTES, CHUNK_BYTES, DatasetId, Error, Kind, Pool, Result, Snapshot};
+use storage::{
+    BLOCK_BYTES, CHUNK_BYTES, Checksums, DatasetId, Error, Kind, Pool, Result, Snapshot,
+};
 
 use crate::disk::{BLOCK, Disk, SECTOR};
 use crate::host::{Host, SMALL, checksum, properties};

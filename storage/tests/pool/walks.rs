@@ -242,7 +242,8 @@ fn a_request_that_is_logged_in_part_does_not_reach_its_position() {
             queue.flush(client, 0).unwrap();
             queue.run(&mut host.io.disk);
             queue.take_completion(client).unwrap();
-            let reopened = Pool::open(&mut host.io.disk.clone(), Checksums::uniform(checksum)).unwrap();
+            let reopened =
+                Pool::open(&mut host.io.disk.clone(), Checksums::uniform(checksum)).unwrap();
             assert_eq!(reopened.get(volume).unwrap().position, position);
         }
     }

@@ -24,7 +24,7 @@ const ABOUT_ADD: &str = "\
 Adds the board to cluster.toml, gives the other boards new boot packages, makes the new board's SD card, and waits \
 until it has joined. No board restarts, and guests keep running. In a lab, the lab starts the board.
 
-Running guests with local volumes are offered a second copy, so that they can fail over.
+Guests with local volumes are offered a second copy, so that they can fail over.
 
 It can be interrupted at any time. Repeat it to continue.";
 

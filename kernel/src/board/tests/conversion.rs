@@ -4,10 +4,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use disk_layout::slots::BootChoice;
-use storage::{Kind, StoredChecksum};
 use storage::dataset_info::IMPORT_POSITION;
 use storage::label::PoolLabel;
 use storage::requests::{OnFailure, Requests, Sectors};
+use storage::{Kind, StoredChecksum};
 
 use super::cluster::Cluster;
 use super::growth::{SMALL_SECTORS, START, flashed_card};
@@ -77,26 +77,37 @@ fn a_converted_pool_reads_its_old_blocks_and_gives_new_ones_todays_checksum() {
     let (old, new) = (vec![5; 4096], vec![6; 4096]);
     for boards in [1, 3] {
         let disks = Vec::from_iter((0..boards).map(|_| {
-            let mut disk = FakeDisk::with_pool().with_volume("data", Kind::Thin, 1).with_superblock_version(1);
+            let mut disk = FakeDisk::with_pool()
+                .with_volume("data", Kind::Thin, 1)
+                .with_superblock_version(1);
             let label = PoolLabel::find(&mut disk, checksum).unwrap();
             let mut queue = Requests::new(label.open(&mut disk, CHECKSUMS).unwrap());
             let client = queue.open_client(OnFailure::Continue).unwrap();
             let block = Sectors::of_blocks(queue.pool().find("data").unwrap().id, 1..2);
-            queue.write(client, 0, block, IMPORT_POSITION, &old).unwrap();
+            queue
+                .write(client, 0, block, IMPORT_POSITION, &old)
+                .unwrap();
             queue.flush(client, 1).unwrap();
             queue.run(&mut disk);
             disk
         }));
         // An earlier release can still read what today's tool writes to its pool.
-        assert_eq!(stored_checksum(&disks[0], 1), StoredChecksum::Known(checksum(&old)));
+        assert_eq!(
+            stored_checksum(&disks[0], 1),
+            StoredChecksum::Known(checksum(&old))
+        );
 
         let guest = disk_guest("db", &[local("data")]);
         let (drive, unused) = (Drive::of(&guest, 0), RefCell::new(disks.iter()));
-        let mut cluster = Cluster::start_with(boards, &[guest], || unused.borrow_mut().next().cloned());
+        let mut cluster =
+            Cluster::start_with(boards, &[guest], || unused.borrow_mut().next().cloned());
         for request in [Io::Write(16, new.clone()), Io::Flush] {
             cluster.io(drive, request).unwrap();
         }
-        assert_eq!(stored_checksum(&disks[0], 2), StoredChecksum::Known(block_checksum(&new)));
+        assert_eq!(
+            stored_checksum(&disks[0], 2),
+            StoredChecksum::Known(block_checksum(&new))
+        );
         cluster.reboot(0);
         for _ in 0..2 {
             assert!(cluster.io(drive, Io::Read(8, 8192)) == Ok([&old[..], &new].concat()));

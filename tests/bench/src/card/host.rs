@@ -6,9 +6,9 @@ use std::time::Duration;
 use fastrand::Rng;
 use hearth_lab::{ModelSdCard, SdCardKind};
 use storage::requests::{Client, Command, CommandKind, OnFailure, Requests, Sectors};
-use storage::{Checksums, 
-    BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, Checksum, DatasetId, Device, DiskError, Geometry, Kind,
-    Pool, Properties,
+use storage::{
+    BLOCK_BYTES, CHUNK_BLOCKS, CHUNK_BYTES, Checksum, Checksums, DatasetId, Device, DiskError,
+    Geometry, Kind, Pool, Properties,
 };
 
 use crate::disk::DISK_BYTES;
@@ -190,7 +190,8 @@ impl Host {
         let mut medium = Medium::default();
         Pool::format(&mut medium, Geometry::for_disk(DISK_BYTES), 1, NO_CHECKSUM)
             .expect("the card is large enough");
-        let pool = Pool::open(&mut medium, Checksums::uniform(NO_CHECKSUM)).expect("it was just formatted");
+        let pool = Pool::open(&mut medium, Checksums::uniform(NO_CHECKSUM))
+            .expect("it was just formatted");
         let spare_memory = vec![0; SPARE_BYTES].into_boxed_slice();
         let mut queue = Requests::new(pool).caching_in(Box::new(spare_memory));
         queue.allow_inline_syncs(true);

@@ -11,7 +11,9 @@ use storage::dataset_info::{self, Metadata, Role};
 use storage::requests::{
     Client, Command, CommandKind, MAX_TRANSFER_BYTES, OnFailure, Requests, Sectors,
 };
-use storage::{Checksums, DatasetId, Device, DiskError, Error, Extent, Geometry, Kind, Pool, Queue};
+use storage::{
+    Checksums, DatasetId, Device, DiskError, Error, Extent, Geometry, Kind, Pool, Queue,
+};
 
 use super::checksums::{BLOCK_SECTORS, BlockId, checksum_of_bytes};
 use super::disk::{Contents, Decay, Drive, GARBAGE, QUEUE_DEPTH, is_uniform, number};
@@ -53,7 +55,8 @@ pub struct PoolDisk {
 }
 
 fn open(medium: &mut Medium) -> (Requests, Client) {
-    let pool = Pool::open(medium, Checksums::uniform(checksum_of_bytes)).expect("a pool survives a power cut");
+    let pool = Pool::open(medium, Checksums::uniform(checksum_of_bytes))
+        .expect("a pool survives a power cut");
     let mut queue = Requests::new(pool);
     let observer = queue
         .open_client(OnFailure::Continue)

@@ -15,11 +15,14 @@ use crate::cluster::connection::parse_name;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
 use crate::operations::replicas::names_of;
+use crate::operations::volumes::disks::{disk_of, disks};
 use crate::operations::volumes::{CopiesRequest, plan_copies};
 use crate::plan::executor::{self, Effects, Request, refusal};
 use crate::workflows::kept_config;
 use crate::workflows::upgrade::UpgradeHost;
-use crate::{Client, ClusterView, Code, Done, Plan, Planned, Preview, Result, Wait, Waited};
+use crate::{
+    ActionId, Advice, Client, ClusterView, Code, Done, Plan, Planned, Preview, Result, Wait, Waited,
+};
 
 /// Asks to add a board. If the configuration has it already, what is left to do is done.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -29,7 +32,7 @@ pub struct AddBoardRequest {
     pub name: String,
     /// Its address with the prefix length, such as `10.7.0.2/24`. It gets the first board's `gateway`.
     pub address: Option<String>,
-    /// Whether running guests with local volumes get a second copy of them.
+    /// Whether guests with local volumes get a second copy of them.
     pub second_copies: bool,
     /// How long to wait for the board to join. Voters and copies follow only then.
     pub wait: Wait,
@@ -96,8 +99,7 @@ impl Plan for AddBoardPlan<'_> {
 struct Found {
     view: ClusterView,
     edited: Source,
-    /// The running guests with local volumes, and their boards.
-    single_copies: Vec<(GuestId, BoardId)>,
+    single_copies: SingleCopies,
 }
 
 impl Request for AddBoard<'_> {
@@ -117,11 +119,14 @@ impl Request for AddBoard<'_> {
             ));
         }
         steps.push("the other boards get new boot packages; none of them restarts".into());
-        let single_copies = single_copies(&view);
-        for &(guest, home) in single_copies.iter().filter(|_| self.request.second_copies) {
-            let guest = view.guest_name(guest);
-            file.place_volumes(&guest, 2, &view.board_name(home));
-            steps.push(format!("guest {guest} gets a second copy of its volumes"));
+        let single_copies = SingleCopies::find(client, &view)?;
+        if self.request.second_copies {
+            for &(guest, home) in &single_copies.ready {
+                let guest = view.guest_name(guest);
+                file.place_volumes(&guest, 2, &view.board_name(home));
+                steps.push(format!("guest {guest} gets a second copy of its volumes"));
+            }
+            steps.extend(single_copies.left_out.iter().cloned());
         }
         let edited = file.finish();
         let except = number.filter(|it| view.report(*it).is_none());
@@ -137,6 +142,7 @@ impl Request for AddBoard<'_> {
     fn pin(&mut self, _: &Client, found: &Found) {
         let names = found
             .single_copies
+            .ready
             .iter()
             .map(|it| found.view.guest_name(it.0));
         self.single_copies = names.collect();
@@ -192,7 +198,8 @@ impl AddBoard<'_> {
         let (wanted, edition) = repack::write(client, &found.edited)?;
         let board = client.board(name)?;
         submit(client, Operation::Follow { edition })?;
-        for (guest, _) in (found.single_copies.iter()).filter(|_| self.request.second_copies) {
+        for (guest, _) in (found.single_copies.ready.iter()).filter(|_| self.request.second_copies)
+        {
             record_present_home(client, &found.view, *guest)?;
         }
         // A voter that the cluster does not know would pass for a removed one, and another board would get its vote.
@@ -230,11 +237,13 @@ impl AddBoard<'_> {
         if waited == Waited::Complete && self.request.second_copies {
             let planned = found
                 .single_copies
+                .ready
                 .iter()
                 .map(|it| found.view.guest_name(it.0));
             planned
                 .into_iter()
                 .try_for_each(|guest| add_copy(client, &guest))?;
+            client.notes(&found.single_copies.left_out);
         }
         let mut done = format!("{name} is in the cluster");
         if wanted.membership.boards().len() == 1 {
@@ -244,22 +253,57 @@ impl AddBoard<'_> {
     }
 }
 
-/// The running guests with local volumes that could use another board, and their boards. Groups and Kubernetes decide
-/// about their guests' copies themselves.
-fn single_copies(view: &ClusterView) -> Vec<(GuestId, BoardId)> {
-    let state = &view.state;
-    let guests = state.guests().filter(|&(id, _, guest)| {
-        guest.phase == Phase::Running
-            && guest.spec.allowed.len() != 1
-            && state.successor(id).is_none()
-            && matches!(
+/// The guests with local volumes that could use another board. Groups and Kubernetes decide about their guests' copies
+/// themselves.
+#[derive(Default)]
+struct SingleCopies {
+    /// Those that can get a second copy now, and their boards.
+    ready: Vec<(GuestId, BoardId)>,
+    /// For each of the others, why it cannot, and what to do.
+    left_out: Vec<String>,
+}
+
+impl SingleCopies {
+    fn find(client: &mut Client, view: &ClusterView) -> Result<Self> {
+        let (state, mut found) = (&view.state, Self::default());
+        let disks = disks(client, view, &[])?;
+        for (id, _, guest) in state.guests() {
+            let is_operators = matches!(
                 state.manager(id),
                 Manager::File | Manager::Command | Manager::Api
-            )
-    });
-    guests
-        .filter_map(|it| Some((it.0, pinned_by_volume(state, it.0)?)))
-        .collect()
+            );
+            let may_move = is_operators && guest.spec.allowed.len() != 1 && !state.is_successor(id);
+            let Some(home) = pinned_by_volume(state, id).filter(|_| may_move) else {
+                continue;
+            };
+            let (name, volumes) = (&guest.spec.name, names_of(state, id));
+            let is_on_disk =
+                |it| disk_of(&disks, home).is_some_and(|disk| disk.volume(it).is_some());
+            let first_step = match guest.phase {
+                _ if let Some(next) = state.successor(id) => match state.replicas(next) {
+                    // Its pending change brings the second copy.
+                    Some(_) => continue,
+                    None => format!("Apply its pending change with `hearth guest reboot {name}`"),
+                },
+                Phase::Starting | Phase::Leaving => "Wait until it has started or stopped".into(),
+                Phase::Unowned if !volumes.iter().all(is_on_disk) => {
+                    format!(
+                        "Its volumes are not on {} yet. Start it",
+                        view.board_name(home)
+                    )
+                }
+                Phase::Running | Phase::Unowned => {
+                    found.ready.push((id, home));
+                    continue;
+                }
+            };
+            let add = Advice::new(ActionId::AddCopy, volumes.first().map(|it| it.as_str()));
+            (found.left_out).push(format!(
+                "guest {name} keeps one copy for now. {first_step}, and then run {add}"
+            ));
+        }
+        Ok(found)
+    }
 }
 
 fn add_copy(client: &mut Client, guest: &str) -> Result<()> {

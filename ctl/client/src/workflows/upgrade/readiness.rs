@@ -109,7 +109,9 @@ fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
         let returning = heard_voters(view) - active;
         if !returning.is_empty() {
             let names = listed(view, returning);
-            return Some(Blocker::Passing(format!("{name} is needed for the quorum until {names} can vote")));
+            return Some(Blocker::Passing(format!(
+                "{name} is needed for the quorum until {names} can vote"
+            )));
         }
         let why = lasting_quorum_loss(view, board).filter(|_| !has_journal(view, board));
         return why.map(Blocker::Lasting);

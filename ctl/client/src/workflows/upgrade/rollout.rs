@@ -525,7 +525,10 @@ fn unplanned_downtime(
     counts: fn(&Downtime) -> bool,
 ) -> Option<Blocker> {
     let (name, all) = (&board.name, downtime::predict(view, state, board));
-    let text = &all.iter().find(|it| counts(it) && !it.is_among(accepted))?.text;
+    let text = &all
+        .iter()
+        .find(|it| counts(it) && !it.is_among(accepted))?
+        .text;
     Some(Blocker::Lasting(format!(
         "if {name} restarts now, {text}. {NEW_PLAN}"
     )))

@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::Duration;
 
+use cluster_proto::state::types::{Operation, Wanted};
 use hearth_client::membership::{NewBoard, plan_add_board, plan_remove_board};
 use hearth_client::migrate::plan_migrate;
 use hearth_client::upgrade::{Loader, OutdatedBoard, UpgradeHost};
@@ -178,6 +179,38 @@ fn a_guest_keeps_its_data_from_one_board_to_three_and_back() {
     home.assert_voters(1);
     home.assert_data("two.", "one.");
     assert_fails(home.remove(client, GAMMA), Code::Conflict);
+}
+
+#[test]
+fn a_stopped_guest_gets_its_second_copy() {
+    let home = Home::new();
+    let client = &mut home.rig.connect();
+    home.assert_data("rows", "one.");
+    let (guest, wanted) = (
+        client.view().unwrap().guest_named("db").unwrap(),
+        Wanted::Stopped,
+    );
+    client.propose(Operation::Want { guest, wanted }).unwrap();
+    home.rig.settle();
+    home.add(client, BETA).unwrap();
+    let copy = home.rig.boards(|it| it.read(BETA, "data", 4));
+    assert_eq!(copy.unwrap(), b"one.");
+}
+
+#[test]
+fn a_guest_with_a_pending_change_is_named() {
+    let home = Home::new();
+    home.assert_data("rows", "one.");
+    home.rig.edit("memory = 16", "memory = 32");
+    let client = &mut home.rig.client();
+    apply(client, false).unwrap();
+    let request = request!("name": "beta", "address": "10.7.0.2/24", "second_copies": true, "wait": "unlimited");
+    let steps = plan_add_board(client, request, &home, &home)
+        .unwrap()
+        .preview()
+        .steps;
+    let advice = "`hearth guest reboot db`, and then run `hearth volume copies data 2`";
+    assert!(steps.last().unwrap().ends_with(advice), "{steps:?}");
 }
 
 #[test]

@@ -336,7 +336,10 @@ fn a_missing_voter_costs_a_pause_that_the_plan_must_name() {
     rig.fake.cluster.lock().boards[GAMMA].disk = None;
     rig.settle();
     let error = plan_upgrade(client, request, &host).unwrap_err();
-    assert!(error.message.contains("Bring beta back, or remove"), "{error}");
+    assert!(
+        error.message.contains("Bring beta back, or remove"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -84,7 +84,11 @@ impl Lab {
 fn a_lost_write_to_a_block_with_its_own_crc_is_noticed_wherever_the_older_version_lies() {
     assert_eq!(checksum(&metadata(OLD)), checksum(&metadata(NEW)));
     // A block lies in the log and then in place. A whole chunk goes to free space, which may have had the older one.
-    for (bytes, is_applied) in [(BLOCK_BYTES, false), (BLOCK_BYTES, true), (CHUNK_BYTES, true)] {
+    for (bytes, is_applied) in [
+        (BLOCK_BYTES, false),
+        (BLOCK_BYTES, true),
+        (CHUNK_BYTES, true),
+    ] {
         let mut lab = Lab::replicated(|_| pool());
         for byte in [OLD, NEW] {
             let mut data = metadata(byte);
@@ -104,7 +108,10 @@ fn a_lost_write_to_a_block_with_its_own_crc_is_noticed_wherever_the_older_versio
 
         assert!(lab.read_version() == Some(metadata(NEW)));
         let findings = lab.cluster.boards[0].parts.damage.page(0).findings;
-        assert_eq!(Vec::from_iter(findings.iter().map(|it| it.outcome)), [Outcome::Repaired]);
+        assert_eq!(
+            Vec::from_iter(findings.iter().map(|it| it.outcome)),
+            [Outcome::Repaired]
+        );
     }
 }
 
