@@ -69,11 +69,11 @@ pub enum Record {
         /// The sectors to read.
         run: SectorRange,
     },
-    /// No replica has the right bytes of a block. Whatever the disk holds there is to fail its checksum.
+    /// No replica has sent the right bytes of a block. Any other bytes there are to fail their checksum.
     Lost {
         /// The block.
         run: SectorRange,
-        /// The checksum of the right bytes.
+        /// The checksum of the right bytes; [`NO_CHECKSUM`](super::NO_CHECKSUM) if the replica's own is to decide.
         checksum: u32,
     },
     /// Makes any number of sectors read as zeros.

@@ -11,7 +11,7 @@ use super::lineage::{History, NO_FLUSH_LIMIT, volume_history_id};
 use super::pool::{Dataset, PoolVolumes, Update};
 use super::pool_messages::{POOL_RECORD_BYTES, PoolRecord, ResumePoint};
 use super::queue::{Action, DiskState, Entry, RequestQueue, Stamps};
-use super::{Board, Tag};
+use super::{Board, NO_CHECKSUM, Tag};
 use crate::manifest::MAX_GUEST_VOLUMES;
 
 impl<T> RequestQueue<T> {
@@ -70,7 +70,7 @@ impl<T> RequestQueue<T> {
             Action::Lose { checksum } if is_idle => match board.checksum(run) {
                 Poll::Pending => false,
                 // This copy is either right, or known to be damaged already.
-                Poll::Ready(own) if own == checksum => {
+                Poll::Ready(own) if own == checksum || checksum == NO_CHECKSUM => {
                     // No completion follows that would end a wait for space.
                     (state, self.updates.is_full) = (DiskState::Done, false);
                     true

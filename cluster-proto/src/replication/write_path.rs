@@ -230,7 +230,13 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
     }
 
     /// Starts a record that reports an unrecoverable block. Returns false if its checksum is not in memory yet.
-    fn begin_lost(&mut self, run: SectorRange, fault: Fault, board: &mut impl Board) -> bool {
+    fn begin_lost(
+        &mut self,
+        run: SectorRange,
+        is_refuted: bool,
+        fault: Fault,
+        board: &mut impl Board,
+    ) -> bool {
         // A pool keeps a block that has the checksum which it is sent. Unless it is in sync, that may be another
         // version.
         let may_have_other_version =
@@ -239,7 +245,9 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
             _ if may_have_other_version => VOID_CHECKSUM,
             Poll::Pending => return false,
             Poll::Ready(NO_CHECKSUM) => VOID_CHECKSUM,
-            Poll::Ready(checksum) => checksum,
+            Poll::Ready(checksum) if is_refuted || checksum == VOID_CHECKSUM => checksum,
+            // It may only have failed one read, and a converted pool has another checksum for the same bytes.
+            Poll::Ready(_) => NO_CHECKSUM,
         };
         // The next barrier makes the loss durable on the follower.
         board.barriers().note_change();
@@ -322,7 +330,8 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
                 own, lost_reported, ..
             } if own.lost != lost_reported && !queue.fault.is(Mutation::LostBlockUntold) => {
                 let index = (own.lost & !lost_reported).trailing_zeros() as usize;
-                if !self.begin_lost(run.block(index), queue.fault, board) {
+                let is_refuted = own.refuted >> index & 1 != 0;
+                if !self.begin_lost(run.block(index), is_refuted, queue.fault, board) {
                     return false;
                 }
                 let part = queue.get_mut(number).map(|it| &mut it.part.kind);

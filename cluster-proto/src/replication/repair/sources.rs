@@ -60,6 +60,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     repair.block.advance(Step::Write);
                     return Poll::Ready(());
                 }
+                (_, true) => repair.found.refuted |= 1 << repair.suspects.trailing_zeros(),
                 _ => {}
             }
         }

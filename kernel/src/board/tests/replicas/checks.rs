@@ -2,9 +2,10 @@
 
 use cluster_proto::replication::comparison::Comparison;
 use storage::requests::{OnFailure, Sectors};
-use storage::{BLOCK_BYTES, CHUNK_BLOCKS};
+use storage::{CHUNK_BLOCKS, Checksum};
 
 use super::{DB, Io, Lab, pool};
+use crate::pool::{block_checksum, checksum};
 
 /// The blocks of the second chunk.
 const FIRST: u32 = CHUNK_BLOCKS;
@@ -19,21 +20,28 @@ impl Lab {
         let mut lab = Self::replicated(|_| pool());
         (FIRST..=LAST).for_each(|block| lab.write(u64::from(block) * 8, OWNERS));
         lab.cluster.io(lab.drive, Io::Flush).unwrap();
-        let pool = lab.cluster.boards[1].parts.pool;
+        lab.write_to_follower(blocks, block_checksum);
+        lab
+    }
+
+    fn write_to_follower(&mut self, blocks: impl IntoIterator<Item = (u32, u8)>, sum: Checksum) {
+        let pool = self.cluster.boards[1].parts.pool;
         let queue = || pool.lock().unwrap();
         let found = queue().pool().find("data").map(|it| (it.id, it.position));
         let (dataset, stamp) = found.unwrap();
         let client = queue().open_client(OnFailure::Continue).unwrap();
         for (block, byte) in blocks {
             let sectors = Sectors::of_blocks(dataset, block..block + 1);
-            let data = [byte; BLOCK_BYTES];
-            queue().write(client, 0, sectors, stamp, &data).unwrap();
-            (lab.cluster).run_until("the write ends", |_| queue().has_completion(client));
+            let fill = &mut |data: &mut [u8]| {
+                data.fill(byte);
+                sum(data)
+            };
+            queue().write_from(client, 0, sectors, stamp, fill).unwrap();
+            (self.cluster).run_until("the write ends", |_| queue().has_completion(client));
             queue().take_completion(client).unwrap().result.unwrap();
         }
         // Damage to a write that is not sealed would pass for a torn write.
-        lab.cluster.run_ms(3_000);
-        lab
+        self.cluster.run_ms(3_000);
     }
 
     /// Returns how many blocks differed, and how many of those were repaired as damaged.
@@ -70,4 +78,27 @@ fn damaged_blocks_are_repaired_without_their_neighbours() {
     expected[1] = Some(FOLLOWERS);
     assert_eq!(lab.followers_chunk(), expected);
     assert_eq!(lab.check(2, false), (1, 0));
+}
+
+#[test]
+fn a_converted_copy_keeps_a_block_that_it_failed_to_read_once() {
+    let mut lab = Lab::with_followers_blocks([]);
+    lab.write_to_follower([(FIRST, OWNERS)], checksum);
+    let followers = lab.disk(1).find(&[OWNERS; 512]);
+    lab.disk(0).rot(OWNERS);
+    lab.disk(1).rot(OWNERS);
+    lab.check(1, false);
+    for sector in followers {
+        lab.disk(1).write(sector, &[OWNERS; 512]);
+    }
+    assert_eq!(lab.followers_chunk(), [Some(OWNERS); CHUNK_BLOCKS as usize]);
+    lab.expect(u64::from(FIRST) * 8, OWNERS);
+}
+
+#[test]
+fn a_copy_with_other_bytes_loses_a_block_that_the_owner_has_lost() {
+    let mut lab = Lab::with_followers_blocks([(FIRST, FOLLOWERS)]);
+    lab.disk(0).rot(OWNERS);
+    lab.check(1, false);
+    assert_eq!(lab.followers_chunk()[..2], [None, Some(OWNERS)]);
 }
