@@ -66,7 +66,7 @@ pub(crate) fn must_preserve_pool(host: &impl MemberHost) -> bool {
 #[cold]
 #[inline(never)]
 pub(crate) fn exclude_earlier_releases(host: &impl MemberHost) -> bool {
-    let disk = host.board_disk().filter(|_| has_earlier_pool(host));
+    let disk = (host.board_disk()).filter(|it| it.can_hold_journal() && has_earlier_pool(host));
     disk.is_none_or(|it| raise_version(host.pool(), it))
 }
 

@@ -160,8 +160,13 @@ impl<D: DiskDriver, B: BootControl> Upgrade<D, B> {
 
     /// Takes charge of the boot disk's two partitions, if the image came from one. It blocks, so call it at boot.
     pub fn initialise(&self, disk: &'static BoardDisk<D>, source: BootSource) {
-        if let BootSource::Partition(partition) = source {
-            *self.card.lock() = BootCard::open(disk, partition).inspect(|card| self.publish(card));
+        match source {
+            BootSource::Fixed => {}
+            BootSource::Partition(partition) => {
+                *self.card.lock() =
+                    BootCard::open(disk, partition).inspect(|card| self.publish(card));
+            }
+            BootSource::Unknown => self.is_confirmed.store(false, Ordering::Relaxed),
         }
     }
 

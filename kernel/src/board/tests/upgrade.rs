@@ -100,6 +100,7 @@ fn a_boot_that_cannot_read_whether_it_is_a_trial_converts_nothing() {
             cluster.run_ms(2000);
             assert!(card.equals(&before), "sector {sector}");
             assert!(cluster.boards[0].logged("boot partitions cannot be read") > 0);
+            assert!(!cluster.boards[0].parts.upgrade.is_confirmed());
         }
     }
 }

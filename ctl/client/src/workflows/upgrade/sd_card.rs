@@ -217,6 +217,8 @@ impl Loader for SdCardLoader<'_> {
     fn commit(&mut self, client: &mut Client, board: &OutdatedBoard) -> Result<()> {
         match self.run_step(client, board, CardStep::Keep, |_| ())? {
             state if state.on_trial => Err(refused(board, state.trouble)),
+            // It could not read its boot partitions, so it has not kept anything.
+            state if state.sectors == 0 => Err(refused(board, Trouble::Disk)),
             _ => Ok(()),
         }
     }
