@@ -12,6 +12,7 @@ use test_kit::{FullNode, FullState, Rack, rack_key};
 const POOL: DiskSummary = DiskSummary {
     has_pool: true,
     free_mib: 0,
+    has_journal: true,
 };
 /// Much longer than a founding or a return takes.
 const LONG: Span = Span::millis(6_000);

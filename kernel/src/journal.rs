@@ -156,8 +156,7 @@ impl<D: DiskDriver> DiskJournal<D> {
     /// Queues a record for the next [`poll`](Self::poll).
     pub fn write(&self, position: Journal, record: &[u8]) {
         if let Some(journal) = &mut *self.0.lock()
-            && !matches!(journal.step, Step::Lost { .. })
-            && journal.recovery == Recovery::None
+            && journal.is_working()
             && let Err(full) = journal.writer.write(position, record)
         {
             journal.overflow(&full);
@@ -187,6 +186,11 @@ impl<D: DiskDriver> DiskJournal<D> {
                 || it.recovery == Recovery::Finished
                 || matches!(it.step, Step::Lost { is_reported: false })
         })
+    }
+
+    /// Returns true if it takes the agent's records.
+    pub fn is_working(&self) -> bool {
+        self.0.lock().as_ref().is_some_and(OpenJournal::is_working)
     }
 
     /// Returns true if nothing was left to write at the last [`poll`](Self::poll).
@@ -263,6 +267,10 @@ impl<D: DiskDriver> DiskJournal<D> {
 }
 
 impl<D: DiskDriver> OpenJournal<D> {
+    fn is_working(&self) -> bool {
+        !matches!(self.step, Step::Lost { .. }) && self.recovery == Recovery::None
+    }
+
     fn poll(&mut self) {
         loop {
             let next = match self.step {

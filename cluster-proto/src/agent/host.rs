@@ -245,6 +245,11 @@ pub trait GuestHost<const B: usize, const G: usize, const D: usize>: Store {
         None
     }
 
+    /// Whether the board's journal is open, and has not been given up.
+    fn has_journal(&self) -> bool {
+        false
+    }
+
     /// The format, space and health of the board's disk.
     fn disk_report(&self, _: &ClusterState<B, G, D>) -> DiskReport {
         DiskReport::new(DiskFormat::None)

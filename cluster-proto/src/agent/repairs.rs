@@ -121,6 +121,7 @@ impl<A: Authenticator, const B: usize, const G: usize, const D: usize, const L: 
         self.node.report_disk(DiskSummary {
             has_pool: free_bytes.is_some(),
             free_mib: u32::try_from(free_bytes.unwrap_or(0) >> 20).unwrap_or(u32::MAX),
+            has_journal: host.has_journal(),
         });
     }
 

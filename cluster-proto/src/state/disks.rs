@@ -22,6 +22,8 @@ record! {
         has_pool: bool,
         /// The space that is neither used nor reserved, in MiB.
         free_mib: u32,
+        /// The board's journal works, so it would have its votes after a restart.
+        has_journal: bool,
     }
 }
 

@@ -17,6 +17,7 @@ use test_kit::{FullState, Rack, longest_name as name};
 const POOL: DiskSummary = DiskSummary {
     has_pool: true,
     free_mib: 0,
+    has_journal: true,
 };
 
 fn spec(number: usize) -> GuestSpec {

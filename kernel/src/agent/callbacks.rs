@@ -233,6 +233,10 @@ impl<H: MemberHost> agent::GuestHost<BOARDS, GUESTS, VOLUMES> for Turn<'_, H> {
         self.host.volumes().free_bytes()
     }
 
+    fn has_journal(&self) -> bool {
+        self.host.journal().is_working()
+    }
+
     fn disk_report(&self, cluster: &BoardClusterState) -> DiskReport {
         let (disk, guests) = (
             self.host.board_disk(),

@@ -87,6 +87,8 @@ pub struct FakeBoard {
     pub provision: Option<Provision>,
     /// Why it cannot hold a replica. Survives a reboot.
     pub replica_obstacle: Option<ReplicaObstacle>,
+    /// It reports that its journal has failed.
+    pub has_lost_journal: bool,
     /// Its disk. Survives a reboot.
     pub disk: Option<Disk>,
     /// Takes the place of that disk. Survives a reboot.

@@ -423,6 +423,11 @@ impl GuestHost<BOARDS, GUESTS, VOLUMES> for Host<'_> {
         (report.format == DiskFormat::Pool).then_some(report.free_bytes)
     }
 
+    /// Fake boards write no journal, but those with a pool pass for boards that do.
+    fn has_journal(&self) -> bool {
+        self.pool_free_bytes().is_some() && !self.board.has_lost_journal
+    }
+
     fn disk_report(&self, _: &FullState) -> DiskReport {
         self.report()
     }

@@ -91,6 +91,13 @@ pub struct ClusterView {
 }
 
 impl ClusterView {
+    /// Returns true if `board` would have its votes and the cluster state after a restart.
+    pub(crate) fn has_journal(&self, board: BoardId) -> bool {
+        let disk = self.report(board).and_then(|it| it.disk());
+        disk.is_some_and(|it| it.has_journal)
+            || self.state.board(board).is_some_and(|it| it.witness)
+    }
+
     /// The report of `board`, if it has answered.
     pub fn report(&self, board: BoardId) -> Option<&BoardReport> {
         self.reports.get(board.at())?.as_ref()

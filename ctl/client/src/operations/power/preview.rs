@@ -1,6 +1,6 @@
 //! What a shutdown of the cluster would do, and what would not come back.
 
-use cluster_proto::ids::{BoardId, BoardSet, GuestSet};
+use cluster_proto::ids::{BoardSet, GuestSet};
 
 use super::{order, return_text};
 use crate::cluster::words::duration_text;
@@ -65,12 +65,8 @@ pub(super) fn boards(view: &ClusterView) -> (BoardSet, BoardSet) {
 /// What is only in the boards' memory.
 fn losses(view: &ClusterView, full: BoardSet) -> Vec<String> {
     let state = &view.state;
-    let has_disk = |board: BoardId| {
-        let disk = view.report(board).and_then(|it| it.disk());
-        disk.is_some_and(|it| it.has_pool)
-    };
     let mut voters = state.boards().filter(|it| it.1.votes);
-    if !voters.any(|(id, it)| it.witness || has_disk(id)) {
+    if !voters.any(|it| view.has_journal(it.0)) {
         return vec![
             "no voter has a disk, and there is no witness: the cluster returns as its boot packages describe it, \
              without the guests and changes that came later"

@@ -74,7 +74,7 @@ pub(super) fn predict(
         all.push(Downtime { kind, guest, text });
     };
     if is_indispensable(view, board) {
-        if has_journal(view, board) {
+        if view.has_journal(board) {
             let text = format!("all guests pause {until}: there is no quorum without it");
             // The guests of a single board are off meanwhile, and each is named below.
             if state.board_set().len() > 1 {
@@ -83,7 +83,7 @@ pub(super) fn predict(
         } else {
             let text = format!(
                 "all guests pause {until}, and then reboot as after a power cut: there is no quorum without it, and \
-                 it reports no disk for its votes. Shut down first those that must end cleanly"
+                 it has no working journal for its votes. Shut down first those that must end cleanly"
             );
             add(DowntimeKind::ClusterReset, None, text);
         }
@@ -170,11 +170,6 @@ fn why_stuck(view: &ClusterView, state: &FullClusterState, id: GuestId, board: B
         true => why + "; it may displace a guest of lower priority meanwhile",
         false => why,
     }
-}
-
-pub(super) fn has_journal(view: &ClusterView, board: BoardId) -> bool {
-    let disk = view.report(board).and_then(|it| it.disk());
-    disk.is_some_and(|it| it.has_pool) || view.state.board(board).is_some_and(|it| it.witness)
 }
 
 fn has_image_only_on(view: &ClusterView, guest: GuestId, board: BoardId) -> bool {

@@ -7,7 +7,7 @@ use cluster_proto::ids::{BoardId, BoardSet, GuestId, StorageId};
 use cluster_proto::state::types::{Phase, Wanted};
 use hearth_pack::FullClusterState;
 
-use super::downtime::{has_journal, is_stuck};
+use super::downtime::is_stuck;
 use crate::ClusterView;
 use crate::cluster::words;
 use crate::operations::power;
@@ -113,7 +113,7 @@ fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
                 "{name} is needed for the quorum until {names} can vote"
             )));
         }
-        let why = lasting_quorum_loss(view, board).filter(|_| !has_journal(view, board));
+        let why = lasting_quorum_loss(view, board).filter(|_| !view.has_journal(board));
         return why.map(Blocker::Lasting);
     }
     let cut_off = view.state.boards().map(|it| it.0).find(|&other| {

@@ -333,7 +333,7 @@ fn a_missing_voter_costs_a_pause_that_the_plan_must_name() {
     );
 
     // Without a journal it would come back without its votes, and only a reform could bring the quorum back.
-    rig.fake.cluster.lock().boards[GAMMA].disk = None;
+    rig.fake.cluster.lock().boards[GAMMA].has_lost_journal = true;
     rig.settle();
     let error = plan_upgrade(client, request, &host).unwrap_err();
     assert!(

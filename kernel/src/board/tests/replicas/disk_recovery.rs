@@ -309,6 +309,23 @@ fn a_disk_that_only_reads_keeps_serving_reads() {
 }
 
 #[test]
+fn a_board_reports_whether_its_journal_works() {
+    let mut lab = Lab::with_two_copies();
+    let has_journal = |cluster: &Cluster| {
+        let member = cluster.boards[0].parts.member;
+        member.inspect(|it| it.node().disk_of(BoardId(2)).unwrap().has_journal)
+    };
+    assert!(has_journal(&lab.cluster));
+    lab.set(2, Fault::Gone, true);
+    // This gives the journal something to write.
+    lab.cluster.execute(Operation::Balance { on: true });
+    (lab.cluster).run_until("the journal is given up", |it| !has_journal(it));
+    lab.set(2, Fault::Gone, false);
+    lab.wait_for_log(2, RECOVERED, 1);
+    lab.cluster.run_until("the journal is back", has_journal);
+}
+
+#[test]
 fn the_journals_come_back_and_the_alert_ends() {
     let mut lab = Lab::with_two_copies();
     for board in 0..3 {

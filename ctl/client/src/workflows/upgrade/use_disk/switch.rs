@@ -9,6 +9,7 @@ use hearth_pack::{Size, secret};
 use super::super::disk_restart::{BUSY_TIMEOUT, report_of};
 use super::super::downtime::Downtime;
 use super::super::grow::RESTART_TIMEOUT;
+use super::super::readiness::lasting_quorum_loss;
 use super::super::rollout::{End, Rollout, has_rejoined, unchanged};
 use super::{DiskUsed, Survey};
 use crate::cluster::wait::{POLL_INTERVAL, wait_for, wait_until};
@@ -107,6 +108,13 @@ impl Survey {
                     ..
                 } => {
                     if unreadable_sectors > 0 {
+                        // Its journal may be among them.
+                        let view = rollout.client.view()?;
+                        if let Some(why) = lasting_quorum_loss(&view, self.board.id()) {
+                            return Ok(
+                                self.failure(&format!("some sectors cannot be read, so {why}"))
+                            );
+                        }
                         rollout.client.note(format!(
                             "{unreadable_sectors} of the sectors on the present disk cannot be read. Afterwards, \
                              `hearth volume check` finds the blocks that this has damaged"
