@@ -78,6 +78,11 @@ fn unchosen_volume(state: &FullClusterState, guest: GuestId) -> Option<&Volume> 
     {
         return None;
     }
+    replicable_volume(state, guest)
+}
+
+/// A guest's first writable local volume, if all its volumes can be replicated.
+pub(crate) fn replicable_volume(state: &FullClusterState, guest: GuestId) -> Option<&Volume> {
     let devices = devices_of(state, guest);
     let volumes = state.volumes_of(guest).zip(&devices.disks);
     let (read, written): (Vec<_>, Vec<_>) = volumes

@@ -2,7 +2,6 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::Board;
-use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{Manager, Operation, Phase};
 use hearth_common::source::Source;
 use schemars::JsonSchema;
@@ -14,7 +13,9 @@ use super::repack;
 use crate::cluster::connection::parse_name;
 use crate::cluster::submit::submit;
 use crate::cluster::wait::wait_until;
+use crate::operations::guests::past_runs::has_run;
 use crate::operations::replicas::names_of;
+use crate::operations::single_copy::replicable_volume;
 use crate::operations::volumes::disks::{disk_of, disks};
 use crate::operations::volumes::{CopiesRequest, plan_copies};
 use crate::plan::executor::{self, Effects, Request, refusal};
@@ -54,8 +55,8 @@ struct AddBoard<'a> {
     request: AddBoardRequest,
     host: &'a dyn UpgradeHost,
     board: &'a dyn NewBoard,
-    /// The guests that can get a second copy, as of the plan.
-    single_copies: Vec<String>,
+    /// The guests that can get a second copy, once the plan has named them. No other gets one.
+    single_copies: Option<Vec<String>>,
 }
 
 /// Plans to add a board.
@@ -72,7 +73,7 @@ pub fn plan_add_board<'a>(
         request: request.clone(),
         host,
         board,
-        single_copies: Vec::new(),
+        single_copies: None,
     };
     executor::plan(client, request).map(|plan| AddBoardPlan { plan })
 }
@@ -80,7 +81,11 @@ pub fn plan_add_board<'a>(
 impl AddBoardPlan<'_> {
     /// The guests that get a second copy of their volumes, or would with `second_copies`.
     pub fn single_copies(&self) -> &[String] {
-        &self.plan.request.single_copies
+        self.plan
+            .request
+            .single_copies
+            .as_deref()
+            .unwrap_or_default()
     }
 }
 
@@ -119,7 +124,10 @@ impl Request for AddBoard<'_> {
             ));
         }
         steps.push("the other boards get new boot packages; none of them restarts".into());
-        let single_copies = SingleCopies::find(client, &view)?;
+        let mut single_copies = SingleCopies::find(client, &view)?;
+        if let Some(planned) = &self.single_copies {
+            (single_copies.ready).retain(|it| planned.contains(&view.guest_name(it.0)));
+        }
         if self.request.second_copies {
             for &(guest, home) in &single_copies.ready {
                 let guest = view.guest_name(guest);
@@ -145,7 +153,7 @@ impl Request for AddBoard<'_> {
             .ready
             .iter()
             .map(|it| found.view.guest_name(it.0));
-        self.single_copies = names.collect();
+        self.single_copies = Some(names.collect());
     }
 
     fn run(&self, client: &mut Client, found: Found, _: &Effects) -> Result<Done> {
@@ -235,15 +243,8 @@ impl AddBoard<'_> {
             waited = repack::wait_for_voters(client, &wanted)?;
         }
         if waited == Waited::Complete && self.request.second_copies {
-            let planned = found
-                .single_copies
-                .ready
-                .iter()
-                .map(|it| found.view.guest_name(it.0));
-            planned
-                .into_iter()
-                .try_for_each(|guest| add_copy(client, &guest))?;
             client.notes(&found.single_copies.left_out);
+            add_copies(client, found)?;
         }
         let mut done = format!("{name} is in the cluster");
         if wanted.membership.boards().len() == 1 {
@@ -273,10 +274,10 @@ impl SingleCopies {
                 Manager::File | Manager::Command | Manager::Api
             );
             let may_move = is_operators && guest.spec.allowed.len() != 1 && !state.is_successor(id);
-            let Some(home) = pinned_by_volume(state, id).filter(|_| may_move) else {
+            let Some(volume) = replicable_volume(state, id).filter(|_| may_move) else {
                 continue;
             };
-            let (name, volumes) = (&guest.spec.name, names_of(state, id));
+            let (name, home, volumes) = (&guest.spec.name, volume.board, names_of(state, id));
             let is_on_disk =
                 |it| disk_of(&disks, home).is_some_and(|disk| disk.volume(it).is_some());
             let first_step = match guest.phase {
@@ -287,8 +288,12 @@ impl SingleCopies {
                 },
                 Phase::Starting | Phase::Leaving => "Wait until it has started or stopped".into(),
                 Phase::Unowned if !volumes.iter().all(is_on_disk) => {
+                    let remedy = match has_run(state, id) {
+                        true => "Put that disk back or restore a backup",
+                        false => "Create them with `hearth apply`",
+                    };
                     format!(
-                        "Its volumes are not on {} yet. Start it",
+                        "Its volumes are missing on {}. {remedy}",
                         view.board_name(home)
                     )
                 }
@@ -297,13 +302,26 @@ impl SingleCopies {
                     continue;
                 }
             };
-            let add = Advice::new(ActionId::AddCopy, volumes.first().map(|it| it.as_str()));
+            let add = Advice::new(ActionId::AddCopy, Some(&volume.name));
             (found.left_out).push(format!(
                 "guest {name} keeps one copy for now. {first_step}, and then run {add}"
             ));
         }
         Ok(found)
     }
+}
+
+/// Gives each guest its copy, also after one has failed. Returns the first failure, and notes the others.
+fn add_copies(client: &mut Client, found: &Found) -> Result<()> {
+    let mut result = Ok(());
+    for &(guest, _) in &found.single_copies.ready {
+        match add_copy(client, &found.view.guest_name(guest)) {
+            Err(error) if error.code == Code::Cancelled => return Err(error),
+            Err(error) if result.is_err() => client.note(error.message),
+            added => result = result.and(added),
+        }
+    }
+    result
 }
 
 fn add_copy(client: &mut Client, guest: &str) -> Result<()> {
