@@ -9,6 +9,7 @@
 #![cfg_attr(not(test), no_std)]
 
 pub mod aead;
+pub mod block_hash;
 #[cfg(all(target_arch = "aarch64", target_os = "none"))]
 mod board;
 pub mod nh;

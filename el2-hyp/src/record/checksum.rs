@@ -51,8 +51,7 @@ pub unsafe fn copy(to: *mut u8, from: &[u8], crc: u32) -> u32 {
 
 /// Whether the core has CRC32C instructions (ID_AA64ISAR0_EL1.CRC32).
 #[cfg(target_os = "none")]
-#[inline(always)]
-pub fn has_crc_instructions() -> bool {
+fn has_crc_instructions() -> bool {
     let isar0: u64;
     // SAFETY: reading an ID register has no effect.
     unsafe {

@@ -4,7 +4,7 @@
 //! - [`slots`]: the partitions that a board boots from. [`log_file`]: the file in which it leaves its log.
 //! - `growth`: a pool and its partition take the rest of their disk. `block_checksum`: how it sums its volumes' data.
 #![cfg_attr(not(test), no_std)]
-#![deny(unsafe_code)]
+#![forbid(unsafe_code)]
 
 extern crate alloc;
 

@@ -1,5 +1,6 @@
 //! The routines in assembly.
 
+pub mod block_hash;
 pub mod nh;
 pub mod pages;
 

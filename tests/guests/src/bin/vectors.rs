@@ -1,5 +1,5 @@
-//! `vectors`: compares the assembly of `vector::pages` and `vector::nh`, which runs here as plain code, with its
-//! portable definition.
+//! `vectors`: compares the assembly of `vector::pages`, `vector::nh` and `vector::block_hash`, which runs here as plain
+//! code, with its portable definition.
 //!
 //! Parameters: `counts=1` only counts, which needs `-icount shift=0`.
 //! Output: `BENCH key instructions`, and `PASS vectors`.
@@ -11,8 +11,8 @@ use guest::board::Heap;
 use guest::rng::Rng;
 use guest::{Machine, println, report, timer};
 use spin::Mutex;
-use vector::nh;
 use vector::pages::{self, ChangedWords, LINE_BYTES, PAGE_BYTES, Page, WORD_BYTES, portable};
+use vector::{block_hash, nh};
 
 const ALIGNMENTS: usize = 16;
 /// Copies of every length up to this one take the loop twice, and every way through its tail.
@@ -54,6 +54,7 @@ fn main(machine: &'static Machine) {
         check("is_zero", finds_zeros);
         check("copy_changes", finds_changes);
         check("nh", hashes);
+        check("block_hash", hashes_blocks);
     } else {
         count();
     }
@@ -162,6 +163,17 @@ fn hashes([from, found, expected]: &mut [Buffer; 3], rng: &mut Rng) -> bool {
                 && nh::copy_and_nh(found.page(target), from, &key) == sum
                 && found.0[compared] == expected.0[compared]
         })
+    })
+}
+
+fn hashes_blocks([from, found, expected]: &mut [Buffer; 3], _: &mut Rng) -> bool {
+    expected.0.copy_from_slice(&found.0);
+    alignments().all(|(source, target)| {
+        let from = from.page(source);
+        let sum = block_hash::portable::copy_and_hash(expected.page(target), from);
+        block_hash::hash(from) == sum
+            && block_hash::copy_and_hash(found.page(target), from) == sum
+            && found == expected
     })
 }
 

@@ -15,7 +15,7 @@ const NEW: u8 = 0x77;
 
 /// The two versions have the same checksum, as those of ext4's metadata do in a converted pool.
 fn version(byte: u8) -> Vec<u8> {
-    let colliding: u32 = if byte == OLD { 35_515 } else { 105_767 };
+    let colliding: u32 = if byte == OLD { 53_784 } else { 11_962 };
     let mut block = vec![byte; BLOCK_BYTES];
     block[BLOCK_BYTES - 8..][..4].copy_from_slice(&colliding.to_le_bytes());
     block
