@@ -183,7 +183,9 @@ fn exec_passes_bytes_keys_sizes_and_exit_codes() {
         .spawn()
         .unwrap();
     drop(unread.stdout.take());
-    assert!(unread.wait().unwrap().code() == Some(141) && last().is_closed);
+    assert_eq!(unread.wait().unwrap().code(), Some(141));
+    // The tool waits only briefly for the init to confirm that, which a busy machine may not manage.
+    until(|| last().is_closed);
     let full = exec()
         .stdin(input())
         .stdout(File::create("/dev/full").unwrap())
@@ -219,7 +221,8 @@ fn exec_passes_bytes_keys_sizes_and_exit_codes() {
     });
     kill(Pid::from_raw(attached.id() as i32), Signal::SIGINT).unwrap();
     assert_eq!(attached.wait().unwrap().code(), Some(130));
-    assert!(mode() == before && last().is_closed);
+    assert_eq!(mode(), before);
+    until(|| last().is_closed);
 
     let failure = CommandResult {
         stdout: Vec::new(),
