@@ -200,6 +200,7 @@ fn a_stopped_guest_gets_its_second_copy() {
 #[test]
 fn a_guest_with_a_pending_change_is_named() {
     let home = Home::new();
+    home.rig.connect();
     home.assert_data("rows", "one.");
     home.rig.edit("memory = 16", "memory = 32");
     let client = &mut home.rig.client();

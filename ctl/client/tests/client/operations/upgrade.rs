@@ -362,6 +362,7 @@ fn a_voter_that_fails_during_the_drain_stops_the_upgrade() {
 #[test]
 fn two_boards_pause_for_an_upgrade_or_found_their_cluster_again() {
     let rig = Rig::start();
+    rig.connect();
     let (host, request) = (Host::new(&rig, 0), request!("all": true));
     rig.power(GAMMA, false);
     rig.edit("  { name = 'gamma', address = '10.7.0.3/24' },\n", "");
