@@ -19,7 +19,7 @@ pub(super) struct Inspection {
     pub repaired: u16,
     /// Blocks that no replica has.
     pub lost: u16,
-    /// Blocks for which a replica has sent other bytes than the right ones.
+    /// Blocks for which the compared replica has sent other bytes than the right ones.
     pub refuted: u16,
     /// One of the lost blocks could not be read at all.
     pub is_unreadable: bool,

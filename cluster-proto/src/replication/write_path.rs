@@ -244,7 +244,7 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Stream<R> {
         let checksum = match board.checksum(run) {
             _ if may_have_other_version => VOID_CHECKSUM,
             Poll::Pending => return false,
-            Poll::Ready(NO_CHECKSUM) => VOID_CHECKSUM,
+            Poll::Ready(NO_CHECKSUM) if is_refuted => VOID_CHECKSUM,
             Poll::Ready(checksum) if is_refuted || checksum == VOID_CHECKSUM => checksum,
             // It may only have failed one read, and a converted pool has another checksum for the same bytes.
             Poll::Ready(_) => NO_CHECKSUM,

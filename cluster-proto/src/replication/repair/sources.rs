@@ -60,7 +60,12 @@ impl<R: AsRef<[Chunk]> + AsMut<[Chunk]>> Owner<R> {
                     repair.block.advance(Step::Write);
                     return Poll::Ready(());
                 }
-                (_, true) => repair.found.refuted |= 1 << repair.suspects.trailing_zeros(),
+                (_, true) => {
+                    let entry = self.queue.get_mut(repair.number);
+                    if entry.is_some_and(|it| it.part.compares_with(from)) {
+                        repair.found.refuted |= 1 << repair.suspects.trailing_zeros();
+                    }
+                }
                 _ => {}
             }
         }
