@@ -44,6 +44,19 @@ impl BoardReport {
         })
     }
 
+    /// True if it could also start from another image or package.
+    pub(crate) fn is_unconfirmed(&self) -> bool {
+        (self.notes.iter()).any(|it| {
+            matches!(
+                it,
+                Note::Package {
+                    is_on_trial: true,
+                    ..
+                }
+            )
+        })
+    }
+
     /// True if it admits no further board, because it could start from a package that names none.
     pub(crate) fn runs_alone(&self) -> bool {
         let is_alone = |note: &Note| {

@@ -40,7 +40,7 @@ use claim::already_claimed;
 pub(crate) use claim::running_image;
 use outdated::{UpgradeGoal, check_accepted, check_restartable, predict_downtime};
 use rollout::{End, NewImage, RollingRestart, Rollout, loader_for};
-use sd_card::check_package;
+use sd_card::{check_boot_partitions, check_package};
 
 pub use downtime::{Downtime, DowntimeKind};
 pub use grow::{GrowPoolPlan, GrowPoolRequest, PoolGrown, plan_grow_pool};
@@ -203,7 +203,7 @@ impl UpgradePlan {
             names => format!("upgraded: {}", names.join(", ")),
         };
         match end {
-            End::Done => report.complete = found.silent.is_empty(),
+            End::Done => report.complete = found.left_out.is_empty(),
             End::Stopped(why) => {
                 report.done = format!("{why}. The upgrade stops here; {}", report.done)
             }
@@ -230,8 +230,8 @@ struct Outdated {
     boards: Vec<OutdatedBoard>,
     /// What the operator has to do by hand, such as restarting a witness.
     next: Vec<String>,
-    /// What to do about each board that is left out because it does not answer.
-    silent: Vec<String>,
+    /// What to do about each board that is left out because it does not answer, or can keep no image.
+    left_out: Vec<String>,
     /// True if another client is upgrading boards.
     is_claimed: bool,
 }
@@ -263,7 +263,7 @@ impl Outdated {
         };
         let only = optional_board(client, request.board.as_deref())?;
         let (mut boards, mut next, mut is_claimed) = (Vec::new(), Vec::new(), false);
-        let mut silent = Vec::new();
+        let mut left_out = Vec::new();
         let is_meant = |board: &_| only.is_none_or(|only| only == *board);
         for board in view.state.boards().map(|it| it.0).filter(is_meant) {
             let running = running_image(client, board)?;
@@ -276,9 +276,10 @@ impl Outdated {
                 Some(_) if view.report(board).is_none() => {
                     // One that has left the configuration needs no upgrade.
                     if wanted.board(board).is_some() {
-                        silent.push(readiness::silent_text(&view, board));
+                        left_out.push(readiness::silent_text(&view, board));
                     }
                 }
+                _ if let Some(why) = check_boot_partitions(client, &view, board)? => left_out.push(why),
                 outdated => boards.extend(outdated),
             }
         }
@@ -298,7 +299,7 @@ impl Outdated {
             package,
             boards,
             next,
-            silent,
+            left_out,
             is_claimed,
         })
     }
@@ -317,12 +318,12 @@ impl Outdated {
 
     fn check(&self, client: &mut Client, host: &dyn UpgradeHost) -> Result<()> {
         self.refuse_missing_seeds()?;
-        let restartable = match self.silent.first() {
+        let restartable = match self.left_out.first() {
             Some(why) if self.boards.is_empty() => Err(refusal(Code::Conflict, why)),
             _ => check_restartable(&self.view, &self.boards),
         };
         // Another upgrade explains a missing board, so nobody should set out to repair it or plan around it.
-        if self.is_claimed && (restartable.is_err() || !self.silent.is_empty()) {
+        if self.is_claimed && (restartable.is_err() || !self.left_out.is_empty()) {
             return Err(already_claimed());
         }
         restartable?;
@@ -346,11 +347,11 @@ impl Outdated {
         };
         let report = Upgraded {
             done,
-            complete: self.boards.is_empty() && self.silent.is_empty(),
+            complete: self.boards.is_empty() && self.left_out.is_empty(),
             image: format!("{:016x}", host.image_id()),
             boards: self.boards.clone(),
             upgraded: Vec::new(),
-            next: [&self.silent[..], &self.next].concat(),
+            next: [&self.left_out[..], &self.next].concat(),
         };
         UpgradePlan {
             request: request.clone(),

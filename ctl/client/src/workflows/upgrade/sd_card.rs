@@ -5,6 +5,7 @@ use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use cluster_proto::ids::BoardId;
 use cluster_proto::service::ServiceMessage;
 use cluster_proto::service::sd_card::{CardState, CardStep, Trouble};
 use cluster_proto::service::seal::Seal;
@@ -16,7 +17,7 @@ use super::loader::{Loader, UpgradeHost};
 use super::outdated::OutdatedBoard;
 use crate::cluster::upload::upload;
 use crate::cluster::wait::POLL_INTERVAL;
-use crate::{Client, Code, Error, Result};
+use crate::{Client, ClusterView, Code, Error, Result};
 
 /// How long a board may be silent while it writes its SD card.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -217,8 +218,9 @@ impl Loader for SdCardLoader<'_> {
     fn commit(&mut self, client: &mut Client, board: &OutdatedBoard) -> Result<()> {
         match self.run_step(client, board, CardStep::Keep, |_| ())? {
             state if state.on_trial => Err(refused(board, state.trouble)),
-            // It could not read its boot partitions, so it has not kept anything.
-            state if state.sectors == 0 => Err(refused(board, Trouble::Disk)),
+            state if state.sectors == 0 => {
+                Err(Code::DiskFailed.error(unreadable_text(&board.name)))
+            }
             _ => Ok(()),
         }
     }
@@ -248,6 +250,25 @@ pub fn card_state(client: &mut Client, board: &OutdatedBoard) -> Result<CardStat
     Ok(SealedImage::NONE
         .request(client, board, CardStep::Look)?
         .unwrap_or(CardState::NONE))
+}
+
+/// Says what to do about a board that could not read its boot partitions when it booted, and so can keep no image.
+pub fn check_boot_partitions(
+    client: &mut Client,
+    view: &ClusterView,
+    board: BoardId,
+) -> Result<Option<String>> {
+    let is_unconfirmed = view.report(board).is_some_and(|it| it.is_unconfirmed());
+    let board = OutdatedBoard::to_restart(view, board);
+    let is_unreadable = is_unconfirmed && card_state(client, &board)?.sectors == 0;
+    Ok(is_unreadable.then(|| unreadable_text(&board.name)))
+}
+
+fn unreadable_text(name: &str) -> String {
+    format!(
+        "{name} could not read its boot partitions, and may return to its previous image. Run `hearth drain {name} \
+         --wait`, switch it off and on, run `hearth undrain {name}`, and repeat the command"
+    )
 }
 
 fn refused(board: &OutdatedBoard, trouble: Trouble) -> Error {
