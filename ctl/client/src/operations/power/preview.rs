@@ -68,7 +68,7 @@ fn losses(view: &ClusterView, full: BoardSet) -> Vec<String> {
     let mut voters = state.boards().filter(|it| it.1.votes);
     if !voters.any(|it| view.has_journal(it.0)) {
         return vec![
-            "no voter has a disk, and there is no witness: the cluster returns as its boot packages describe it, \
+            "no voter has a disk that works, and there is no witness: the cluster returns as its boot packages describe it, \
              without the guests and changes that came later"
                 .into(),
         ];

@@ -2,6 +2,7 @@
 
 use cluster_proto::ids::{BoardId, GuestId};
 use cluster_proto::manifest::Board;
+use cluster_proto::placement::pinned_by_volume;
 use cluster_proto::state::types::{Manager, Operation, Phase};
 use hearth_common::source::Source;
 use schemars::JsonSchema;
@@ -274,10 +275,17 @@ impl SingleCopies {
                 Manager::File | Manager::Command | Manager::Api
             );
             let may_move = is_operators && guest.spec.allowed.len() != 1 && !state.is_successor(id);
-            let Some(volume) = replicable_volume(state, id).filter(|_| may_move) else {
+            let Some(home) = pinned_by_volume(state, id).filter(|_| may_move) else {
                 continue;
             };
-            let (name, home, volumes) = (&guest.spec.name, volume.board, names_of(state, id));
+            let (name, volumes) = (&guest.spec.name, names_of(state, id));
+            let Some(volume) = replicable_volume(state, id) else {
+                let why = "it has a local volume that is read-only";
+                found
+                    .left_out
+                    .push(format!("guest {name} keeps one copy, since {why}"));
+                continue;
+            };
             let is_on_disk =
                 |it| disk_of(&disks, home).is_some_and(|disk| disk.volume(it).is_some());
             let first_step = match guest.phase {
