@@ -5,9 +5,9 @@ use std::process::Command;
 /// Seeds whose histories keep every rule. Choose new ones after a change to the kinds of step or their weights.
 ///
 /// In 14 a configuration is pulled before the first `apply`, and in 21 a guest fails over with a pending disk. In the
-/// last two, a command follows a long stall of the only voter's disk, and the balancer moves a guest just before
-/// `migrate` asks for that.
-const SEEDS: [u32; 8] = [5, 6, 9, 14, 18, 21, 882_131_774, 238_704_033];
+/// last three, a command follows a long stall of the only voter's disk, the balancer moves a guest just before
+/// `migrate` asks for that, and a copy's move ends during `board remove`.
+const SEEDS: [u32; 9] = [5, 6, 9, 14, 18, 21, 882_131_774, 238_704_033, 53_629_811];
 
 #[test]
 fn fixed_histories_break_no_rule() {

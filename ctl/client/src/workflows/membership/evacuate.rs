@@ -114,9 +114,20 @@ impl Evacuation {
         if let Some(code) = waited.code() {
             return Err(code.error(format!("{} still has guests", self.name)));
         }
-        self.volumes
-            .iter()
-            .try_for_each(|(guest, fate)| self.release_copy(client, guest, *fate, approved))
+        for (guest, fate) in &self.volumes {
+            match self.release_copy(client, guest, *fate, approved) {
+                // A move that was in flight has ended since the plan was made.
+                Err(error)
+                    if error.code == Code::Conflict && self.is_released(client, guest)? => {}
+                released => released?,
+            }
+        }
+        Ok(())
+    }
+
+    fn is_released(&self, client: &mut Client, guest: &str) -> Result<bool> {
+        let view = client.view()?;
+        Ok(fate(&view, view.guest_named(guest)?, self.board).is_none())
     }
 
     fn release_copy(
