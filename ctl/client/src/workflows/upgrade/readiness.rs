@@ -9,10 +9,9 @@ use hearth_pack::FullClusterState;
 
 use super::downtime::is_stuck;
 use crate::ClusterView;
-use crate::cluster::words;
 use crate::operations::power;
 use crate::operations::protection::obstacles;
-use crate::operations::replicas;
+use crate::operations::replicas::{self, board_names};
 use crate::operations::services::{ServiceReports, ServiceStatus, recovering};
 use crate::queries::status::quorum;
 
@@ -108,7 +107,7 @@ fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
         // Unless a voter is about to return, the pause cannot be avoided, and is the plan's downtime.
         let returning = heard_voters(view) - active;
         if !returning.is_empty() {
-            let names = listed(view, returning);
+            let names = board_names(view, returning);
             return Some(Blocker::Passing(format!(
                 "{name} is needed for the quorum until {names} can vote"
             )));
@@ -130,18 +129,13 @@ fn quorum_blocker(view: &ClusterView, board: BoardId) -> Option<Blocker> {
 /// Says why `board` must not restart without its votes, if the cluster could not get its quorum back by itself.
 pub(super) fn lasting_quorum_loss(view: &ClusterView, board: BoardId) -> Option<String> {
     let silent = configured_voters(view) - heard_voters(view);
-    let (name, names) = (view.board_name(board), listed(view, silent));
+    let (name, names) = (view.board_name(board), board_names(view, silent));
     (!silent.is_empty() && is_indispensable(view, board)).then(|| {
         format!(
             "{name} would lose its votes, and without {names} that would cost the quorum. Bring {names} \
              back, or remove what is gone for good from the configuration and run `hearth apply`"
         )
     })
-}
-
-fn listed(view: &ClusterView, boards: BoardSet) -> String {
-    let names = Vec::from_iter(boards.iter().map(|it| view.board_name(it)));
-    words::listed(&names, "and")
 }
 
 /// False if `from` reports that it does not hear `other`.
